@@ -287,12 +287,15 @@ impl SimTransport {
         let _ = reply.send(Ok(answer));
     }
 
+    /// Whether this boot has an open connection to a node.
+    fn has_greeted(&self, node: NodeId) -> bool {
+        lock(&self.network.wires).greeted.get(&(node, self.me)) == Some(&self.arrival.boot)
+    }
+
     /// Finds a node that runs, and greets it when this boot has not done so yet.
     async fn knock(&self, to: NodeId) -> Result<Seat, String> {
         let seat = self.network.seat(to).ok_or_else(|| format!("node {to} does not run"))?;
-        let key = (to, self.me);
-        let known = lock(&self.network.wires).greeted.get(&key) == Some(&self.arrival.boot);
-        if known {
+        if self.has_greeted(to) {
             return Ok(seat);
         }
         let before = self.boots.highest(to).map_err(|fault| fault.to_string())?;
@@ -302,7 +305,7 @@ impl SimTransport {
         }
         self.boots.was_dialled(to, seat.arrival, before).await.map_err(|refused| refused.to_string())?;
         if self.life.lasts() {
-            lock(&self.network.wires).greeted.insert(key, self.arrival.boot);
+            lock(&self.network.wires).greeted.insert((to, self.me), self.arrival.boot);
         }
         Ok(seat)
     }
@@ -331,8 +334,8 @@ impl Transport for SimTransport {
     /// A connection that is dead in one direction only looks well for a while.
     fn reachable(&self, node: NodeId) -> bool {
         let dead = self.network.is_cut(self.me, node) && self.network.is_cut(node, self.me);
-        let is_open = lock(&self.network.wires).greeted.get(&(node, self.me)) == Some(&self.arrival.boot);
-        let is_refused = !is_open && self.boots.quarantined(&[node]).is_ok_and(|peers| !peers.is_empty());
+        let is_refused =
+            !self.has_greeted(node) && self.boots.quarantined(&[node]).is_ok_and(|peers| !peers.is_empty());
         !dead && !is_refused && self.network.seat(node).is_some()
     }
 }

@@ -120,7 +120,7 @@ impl<P: Platform> PeerRouter<P> {
         if !self.members.is_admitted() {
             return Err(Refusal::new(ErrorCode::Quarantined, "this store has no start certificate: it takes no part"));
         }
-        self.peers.check_not_quarantined(from)?;
+        self.peers.check_not_rolled_back(from)?;
         lock(&self.limiter).charge((from, Lane::Raft), self.cx.boot_ms(), limits::PEER_CALLS)?;
         self.inbound.handle(from, call).await
     }
@@ -128,7 +128,7 @@ impl<P: Platform> PeerRouter<P> {
     /// The encoded answer to a call on the work stream.
     async fn answer_call(&self, from: NodeId, call: &[u8]) -> Result<Vec<u8>, Refusal> {
         let _open = self.cx.counters.answers_open.enter();
-        self.peers.check_not_quarantined(from)?;
+        self.peers.check_not_rolled_back(from)?;
         if PeerCall::is_holder_call(call) {
             self.replica.check_not_far_behind()?;
         }
@@ -171,7 +171,7 @@ impl<P: Platform> PeerRouter<P> {
     async fn answer_work(&self, from: NodeId, call: WorkCall, size: usize) -> Result<WorkAnswer, Refusal> {
         lock(&self.limiter).charge_call(from, self.cx.boot_ms(), &call)?;
         match call {
-            WorkCall::Status => self.peers.check_not_cut_off(from).map(|()| WorkAnswer::Status(self.replica.status())),
+            WorkCall::Status => self.peers.check_may_poll(from).map(|()| WorkAnswer::Status(self.replica.status())),
             WorkCall::NewStore => Ok(WorkAnswer::NewStore(self.bootstrap.new_store()?)),
             WorkCall::Start(start) => self.bootstrap.accept_certificate(&start).await.map(|_| WorkAnswer::Taken),
             WorkCall::StartCertificate => match self.members.start_certificate().or_stop(&self.cx)? {

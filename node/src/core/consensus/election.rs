@@ -36,8 +36,8 @@ pub(super) struct Elections {
     newer_votes: ClaimLimiter,
     /// Limits claims of unknown voters.
     new_voters: ClaimLimiter,
-    /// Peers that were quarantined while their streams were open.
-    quarantined: Mutex<BTreeSet<NodeId>>,
+    /// Peers found to lack acknowledged entries during this boot. Their streams may still be open.
+    rolled_back: Mutex<BTreeSet<NodeId>>,
 }
 
 /// Limits each peer's claims that are unprovable or expensive to check, so that false ones do bounded harm. Holds the
@@ -74,7 +74,7 @@ impl Elections {
             grants: Mutex::default(),
             newer_votes: ClaimLimiter::default(),
             new_voters: ClaimLimiter::default(),
-            quarantined: Mutex::default(),
+            rolled_back: Mutex::default(),
         }
     }
 
@@ -116,12 +116,12 @@ impl Elections {
     }
 
     /// Excludes a peer that lost acknowledged entries: it may have lost its vote too.
-    pub(super) fn quarantine(&self, peer: NodeId) {
-        lock(&self.quarantined).insert(peer);
+    pub(super) fn mark_rolled_back(&self, peer: NodeId) {
+        lock(&self.rolled_back).insert(peer);
     }
 
-    pub(super) fn check_not_quarantined(&self, peer: NodeId) -> Result<(), Refusal> {
-        if lock(&self.quarantined).contains(&peer) {
+    pub(super) fn check_not_rolled_back(&self, peer: NodeId) -> Result<(), Refusal> {
+        if lock(&self.rolled_back).contains(&peer) {
             let message = format!("node {peer} lacks entries that it had acknowledged");
             return Err(Refusal::new(ErrorCode::Quarantined, message));
         }

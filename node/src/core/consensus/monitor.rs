@@ -13,7 +13,7 @@ use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 
 use super::members::Members;
 use super::peers::{Peers, StatusReport};
-use super::replica::Replica;
+use super::replica::{Eligibility, Replica};
 use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::Platform;
@@ -27,6 +27,37 @@ fn clock_difference(theirs_ms: u64, asked_ms: u64, answered_ms: u64) -> i64 {
     let late = signed(theirs_ms.saturating_sub(answered_ms));
     let early = signed(asked_ms.saturating_sub(theirs_ms));
     if late > 0 { late } else { -early }
+}
+
+/// What the status polls show of another voter.
+#[derive(Debug, Clone, Copy)]
+enum Contact {
+    Unreachable,
+    /// It refuses the polls, because it has quarantined this node.
+    Rejecting,
+    Reachable {
+        ahead_ms: i64,
+    },
+}
+
+/// A node cannot lead if it reaches too few voters, if too many would reject its timestamps as future, or if its slow
+/// clock would hold back state time.
+fn eligibility(others: &[Contact], voters_are_settled: bool) -> Eligibility {
+    let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+    let majority = others.len().div_ceil(2) + 1;
+    let (mut answering, mut accepting, mut ahead) = (1, 1, 0);
+    for contact in others {
+        answering += usize::from(!matches!(contact, Contact::Unreachable));
+        if let Contact::Reachable { ahead_ms } = *contact {
+            accepting += usize::from(ahead_ms >= -limit(limits::ENTRY_AHEAD_MS));
+            ahead += usize::from(ahead_ms > limit(limits::STATE_BEHIND_MS));
+        }
+    }
+    if accepting >= majority && ahead < majority {
+        return Eligibility::Eligible;
+    }
+    // Until a change of voters is complete, the only eligible node may be one that Raft cannot elect yet.
+    if answering >= majority && voters_are_settled { Eligibility::Replaceable } else { Eligibility::Ineligible }
 }
 
 /// Runs one polling task for each peer.
@@ -84,24 +115,27 @@ impl<P: Platform> PeerMonitor<P> {
         }
     }
 
-    /// Stops heartbeats and candidacy, so that another node is elected, while this one could not lead: it reaches too
-    /// few voters, too many would reject its timestamps as future, or its slow clock would hold back state time.
+    fn contact(&self, node: NodeId) -> Contact {
+        if self.peers.is_reachable(node) {
+            Contact::Reachable { ahead_ms: self.peers.last_report(node).map_or(0, |report| report.ahead_ms) }
+        } else if self.peers.is_rejected_by(node) {
+            Contact::Rejecting
+        } else {
+            Contact::Unreachable
+        }
+    }
+
+    /// Stops heartbeats and candidacy while this node cannot lead, so that another is elected.
     fn update_eligibility(&self) {
         let (voters, me) = (self.members.voters(), self.cx.me);
         if !voters.contains(&me) {
             return;
         }
-        let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        let (mut accepting, mut ahead) = (1, 0);
-        for node in voters.iter().filter(|node| **node != me) {
-            let ahead_ms = self.peers.last_report(*node).map_or(0, |report| report.ahead_ms);
-            accepting += usize::from(ahead_ms >= -limit(limits::ENTRY_AHEAD_MS) && self.peers.is_reachable(*node));
-            ahead += usize::from(ahead_ms > limit(limits::STATE_BEHIND_MS));
-        }
-        let majority = voters.len() / 2 + 1;
-        let eligible = accepting >= majority && ahead < majority;
+        let others = Vec::from_iter(voters.iter().filter(|node| **node != me).map(|node| self.contact(*node)));
+        let eligibility = eligibility(&others, self.members.current().sets.is_settled());
+        let eligible = eligibility == Eligibility::Eligible;
         let was_eligible = self.was_eligible.fetch_or(eligible, Ordering::Relaxed);
-        match (self.replica.set_eligible(eligible), eligible) {
+        match (self.replica.set_eligibility(eligibility), eligible) {
             (true, true) => tracing::info!("leadership enabled: a majority of voters is reachable and clocks agree"),
             (true, false) if !was_eligible => tracing::info!("waiting for a majority of the voters"),
             (true, false) => {
@@ -133,6 +167,29 @@ mod tests {
         };
         assert_eq!([after_report(2, u64::MAX), after_report(3, 1_024)], [Ok(()); 2]);
         assert_eq!(after_report(3, 1_025), Err(ErrorCode::NotFresh));
+    }
+
+    #[test]
+    fn a_node_gives_way_only_to_a_majority_that_answers() {
+        use Contact::{Rejecting, Unreachable};
+        use Eligibility::{Eligible, Ineligible, Replaceable};
+        let [slow, good, fast] = [-3_600_000, 0, 3_600_000].map(|ahead_ms| Contact::Reachable { ahead_ms });
+        for (others, expected) in [
+            (&[][..], Eligible),
+            (&[Unreachable], Ineligible),
+            (&[good, Rejecting], Eligible),
+            (&[fast, Unreachable], Eligible),
+            (&[Unreachable, Unreachable], Ineligible),
+            (&[Rejecting, Rejecting], Replaceable),
+            (&[fast, fast], Replaceable),
+            (&[slow, Unreachable], Replaceable),
+            (&[good, Unreachable, Unreachable], Ineligible),
+            (&[good, good, slow, Unreachable], Eligible),
+        ] {
+            assert_eq!(eligibility(others, true), expected, "{others:?}");
+            let unsettled = if expected == Eligible { Eligible } else { Ineligible };
+            assert_eq!(eligibility(others, false), unsettled, "{others:?}");
+        }
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl<P: Platform> Peers<P> {
         call: Vec<u8>,
         timeout: Duration,
     ) -> Result<A, String> {
-        self.elections.check_not_quarantined(to).map_err(|refusal| refusal.to_string())?;
+        self.elections.check_not_rolled_back(to).map_err(|refusal| refusal.to_string())?;
         let _open = self.cx.counters.calls_open.enter();
         let timeout = self.cx.round_trips.extend(timeout, 2);
         let called = P::timeout(timeout, self.transport.call(to, Lane::Work, call)).await;
@@ -87,6 +87,12 @@ impl<P: Platform> Peers<P> {
         node == self.cx.me || (!silent && self.transport.reachable(node))
     }
 
+    /// Whether a majority of the voters is reachable, counting this node.
+    pub(super) fn reaches_majority(&self) -> bool {
+        let voters = self.members.voters();
+        voters.iter().filter(|node| self.is_reachable(**node)).count() > voters.len() / 2
+    }
+
     /// Sends a call without awaiting the reply, for messages that are repeated until they take effect.
     pub(crate) fn send(&self, to: NodeId, call: Vec<u8>) {
         let (called, timeout) = (self.transport.call(to, Lane::Work, call), self.cx.timing.call);
@@ -95,17 +101,19 @@ impl<P: Platform> Peers<P> {
 
     /// Refuses the status poll of a quarantined peer that this node can no longer call. The peer's own streams may still
     /// be open, and without this it would go on leading although nothing can be forwarded to it.
-    pub(crate) fn check_not_cut_off(&self, node: NodeId) -> Result<(), Refusal> {
-        if !self.is_connected(node) && self.quarantined()?.contains(&node) {
+    ///
+    /// The poll is answered if the other voters are too few to elect a leader: the peer's leadership is then better than none.
+    pub(crate) fn check_may_poll(&self, node: NodeId) -> Result<(), Refusal> {
+        if !self.is_connected(node) && self.quarantined()?.contains(&node) && self.reaches_majority() {
             let message = format!("node {node} is quarantined: its store was rolled back, or it runs twice");
             return Err(Refusal::new(ErrorCode::Quarantined, message));
         }
         Ok(())
     }
 
-    /// Refuses a peer that lost acknowledged entries, also on streams that are already open.
-    pub(crate) fn check_not_quarantined(&self, node: NodeId) -> Result<(), Refusal> {
-        self.elections.check_not_quarantined(node)
+    /// Refuses a peer that this boot found to lack acknowledged entries, also on streams that are already open.
+    pub(crate) fn check_not_rolled_back(&self, node: NodeId) -> Result<(), Refusal> {
+        self.elections.check_not_rolled_back(node)
     }
 
     /// Whether the transport has a connection to a peer, even a silent one.
@@ -121,8 +129,12 @@ impl<P: Platform> Peers<P> {
     /// The other peers that claim to have quarantined this node. The transport does not tell the two directions apart.
     pub(crate) fn quarantined_by(&self) -> Result<Vec<NodeId>, Refusal> {
         let theirs = self.quarantined()?;
-        let rejects = |node: &NodeId| lock(&self.rejecting).contains(node) || self.transport.is_quarantined(*node);
+        let rejects = |node: &NodeId| self.is_rejected_by(*node) || self.transport.is_quarantined(*node);
         Ok(self.members.others().into_iter().filter(|node| !theirs.contains(node) && rejects(node)).collect())
+    }
+
+    pub(super) fn is_rejected_by(&self, node: NodeId) -> bool {
+        lock(&self.rejecting).contains(&node)
     }
 
     pub(super) fn set_rejected_by(&self, node: NodeId, rejected: bool) {
@@ -161,5 +173,25 @@ impl<P: Platform> Peers<P> {
         self.transport.follow(peers);
         self.cx.round_trips.retain(|node| peers.contains_key(node));
         lock(&self.reports).retain(|node, _| peers.contains_key(node));
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::super::boots::Arrival;
+    use super::*;
+    use crate::core::testing::{MemoryStore, node, voter};
+
+    #[tokio::test]
+    async fn a_quarantined_peer_may_poll_while_no_other_leader_could_be_elected() {
+        let voter = voter(1).await;
+        let peers = &voter.0.consensus.peers;
+        let boots = PeerBoots::new(peers.cx.store.clone());
+        let arrival = Arrival::new(&MemoryStore::default(), peers.cx.boot).unwrap();
+        assert!(boots.dialled_us(node(2), arrival).await.is_ok());
+        boots.quarantine(node(2)).await.unwrap();
+        assert_eq!(peers.quarantined().unwrap(), [node(2)]);
+        assert_eq!(peers.check_may_poll(node(2)), Ok(()));
     }
 }

@@ -96,7 +96,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
     /// Every failure is reported as unreachable, so that Raft backs off before it retries.
     async fn exchange<C: NodeTypes>(&self, call: RaftCall, timeout: Duration) -> Result<RaftAnswer, Unreachable<C>> {
         let target = self.target.ok_or_else(|| failed("no such node"))?;
-        self.network.elections.check_not_quarantined(target).map_err(failed)?;
+        self.network.elections.check_not_rolled_back(target).map_err(failed)?;
         let called = self.network.transport.call(target, Lane::Raft, encode(&call));
         let timed_out = |_| failed(format!("node {target} did not answer within {timeout:?}"));
         let bytes = C::timeout(timeout, called).await.map_err(timed_out)?.map_err(failed)?;
@@ -143,7 +143,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
     /// not told.
     async fn on_rollback<C: NodeTypes>(&self) -> Unreachable<C> {
         let Some(peer) = self.target else { return implausible::<C>() };
-        self.network.elections.quarantine(peer);
+        self.network.elections.mark_rolled_back(peer);
         self.network.boots.quarantine(peer).await.map_or_else(failed, |()| implausible())
     }
 

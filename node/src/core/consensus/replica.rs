@@ -1,6 +1,6 @@
 //! This node's replica of the log: proposing entries, and waiting for current state.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,6 +39,16 @@ const UNKNOWN_CLIENTS_WAITING: usize = 64;
 /// A node that lacks more entries than this does not catch up while a request waits.
 const FAR_BEHIND: u64 = 1_024;
 
+/// Whether this node may lead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Eligibility {
+    Eligible,
+    /// Too few voters are reachable, accept this node or agree with its clock.
+    Ineligible,
+    /// Ineligible, while a majority answers and could elect another leader.
+    Replaceable,
+}
+
 /// The Raft instance and the progress of its state machine.
 pub(crate) struct Replica<P: Platform> {
     pub(super) cx: Arc<NodeContext<P>>,
@@ -48,8 +58,7 @@ pub(crate) struct Replica<P: Platform> {
     applied: watch::Sender<Option<u64>>,
     /// The cached state time, with the applied index at which it was read.
     state_time: Mutex<(Option<u64>, u64)>,
-    /// Set while too few voters are reachable or agree with this clock for this node to lead.
-    ineligible: AtomicBool,
+    eligibility: Mutex<Eligibility>,
     /// The boot time at which a majority last confirmed the leader for this node.
     leader_confirmed_ms: Mutex<Option<u64>>,
     read_rounds: Rounds,
@@ -74,7 +83,7 @@ impl<P: Platform> Replica<P> {
             raft,
             applied: watch::Sender::new(applied),
             state_time: Mutex::default(),
-            ineligible: AtomicBool::default(),
+            eligibility: Mutex::new(Eligibility::Eligible),
             leader_confirmed_ms: Mutex::default(),
             read_rounds: Rounds::default(),
             unknown_client_rounds: Rounds::default(),
@@ -147,9 +156,7 @@ impl<P: Platform> Replica<P> {
 
     /// The leader, if it and a majority of the voters are reachable.
     pub(crate) fn live_leader(&self) -> Option<NodeId> {
-        let voters = self.members.voters();
-        let reachable = voters.iter().filter(|node| self.peers.is_reachable(**node)).count();
-        self.leader().filter(|leader| reachable > voters.len() / 2 && self.peers.is_reachable(*leader))
+        self.leader().filter(|leader| self.peers.reaches_majority() && self.peers.is_reachable(*leader))
     }
 
     pub(crate) fn is_leader(&self) -> bool {
@@ -174,6 +181,10 @@ impl<P: Platform> Replica<P> {
         if entry.len() > limits::ENTRY_BYTES {
             let message = format!("an entry has at most {} bytes", limits::ENTRY_BYTES);
             return Err(Refusal::new(ErrorCode::TooLarge, message));
+        }
+        // Replication resets the followers' election timers, so writes would keep this leader from being replaced.
+        if *lock(&self.eligibility) == Eligibility::Replaceable {
+            return Err(self.no_quorum());
         }
         let written = P::timeout(COMMIT_TIMEOUT, self.raft.client_write(EntryBytes(entry))).await;
         match written.map_err(|_| self.no_quorum())? {
@@ -219,7 +230,7 @@ impl<P: Platform> Replica<P> {
     /// Raft's read index; `no_quorum` unless a majority confirms that this node leads.
     pub(crate) async fn read_index(&self) -> Result<u64, Refusal> {
         // Confirming leadership sends heartbeats, so reads would keep an ineligible leader from being replaced.
-        if self.ineligible.load(Ordering::Relaxed) {
+        if *lock(&self.eligibility) != Eligibility::Eligible {
             return Err(self.no_quorum());
         }
         let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| self.no_quorum())?;
@@ -321,8 +332,10 @@ impl<P: Platform> Replica<P> {
     }
 
     /// Enables or disables heartbeats and candidacy. Returns whether the setting changed.
-    pub(super) fn set_eligible(&self, eligible: bool) -> bool {
-        let changed = self.ineligible.swap(!eligible, Ordering::Relaxed) == eligible;
+    pub(super) fn set_eligibility(&self, eligibility: Eligibility) -> bool {
+        let before = std::mem::replace(&mut *lock(&self.eligibility), eligibility);
+        let eligible = eligibility == Eligibility::Eligible;
+        let changed = eligible != (before == Eligibility::Eligible);
         if changed {
             self.raft.runtime_config().heartbeat(eligible);
             self.raft.runtime_config().elect(eligible);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::NodeId;
@@ -23,6 +24,8 @@ const THRESHOLD: usize = 2;
 const PAUSE_MS: (u64, u64) = (300, 2_000);
 /// How long a bad store is there.
 const LONG: Duration = Duration::from_secs(4);
+/// Between two writes at a leader that must be replaced: less than an election timeout.
+const WRITE_INTERVAL: Duration = Duration::from_millis(150);
 /// Signatures that are asked for meanwhile.
 const SIGNATURES: usize = 10;
 
@@ -162,7 +165,7 @@ async fn restore_image(world: &Keyed) -> Result<(), String> {
 }
 
 /// An image of the leader starts while the original runs on. The original must stop leading, although its
-/// streams to the others stay open.
+/// streams to the others stay open and it keeps proposing entries.
 async fn clone_leader(world: &Keyed) -> Result<(), String> {
     let cluster = &world.cluster;
     let leader = cluster.leader()?;
@@ -170,10 +173,24 @@ async fn clone_leader(world: &Keyed) -> Result<(), String> {
     let image = cluster.image(leader)?;
     world.refresh(on, &world.key.core.key).await?;
     sleep(LONG).await;
-    cluster.dismiss(leader);
-    cluster.boot(leader, image).await?;
-    until_quarantined(cluster, leader, "the others to quarantine the leader").await?;
-    cluster.until("the others to elect a new leader", Cluster::is_well).await?;
+    let writes = cluster.served(leader, "the original to be replaced", |original| async move {
+        loop {
+            let _ = original.propose(&Payload::Tick, WRITE_INTERVAL).await;
+            sleep(WRITE_INTERVAL).await;
+        }
+    });
+    let election = async {
+        cluster.dismiss(leader);
+        cluster.boot(leader, image).await?;
+        until_quarantined(cluster, leader, "the others to quarantine the leader").await?;
+        cluster.until("the others to elect a new leader", Cluster::is_well).await
+    };
+    // `writes` is polled first, so it finds the original.
+    tokio::select! {
+        biased;
+        ended = writes => ended?,
+        elected = election => elected?,
+    }
     replace(world, leader, on).await
 }
 

@@ -249,6 +249,6 @@ async fn a_peer_that_lost_acknowledged_entries_is_quarantined() {
         let rpc = AppendEntriesRequest { vote: RaftVote::new_committed(term, 1), ..rpc };
         assert_eq!(passed(send(&mut peer_2, rpc).await), is_honest);
         assert_eq!(boots.quarantined(&[node(2)]).unwrap().is_empty(), is_honest);
-        assert_eq!(peer_2.network.elections.check_not_quarantined(node(2)).is_ok(), is_honest);
+        assert_eq!(peer_2.network.elections.check_not_rolled_back(node(2)).is_ok(), is_honest);
     }
 }
