@@ -9,7 +9,8 @@ use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Grant, KeyPolicy, Role, VersionSelector};
 
-use super::{Clients, Goal, TWO_ROUNDS, Who, Wish};
+use super::random::TWO_ROUNDS;
+use super::{Clients, Goal, Who, Wish};
 
 /// Longest stalenesses of keys, milliseconds.
 const STALENESS_MS: [u32; 5] = [limits::STALENESS_MIN_MS, limits::STALENESS_MS, limits::STALENESS_MS, 2_500, 8_000];

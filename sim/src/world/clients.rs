@@ -56,8 +56,7 @@ impl World {
     }
 
     fn ask_again(&mut self, ticket: u64) {
-        let calm = self.calm_since.is_some();
-        let Some((node, request)) = self.clients.ask_again(START_MS + self.now_ms, ticket, calm) else { return };
+        let Some((node, request)) = self.clients.ask_again(START_MS + self.now_ms, ticket) else { return };
         let Some(op) = self.clients.op(ticket) else { return };
         let (tries, patience_ms) = (op.tries, op.wish.goal.patience_ms());
         let question = Box::new((request, op.wish.messages.clone()));
@@ -70,32 +69,32 @@ impl World {
     /// An answer is missing or was no good: another node is asked, or it is given up.
     pub(super) fn again(&mut self, ticket: u64, tries: u32) -> Result<(), Violation> {
         let Some(op) = self.clients.op(ticket).filter(|op| op.open && op.tries == tries) else { return Ok(()) };
-        let goal = op.wish.goal;
+        let (goal, counted) = (op.wish.goal, op.counted_tries());
         let expired = START_MS + self.now_ms >= op.expires_ms;
         let enough = u32::try_from(self.clients.nodes()).unwrap_or(u32::MAX) + 2;
+        // This is decided for each try: a rotation or a reshare can give a key enough honest holders between two.
+        let may_give_up = self.calm_since.is_none() || (goal == Goal::Sign && !self.must_sign(op.wish.key)?);
+        let may_fail_now = may_give_up || (goal == Goal::Sign && self.clients.is_being_withdrawn(op.wish.key));
         let over = match goal {
-            Goal::Sign | Goal::Forbidden => op.tries >= TRIES && (op.calm_tries == 0 || op.calm_tries >= enough),
+            Goal::Sign | Goal::Forbidden => op.tries >= TRIES && (may_give_up || counted >= enough),
             Goal::Siege => op.tries >= SIEGE_TRIES || self.calm_since.is_some(),
             Goal::Register | Goal::Make | Goal::Change | Goal::Move => expired,
             Goal::ProveMakes | Goal::ProveSigns | Goal::ProveSilent => op.tries > enough,
         };
-        // A rotation or a reshare can give a key enough honest holders between two tries.
-        let key_may_refuse = goal == Goal::Sign && self.calm_since.is_some() && !self.must_sign(op.wish.key)?;
         if !over {
-            if key_may_refuse {
+            if may_fail_now {
                 self.clients.excuse(ticket);
             }
             self.ask_again(ticket);
             return Ok(());
         }
         let what = format!("`{}` (ticket {ticket}) was asked {} times", op.wish.action.name(), op.tries);
-        let calm_tries = op.calm_tries.min(op.tries.saturating_sub(op.excused_tries));
-        // Every node was asked once at least since faults are over, and one more time for luck.
-        let excused = calm_tries < enough || self.clients.may_fail(&op.wish) || goal == Goal::Forbidden;
+        // A failure counts only if every node was asked, and two were asked twice.
+        let excused = counted < enough || self.clients.may_fail(&op.wish) || goal == Goal::Forbidden;
         self.clients.close(ticket);
         match goal {
             Goal::ProveSigns | Goal::ProveMakes => Err(sign_answered::unanswered(&what)),
-            Goal::Sign if calm_tries >= enough && !key_may_refuse => Err(sign_answered::unanswered(&what)),
+            Goal::Sign if counted >= enough && !may_fail_now => Err(sign_answered::unanswered(&what)),
             Goal::Siege => {
                 self.ask_on(ticket);
                 Ok(())
