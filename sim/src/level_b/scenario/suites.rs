@@ -236,9 +236,10 @@ impl Keyed {
         cut();
         let is_final =
             |refusal: &Refusal| refusal.code == ErrorCode::PeerMisbehaved || refusal.details.contains_key("banned");
+        let is_behind = |node| self.cluster.core(node).map(|core| core.applied_index() < Some(self.cluster.applied()));
         let once = async || match self.ask(on, self.signing_request()).await? {
-            // A scheduled refresh has ended meanwhile, which a node that is cut off from the leader cannot learn.
-            Err(refusal) if refusal.code == ErrorCode::EpochChanged => {
+            // An entry was committed meanwhile, which a node that is cut off from the leader cannot fetch.
+            Err(refusal) if !is_final(&refusal) && (is_behind(on)? || is_behind(other)?) => {
                 self.cluster.network.heal();
                 self.cluster.settle().await?;
                 cut();
