@@ -7,6 +7,7 @@ use futures::stream::FuturesUnordered;
 use symbolon_protocol::error::{ErrorCode, Fault, STALE};
 use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
 use tokio::time::{Instant, sleep};
@@ -101,7 +102,7 @@ impl Client {
         for member in membership.members.values().filter(|member| member.role == MemberRole::Voter) {
             replies.push(ask(self.with_deadline(self.deadline() / 3), member.name.clone()));
         }
-        let (majority, mut votes) = (replies.len() / 2 + 1, Vec::new());
+        let (majority, mut votes) = (majority(replies.len()), Vec::new());
         while let Some(reply) = replies.next().await {
             let vote = reply.clone().map_err(|error| error.code());
             if vote.as_ref().is_err_and(|code| code.row().fault != Fault::Caller) {

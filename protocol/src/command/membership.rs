@@ -203,10 +203,16 @@ pub struct Link {
 }
 crate::wire_struct!(Link { request, place, heads });
 
+/// The smallest number that is more than half of `voters`.
+#[must_use]
+pub const fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
 /// Whether `some` is more than half of `voters`.
 #[must_use]
 pub const fn is_majority(some: usize, voters: usize) -> bool {
-    some > voters / 2
+    some >= majority(voters)
 }
 
 /// A signature over the head of a link. It is committed to the log so that every node has it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits::{CLOCK_PAUSE_MS, CLOCK_SETTLE_MS, CLOCK_STEP_MS};
+use symbolon_protocol::membership::is_majority;
 use symbolon_protocol::readiness::span;
 use symbolon_protocol::state::clock::ClockRecord;
 
@@ -67,7 +68,11 @@ fn evidence<P: Platform>(replica: &Replica<P>, jump: Jump) -> Result<Evidence, R
     let reports = voters.iter().filter_map(|node| replica.peers.last_report(*node));
     let agreeing = reports.filter(|report| report.status.time_ms.abs_diff(jump.wall_ms) <= CLOCK_STEP_MS).count();
     let confirmed_ms = ClockRecord::read(&replica.cx.tables()).or_stop(&replica.cx)?.confirmed_ms;
-    Ok(Evidence { state_ms: replica.clocks()?.state_ms, confirmed_ms, peers_agree: agreeing > voters.len() / 2 })
+    Ok(Evidence {
+        state_ms: replica.clocks()?.state_ms,
+        confirmed_ms,
+        peers_agree: is_majority(agreeing, voters.len()),
+    })
 }
 
 #[cfg(test)]

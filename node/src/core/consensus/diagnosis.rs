@@ -3,6 +3,7 @@
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::readiness::{CAUSE, span};
 
 use super::replica::Replica;
@@ -82,7 +83,7 @@ impl<P: Platform> Replica<P> {
     fn leaderless(&self, has_started: bool) -> Problem {
         let voters = self.members.voters();
         let down: Vec<NodeId> = voters.iter().copied().filter(|node| !self.peers.is_reachable(*node)).collect();
-        let (reachable, needed) = (voters.len() - down.len(), voters.len() / 2 + 1);
+        let (reachable, needed) = (voters.len() - down.len(), majority(voters.len()));
         if reachable < needed {
             let detail = format!(
                 "no majority of the voters answers: {reachable} reachable of {needed} needed, without {}",

@@ -9,6 +9,7 @@ use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 
 use super::members::Members;
@@ -44,7 +45,7 @@ enum Contact {
 /// clock would hold back state time.
 fn eligibility(others: &[Contact], voters_are_settled: bool) -> Eligibility {
     let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-    let majority = others.len().div_ceil(2) + 1;
+    let majority = majority(others.len() + 1);
     let (mut answering, mut accepting, mut ahead) = (1, 1, 0);
     for contact in others {
         answering += usize::from(!matches!(contact, Contact::Unreachable));
@@ -167,6 +168,18 @@ mod tests {
         };
         assert_eq!([after_report(2, u64::MAX), after_report(3, 1_024)], [Ok(()); 2]);
         assert_eq!(after_report(3, 1_025), Err(ErrorCode::NotFresh));
+    }
+
+    #[tokio::test]
+    async fn the_last_clock_reading_of_a_stopped_voter_is_ignored() {
+        let voter = voter(1).await;
+        let (replica, peers) = (&voter.0.consensus.replica, &voter.0.consensus.peers);
+        let at = openraft::async_runtime::Instant::now();
+        peers.record_report(node(2), StatusReport { status: replica.status(), at, ahead_ms: 3_600_000 });
+        let monitor = PeerMonitor::new(replica);
+        assert!(matches!(monitor.contact(node(2)), Contact::Unreachable));
+        peers.set_rejected_by(node(2), true);
+        assert!(matches!(monitor.contact(node(2)), Contact::Rejecting));
     }
 
     #[test]

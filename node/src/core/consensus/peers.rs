@@ -9,6 +9,7 @@ use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::{is_majority, majority};
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Wire, decode, encode};
 
@@ -90,7 +91,7 @@ impl<P: Platform> Peers<P> {
     /// Whether a majority of the voters is reachable, counting this node.
     pub(super) fn reaches_majority(&self) -> bool {
         let voters = self.members.voters();
-        voters.iter().filter(|node| self.is_reachable(**node)).count() > voters.len() / 2
+        is_majority(voters.iter().filter(|node| self.is_reachable(**node)).count(), voters.len())
     }
 
     /// Sends a call without awaiting the reply, for messages that are repeated until they take effect.
@@ -152,7 +153,7 @@ impl<P: Platform> Peers<P> {
         let mut applied =
             Vec::from_iter(voters.iter().filter_map(|node| Some(reports.get(node)?.status.applied_index)));
         applied.sort_unstable();
-        applied.into_iter().nth_back(voters.len() / 2)
+        applied.into_iter().nth_back(majority(voters.len()) - 1)
     }
 
     /// The index that a peer last reported as applied.

@@ -11,6 +11,7 @@ use symbolon_protocol::contribute::Clocks;
 use symbolon_protocol::entry::{Entry, Payload};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
 use symbolon_protocol::state::records;
@@ -208,7 +209,7 @@ impl<P: Platform> Replica<P> {
         let voters = self.members.voters();
         let down: Vec<String> =
             voters.iter().filter(|id| !self.peers.is_reachable(**id)).map(|id| self.members.name_of(*id)).collect();
-        let needed = voters.len() / 2 + 1;
+        let needed = majority(voters.len());
         let reachable = voters.len() - down.len();
         let message = match self.live_leader() {
             Some(_) => self.cannot_commit().to_cause().to_string(),
