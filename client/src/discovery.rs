@@ -59,7 +59,15 @@ impl Client {
     pub(crate) async fn follow_at_unknown_nodes(&self) {
         let links = self.links();
         let unknown = links.iter().filter(|link| link.has_unknown_identity());
-        let unknown = Vec::from_iter(unknown.filter_map(|link| Link::to_anybody(link.address().to_owned()).ok()));
-        futures::future::join_all(unknown.iter().map(|link| self.follow_at(link, PROBE_TIMEOUT))).await;
+        futures::future::join_all(unknown.map(|link| self.follow_at_unknown_node(link))).await;
+    }
+
+    async fn follow_at_unknown_node(&self, link: &Link) {
+        let Ok(probe) = Link::to_anybody(link.address().to_owned()) else { return };
+        let _ = self.follow_at(&probe, PROBE_TIMEOUT).await;
+        // Otherwise every unanswered round would wait for an endpoint that is down a second time.
+        if !probe.has_connected() {
+            link.forget_unknown_identity();
+        }
     }
 }

@@ -184,6 +184,11 @@ impl Link {
         self.connection.rejected_identity.load(Ordering::Relaxed)
     }
 
+    /// Forgets a rejected identity, until the endpoint presents one again.
+    pub(crate) fn forget_unknown_identity(&self) {
+        self.connection.rejected_identity.store(false, Ordering::Relaxed);
+    }
+
     /// Fails if the link is pinned and another member may have answered since `earlier` was taken.
     pub(crate) fn check_responder(&self, earlier: Responder, trust: &Trust) -> Result<(), Refusal> {
         if self.pinned.is_some_and(|expected| self.responder().may_differ(expected, earlier)) {
@@ -271,9 +276,14 @@ impl Link {
         }
     }
 
+    /// Whether an accepted identity has ever completed a TLS handshake here.
+    pub(crate) fn has_connected(&self) -> bool {
+        self.responder().key.is_some()
+    }
+
     /// Whether a member has proved its identity here, and no attempt has failed since the last answer.
     pub(crate) fn is_working(&self) -> bool {
-        self.responder().key.is_some() && self.failed_at().is_none()
+        self.has_connected() && self.failed_at().is_none()
     }
 
     /// The node's unverified word on the state version, or 0.

@@ -9,7 +9,7 @@ use symbolon_protocol::id::{KeyId, RequestId};
 use symbolon_protocol::identity::{Identity, Signature};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{ClassRules, KeyClass, RequestBody};
+use symbolon_protocol::request::{Action, ClassRules, KeyClass, RequestBody, VersionSelector};
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::convert::STATUS_MESSAGE_BYTES;
@@ -22,7 +22,7 @@ use symbolon_rpc::v1::{
     ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
     SignCall, SignReply, StatusReply,
 };
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
@@ -30,7 +30,7 @@ use tonic::{Code, Request, Response, Status};
 use super::*;
 use crate::client::Config;
 use crate::lock;
-use crate::trust::tests::{genesis, name, verified};
+use crate::trust::tests::{first_link, genesis, name, node, verified};
 use crate::verify::tests::signed;
 
 /// Long enough for whatever a busy machine does.
@@ -262,6 +262,50 @@ async fn an_unknown_node_is_not_asked_while_a_member_answers() {
     let (client, _) = client(&[&unknown, &member]).await;
     assert_eq!(client.suspend_key(&name("release"), None).await.unwrap_err().code(), ErrorCode::WrongState);
     assert_eq!((member.ids().len(), unknown.member_lists.load(Ordering::SeqCst)), (3, 0));
+}
+
+#[tokio::test]
+async fn an_unknown_node_is_asked_only_while_it_accepts_connections() {
+    let unknown = Node::start(9, Script::default()).await;
+    // This endpoint forwards two connections to the unknown node, and closes the later ones.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = Node { address: listener.local_addr().unwrap().to_string(), ..unknown.clone() };
+    tokio::spawn(async move {
+        for _ in 0..2 {
+            let (mut front, _) = listener.accept().await.unwrap();
+            let mut back = TcpStream::connect(&unknown.address).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut front, &mut back).await });
+        }
+        while listener.accept().await.is_ok() {}
+    });
+
+    let (client, _) = client(&[&proxy]).await;
+    let link = Arc::clone(&client.links()[0]);
+    link.identify(&genesis().cluster_id(), PATIENCE).await;
+    client.follow_at_unknown_nodes().await;
+    assert_eq!((proxy.member_lists.load(Ordering::SeqCst), link.has_unknown_identity()), (1, true));
+    client.follow_at_unknown_nodes().await;
+    assert_eq!((proxy.member_lists.load(Ordering::SeqCst), link.has_unknown_identity()), (1, false));
+}
+
+#[tokio::test]
+async fn a_call_uses_the_membership_that_a_concurrent_call_found() {
+    let moved = Node::start(1, Script { key: Some(release()), ..Script::default() }).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let closing = Node { address: listener.local_addr().unwrap().to_string(), ..moved.clone() };
+    let (client, _) = client(&[&closing]).await;
+    let action = Action::MoveMember { id: node(1), peer_address: "node1:1".to_owned(), client_address: moved.address };
+    let (_, request) = client.sign_request("raw", action.into(), (None, VersionSelector::All), Vec::new()).unwrap();
+
+    // The new address becomes known while the call waits at the old one.
+    let concurrent = client.starting_at(0);
+    tokio::spawn(async move {
+        while let Ok(_connection) = listener.accept().await {
+            concurrent.trust().follow(vec![first_link(request.clone())]).unwrap();
+            concurrent.add_links();
+        }
+    });
+    assert!(client.show_key(&name("release")).await.unwrap().current().is_some());
 }
 
 #[tokio::test]

@@ -1,8 +1,11 @@
 //! Certificates made by hand, good ones and bad ones.
 
+use symbolon_protocol::certificate::Activation;
+use symbolon_protocol::history::Head;
 use symbolon_protocol::id::Epoch;
 use symbolon_protocol::identity::Domain;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::state::view::SharesView;
 use symbolon_protocol::wire::encode;
 
@@ -10,8 +13,8 @@ use super::*;
 
 mod made;
 
-use made::{core, identity, node, view, voted};
-pub(crate) use made::{genesis, name};
+use made::{core, identity, view, voted};
+pub(crate) use made::{genesis, name, node};
 
 fn good(key: &str, signer: u8) -> KeyCertificate {
     voted(core(key, signer), identity)
@@ -47,6 +50,17 @@ pub(crate) fn renewed(epoch: u32) -> KeyView {
         });
     }
     view
+}
+
+/// The first link of the membership chain, for an administrator's request.
+pub(crate) fn first_link(request: SignedRequest) -> SignedLink {
+    let cluster = genesis().cluster_id();
+    let verified = request.verify(&cluster).unwrap();
+    let next = trust().membership().after(&verified.body().action).unwrap().unwrap();
+    let (entry, writes) = (Digest::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+    let head = Head { membership: 1, ..made::first_head(entry, &next.outcome(&verified), writes) };
+    let heads = made::signed(&cluster, &head, identity);
+    SignedLink { request, place: Activation { entry, writes, path: Vec::new(), head }, heads }
 }
 
 fn trust() -> Trust {
