@@ -64,6 +64,26 @@ fn a_node_is_drained_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_refused_removal_lists_five_keys() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    let listed = |option| {
+        let refused = cli.refused(5, "still_needed", &["member", "remove", "node3", option]).error();
+        refused["details"]["keys"].clone()
+    };
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    for key in keys {
+        cli.ok(&["key", "create", key, "--threshold", "3"]);
+    }
+    assert_eq!(listed("--lost"), serde_json::json!(keys[..5]));
+
+    for key in keys {
+        cli.ok(&["key", "revoke", key, "--reason", "retired"]);
+    }
+    assert_eq!(listed("--drain"), serde_json::json!(keys.map(|key| format!("{key} version 1 (revoked)"))[..5]));
+}
+
+#[test]
 fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli().clone();
