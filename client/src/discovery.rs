@@ -1,6 +1,6 @@
 //! Following the membership chain. Its links are signed, so any endpoint may supply them. The known version never goes back.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::limits;
@@ -64,10 +64,11 @@ impl Client {
 
     async fn follow_at_unknown_node(&self, link: &Link) {
         let Ok(probe) = Link::to_anybody(link.address().to_owned()) else { return };
+        let started = Instant::now();
         let _ = self.follow_at(&probe, PROBE_TIMEOUT).await;
         // Otherwise every unanswered round would wait for an endpoint that is down a second time.
         if !probe.has_connected() {
-            link.forget_unknown_identity();
+            link.forget_unknown_identity(started);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One endpoint: its connection, the identity behind it, and the version handshake.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -62,8 +62,8 @@ struct Connection {
     stub: Stub,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
     responder: Arc<Mutex<Responder>>,
-    /// Whether the last certificate that the endpoint presented was rejected for its identity.
-    rejected_identity: Arc<AtomicBool>,
+    /// When the endpoint presented its last certificate, if that was rejected for its identity.
+    rejected_at: Arc<Mutex<Option<Instant>>>,
     /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
     ahead_ms: Mutex<Option<i64>>,
     /// The state version that the node reported in the handshake; 0 if none.
@@ -107,11 +107,11 @@ impl Link {
         }
         let responder = Arc::new(Mutex::new(Responder::default()));
         let seen = Arc::clone(&responder);
-        let rejected_identity = Arc::new(AtomicBool::new(false));
-        let rejected = Arc::clone(&rejected_identity);
+        let rejected_at = Arc::new(Mutex::new(None));
+        let rejected = Arc::clone(&rejected_at);
         let verify = move |key: &PublicKey| {
             let is_allowed = may_answer(key);
-            rejected.store(!is_allowed, Ordering::Relaxed);
+            *lock(&rejected) = (!is_allowed).then(Instant::now);
             is_allowed
         };
         let config =
@@ -124,7 +124,7 @@ impl Link {
             stub,
             pipeline: Mutex::new(None),
             responder,
-            rejected_identity,
+            rejected_at,
             ahead_ms: Mutex::new(None),
             state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
@@ -181,12 +181,12 @@ impl Link {
 
     /// Whether the endpoint last presented an identity that this link does not accept.
     pub(crate) fn has_unknown_identity(&self) -> bool {
-        self.connection.rejected_identity.load(Ordering::Relaxed)
+        lock(&self.connection.rejected_at).is_some()
     }
 
-    /// Forgets a rejected identity, until the endpoint presents one again.
-    pub(crate) fn forget_unknown_identity(&self) {
-        self.connection.rejected_identity.store(false, Ordering::Relaxed);
+    /// Forgets an identity that was rejected before this time. A concurrent call may still need a later one.
+    pub(crate) fn forget_unknown_identity(&self, before: Instant) {
+        lock(&self.connection.rejected_at).take_if(|at| *at < before);
     }
 
     /// Fails if the link is pinned and another member may have answered since `earlier` was taken.

@@ -280,8 +280,10 @@ async fn an_unknown_node_is_asked_only_while_it_accepts_connections() {
     });
 
     let (client, _) = client(&[&proxy]).await;
-    let link = Arc::clone(&client.links()[0]);
+    let (link, earlier) = (client.links().first().cloned().unwrap(), Instant::now());
     link.identify(&genesis().cluster_id(), PATIENCE).await;
+    link.forget_unknown_identity(earlier);
+    assert!(link.has_unknown_identity(), "a probe that began earlier must not erase the rejection");
     client.follow_at_unknown_nodes().await;
     assert_eq!((proxy.member_lists.load(Ordering::SeqCst), link.has_unknown_identity()), (1, true));
     client.follow_at_unknown_nodes().await;
