@@ -17,6 +17,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::is_majority;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
@@ -157,7 +158,7 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
         let head = snapshot.head().map_err(failed)?;
         let signatures = self.network.snapshots.signatures(index).map_err(failed)?;
         let voters = self.network.snapshots.voters_at(head.membership).map_err(failed)?;
-        if signatures.len() <= voters.unwrap_or(self.network.voters) / 2 {
+        if !is_majority(signatures.len(), voters.unwrap_or(self.network.voters)) {
             return Err(failed(format!("checkpoint {index} is not signed by a majority yet")));
         }
         let meta = Bytes(pack(&(vote, snapshot.clone())).map_err(failed)?);

@@ -1,5 +1,7 @@
 //! Measured round trips, against the configured limit and the keys' staleness.
 
+use symbolon_protocol::membership::majority;
+
 use super::vitals::Vitals;
 use crate::core::conditions::{Condition, Problem};
 
@@ -17,7 +19,7 @@ pub(super) fn problem(vitals: &Vitals) -> Option<Problem> {
     let mut voters: Vec<u64> =
         voters.filter_map(|peer| peer.round_trip_ms).chain(vitals.is_voter.then_some(0)).collect();
     voters.sort_unstable();
-    let majority = voters.get(vitals.voters / 2).copied().unwrap_or(0);
+    let majority = voters.get(majority(vitals.voters) - 1).copied().unwrap_or(0);
 
     // A lease is renewed every third of its length, so the reply has the other two thirds to arrive.
     let short = vitals.lease.staleness_ms.filter(|staleness| majority > staleness / 3 * 2);
