@@ -43,7 +43,7 @@ enum Contact {
 
 /// A node cannot lead if it reaches too few voters, if too many would reject its timestamps as future, or if its slow
 /// clock would hold back state time.
-fn eligibility(others: &[Contact], voters_are_settled: bool) -> Eligibility {
+fn eligibility(others: &[Contact]) -> Eligibility {
     let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let majority = majority(others.len() + 1);
     let (mut answering, mut accepting, mut ahead) = (1, 1, 0);
@@ -57,8 +57,7 @@ fn eligibility(others: &[Contact], voters_are_settled: bool) -> Eligibility {
     if accepting >= majority && ahead < majority {
         return Eligibility::Eligible;
     }
-    // Until a change of voters is complete, the only eligible node may be one that Raft cannot elect yet.
-    if answering >= majority && voters_are_settled { Eligibility::Replaceable } else { Eligibility::Ineligible }
+    if answering >= majority { Eligibility::Replaceable } else { Eligibility::Ineligible }
 }
 
 /// Runs one polling task for each peer.
@@ -133,7 +132,7 @@ impl<P: Platform> PeerMonitor<P> {
             return;
         }
         let others = Vec::from_iter(voters.iter().filter(|node| **node != me).map(|node| self.contact(*node)));
-        let eligibility = eligibility(&others, self.members.current().sets.is_settled());
+        let eligibility = eligibility(&others);
         let eligible = eligibility == Eligibility::Eligible;
         let was_eligible = self.was_eligible.fetch_or(eligible, Ordering::Relaxed);
         match (self.replica.set_eligibility(eligibility), eligible) {
@@ -199,9 +198,7 @@ mod tests {
             (&[good, Unreachable, Unreachable], Ineligible),
             (&[good, good, slow, Unreachable], Eligible),
         ] {
-            assert_eq!(eligibility(others, true), expected, "{others:?}");
-            let unsettled = if expected == Eligible { Eligible } else { Ineligible };
-            assert_eq!(eligibility(others, false), unsettled, "{others:?}");
+            assert_eq!(eligibility(others), expected, "{others:?}");
         }
     }
 

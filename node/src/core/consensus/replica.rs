@@ -14,6 +14,7 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{PeerStatus, WorkAnswer, WorkCall};
+use symbolon_protocol::state::members::VoterSets;
 use symbolon_protocol::state::records;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_protocol::{limits, state};
@@ -46,8 +47,15 @@ pub(super) enum Eligibility {
     Eligible,
     /// Too few voters are reachable, accept this node or agree with its clock.
     Ineligible,
-    /// Ineligible, while a majority answers and could elect another leader.
+    /// Ineligible, while a majority answers and may be able to elect another leader.
     Replaceable,
+}
+
+impl Eligibility {
+    /// Until a change of voters is complete, the only eligible node may be one that Raft cannot elect yet.
+    fn refuses_proposals(self, voters: &VoterSets) -> bool {
+        self == Self::Replaceable && voters.is_settled()
+    }
 }
 
 /// The Raft instance and the progress of its state machine.
@@ -164,6 +172,12 @@ impl<P: Platform> Replica<P> {
         self.leader() == Some(self.cx.me)
     }
 
+    /// Whether this node, if it leads, refuses proposals so that another is elected.
+    pub(super) fn would_step_aside(&self) -> bool {
+        let membership = self.members.current();
+        lock(&self.eligibility).refuses_proposals(&membership.sets)
+    }
+
     /// Commits a payload through the current leader and waits until this node has applied it; `no_quorum` on timeout.
     ///
     /// A leader change may commit the payload twice: requests and votes are idempotent. A refusal by the state machine
@@ -184,7 +198,7 @@ impl<P: Platform> Replica<P> {
             return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
         // Replication resets the followers' election timers, so writes would keep this leader from being replaced.
-        if *lock(&self.eligibility) == Eligibility::Replaceable {
+        if self.would_step_aside() {
             return Err(self.no_quorum());
         }
         let written = P::timeout(COMMIT_TIMEOUT, self.raft.client_write(EntryBytes(entry))).await;
@@ -395,7 +409,16 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::core::testing::voter;
+    use crate::core::testing::{genesis, voter};
+
+    #[test]
+    fn a_replaceable_leader_refuses_proposals_except_during_a_change_of_voters() {
+        let [settled, changing] = [1, 2].map(|count| VoterSets { sets: vec![genesis().members; count] });
+        assert!(Eligibility::Replaceable.refuses_proposals(&settled));
+        assert!(!Eligibility::Replaceable.refuses_proposals(&changing));
+        assert!(!Eligibility::Ineligible.refuses_proposals(&settled));
+        assert!(!Eligibility::Eligible.refuses_proposals(&settled));
+    }
 
     #[tokio::test]
     async fn only_so_many_unknown_clients_wait_for_a_catch_up() {
