@@ -70,9 +70,10 @@ impl<P: Platform> Replica<P> {
     /// The cause for a leader that is reachable but does not get its leadership confirmed.
     pub(crate) fn cannot_commit(&self) -> Problem {
         let leader = self.leader().map_or_else(|| "the leader".to_owned(), |node| self.members.name_of(node));
-        if self.is_leader() && self.would_step_aside() {
+        if self.is_leader() && !self.is_eligible() {
             let detail = format!("{leader} is stepping aside: too few voters accept it or agree with its clock");
-            return Problem::new(Condition::CannotCommit, detail);
+            let advice = "check clocks and quarantines with `symbolon doctor`".to_owned();
+            return Problem { advice, ..Problem::new(Condition::CannotCommit, detail) };
         }
         let measured = self.members.voters().into_iter().filter_map(|node| self.cx.round_trips.of(node)).max();
         let detail = format!(

@@ -113,6 +113,8 @@ impl<P: Platform> PeerMonitor<P> {
             self.update_eligibility();
             P::sleep(POLL_INTERVAL).await;
         }
+        // This may have been the last peer, and only polls update the eligibility.
+        self.update_eligibility();
     }
 
     fn contact(&self, node: NodeId) -> Contact {
@@ -179,6 +181,15 @@ mod tests {
         assert!(matches!(monitor.contact(node(2)), Contact::Unreachable));
         peers.set_rejected_by(node(2), true);
         assert!(matches!(monitor.contact(node(2)), Contact::Rejecting));
+    }
+
+    #[tokio::test]
+    async fn eligibility_is_updated_when_a_peer_is_no_longer_watched() {
+        let voter = voter(1).await;
+        let replica = &voter.0.consensus.replica;
+        replica.set_eligibility(Eligibility::Eligible);
+        PeerMonitor::new(replica).poll(node(2)).await;
+        assert!(!replica.is_eligible());
     }
 
     #[test]

@@ -172,10 +172,8 @@ impl<P: Platform> Replica<P> {
         self.leader() == Some(self.cx.me)
     }
 
-    /// Whether this node, if it leads, refuses proposals so that another is elected.
-    pub(super) fn would_step_aside(&self) -> bool {
-        let membership = self.members.current();
-        lock(&self.eligibility).refuses_proposals(&membership.sets)
+    pub(super) fn is_eligible(&self) -> bool {
+        *lock(&self.eligibility) == Eligibility::Eligible
     }
 
     /// Commits a payload through the current leader and waits until this node has applied it; `no_quorum` on timeout.
@@ -197,8 +195,9 @@ impl<P: Platform> Replica<P> {
             let message = format!("an entry has at most {} bytes", limits::ENTRY_BYTES);
             return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
+        let membership = self.members.current();
         // Replication resets the followers' election timers, so writes would keep this leader from being replaced.
-        if self.would_step_aside() {
+        if lock(&self.eligibility).refuses_proposals(&membership.sets) {
             return Err(self.no_quorum());
         }
         let written = P::timeout(COMMIT_TIMEOUT, self.raft.client_write(EntryBytes(entry))).await;
@@ -245,7 +244,7 @@ impl<P: Platform> Replica<P> {
     /// Raft's read index; `no_quorum` unless a majority confirms that this node leads.
     pub(crate) async fn read_index(&self) -> Result<u64, Refusal> {
         // Confirming leadership sends heartbeats, so reads would keep an ineligible leader from being replaced.
-        if *lock(&self.eligibility) != Eligibility::Eligible {
+        if !self.is_eligible() {
             return Err(self.no_quorum());
         }
         let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| self.no_quorum())?;
