@@ -30,6 +30,7 @@ use tonic::{Code, Request, Response, Status};
 use super::*;
 use crate::client::Config;
 use crate::lock;
+use crate::rpc::ShowKey;
 use crate::trust::tests::{first_link, genesis, name, node, verified};
 use crate::verify::tests::signed;
 
@@ -292,7 +293,7 @@ async fn an_unknown_node_is_asked_only_while_it_accepts_connections() {
 
 #[tokio::test]
 async fn a_call_uses_the_membership_that_a_concurrent_call_found() {
-    let moved = Node::start(1, Script { key: Some(release()), ..Script::default() }).await;
+    let moved = Node::start(1, Script::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closing = Node { address: listener.local_addr().unwrap().to_string(), ..moved.clone() };
     let (client, _) = client(&[&closing]).await;
@@ -307,7 +308,7 @@ async fn a_call_uses_the_membership_that_a_concurrent_call_found() {
             concurrent.add_links();
         }
     });
-    assert!(client.show_key(&name("release")).await.unwrap().current().is_some());
+    assert_eq!(client.call(ShowKey(Call::default()), |reply| Ok(reply.index)).await, Ok(3));
 }
 
 #[tokio::test]
