@@ -46,6 +46,12 @@ impl Ledger {
     pub(crate) fn is_burnt(&self) -> bool {
         self.state().is_burnt
     }
+
+    /// Blocks every other use of the ledger until the result is dropped, so that a test can stop a thread there.
+    #[cfg(test)]
+    pub(crate) fn freeze(&self) -> impl Sized {
+        self.state()
+    }
 }
 
 impl Drop for Ticket<'_> {

@@ -89,7 +89,7 @@ type AfterRound1<C> = (UniqueKeep1to2<C>, BTreeMap<PartyIndex, KeepPhase1to2<C>>
 type AfterRound2<C> = (UniqueKeep2to3<C>, BTreeMap<PartyIndex, KeepPhase2to3<C>>);
 
 /// Not `Debug`: `Party` would print the share.
-struct Signer<C: Arithmetic> {
+pub(crate) struct Signer<C: Arithmetic> {
     party: Party<C>,
     /// The other signers, with their positions among all signers.
     others: BTreeMap<Node, (PartyIndex, Arc<Setup>)>,
@@ -99,7 +99,7 @@ struct Signer<C: Arithmetic> {
 
 impl<C: Arithmetic> Signer<C> {
     /// The crate numbers parties with one byte, so it gets the signers' positions, and a share that is rescaled to those.
-    fn new(
+    pub(crate) fn new(
         share: &Share<'_>,
         setups: BTreeMap<Node, Arc<Setup>>,
         execution: &[u8; 32],
@@ -210,7 +210,7 @@ impl<C: Arithmetic> Signer<C> {
     }
 
     /// Runs a phase for each digest under the [ledgers](crate::ledger) of the set-ups, and burns that of a cheater.
-    fn guarded<T>(
+    pub(crate) fn guarded<T>(
         &self,
         phases: impl Iterator<Item = Result<T, dkls23_core::protocols::Abort>>,
     ) -> Result<Vec<T>, Abort> {

@@ -1,9 +1,10 @@
 //! Whole set-ups and signatures in one thread, with every field of every message corrupted in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 
 use dkls23_core::protocols::signing::{TransmitPhase1to2, TransmitPhase2to3};
+use dkls23_core::protocols::{AbortReason, PartyIndex};
 use k256::Secp256k1;
 use k256::ecdsa::signature::hazmat::PrehashVerifier as _;
 use p256::NistP256;
@@ -12,7 +13,7 @@ use p256::elliptic_curve::group::{Curve as _, Group as _, GroupEncoding as _};
 use serde_json::Value;
 
 use super::setup::OfferMessage;
-use super::signing::SignatureShare;
+use super::signing::{SignatureShare, Signer};
 use super::*;
 
 type Setups = BTreeMap<Node, BTreeMap<Node, Arc<Setup>>>;
@@ -47,11 +48,13 @@ impl Key {
         Self { curve, public_key, shares }
     }
 
+    fn share(&self, holder: Node) -> Share<'_> {
+        Share { curve: self.curve, public_key: &self.public_key, label: b"key", holder, secret: &self.shares[&holder] }
+    }
+
     fn start(&self, me: Node, signers: &[Node], setups: &Setups, digests: &[[u8; 32]]) -> Result<Progress, Abort> {
-        let (curve, public_key, secret) = (self.curve, &self.public_key, &self.shares[&me]);
         let own = setups[&me].clone().into_iter().filter(|(node, _)| signers.contains(node)).collect();
-        let started =
-            Signing::start(&Share { curve, public_key, label: b"key", holder: me, secret }, own, &[2; 32], digests);
+        let started = Signing::start(&self.share(me), own, &[2; 32], digests);
         started.map(|(signing, messages)| Progress::Round(signing, messages))
     }
 
@@ -318,4 +321,72 @@ fn a_burnt_set_up_stops_its_sessions_and_no_others() {
         }
     });
     assert_eq!((&outcomes[&2], burnt(&setups)), (&Err(Abort::Rejected(Some(1), Check::Routing)), Vec::new()));
+}
+
+/// A seed that the public id or the execution determined would leave each public share unmasked.
+#[test]
+fn a_public_share_is_masked_by_a_secret_seed() {
+    let nodes = [1, 2];
+    let key = Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes);
+    let [setups, others] = [(); 2].map(|()| set_up(Curve::Secp256k1, &nodes));
+    let seed = |setups: &Setups| *setups[&1][&2].zero_seed;
+    assert_eq!(seed(&setups), *setups[&2][&1].zero_seed);
+    assert!(seed(&setups) != seed(&others) && seed(&setups) != setups[&1][&2].id());
+
+    let public_share = |zero_seed: [u8; 32]| {
+        let mut setups = revived(&setups);
+        for setup in setups.values_mut().flat_map(BTreeMap::values_mut) {
+            *Arc::get_mut(setup).unwrap().zero_seed = zero_seed;
+        }
+        let mut announced = None;
+        let outcomes = key.sign((&nodes, &setups), &[DIGEST], |round, (from, _), message| {
+            if (round, from) == (2, 1) {
+                announced = Some(decode::<Vec<TransmitPhase2to3<Secp256k1>>>(1, message).unwrap()[0].public_share);
+            }
+        });
+        assert!(outcomes[&1].is_ok());
+        announced.unwrap()
+    };
+    assert_eq!(public_share(seed(&setups)), public_share(seed(&setups)));
+    assert_ne!(public_share(seed(&setups)), public_share(seed(&others)));
+}
+
+#[test]
+fn a_set_up_is_burnt_before_the_next_check_begins_and_voids_those_that_run() {
+    let nodes = [1, 2, 3];
+    let key = Key::deal::<Secp256k1>(Curve::Secp256k1, 3, &nodes);
+    let fresh = set_up(Curve::Secp256k1, &nodes);
+    let signer =
+        |setups: &Setups| Signer::<Secp256k1>::new(&key.share(2), setups[&2].clone(), &[2; 32], &[DIGEST]).unwrap();
+
+    // Another session catches node 1 while this check, which passes, is running.
+    let setups = revived(&fresh);
+    let passes = std::iter::once_with(|| {
+        setups[&2][&1].burn();
+        Ok(())
+    });
+    assert_eq!(signer(&setups).guarded(passes), Err(Abort::Burnt(1)));
+
+    // The fourth check fails. Its thread is stopped after it has left its place to a fifth.
+    let setups = revived(&fresh);
+    let [of_cheater, of_other] = [1, 3].map(|node| &setups[&2][&node].ledger);
+    let _running = [(); 3].map(|()| of_cheater.begin().unwrap());
+    let in_step = Barrier::new(2);
+    let fails = std::iter::once_with(|| {
+        in_step.wait();
+        in_step.wait();
+        let [cheater, me] = [1, 2].map(|position| PartyIndex::new(position).unwrap());
+        let reason = AbortReason::MultiplicationVerificationFailed { counterparty: cheater, detail: String::new() };
+        Err::<(), _>(dkls23_core::protocols::Abort::ban(me, cheater, reason))
+    });
+    std::thread::scope(|scope| {
+        let fourth = scope.spawn(|| signer(&setups).guarded(fails));
+        in_step.wait();
+        let frozen = of_other.freeze();
+        in_step.wait();
+        let has_fifth_begun = of_cheater.begin().is_some();
+        drop(frozen);
+        assert!(!has_fifth_begun);
+        assert_eq!(fourth.join().unwrap(), Err(Abort::Cheated(1, Check::Multiplication)));
+    });
 }

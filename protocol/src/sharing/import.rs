@@ -140,3 +140,30 @@ impl Ceremony {
         self.base.is_none() && self.key.origin_of(self.version) == KeyOrigin::Imported
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::crypto::group::Ed25519;
+    use crate::crypto::group::testing::{generation, nodes};
+
+    /// Were the other coefficients computable from public values, one share would give the key.
+    #[test]
+    fn the_polynomial_is_seeded_with_the_private_key() {
+        let ceremony = generation::<Ed25519>(nodes(&[1, 2, 3]), 2);
+        let sealing = OpeningKey::from_seed(&[1; 32]).public();
+        let holders = Vec::from_iter(ceremony.roster.iter().map(|node| (*node, &sealing)));
+        let slopes = [[7; 32], [8; 32]].map(|scalar| {
+            let key = WholeKey::new(KeySuite::Ed25519, &scalar).unwrap();
+            let delivery = key.deal(&ceremony, &holders, &mut ChaCha20Rng::seed_from_u64(1)).unwrap().remove(0);
+
+            let seed = tagged_hash("symbolon/import/polynomial/v1", &[scalar, *ceremony.digest().as_bytes()].concat());
+            let coefficients = &mut ChaCha20Rng::from_seed(*seed.as_bytes());
+            let specified = bridge::deal::<Ed25519>(&key.secret, ceremony.threshold, &ceremony.roster, coefficients);
+            assert_eq!(delivery.commitments, specified.unwrap().commitments);
+            delivery.commitments.last().copied()
+        });
+        assert_ne!(slopes.first(), slopes.last());
+    }
+}

@@ -147,6 +147,34 @@ fn a_dealing_has_fresh_masks_of_full_length() {
     assert!(offset.times(-1).plus(shared.shares[&node(1)].integer().unwrap()).bits() > 2048 + 280, "the offset's mask");
 }
 
+/// Were a coefficient zero, short or repeated, fewer than t shares could sign.
+#[test]
+fn every_coefficient_is_a_fresh_mask_of_full_length() {
+    let roster = [1, 2, 3, 4, 5];
+    for threshold in 3..=5 {
+        let shared = Shared::import(0, &roster, threshold);
+        let ceremony = shared.attempt(&roster, threshold);
+        let [first, second] = [1, 2].map(|seed| {
+            Vss::of(&ceremony, &shared.core).deal(&shared.shares[&node(1)], &ceremony.roster, &mut rng(seed)).unwrap()
+        });
+        for shares in [&shared.shares, &first.subshares] {
+            // The difference of order t-1 is (t-1)! times the leading coefficient.
+            let mut values =
+                Vec::from_iter(shares.values().take(threshold).map(|share| share.integer().unwrap().times(1)));
+            while values.len() > 1 {
+                values = values.windows(2).map(|pair| pair[0].times(-1).plus(&pair[1])).collect();
+            }
+            assert!(values[0].bits() > 2048 + 240, "the degree is below {}", threshold - 1);
+        }
+        let dealt = [first, second].map(|dealing| from_words::<RsaDealing>(&dealing.commitments).unwrap().commitments);
+        let mut commitments = [dealt.concat(), shared.core.rsa_sharing().unwrap().commitments].concat();
+        let count = commitments.len();
+        commitments.sort_by(|one, other| one.0.cmp(&other.0));
+        commitments.dedup();
+        assert_eq!((commitments.len(), count), (3 * threshold - 1, 3 * threshold - 1));
+    }
+}
+
 #[test]
 fn a_holder_accepts_no_false_dealing() {
     let shared = Shared::import(0, &[1, 2, 3], 2);

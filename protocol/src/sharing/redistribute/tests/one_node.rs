@@ -182,6 +182,42 @@ fn subshares_may_come_before_their_commitments_and_the_first_counts() {
     assert_eq!(word(&said(&effects)), Some((vec![2], vec![3])));
 }
 
+/// The log admits such a dealing, and its subshares lie on its polynomial. Only the holders can tell that it splits no share.
+#[test]
+fn an_rsa_dealer_with_a_false_offset_is_accused() {
+    use crate::sharing::rsa::tests::Shared;
+    use crate::sharing::vss::Vss;
+
+    for (split, expected) in [(2, (vec![2], vec![])), (3, (vec![], vec![2]))] {
+        let Shared { core, shares } = Shared::import(0, &[1, 2, 3], 2);
+        let key = Key { core, shares };
+        let ceremony = key.refresh();
+        let mut rng = ChaCha20Rng::seed_from_u64(1);
+        let vss = Vss::of(&ceremony, &key.core);
+        let dealing = vss.deal(&key.shares[&node(split)], &ceremony.roster, &mut rng).unwrap();
+        let subshare = &dealing.subshares[&node(1)];
+        assert!(vss.fits(&dealing.commitments, (node(1), subshare)));
+
+        let digest = ceremony.digest();
+        let bound = commitments_digest(&digest, node(2), &dealing.commitments);
+        let message =
+            SubshareMessage::sign(&ceremony.cluster, digest, node(2), node(1), bound, subshare, &identity(node(2)));
+        let vote = dealt(&ceremony, 2, dealing.commitments.clone());
+        let start = Start {
+            ceremony: ceremony.clone(),
+            base: key.core.clone(),
+            me: node(1),
+            keys: keys(),
+            own: OwnVotes::default(),
+            share: None,
+        };
+        let machine = begin(start, &mut rng).unwrap().0;
+        let bench = Bench { log: Log::new(key, ceremony), machine, polys: BTreeMap::new(), rng };
+        let (bench, ..) = bench.order(&[vote]).0.input(Input::Message { from: node(2), message });
+        assert_eq!(word(&said(&bench.again())), Some(expected), "node 2 splits the share of node {split}");
+    }
+}
+
 #[test]
 fn what_does_not_fit_the_log_is_an_accusation() {
     let bench = || Bench::new(false).commit(&[2, 3, 4, 5]).0;
