@@ -8,7 +8,13 @@ pub use crate::model::suite::spec::{
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap};
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
+pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
 pub use crate::state::rules::is_known_at;
+
+/// Whose access a command widens.
+pub mod widening {
+    pub use crate::state::access::policy::widening::{AccessRules, ClientAccess, Gain, Grantee, Widened};
+}
 
 /// Earlier versions that keep signing.
 pub mod earlier {
@@ -22,7 +28,9 @@ pub mod envelope {
 
 /// Multiparty sessions as state machines without I/O.
 pub mod session {
-    pub use crate::schemes::multiparty::dkls23::{MESSAGES_PER_REQUEST, PairSetup, SIGNATURES_PER_SHARE, set_up_pair};
+    pub use crate::schemes::multiparty::dkls23::{
+        MESSAGES_PER_REQUEST, P256_SIGNATURES_PER_VERSION, PairSetup, set_up_pair,
+    };
     pub use crate::schemes::multiparty::rounds::{Inbox, Messages, Outgoing, Round, Seat, Step};
     pub use crate::schemes::multiparty::rsa::RsaJob;
     pub use crate::schemes::multiparty::selection::Pairs;
@@ -42,8 +50,8 @@ pub mod backup {
     pub use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry, Secrets};
     pub use crate::state::backup::journal::Backlog;
     pub use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
-    pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer};
-    pub use crate::state::keys::staging::refusal as staged_refusal;
+    pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer, awaited_approvals};
+    pub use crate::state::keys::staging::{APPROVAL_ADVICE, refusal as staged_refusal};
 }
 
 /// The import of existing keys.

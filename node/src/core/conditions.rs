@@ -137,7 +137,10 @@ conditions! {
     SharesUnreadable = "shares_unreadable", Risk, "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
     SharesWorn = "shares_worn", Risk, "shares", ClusterWarning "shares-worn",
-        "the automatic refresh has not succeeded: run `symbolon key refresh KEY`";
+        "run `symbolon key rotate KEY`, and let no earlier version sign; a refresh does not help";
+    PrfKeyExposed = "prf_key_exposed", Risk, "keys", ClusterWarning "prf-key-exposed",
+        "run `symbolon key rotate KEY`, move its data to the new version, and delete the earlier ones; \
+         `symbolon report algorithms` has the steps";
     KeyDue = "key_due", Risk, "key_dates", KeyWarning "", "`symbolon key show KEY` shows its dates and schedules";
     KeyExpired = "key_expired", Degraded, "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
     RotationStopped = "rotation_stopped", Risk, "key_dates", ClusterWarning "rotation-stopped",
@@ -146,9 +149,13 @@ conditions! {
     NoBackup = "no_backup", Risk, "backup", ClusterWarning "no-backup",
         "see `symbolon backup status`; run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
     VersionStaged = "version_staged", Degraded, "backup", ClusterWarning "staged",
-        "start `symbolon backup run`, or override the wait with `symbolon backup promote KEY`";
+        "start `symbolon backup run`, or approve what it asks for; `symbolon backup promote KEY` overrides the wait";
     SecretsQuota = "secrets_quota", Risk, "secrets", ClusterWarning "secrets-quota",
         "at the limit no secret can be written: remove secrets or old versions with `symbolon secret delete`";
+
+    // Access.
+    RolesWithoutBroker = "roles_without_broker", Degraded, "logins", ClusterWarning "no-broker",
+        "find them with `symbolon login-role list`; run `symbolon login-role assign-broker CLIENT ROLE`, or remove them";
 }
 
 impl Condition {

@@ -218,6 +218,10 @@ pub mod replicated {
         EARLIER_SIGNING = b'`', earlier_signing(id: &KeyId => id.as_bytes());
         /// The keys whose new versions are post-quantum.
         POST_QUANTUM = b'"', post_quantum(id: &KeyId => id.as_bytes());
+        /// The nodes that held a post-quantum version, and so knew its PRF key, and have proved its erasure.
+        FORMER_PRF_HOLDERS = 0x80, former_prf_holders(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// The nodes that were removed as lost.
+        LOST_MEMBERS = 0x81, lost_member(node: NodeId => node.get().to_be_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.
@@ -333,7 +337,9 @@ pub mod private {
         PAILLIER = b'E', paillier();
         /// A node that is banned from ECDSA sessions with this one, and the last entry applied when that happened.
         BANS = b'x', ban(node: NodeId => node.get().to_be_bytes());
-        /// How many ECDSA signatures a share has contributed to.
+        /// How many signatures of a P-256 key version this node has contributed to.
+        VERSION_USES = b'N', version_uses(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes());
+        /// How many ECDSA signatures a share has contributed to. Only release 0.3.0 writes this.
         SHARE_USES = b'n', share_uses(key_id: &KeyId => key_id.as_bytes(), version: KeyVersion => version.get().to_be_bytes(), epoch: Epoch => epoch.get().to_be_bytes());
         /// A scratch row that `doctor` writes to time the disk (singleton).
         PROBE = b'z', probe();

@@ -1,5 +1,7 @@
 //! Recorded mounts (`docs/spec/logins.md`). No mount lies inside another, so a path has at most one.
 
+use std::collections::BTreeSet;
+
 use super::access::principals::Rights;
 use super::access::tenants;
 use super::backup::updates::Updater;
@@ -42,6 +44,14 @@ crate::wire_struct!(MountPage { mounts, has_more, is_strict, is_tenant });
 
 pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Mount>, StoreFault> {
     rows(tables, schema::MOUNTS).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// The keys with which PKI and SSH mounts sign.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn authorities(tables: &impl Tables) -> Result<BTreeSet<Name>, StoreFault> {
+    Ok(all(tables)?.into_iter().filter_map(|mount| mount.authority).collect())
 }
 
 /// The recorded mount whose path is a proper prefix of this one.

@@ -18,7 +18,7 @@ impl Vitals {
         let own = [lease, lag, open_files, overload, unreadable_shares, worn_shares]
             .into_iter()
             .filter_map(|find| find(self));
-        let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets];
+        let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets, login_roles];
         (self.readiness.iter().cloned())
             .chain(own.map(|problem| problem.on(self.me, &self.name)))
             .chain(shared.into_iter().filter_map(|find| find(self)))
@@ -61,7 +61,7 @@ fn unreadable_shares(vitals: &Vitals) -> Option<Problem> {
 }
 
 fn worn_shares(vitals: &Vitals) -> Option<Problem> {
-    let detail = format!("the share of {} has made most of the ECDSA signatures that it may", vitals.name);
+    let detail = format!("{} has made more signatures with one P-256 version than is advised", vitals.name);
     Problem::new(Condition::SharesWorn, detail).of_keys(vitals.ecdsa.worn.iter().cloned())
 }
 
@@ -89,6 +89,16 @@ fn secrets(vitals: &Vitals) -> Option<Problem> {
     let percent = vitals.secrets_percent();
     let detail = format!("secrets take {percent} % of their {} MiB", limits::SECRETS_BYTES >> 20);
     (percent > SECRETS_WARN_PERCENT).then(|| Problem::new(Condition::SecretsQuota, detail))
+}
+
+/// The roles are not named, because not every reader may list them.
+fn login_roles(vitals: &Vitals) -> Option<Problem> {
+    let detail = match vitals.roles_without_broker {
+        0 => return None,
+        1 => "1 login role has no broker, and admits nobody".to_owned(),
+        count => format!("{count} login roles have no broker, and admit nobody"),
+    };
+    Some(Problem::new(Condition::RolesWithoutBroker, detail))
 }
 
 fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {

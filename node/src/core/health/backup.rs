@@ -1,11 +1,12 @@
 //! What would be lost with the cluster: for `status`, `doctor`, metrics and alarms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::id::Name;
-use symbolon_protocol::internal::backup::Backlog;
+use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, Backlog, awaited_approvals};
 use symbolon_protocol::internal::enabled_settings;
 use symbolon_protocol::request::Setting;
+use symbolon_protocol::state::proposals::AwaitedApproval;
 use symbolon_protocol::state::view::{Check, Level};
 use symbolon_protocol::table::{StoreFault, Tables};
 
@@ -29,6 +30,8 @@ pub(crate) struct BackupHealth {
     pub(super) staged: usize,
     /// The keys whose staged version has waited for too long.
     pub(super) overdue_staged: BTreeSet<Name>,
+    /// Those of `keys` that the backup service cannot write until its proposal is approved.
+    unapproved: BTreeMap<Name, AwaitedApproval>,
     /// The recommended settings that are off.
     pub(super) settings_off: Vec<Setting>,
 }
@@ -37,6 +40,7 @@ impl BackupHealth {
     pub(super) fn of<'a>(
         tables: &impl Tables,
         keys: impl Iterator<Item = &'a KeySummary>,
+        authorities: &BTreeSet<Name>,
         now_ms: u64,
     ) -> Result<Self, StoreFault> {
         let (backlog, enabled) = (Backlog::of(tables)?, enabled_settings(tables)?);
@@ -47,7 +51,8 @@ impl BackupHealth {
             settings_off: Setting::ALL.iter().copied().filter(is_off).collect(),
             ..Self::default()
         };
-        for KeySummary { name, exposure, .. } in keys.filter(|key| key.exposure.needs_backup) {
+        let needs_backup = |key: &&KeySummary| key.exposure.is_needed(authorities.contains(&key.name));
+        for KeySummary { name, exposure, .. } in keys.filter(needs_backup) {
             let versions = exposure.unwritten.values().filter(|created_ms| is_overdue(**created_ms)).count();
             health.is_needed = true;
             health.versions += versions;
@@ -56,10 +61,14 @@ impl BackupHealth {
             health.overdue_staged.extend(exposure.staged.filter(|_| versions > 0).map(|_| name.clone()));
             health.keys.extend((versions > 0 || exposure.has_newer_secrets).then(|| name.clone()));
         }
+        if health.versions > 0 {
+            health.unapproved = awaited_approvals(tables)?;
+            health.unapproved.retain(|key, _| health.keys.contains(key));
+        }
         Ok(health)
     }
 
-    pub(super) fn problems(&self) -> [Option<Problem>; 2] {
+    pub(super) fn problems(&self) -> impl Iterator<Item = Option<Problem>> {
         let counted = |count: u64, one: &str, many: &str| match count {
             0 => None,
             1 => Some(format!("1 {one}")),
@@ -72,10 +81,20 @@ impl BackupHealth {
         let lacking: Vec<String> = lacking.into_iter().flatten().collect();
         let missing = Problem::new(Condition::NoBackup, format!("no backup of {}", lacking.join(" and ")));
         let staged = Problem::new(Condition::VersionStaged, "a new version cannot be used until it is backed up");
-        [
+        let unapproved = self.unapproved.iter().map(|(key, awaited)| {
+            let condition =
+                if self.overdue_staged.contains(key) { Condition::VersionStaged } else { Condition::NoBackup };
+            let problem = Problem {
+                advice: APPROVAL_ADVICE.replace("DIGEST", &awaited.proposal.to_string()),
+                subject: awaited.proposal.to_string(),
+                ..Problem::new(condition, format!("its backup waits for {awaited}"))
+            };
+            problem.of_keys([key.clone()])
+        });
+        unapproved.chain([
             (!lacking.is_empty()).then(|| Problem { keys: self.keys.clone(), ..missing }),
-            staged.of_keys(self.overdue_staged.iter().cloned()),
-        ]
+            staged.of_keys(self.overdue_staged.iter().filter(|key| !self.unapproved.contains_key(*key)).cloned()),
+        ])
     }
 
     pub(super) fn checks(&self) -> [Check; 2] {

@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
-use symbolon_protocol::internal::earlier;
+use symbolon_protocol::internal::{earlier, prf_key_exposed_to};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::custody;
 use symbolon_protocol::state::log_key::LOG_KEY;
-use symbolon_protocol::state::records::{self, KeyRecord, VersionRecord};
+use symbolon_protocol::state::records::{self, ClusterRecord, KeyRecord, VersionRecord};
 use symbolon_protocol::state::view::{Coming, Due};
 use symbolon_protocol::table::{StoreFault, Tables as _, read};
 use symbolon_protocol::wire::{Reader, Wire as _};
@@ -75,6 +75,8 @@ pub(crate) struct KeySummary {
     pub(crate) has_stopped_rotating: bool,
     /// Whether it protects data, and its current version has been superseded by one that is lost or revoked.
     pub(crate) needs_rotation: bool,
+    /// Whether a former member may know the PRF key of a post-quantum version that is maintained.
+    pub(crate) has_exposed_prf_key: bool,
     pub(crate) exposure: Exposure,
 }
 
@@ -100,18 +102,20 @@ impl KeySummary {
 pub(crate) struct KeySummaries {
     /// The cache revision at which they were read, if they were.
     revision: Option<u64>,
-    backups: BackupTerms,
+    basis: Basis,
     /// The keys by the first byte of their id, so that only the shards that an entry touched are read again.
     shards: Vec<Arc<Shard>>,
     pub(crate) keys: Vec<Arc<KeySummary>>,
 }
 
-/// What every key's [`Exposure`] depends on, and which changes without a key's revision.
+/// What every summary depends on, and which changes without a key's revision.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct BackupTerms {
+struct Basis {
     /// The digest of the custodians in force.
     custody: Option<Digest>,
     has_service: bool,
+    /// The version of the membership.
+    membership: u64,
 }
 
 #[derive(Debug)]
@@ -198,15 +202,15 @@ impl<P: Platform> KeyInventory<P> {
     /// The summaries, refreshed if an entry changed any key.
     pub(super) async fn keys(&self) -> Result<Arc<KeySummaries>, Refusal> {
         let revision = self.cx.revisions.of_all();
-        let time_ms = self.cx.cluster_record()?.time_ms;
+        let ClusterRecord { time_ms, membership, .. } = self.cx.cluster_record()?;
         let custody = custody::at(&self.cx.tables(), time_ms).or_stop(&self.cx)?.map(|record| record.current.digest());
-        let backups = BackupTerms { custody, has_service: Exposure::has_service(&self.cx.tables()).or_stop(&self.cx)? };
-        let cached =
-            Some(Arc::clone(&lock(&self.cache))).filter(|cached| cached.backups == backups).unwrap_or_default();
+        let has_service = Exposure::has_service(&self.cx.tables()).or_stop(&self.cx)?;
+        let basis = Basis { custody, has_service, membership };
+        let cached = Some(Arc::clone(&lock(&self.cache))).filter(|cached| cached.basis == basis).unwrap_or_default();
         if cached.revision == Some(revision) && cached.shards.iter().all(|shard| time_ms < shard.stale_ms) {
             return Ok(cached);
         }
-        let mut summaries = KeySummaries { revision: Some(revision), backups, ..KeySummaries::default() };
+        let mut summaries = KeySummaries { revision: Some(revision), basis, ..KeySummaries::default() };
         let mut pace = Pace::default();
         for first in 0..=u8::MAX {
             let shard = match cached.shards.get(usize::from(first)) {
@@ -301,7 +305,9 @@ impl<P: Platform> KeyInventory<P> {
         let (name, version) = (key.name.clone(), key.current.unwrap_or(key.latest));
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
-        let (purpose, mut sharings) = (id.purpose(), Vec::new());
+        let purpose = id.purpose();
+        let mut sharings = Vec::new();
+        let mut has_exposed_prf_key = false;
         if purpose.protects_data() {
             let mut versions = records::versions(&self.cx.tables(), &id)?;
             // A later one is staged, and protects nothing yet.
@@ -313,6 +319,8 @@ impl<P: Platform> KeyInventory<P> {
             };
             for version in versions.iter().filter(|version| purpose.maintains(version.state) || is_pending(version)) {
                 sharings.push(Sharing::of(version, true));
+                has_exposed_prf_key |=
+                    purpose.maintains(version.state) && !prf_key_exposed_to(&self.cx.tables(), version)?.is_empty();
             }
         }
         let is_maintained = purpose.maintains(state) || !sharings.is_empty();
@@ -355,6 +363,7 @@ impl<P: Platform> KeyInventory<P> {
             refreshes,
             has_stopped_rotating,
             needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
+            has_exposed_prf_key,
             exposure: Exposure::of(&self.cx.tables(), &id, custody)?,
         }))
     }

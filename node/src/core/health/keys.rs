@@ -39,6 +39,8 @@ pub(super) struct KeyHealth {
     pub(super) expired: Vec<Expired>,
     pub(super) stopped_rotating: BTreeSet<Name>,
     pub(super) needs_rotation: BTreeSet<Name>,
+    /// The keys with a post-quantum version whose PRF key a former member may know.
+    pub(super) exposed_prf_keys: BTreeSet<Name>,
     pub(super) backup: BackupHealth,
 }
 
@@ -54,6 +56,7 @@ impl KeyHealth {
                 health.stopped_rotating.extend(key.has_stopped_rotating.then(name));
             }
             health.needs_rotation.extend(key.needs_rotation.then(name));
+            health.exposed_prf_keys.extend(key.has_exposed_prf_key.then(name));
             health.expiring += usize::from(key.is_expiring(now_ms));
             let upcoming = key.warnings(now_ms).into_iter();
             health.upcoming.extend(upcoming.map(|(at_ms, text)| Upcoming { at_ms, key: name(), text }));
@@ -81,6 +84,8 @@ impl KeyHealth {
             Problem::new(Condition::RotationStopped, stopped).of_keys(self.stopped_rotating.iter().cloned()),
             Problem::new(Condition::NeedsRotation, "no version serves new data")
                 .of_keys(self.needs_rotation.iter().cloned()),
+            Problem::new(Condition::PrfKeyExposed, "a lost node held a version, which is no longer post-quantum")
+                .of_keys(self.exposed_prf_keys.iter().cloned()),
         ];
         let dated = |problem: Problem, key: &Name, at_ms: u64| {
             Problem { subject: format!("{key}/{}", at_ms / 1000), ..problem }.of_keys([key.clone()])

@@ -1,6 +1,7 @@
 //! Observability. `vitals` measures, `assess` turns that into the problems of [`super::conditions`], and readiness, status,
 //! `doctor`, metrics and events report them. Nothing here affects the cluster.
 
+mod access;
 mod alarms;
 mod assess;
 mod backup;

@@ -15,6 +15,7 @@ use symbolon_protocol::state::view::BlamedView;
 use symbolon_protocol::state::{members, running_operations, secrets};
 use symbolon_protocol::table::StoreFault;
 
+use super::access::AccessCache;
 use super::backup::BackupHealth;
 use super::capacity::{Capacities, Stopped};
 use super::inventory::{KeyInventory, Ranked};
@@ -102,6 +103,7 @@ pub(crate) struct Vitals {
     pub(super) is_overloaded: bool,
     pub(super) operations: usize,
     pub(super) secrets_bytes: u64,
+    pub(super) roles_without_broker: usize,
     pub(super) lease: Freshness,
     /// The keys whose shares this node cannot unseal.
     pub(super) unreadable: BTreeSet<Name>,
@@ -154,6 +156,7 @@ pub(crate) struct VitalsReader<P: Platform> {
     capacities: Arc<Capacities<P>>,
     readiness: Arc<Readiness<P>>,
     rejections: Mutex<Rejections>,
+    access: AccessCache,
 }
 
 impl<P: Platform> VitalsReader<P> {
@@ -179,6 +182,7 @@ impl<P: Platform> VitalsReader<P> {
             capacities,
             readiness,
             rejections,
+            access: AccessCache::default(),
         })
     }
 
@@ -196,7 +200,9 @@ impl<P: Platform> VitalsReader<P> {
             let known = keys.iter().map(|ranked| &ranked.key.name);
             if names.is_empty() { names } else { known.filter(|name| names.contains(name)).cloned().collect() }
         };
-        let backup = BackupHealth::of(&self.cx.tables(), keys.iter().map(|ranked| ranked.key), vitals.now_ms);
+        let access = self.access.get(&self.cx).or_stop(&self.cx)?;
+        let summaries = keys.iter().map(|ranked| ranked.key);
+        let backup = BackupHealth::of(&self.cx.tables(), summaries, &access.authorities, vitals.now_ms);
         vitals.keys = KeyHealth::of(keys, backup.or_stop(&self.cx)?, vitals.now_ms).await;
         vitals.unreadable = among_them(self.shares.unreadable()?);
         vitals.ecdsa.worn = among_them(self.multiparty.health().worn);
@@ -241,6 +247,7 @@ impl<P: Platform> VitalsReader<P> {
                 is_overloaded: self.is_overloaded(),
                 operations: running_operations(&tables, MAX_OPERATIONS)?.len(),
                 secrets_bytes: secrets::store::size(&tables)?,
+                roles_without_broker: self.access.get(&self.cx)?.roles_without_broker,
                 lease: Freshness { age_ms, staleness_ms, not_fresh },
                 unreadable: BTreeSet::new(),
                 ecdsa: EcdsaHealth { worn: BTreeSet::new(), ..self.multiparty.health() },
@@ -368,6 +375,7 @@ pub(crate) mod tests {
             is_overloaded: false,
             operations: 0,
             secrets_bytes: 0,
+            roles_without_broker: 0,
             lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), not_fresh: None },
             unreadable: BTreeSet::new(),
             ecdsa: EcdsaHealth::default(),

@@ -231,6 +231,13 @@ impl<P: Platform> ShareStore<P> {
         batch.remove(Column::Private, record.to_vec());
         if key.suite().is_ecdsa() {
             batch.remove(Column::Private, private::share_uses(&key, version, epoch));
+            // The count of the version outlives a refresh.
+            let stored = self.cx.version_record(&key, version).or_stop(&self.cx)?;
+            if stored
+                .is_some_and(|stored| stored.destruction.is_some() && !stored.is_pending_deletion(self.cx.now_ms()))
+            {
+                batch.remove(Column::Private, private::version_uses(&key, version));
+            }
         }
         batch.remove(Column::Private, intent.to_vec());
         self.cx.store.write(batch).or_stop(&self.cx)?;

@@ -77,6 +77,7 @@ pub(crate) fn commands() -> Vec<Command> {
         ServiceCommand::Poll { session: digest, since: 0, root: None, reported: 0 },
         ServiceCommand::Written { session: digest, through: 0, dealings: Vec::new() },
         ServiceCommand::Promote(name("key")),
+        ServiceCommand::ShowApproval,
         ServiceCommand::Show { key: None, after: None },
     ];
     let settings = [SettingsCommand::Show, SettingsCommand::Change { enable: [].into(), disable: [].into() }];

@@ -68,6 +68,8 @@ pub enum KeyCommand {
     },
     /// An [`Action::RotateKey`] whose new version is post-quantum, like every later one.
     RotatePostQuantum(Action),
+    /// Asks which post-quantum versions have a PRF key that a former member may know, and which members those are.
+    ShowExposed,
 }
 crate::wire_enum!(KeyCommand {
     1 => Create { purpose, action },
@@ -78,6 +80,7 @@ crate::wire_enum!(KeyCommand {
     6 => CreateWithSuite { suite, action },
     7 => CreateWithRules { purpose, suite, rules, no_backup, parent, post_quantum, action },
     8 => RotatePostQuantum(action),
+    9 => ShowExposed,
 });
 
 /// The one operation behind the commands that create a key.
@@ -153,7 +156,7 @@ impl KeyCommand {
             Self::CreateWithRules { purpose: KeyPurpose::Sign, suite, action, .. } => Some(((*suite).into(), action)),
             Self::CreateWithRules { purpose, action, .. } => Some(((*purpose).into(), action)),
             Self::SetMinVersion(_) | Self::Reopen(_) | Self::RotatePostQuantum(_) => None,
-            Self::ShowControls | Self::Attest { .. } => None,
+            Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
         }
     }
 }
@@ -188,6 +191,8 @@ impl Area for KeyCommand {
             Self::Attest { .. } => {
                 row("attest key", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
             }
+            Self::ShowExposed => row("show exposed versions", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL))
+                .decided_as("show key"),
             Self::ShowControls => {
                 row("show key controls", Read, About::KeyId, Neutral, Access::Roles(&Role::ALL)).decided_as("show key")
             }
@@ -251,7 +256,7 @@ impl Area for KeyCommand {
             Self::SetMinVersion(version) | Self::Reopen(version) | Self::Attest { version, .. } => {
                 Description::new(format!("version {version}"))
             }
-            Self::ShowControls => Description::default(),
+            Self::ShowControls | Self::ShowExposed => Description::default(),
         }
     }
 
@@ -259,7 +264,7 @@ impl Area for KeyCommand {
         match self {
             Self::SetMinVersion(_) | Self::Reopen(_) => Some(Kind::KeyChanged),
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => None,
-            Self::RotatePostQuantum(_) | Self::ShowControls | Self::Attest { .. } => None,
+            Self::RotatePostQuantum(_) | Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => None,
         }
     }
 }

@@ -157,6 +157,13 @@ pub enum LoginCommand {
     },
     /// Asks for the subjects of a client.
     ShowSubjects(Name),
+    /// Adds a client to the brokers of a role, and changes nothing else.
+    AssignBroker {
+        /// The role.
+        role: Name,
+        /// The client.
+        client: Name,
+    },
 }
 crate::wire_enum!(LoginCommand {
     1 => PutRole { role, replace },
@@ -167,6 +174,7 @@ crate::wire_enum!(LoginCommand {
     6 => AddBroker { name, key },
     7 => SetSubjects { client, subjects },
     8 => ShowSubjects(client),
+    9 => AssignBroker { role, client },
 });
 
 impl Area for LoginCommand {
@@ -180,6 +188,7 @@ impl Area for LoginCommand {
                 change("add secret id", Effect::Neutral).decided_as("add client")
             }
             Self::AddBroker { .. } => change("add broker", Effect::Neutral).decided_as("add client"),
+            Self::AssignBroker { .. } => change("assign broker", Effect::Neutral).decided_as("add client"),
             Self::RemoveRole(_) => change("remove login role", Effect::Withdraws).decided_as("remove client"),
             Self::SetSecretId { hash: None, .. } => {
                 change("remove secret id", Effect::Withdraws).decided_as("remove client")
@@ -204,6 +213,7 @@ impl Area for LoginCommand {
             Self::SetSubjects { subjects, .. } => subjects.iter().try_for_each(|subject| check_subject(subject)),
             Self::ListRoles { after } => super::check::check_page(1, after),
             Self::RemoveRole(_) | Self::ShowRole(_) | Self::AddBroker { .. } | Self::ShowSubjects(_) => Ok(()),
+            Self::AssignBroker { .. } => Ok(()),
         }
     }
 
@@ -219,6 +229,10 @@ impl Area for LoginCommand {
             Self::AddBroker { name, key } => {
                 Description::new(format!("client `{name}` with identity {key}")).naming(name)
             }
+            Self::AssignBroker { role, client } => {
+                Description::new(format!("client `{client}` can act as any subject of login role `{role}`"))
+                    .naming(role)
+            }
             Self::SetSubjects { client, subjects } => {
                 Description::new(format!("client `{client}` logs in as {subjects:?}")).naming(client)
             }
@@ -228,7 +242,7 @@ impl Area for LoginCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::PutRole { .. } | Self::RemoveRole(_) => Some(Kind::PolicyChanged),
+            Self::PutRole { .. } | Self::RemoveRole(_) | Self::AssignBroker { .. } => Some(Kind::PolicyChanged),
             Self::SetSecretId { .. } | Self::AddBroker { .. } | Self::SetSubjects { .. } => Some(Kind::ClientChanged),
             Self::ShowRole(_) | Self::ListRoles { .. } | Self::ShowSubjects(_) => None,
         }

@@ -77,6 +77,9 @@ pub enum ServiceCommand {
     /// Reads which versions of the request's key have a backup. Whoever may see the key may do that, so that no policy
     /// disables the checks that rely on it.
     ShowKey,
+    /// Reads the [`AwaitedApproval`](crate::state::proposals::AwaitedApproval) of the request's key, if its backup waits for
+    /// one.
+    ShowApproval,
 }
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
@@ -91,6 +94,7 @@ crate::wire_enum!(ServiceCommand {
     10 => ShowDealings(versions),
     11 => Show { key, after },
     12 => ShowKey,
+    13 => ShowApproval,
 });
 
 impl Area for ServiceCommand {
@@ -112,7 +116,7 @@ impl Area for ServiceCommand {
             Self::Confirm(_) => row("confirm backup", Ordered, OPERATOR),
             Self::Promote(_) => row("promote staged version", Ordered, Access::Roles(&[])),
             Self::Show { .. } => row("show backups", Read, Access::Anybody),
-            Self::ShowKey => super::properties::row(
+            Self::ShowKey | Self::ShowApproval => super::properties::row(
                 "show key backups",
                 Read,
                 About::KeyId,
@@ -129,7 +133,7 @@ impl Area for ServiceCommand {
             Self::Written { dealings, .. } => dealings.len(),
             Self::Confirm(receipt) => receipt.dealings.len(),
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) | Self::Show { .. } | Self::ShowKey => 0,
-            Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } => 0,
+            Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::ShowApproval => 0,
         };
         if versions > BATCH {
             return Err(Refusal::new(ErrorCode::TooLarge, format!("a request names at most {BATCH} key versions")));
@@ -154,7 +158,8 @@ impl Area for ServiceCommand {
             | Self::Offers { .. }
             | Self::ShowDealings(_)
             | Self::Show { .. }
-            | Self::ShowKey => String::new(),
+            | Self::ShowKey
+            | Self::ShowApproval => String::new(),
         })
     }
 
@@ -163,7 +168,7 @@ impl Area for ServiceCommand {
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
             Self::Written { .. } | Self::Confirm(_) => None,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => None,
-            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => None,
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => None,
         }
     }
 }

@@ -224,8 +224,9 @@ impl Revisions {
         self.get(neighbours([first, second]))
     }
 
-    /// The revision of revoked sessions.
-    pub(crate) fn of_sessions(&self) -> u64 {
+    /// The revision of login roles and revoked sessions.
+    #[must_use]
+    pub fn of_sessions(&self) -> u64 {
         self.get(SESSIONS)
     }
 
@@ -299,6 +300,8 @@ impl Touched {
             schema::POLICIES,
             schema::DATA_GRANTS,
             schema::SETTINGS,
+            // For the same summary.
+            schema::MOUNTS,
         ];
         let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
         let changed = |row: &Vec<u8>| match row.get(1) {

@@ -48,6 +48,7 @@ pub(crate) fn commands() -> Vec<Command> {
         KeyCommand::SetMinVersion(KeyVersion::FIRST).into(),
         KeyCommand::Reopen(KeyVersion::FIRST).into(),
         KeyCommand::ShowControls.into(),
+        KeyCommand::ShowExposed.into(),
         KeyCommand::Attest { version: KeyVersion::FIRST, challenge: "1".to_owned() }.into(),
         GrantCommand::Add { name: client.clone(), key: identity(120).public(), grant }.into(),
         GrantCommand::List { after: String::new() }.into(),

@@ -15,9 +15,10 @@ use crate::model::suite::spec::EcdsaCurve;
 
 /// Each costs 82 kB of the 512 KiB that a signer may send to another.
 pub const MESSAGES_PER_REQUEST: usize = 6;
-/// The most signatures to which one share contributes. On P-256 the masks that hide a share from a co-signer are biased
-/// by 2^-32, which by a rough estimate begins to tell after 2^30.
-pub const SIGNATURES_PER_SHARE: u64 = 1 << 24;
+/// The number of signatures of one holder after which a P-256 key version should be rotated. The masks that hide a share
+/// from a co-signer are biased by 2^-32, which by a rough estimate reveals some bits of the key after 2^30 signatures. A
+/// co-signer can pool what it sees of up to 14 other holders, and across refreshes.
+pub const P256_SIGNATURES_PER_VERSION: u64 = 1 << 26;
 
 /// Begins the set-up of a session with two parties: they exchange offers, and then confirm that they saw the same.
 ///

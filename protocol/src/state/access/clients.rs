@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::principals::Rights;
-use super::{consents, data_grants, identities, login_roles, policies, rights, seats, tenants};
+use super::{consents, data_grants, identities, login_roles, policies, proposals, rights, seats, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -87,6 +87,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
     data_grants::forget(tables, name)?;
     login_roles::forget(tables, &client)?;
     identities::forget(tables, name)?;
+    proposals::expire_grants_to(tables, name, cx.cluster.time_ms)?;
     secrets::sharing::unshare_all(tables, &client.key)?;
     if client.is_steward() && members::membership(tables)?.is_steward(name) {
         return members::change(tables, cx);

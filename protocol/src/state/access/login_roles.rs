@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{clients, principals, tenants};
+use super::{clients, principals, sessions, tenants};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -16,6 +16,7 @@ use crate::model::login::LoginMethod;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::ClientRecord;
+use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
 /// Roles on one page.
@@ -64,6 +65,14 @@ fn unknown(name: &Name) -> Refusal {
 
 pub(crate) fn all(tables: &impl Tables) -> Result<Vec<LoginRoleRecord>, StoreFault> {
     rows(tables, schema::LOGIN_ROLES).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// The number of roles that admit nobody, because their last broker was removed.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn count_without_broker(tables: &impl Tables) -> Result<usize, StoreFault> {
+    Ok(all(tables)?.iter().filter(|record| record.role.brokers.is_empty()).count())
 }
 
 pub(crate) fn subjects(tables: &impl Tables, client: &Name) -> Result<BTreeSet<String>, StoreFault> {
@@ -137,6 +146,12 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, rep
         return refuse(ErrorCode::InvalidArgument, message);
     }
     role.tenant.iter().try_for_each(|tenant| tenants::check_exists(tables, tenant))?;
+    // The role's limit is applied at each use, so raising it would revive the sessions that it has ended.
+    if let Some(shorter_ms) = before.as_ref().map(|before| before.role.max_ttl_ms).filter(|ms| *ms < role.max_ttl_ms)
+        && Rules::in_force(tables)?.keeps_session_limits
+    {
+        sessions::store::cap_lifetimes(tables, &role.name, shorter_ms)?;
+    }
     let before = before.filter(|before| before.role.method.has_same_subjects(&role.method));
     let keeps_sessions =
         |before: &&LoginRoleRecord| (&before.role.method, &before.role.tenant) == (&role.method, &role.tenant);
@@ -149,6 +164,18 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, rep
     let (created_index, secret_ids) =
         before.map_or((index, BTreeMap::new()), |before| (before.created_index, before.secret_ids));
     store(tables, &LoginRoleRecord { role: role.clone(), secret_ids, created_index, valid_after })
+}
+
+fn assign_broker<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &Name, client: &Name) -> Result<(), Stop> {
+    let mut role = named(tables, role)?.role;
+    if !role.brokers.insert(client.clone()) {
+        return refuse(ErrorCode::AlreadyExists, format!("client `{client}` is a broker of `{}` already", role.name));
+    }
+    // Repeated assignments must not grow a role beyond what one request could have stored.
+    if encode(&role).len() > limits::REQUEST_BODY_BYTES {
+        return refuse(ErrorCode::TooLarge, format!("a login role has at most {} bytes", limits::REQUEST_BODY_BYTES));
+    }
+    put(tables, index, &role, true)
 }
 
 fn set_secret_id<T: Tables>(
@@ -200,6 +227,7 @@ impl Handler for LoginCommand {
             Self::SetSecretId { role, subject, hash } => {
                 set_secret_id(tables, cx.index, (role, subject), *hash).map(|()| role)?
             }
+            Self::AssignBroker { role, client } => assign_broker(tables, cx.index, role, client).map(|()| role)?,
             Self::AddBroker { name, key } => {
                 if tables.get(&schema::client(name))?.is_some() {
                     return refuse(
@@ -237,7 +265,7 @@ impl Handler for LoginCommand {
             Self::ListRoles { after } => Ok(encode(&page(tables, cx, after)?)),
             Self::ShowSubjects(client) => Ok(encode(&subjects(tables, &clients::named(tables, client)?.name)?)),
             Self::PutRole { .. } | Self::RemoveRole(_) | Self::SetSecretId { .. } => cx.not_from_tables(),
-            Self::AddBroker { .. } | Self::SetSubjects { .. } => cx.not_from_tables(),
+            Self::AddBroker { .. } | Self::AssignBroker { .. } | Self::SetSubjects { .. } => cx.not_from_tables(),
         }
     }
 
@@ -256,6 +284,9 @@ impl Handler for LoginCommand {
             }
             Self::AddBroker { name, .. } => {
                 updater.report_once(format!("client `{name}` was added, and is not restored"))
+            }
+            Self::AssignBroker { role, client } => {
+                updater.report_once(format!("client `{client}` became a broker of `{role}`, which is not restored"));
             }
             Self::SetSubjects { client, subjects } => {
                 updater.change_supplement(|saved| saved.tenancy.subjects.insert(client.clone(), subjects.clone()));

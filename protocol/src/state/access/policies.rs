@@ -144,6 +144,8 @@ pub(crate) fn regroup<T: Tables>(
         }
         if joins {
             tenants::check_joined(tables, client, group)?;
+        } else {
+            tenants::leave(tables, client, group)?;
         }
     }
     if !joins {

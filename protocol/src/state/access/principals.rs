@@ -216,12 +216,8 @@ impl Rights {
         Ok(rights)
     }
 
-    /// Policies see the role's name and never the subject, which somebody outside may have chosen.
     pub(super) fn of_subject(role: LoginRole, id: PublicKey) -> Self {
-        let (name, mut groups) = (login_group(&role.name), role.groups);
-        groups.extend(role.tenant.as_ref().map(Tenant::group));
-        groups.extend([name.clone(), Name::constant(SESSIONS_GROUP)]);
-        Self { asker: Asker { name, groups, grants: role.grants }, data_grants: role.data_grants, reader: id }
+        Self { asker: Asker::of_login_role(&role), data_grants: role.data_grants, reader: id }
     }
 
     fn of_client(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {

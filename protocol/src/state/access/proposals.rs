@@ -14,7 +14,7 @@ use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::decode;
 use crate::command::request::{
-    Action, ClientCommand, Command, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest,
+    Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -27,7 +27,8 @@ use crate::state::records::{self, ClientRecord, ClusterRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, check_right, refuse, unknown_client};
 
-pub use self::view::{ProposalView, expired, list};
+pub(crate) use self::view::awaited;
+pub use self::view::{AwaitedApproval, ProposalView, expired, list};
 
 /// The state of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,10 +184,35 @@ pub(crate) fn expire_about<T: Tables>(
     path: &SecretPath,
     time_ms: u64,
 ) -> Result<(), StoreFault> {
+    expire_matching(tables, time_ms, |command| command.secret() == Some(path))
+}
+
+/// Ends the proposals that would give rights to a client that is removed, or leaves its tenant. A role would register it
+/// again, and hold outside the tenant that it was meant for.
+pub(super) fn expire_grants_to<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    client: &Name,
+    time_ms: u64,
+) -> Result<(), StoreFault> {
+    if !Rules::in_force(tables)?.expires_proposed_grants {
+        return Ok(());
+    }
+    expire_matching(tables, time_ms, |command| match command {
+        Command::Action(Action::AddClient { name, .. }) | Command::Grant(GrantCommand::Add { name, .. }) => {
+            name == client
+        }
+        Command::Action(Action::AddToGroup { clients, .. }) => clients.contains(client),
+        _ => false,
+    })
+}
+
+fn expire_matching<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    time_ms: u64,
+    matches: impl Fn(&Command) -> bool,
+) -> Result<(), StoreFault> {
     for (row, record) in all(tables)? {
-        if record.state_at(time_ms) == ProposalState::Waiting
-            && record.request.unverified_body()?.action.secret() == Some(path)
-        {
+        if record.state_at(time_ms) == ProposalState::Waiting && matches(&record.request.unverified_body()?.action) {
             tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
         }
     }
@@ -407,6 +433,7 @@ fn execute<T: Tables>(
         Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.iter().collect(),
         Command::Action(Action::AddCredential { client, .. })
         | Command::Client(ClientCommand::SetIdentity { name: client, .. })
+        | Command::Login(LoginCommand::AssignBroker { client, .. })
         | Command::Secret(SecretCommand::Share { client, .. }) => vec![client],
         _ => Vec::new(),
     };

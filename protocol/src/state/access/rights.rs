@@ -232,9 +232,9 @@ fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreF
     let has_groups = |role: &LoginRole| !role.groups.is_empty() || role.tenant.is_some();
     Ok(match command {
         Command::Login(LoginCommand::PutRole { role, .. }) => has_groups(role),
-        Command::Login(LoginCommand::SetSecretId { role, hash: Some(_), .. }) => {
-            login_roles::record(tables, role)?.is_some_and(|record| has_groups(&record.role))
-        }
+        Command::Login(
+            LoginCommand::SetSecretId { role, hash: Some(_), .. } | LoginCommand::AssignBroker { role, .. },
+        ) => login_roles::record(tables, role)?.is_some_and(|record| has_groups(&record.role)),
         Command::Tenant(TenantCommand::AddClient { .. }) => true,
         _ => false,
     })

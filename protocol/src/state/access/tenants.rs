@@ -2,19 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{clients, login_roles, policies};
+use super::principals::Rights;
+use super::{clients, login_roles, policies, proposals};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::TenantCommand;
+use crate::command::request::{Role, TenantCommand};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use crate::model::tenant::Tenant;
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
+use crate::state::records::{self, ClientRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
@@ -55,6 +57,32 @@ pub(crate) fn check_joined(tables: &impl Tables, client: &Name, group: &Name) ->
     }
     Tenant::of_group(group)
         .map_or(Ok(()), |tenant| check_exists(tables, &tenant).and_then(|()| check_client(tables, client)))
+}
+
+/// Completes a client's exit from a group, if that is a tenant's. Its roles were granted for the tenant alone, so none
+/// may reach beyond it.
+pub(super) fn leave<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name, group: &Name) -> Result<(), Stop> {
+    let Some(tenant) = Tenant::of_group(group) else { return Ok(()) };
+    let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
+    // A restore can leave an administrator in the group, which does not confine it.
+    let Some(client) = client.filter(|client| client.grants.iter().all(|grant| grant.role != Role::Admin)) else {
+        return Ok(());
+    };
+    let data_grants = Rights::of(tables, &client)?.data_grants;
+    let on_keys = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
+    let on_data = data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern));
+    // A tenant's name has no wildcard, so a pattern that starts with it matches nothing outside.
+    if let Some((role, pattern)) = on_keys.chain(on_data).find(|(_, pattern)| !tenant.contains(pattern))
+        && Rules::in_force(tables)?.guards_tenant_exit
+    {
+        let message = format!(
+            "outside tenant `{tenant}`, client `{name}` would have the role `{role}` on {pattern:?} in the whole cluster: \
+             remove the client with `symbolon client remove {name}`, or first that role with `symbolon client remove-role`"
+        );
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    let time_ms = records::cluster(tables)?.time_ms;
+    Ok(proposals::expire_grants_to(tables, name, time_ms)?)
 }
 
 /// Checks that a client is in at most one tenant, and then does not manage the cluster.

@@ -11,9 +11,9 @@ use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
 use crate::format::v3::backup::{DealingsReceipt, WrittenDealings};
 use crate::state::keys::staging;
-use crate::state::records::{self, ClusterRecord};
+use crate::state::records::{self, ClusterRecord, KeyRecord};
 use crate::state::shares::upkeep;
-use crate::state::{Stop, refuse};
+use crate::state::{Stop, mounts, refuse};
 
 /// The sets of dealings that are remembered for one version.
 const SETS_KEPT: usize = 4;
@@ -138,7 +138,7 @@ pub(super) fn is_verified(
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exposure {
-    /// Whether it should have a backup: it is included, or it protects data and is not excluded.
+    /// Whether it should have a backup: it is included, or it protects data or signs for a mount and is not excluded.
     pub needs_backup: bool,
     /// Whether somebody chose to leave it out.
     pub is_excluded: bool,
@@ -191,6 +191,17 @@ impl Exposure {
         }
         Ok(exposure)
     }
+
+    /// Whether the key should have a backup, given whether a PKI or SSH mount signs with it, which [`Self::of`] does not
+    /// look up. Losing such a key loses a certificate authority.
+    #[must_use]
+    pub const fn is_needed(&self, is_authority: bool) -> bool {
+        self.needs_backup || (is_authority && !self.is_excluded)
+    }
+
+    pub(super) fn with_authority(self, is_authority: bool) -> Self {
+        Self { needs_backup: self.is_needed(is_authority), ..self }
+    }
 }
 
 /// The backups of one key, without what they reveal about the rest of the cluster.
@@ -206,10 +217,13 @@ pub struct KeyBackups {
 crate::wire_struct!(KeyBackups { was_backed_up, has_service, exposure });
 
 impl KeyBackups {
-    pub(crate) fn of(tables: &impl Tables, key: &KeyId) -> Result<Self, StoreFault> {
-        let (time_ms, has_service) = (records::cluster(tables)?.time_ms, Exposure::has_service(tables)?);
+    pub(crate) fn of(tables: &impl Tables, key: &KeyRecord) -> Result<Self, StoreFault> {
+        let time_ms = records::cluster(tables)?.time_ms;
+        let has_service = Exposure::has_service(tables)?;
         let custody = custody::at(tables, time_ms)?.map(|record| record.current.digest());
-        let was_backed_up = backups::inclusion(tables, key)?.may_have_copies(has_service, time_ms);
-        Ok(Self { was_backed_up, has_service, exposure: Exposure::of(tables, key, custody)? })
+        let was_backed_up = backups::inclusion(tables, &key.id)?.may_have_copies(has_service, time_ms);
+        let is_authority = !key.id.purpose().protects_data() && mounts::authorities(tables)?.contains(&key.name);
+        let exposure = Exposure::of(tables, &key.id, custody)?.with_authority(is_authority);
+        Ok(Self { was_backed_up, has_service, exposure })
     }
 }

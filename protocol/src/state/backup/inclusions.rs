@@ -20,7 +20,7 @@ use crate::state::handler::Execution;
 use crate::state::keys::staging;
 use crate::state::records::{ClusterRecord, KeyRecord};
 use crate::state::rules::Rules;
-use crate::state::{Stop, refuse};
+use crate::state::{Stop, mounts, refuse};
 
 /// Whether somebody chose to leave a key out of backups.
 pub(crate) fn is_excluded(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
@@ -103,6 +103,13 @@ fn needs_inclusion(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreF
     Ok(key.id.purpose().protects_data() && !is_excluded(tables, &key.id)?)
 }
 
+/// Whether a key that is not included counts as lacking a backup, until somebody includes or excludes it.
+fn awaits_choice(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
+    let is_needed = key.id.purpose().protects_data()
+        || (Rules::in_force(tables)?.excludes_authorities && mounts::authorities(tables)?.contains(&key.name));
+    Ok(is_needed && !is_excluded(tables, &key.id)?)
+}
+
 fn inclusion_case(tables: &impl Tables, cx: &Execution<'_>, key: &KeyRecord) -> Result<Case, StoreFault> {
     let subject = Subject::Key(KeyFacts::of(tables, key.clone())?);
     Policies::of(tables)?.case(&Asker::of(tables, cx.client)?, "include in backups", &subject)
@@ -147,11 +154,7 @@ pub(super) fn change<T: Tables>(
             return refuse(ErrorCode::AlreadyExists, format!("key `{name}` is included in backups {when}"));
         }
         // Excluding a key that is not included records the choice.
-        (BackupCommand::Exclude, None)
-            if records_exclusions && key.id.purpose().protects_data() && !is_excluded(tables, &key.id)? =>
-        {
-            None
-        }
+        (BackupCommand::Exclude, None) if records_exclusions && awaits_choice(tables, key)? => None,
         (_, None) => return refuse(ErrorCode::WrongState, format!("key `{name}` is not included in backups")),
         (BackupCommand::CancelInclusion, Some(_)) if pending.is_none() => {
             let message = format!("the inclusion of key `{name}` is in force: run `symbolon backup exclude`");

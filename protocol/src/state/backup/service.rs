@@ -18,13 +18,13 @@ use crate::format::v1::certificate::KeyCertificate;
 use crate::format::v2::backup::{VersionId, WINDOW_MS};
 use crate::model::change::Change;
 use crate::model::settings::Setting;
-use crate::state::access::proposals::{self, ProposalState};
+use crate::state::access::proposals::{self, AwaitedApproval, ProposalState};
 use crate::state::audit::history::root_at;
 use crate::state::cluster::{clock, settings};
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::staging;
 use crate::state::records::{self, KeyRecord, VersionRecord};
-use crate::state::{Stop, key_of, refuse};
+use crate::state::{Stop, key_of, mounts, refuse};
 
 /// The group whose members have the role `backup`.
 pub const BACKUP_GROUP: &str = "symbolon/backup";
@@ -129,7 +129,7 @@ impl Handler for ServiceCommand {
                 None => refuse(ErrorCode::WrongState, format!("key `{name}` has no staged version")),
             },
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => cx.not_ordered(),
-            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => cx.not_ordered(),
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => cx.not_ordered(),
         }
     }
 
@@ -149,7 +149,8 @@ impl Handler for ServiceCommand {
                 Ok(encode(&sets.collect::<Result<Vec<_>, _>>()?))
             }
             Self::Show { key, after } => Ok(encode(&show(tables, cx, key.as_ref(), after.as_ref())?)),
-            Self::ShowKey => Ok(encode(&KeyBackups::of(tables, &key_of(tables, cx.body.key)?.id)?)),
+            Self::ShowKey => Ok(encode(&KeyBackups::of(tables, &key_of(tables, cx.body.key)?)?)),
+            Self::ShowApproval => Ok(encode(&awaited_approvals(tables)?.remove(&key_of(tables, cx.body.key)?.name))),
             // These need the held view or the identity of the node.
             Self::Increment { .. } | Self::Attest { .. } => cx.not_from_tables(),
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } => cx.not_from_tables(),
@@ -162,9 +163,20 @@ impl Handler for ServiceCommand {
             // A restored cluster needs backups of its own.
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } | Self::Confirm(_) | Self::Promote(_) => {}
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => {}
-            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey => {}
+            Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => {}
         }
     }
+}
+
+/// The keys whose newest versions a backup service cannot write until its proposal is approved.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn awaited_approvals(tables: &impl Tables) -> Result<BTreeMap<Name, AwaitedApproval>, StoreFault> {
+    proposals::awaited(tables, |command| match command {
+        Command::Service(ServiceCommand::BeginFor(key)) => Some(key),
+        _ => None,
+    })
 }
 
 pub(super) fn key_named(tables: &impl Tables, name: &Name) -> Result<KeyRecord, Stop> {
@@ -258,9 +270,12 @@ fn offer<T: Tables>(
 
 fn show(tables: &impl Tables, cx: &Query<'_>, only: Option<&Name>, after: Option<&Name>) -> Result<BackupStatus, Stop> {
     let overview = overview(tables, &cx.viewer(tables)?, only, after)?;
-    let (custody, mut exposures) = (overview.custody.as_ref().map(|record| record.current.digest()), BTreeMap::new());
+    let custody = overview.custody.as_ref().map(|record| record.current.digest());
+    let authorities = mounts::authorities(tables)?;
+    let mut exposures = BTreeMap::new();
     for key in &overview.keys {
-        exposures.insert(key.name.clone(), Exposure::of(tables, &key_named(tables, &key.name)?.id, custody)?);
+        let exposure = Exposure::of(tables, &key_named(tables, &key.name)?.id, custody)?;
+        exposures.insert(key.name.clone(), exposure.with_authority(authorities.contains(&key.name)));
     }
     let includes_data_keys = settings::is_enabled(tables, Setting::BackupDataKeys)?;
     Ok(BackupStatus { overview, exposures, backlog: Backlog::of(tables)?, includes_data_keys })

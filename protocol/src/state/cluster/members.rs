@@ -284,6 +284,9 @@ fn remove_member<T: Tables>(
         leaked: needed,
     };
     tables.put(schema::departed(id), &record);
+    if lost && Rules::of(cluster.state_version)?.tracks_prf_holders {
+        tables.put(schema::lost_member(id), &true);
+    }
     tables.remove(schema::member(id));
     tables.remove(schema::store(id));
     Ok(())

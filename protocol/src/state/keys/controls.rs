@@ -7,6 +7,7 @@ use super::{deletion, generation, post_quantum, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::wire::encode;
 use crate::command::request::{KeyCommand, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -118,11 +119,13 @@ impl Handler for KeyCommand {
             Self::Reopen(version) => reopen(tables, cx.cluster, &data_key(tables, cx.body().key)?, version),
             // State version 2 checks the key first, and the history records which refusal that gives.
             Self::ShowControls | Self::Attest { .. } => data_key(tables, cx.body().key).and_then(|_| cx.not_ordered()),
+            Self::ShowExposed => cx.not_ordered(),
         }
     }
 
-    fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
+            Self::ShowExposed => Ok(encode(&post_quantum::exposed_versions(tables, &key_of(tables, cx.body.key)?.id)?)),
             // The node adds when it last used each version, or its own attestation.
             Self::ShowControls | Self::Attest { .. } => cx.not_from_tables(),
             Self::Create { .. }
@@ -148,7 +151,7 @@ impl Handler for KeyCommand {
             }
             // A later key is not in the backup, and the outcome of a reopening states the new state of its version.
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } | Self::Reopen(_) => {}
-            Self::ShowControls | Self::Attest { .. } => {}
+            Self::ShowControls | Self::ShowExposed | Self::Attest { .. } => {}
         }
     }
 }

@@ -1,16 +1,19 @@
 //! Which keys get post-quantum versions (`docs/spec/post-quantum.md`). Once a key has asked for one, all its later
-//! versions are.
+//! versions are. Every holder knows a version's PRF key, so one lost holder exposes it.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::KeyId;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::id::{KeyId, KeyVersion, NodeId};
+use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::command::request::check_post_quantum;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::settings::Setting;
 use crate::state::cluster::settings;
-use crate::state::records::ClusterRecord;
+use crate::state::records::{self, ClusterRecord, VersionRecord};
 use crate::state::rules::Rules;
+use crate::state::shares::share_records::leaked_holders;
 use crate::state::{Stop, refuse};
 
 impl ClusterRecord {
@@ -48,4 +51,52 @@ pub(crate) fn check_generated(tables: &impl Tables, core: &CertificateCore) -> R
         return refuse(ErrorCode::WrongState, "the vote disagrees on whether the version is post-quantum");
     }
     Ok(())
+}
+
+fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeSet<NodeId>, StoreFault> {
+    Ok(read(tables, &schema::former_prf_holders(&core.key, core.version))?.unwrap_or_default())
+}
+
+/// Remembers a node that has proved an erasure and is no holder any more. If it turns out to be compromised, its proof
+/// was worthless.
+pub(crate) fn note_erasure<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    version: &VersionRecord,
+    node: NodeId,
+) -> Result<(), StoreFault> {
+    if let Some(core) = version.core().filter(|core| core.is_post_quantum() && !core.holders.contains(&node))
+        && Rules::in_force(tables)?.tracks_prf_holders
+    {
+        let mut former = former_holders(tables, core)?;
+        former.insert(node);
+        tables.put(schema::former_prf_holders(&core.key, core.version), &former);
+    }
+    Ok(())
+}
+
+/// The former members that may know the PRF key of a version: those that left without proving its erasure, and those that
+/// held it once and were removed as lost. Empty for a classical version.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<BTreeSet<NodeId>, StoreFault> {
+    let Some(core) = version.core().filter(|core| core.is_post_quantum()) else { return Ok(BTreeSet::new()) };
+    let mut nodes = leaked_holders(&version.shares, &records::left(tables, version)?);
+    for node in former_holders(tables, core)? {
+        nodes.extend(tables.get(&schema::lost_member(node))?.map(|_| node));
+    }
+    Ok(nodes)
+}
+
+/// The versions of a key for which [`exposed_to`] names any node.
+pub(super) fn exposed_versions(
+    tables: &impl Tables,
+    key: &KeyId,
+) -> Result<BTreeMap<KeyVersion, BTreeSet<NodeId>>, StoreFault> {
+    let mut exposed = BTreeMap::new();
+    for version in records::versions(tables, key)? {
+        exposed.insert(version.number, exposed_to(tables, &version)?);
+    }
+    exposed.retain(|_, nodes| !nodes.is_empty());
+    Ok(exposed)
 }

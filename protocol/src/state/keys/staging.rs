@@ -18,6 +18,11 @@ use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::shares::{redistributions, upkeep};
 use crate::state::{Stop, key_of};
 
+/// What to do about a backup that waits for an approval. The group of the built-in rule is easily taken for the holders of
+/// backups.
+pub const APPROVAL_ADVICE: &str = "a client of that group runs `symbolon approval approve DIGEST`; the group `custodians` holds \
+     approvers, not the custodians of backups, and `symbolon group add custodians CLIENT` adds one";
+
 /// The staged version of a key, if it has one.
 pub(crate) fn version(tables: &impl Tables, key: &KeyId) -> Result<Option<KeyVersion>, StoreFault> {
     read(tables, &schema::staged(key))

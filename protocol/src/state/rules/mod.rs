@@ -9,6 +9,7 @@ mod tests;
 mod v1;
 mod v2;
 mod v3;
+mod v4;
 
 use super::access::policy::Dialect;
 use super::records;
@@ -21,7 +22,7 @@ use crate::command::request::{Action, AsCommand as _, Command, RequestBody, Sign
 use crate::format::STATE_VERSION;
 
 /// The rules of the newest version that this release supports.
-pub(crate) const NEWEST: &Rules = &v3::RULES;
+pub(crate) const NEWEST: &Rules = &v4::RULES;
 /// The rules of version 1.
 #[cfg(test)]
 pub(crate) const FIRST: &Rules = &v1::RULES;
@@ -30,6 +31,7 @@ const ALL: &[&Rules] = &[
     &v1::RULES,
     &v2::RULES,
     &v3::RULES,
+    &v4::RULES,
     #[cfg(test)]
     &tests::EARLIER,
     #[cfg(test)]
@@ -80,14 +82,26 @@ pub(crate) struct Rules {
     pub(crate) has_implied_aliases: bool,
     /// Whether the identity of an administrator or operator can change, and so differ from that in the membership.
     pub(crate) has_movable_seats: bool,
-    /// Whether ECDSA keys sign with DKLs23 instead of CGGMP24, and a member can have their shares refreshed early.
+    /// Whether ECDSA keys sign with DKLs23 instead of CGGMP24.
     pub(crate) has_dkls23: bool,
+    /// Whether a member can have the shares of an ECDSA key refreshed before that is due.
+    pub(crate) has_early_refresh: bool,
     /// Whether a signing request can name a version or a Taproot tweak, and keys of every suite have ceremonies.
     pub(crate) has_signing_options: bool,
     /// Whether a key version can have a PRF key.
     pub(crate) has_post_quantum: bool,
     /// Whether a key can be imported, and then signs the proof of that for its importer. Only so can there be RSA keys.
     pub(crate) has_import: bool,
+    /// Whether a client cannot leave its tenant while one of its roles reaches beyond it.
+    pub(crate) guards_tenant_exit: bool,
+    /// Whether the proposals that would give a client rights end when it is removed, or leaves its tenant.
+    pub(crate) expires_proposed_grants: bool,
+    /// Whether sessions keep a shortened lifetime when their role's is lengthened again.
+    pub(crate) keeps_session_limits: bool,
+    /// Whether lost members, and the former holders of post-quantum versions, are recorded.
+    pub(crate) tracks_prf_holders: bool,
+    /// Whether the key of a PKI or SSH mount can be excluded from backups without ever being included.
+    pub(crate) excludes_authorities: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

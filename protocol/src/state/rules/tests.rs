@@ -99,6 +99,19 @@ fn version_2_is_frozen() {
     assert_eq!((rules.request_bytes, rules.quotas), (28 * 1024, FIRST.quotas));
 }
 
+#[test]
+fn version_3_is_frozen() {
+    let digest = |text: &str| hex::encode(Sha256::digest(text));
+    let rules = &v3::RULES;
+    assert_eq!(
+        digest(&format!("{:?}", rules.tags)),
+        "bad49e729051b36ca4f8b514742aced83218070213056b4fd49669ad15af380c"
+    );
+    assert_eq!(digest(rules.policies.schema), "7a509752929aa0591d6f1bf6b379a5d670651f0de637739cb8252e62d24b5834");
+    assert_eq!(digest(rules.policies.roles), "af1d6a5c0eb43f2fbf7248125704c091cfde467349962ccd6657924592a94fd7");
+    assert_eq!((rules.request_bytes, rules.quotas), (28 * 1024, FIRST.quotas));
+}
+
 /// `apply` uses these under every version. To change one, make it a field of [`Rules`].
 #[test]
 fn what_all_versions_share_is_frozen() {
@@ -148,6 +161,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState, DeletionCommand,
         ServiceCommand, Setting, SettingsCommand, crate::command::request::ClientCommand,
         crate::command::request::SigningCommand, crate::command::request::ImportCommand,
+        crate::command::request::LoginCommand,
     }
 }
 

@@ -40,9 +40,15 @@ pub(super) const RULES: Rules = Rules {
     has_implied_aliases: false,
     has_movable_seats: false,
     has_dkls23: false,
+    has_early_refresh: false,
     has_signing_options: false,
     has_post_quantum: false,
     has_import: false,
+    guards_tenant_exit: false,
+    expires_proposed_grants: false,
+    keeps_session_limits: false,
+    tracks_prf_holders: false,
+    excludes_authorities: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

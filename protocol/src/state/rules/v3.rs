@@ -1,4 +1,4 @@
-//! State version 3: what differs from version 2. New rules go here until this version is released.
+//! State version 3, introduced by release 0.3.0: what differs from version 2. Frozen.
 
 use super::{Rules, v1, v2};
 use crate::base::wire::Tags;
@@ -20,6 +20,7 @@ pub(super) const RULES: Rules = Rules {
     has_implied_aliases: true,
     has_movable_seats: true,
     has_dkls23: true,
+    has_early_refresh: true,
     has_signing_options: true,
     has_post_quantum: true,
     has_import: true,
@@ -32,7 +33,7 @@ static POLICIES: Dialect = Dialect::new(
 )
 .with_origin();
 
-const TAGS: Tags = &[
+pub(super) const TAGS: Tags = &[
     ("Action", &[130..=140]),
     ("BackupCommand", &[15..=15]),
     ("ClientCommand", &[1..=4]),

@@ -176,6 +176,9 @@ pub(crate) fn record_erasure<T: Tables>(
     if !is_new && !is_erased(tables, &version)? {
         return Ok(Outcome::Noted);
     }
+    if is_new {
+        keys::post_quantum::note_erasure(tables, &version, *node)?;
+    }
     let current = version.core().map(|core| core.epoch);
     version.shares.retain(|set| Some(set.epoch) == current || !set.owing().is_empty());
     if current.is_none_or(|current| !version.owes_erasure(*node, current)) {

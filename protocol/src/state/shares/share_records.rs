@@ -98,6 +98,11 @@ impl ShareSet {
     }
 }
 
+/// Those of the nodes that have `left` the cluster that never proved the erasure of a share in these sets.
+pub(crate) fn leaked_holders(sets: &[ShareSet], left: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    sets.iter().flat_map(ShareSet::owing).filter(|node| left.contains(node)).collect()
+}
+
 /// A share operation that is not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationRecord {

@@ -86,8 +86,8 @@ fn behind_on_erasure(version: &VersionRecord) -> Vec<NodeId> {
     version.roster.iter().copied().filter(|node| owed(node) >= limits::OWED_EPOCHS).collect()
 }
 
-/// An ECDSA share wears with use, which only its holder sees. So any member may have it refreshed, unless it is new, a
-/// failed refresh will be retried anyway, or that would crowd out scheduled refreshes.
+/// In state version 3 any member may have an ECDSA share refreshed, unless it is new, a failed refresh will be retried
+/// anyway, or that would crowd out scheduled refreshes. Nodes of release 0.3.0 ask for that after many signatures.
 pub(super) fn may_refresh_early(
     tables: &impl Tables,
     key: &KeyRecord,
@@ -113,8 +113,9 @@ pub(crate) fn start_due_refresh<T: Tables>(
     let mut version = version(tables, id, number)?;
     let is_due = version.refresh_ms.is_some_and(|due| due <= cluster.time_ms);
     let is_maintained = is_maintained(tables, &key, &version, cluster)?;
-    let is_allowed_early =
-        is_maintained && Rules::in_force(tables)?.has_dkls23 && may_refresh_early(tables, &key, &version, cluster)?;
+    let is_allowed_early = is_maintained
+        && Rules::in_force(tables)?.has_early_refresh
+        && may_refresh_early(tables, &key, &version, cluster)?;
     if !is_due && !is_allowed_early {
         return refuse(ErrorCode::WrongState, "this refresh is not due");
     }

@@ -8,6 +8,7 @@ use crate::format::schema::replicated as schema;
 use crate::state::Viewer;
 use crate::state::access::policy::KeyFacts;
 use crate::state::records::{self, OperationRecord, ShareSet, Trigger, VersionRecord};
+use crate::state::shares::share_records::leaked_holders;
 
 /// The shares of a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +53,11 @@ impl SharesView {
     #[must_use]
     pub fn open(&self) -> Vec<&ShareSet> {
         self.out.iter().filter(|set| set.epoch != self.epoch && !self.is_closed(set)).collect()
+    }
+    /// The nodes that left the cluster without proving the erasure of a share.
+    #[must_use]
+    pub fn leaked_holders(&self) -> BTreeSet<NodeId> {
+        leaked_holders(&self.out, &self.left)
     }
     /// Whether too few shares of a set can remain to recover the key. See [`ShareSet::is_closed`].
     #[must_use]

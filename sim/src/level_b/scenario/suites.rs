@@ -11,8 +11,8 @@ use symbolon_node::store::{Batch, Column, Store as _};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::id::SigningSession;
-use symbolon_protocol::internal::session::SIGNATURES_PER_SHARE;
-use symbolon_protocol::limits::{EARLY_REFRESH_MS, SESSIONS_PER_REQUEST};
+use symbolon_protocol::internal::session::P256_SIGNATURES_PER_VERSION;
+use symbolon_protocol::limits::SESSIONS_PER_REQUEST;
 use symbolon_protocol::multiparty::Answer;
 use symbolon_protocol::multiparty::Call;
 use symbolon_protocol::peer::PeerCall;
@@ -45,6 +45,8 @@ const MESSAGE: &[u8] = b"message";
 const MIDDLE_MS: (u64, u64) = (0, 25);
 /// The most that a dead or slow holder may cost a request.
 const DELAY: Duration = Duration::from_secs(3);
+/// The age at which a stale pairwise set-up is replaced.
+const SET_UP_RENEWAL: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bug {
@@ -380,29 +382,36 @@ impl Keyed {
         Ok(())
     }
 
-    /// A worn share is refreshed without anybody asking, and the pairwise set-ups are renewed with it.
+    /// A refresh renews the pairwise set-ups, and keeps the count of signatures. A version that reaches its advised count goes on
+    /// signing, and on P-256 its holders advise a rotation.
     async fn wear_out(&self) -> Result<(), String> {
-        let (key, holder) = (self.key.core.key, self.any_member()?);
+        let key = self.key.core.key;
         // Long enough for the renewal that the last refresh caused, and for the next one to be immediate.
-        sleep(Duration::from_millis(2 * EARLY_REFRESH_MS + 1_000)).await;
+        sleep(2 * SET_UP_RENEWAL + Duration::from_secs(1)).await;
         self.all_pairs_sign().await?;
-        let worn = epoch_on(&self.cluster, holder, &key)?.ok_or("the key has no shares")?;
-        let (row, count) =
-            (private::share_uses(&key, self.key.core.version, worn), encode(&(SIGNATURES_PER_SHARE - 1)));
-        self.write_private(holder, |batch| batch.put(Column::Private, row, count)).await?;
-        if self.signers_through(holder).await?.contains(&holder) && epoch_on(&self.cluster, holder, &key)? == Some(worn)
-        {
-            return Err("a share signed beyond its limit".to_owned());
+        for holder in self.cluster.members() {
+            let row = private::version_uses(&key, self.key.core.version);
+            let count = encode(&(P256_SIGNATURES_PER_VERSION - 1));
+            self.write_private(holder, |batch| batch.put(Column::Private, row, count)).await?;
         }
-        self.cluster
-            .until("the refresh of a worn share", |cluster| Ok(epoch_on(cluster, holder, &key)? > Some(worn)))
-            .await?;
+        let on = self.any_member()?;
+        let before = epoch_on(&self.cluster, on, &key)?;
+        self.refresh(on, &key).await?;
+        self.cluster.until("the refresh", |cluster| Ok(epoch_on(cluster, on, &key)? > before)).await?;
         until_healed(&self.cluster, &key).await?;
         sleep(Duration::from_secs(2)).await;
         let old: BTreeSet<_> = self.cluster.ledger.sessions(|seen| std::mem::take(&mut seen.setups));
         self.all_pairs_sign().await?;
-        let is_renewed = self.cluster.ledger.sessions(|seen| seen.setups.is_disjoint(&old));
-        is_renewed.then_some(()).ok_or_else(|| "a set-up outlived the refresh".to_owned())
+        if !self.cluster.ledger.sessions(|seen| seen.setups.is_disjoint(&old)) {
+            return Err("a set-up outlived the refresh".to_owned());
+        }
+        for holder in self.cluster.members() {
+            let warns = self.client.warnings(holder).await?.iter().any(|warning| warning.contains("than is advised"));
+            if warns != (key.suite() == KeySuite::EcdsaP256) {
+                return Err(format!("node {holder} {} a rotation", if warns { "advises" } else { "does not advise" }));
+            }
+        }
+        Ok(())
     }
 
     async fn revoke_in_a_session(&self, bug: Option<Bug>) -> Result<(), String> {

@@ -86,6 +86,8 @@ fn provoked(condition: Condition) -> Vitals {
         NeedsRotation => keys.needs_rotation = [key()].into(),
         NoBackup => keys.backup.versions = 1,
         VersionStaged => keys.backup.overdue_staged = [key()].into(),
+        PrfKeyExposed => keys.exposed_prf_keys = [key()].into(),
+        RolesWithoutBroker => vitals.roles_without_broker = 2,
         SecretsQuota => vitals.secrets_bytes = 49 << 20,
     }
     vitals

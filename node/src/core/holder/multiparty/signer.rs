@@ -48,7 +48,7 @@ pub(crate) struct EcdsaHealth {
     pub(crate) banned: BTreeSet<NodeId>,
     /// The peers with which set-ups keep failing.
     pub(crate) unpaired: BTreeSet<NodeId>,
-    /// The keys whose shares are overdue for a refresh.
+    /// The P-256 keys that have signed so much that they should be rotated.
     pub(crate) worn: BTreeSet<Name>,
 }
 
@@ -75,7 +75,7 @@ impl<P: Platform> MultipartySigner<P> {
         let (sessions, failures) = (Sessions::new(Arc::clone(&cx), peers), Failures::new(Arc::clone(&cx)));
         Ok(Arc::new(Self {
             pairs: PairSetups::open(consensus, Arc::clone(&sessions))?,
-            wear: Wear::new(Arc::clone(&cx), Arc::clone(&replica)),
+            wear: Wear::new(Arc::clone(&cx)),
             cggmp24: Cggmp24::new(Arc::clone(&sessions), Arc::clone(&signer.host.shares), Arc::clone(&failures)),
             frost_slots: Slots::new(cx.me, FROST_SESSIONS),
             ecdsa_slots: Slots::new(cx.me, ECDSA_SLOTS_PER_CORE * cx.surroundings.cores()),
@@ -98,7 +98,7 @@ impl<P: Platform> MultipartySigner<P> {
         if let Err(what) = self.cggmp24.paillier.erase_if_retired().await {
             self.cx.stop(format!("the Paillier keys cannot be erased: {what}"));
         }
-        self.wear.request_refreshes().await
+        self.wear.forget_retired().or_stop(&self.cx)
     }
 
     /// A version was activated with new shares.
@@ -119,11 +119,7 @@ impl<P: Platform> MultipartySigner<P> {
     }
 
     pub(crate) fn health(&self) -> EcdsaHealth {
-        EcdsaHealth {
-            banned: self.pairs.bans.all(),
-            unpaired: self.pairs.failing(),
-            worn: self.wear.overdue().collect(),
-        }
+        EcdsaHealth { banned: self.pairs.bans.all(), unpaired: self.pairs.failing(), worn: self.wear.worn_keys() }
     }
 
     /// Takes a message from another signer.

@@ -10,6 +10,7 @@ mod service;
 mod sessions;
 mod tenants;
 mod upkeep;
+mod widening;
 
 use super::journey::{import_as, invite, load};
 use super::*;

@@ -3,6 +3,7 @@
 //! Their version is pinned exactly and is part of the state version, because another release might decide differently.
 
 mod dialect;
+mod effect;
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use cedar_policy::{
 
 pub(crate) use self::dialect::Dialect;
 use self::dialect::Language;
+pub(super) use self::effect::{Effect as StatementEffect, Membership};
 use super::facts::{Asker, Circumstances, Subject, calendar};
 use super::{Approval, Fault, Findings};
 use crate::base::table::StoreFault;

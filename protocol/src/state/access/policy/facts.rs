@@ -4,13 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
-use crate::command::request::{Action, AsCommand, Credentials, Grant, KeyPolicy, RequestBody, Role, VerifiedRequest};
+use crate::command::request::{
+    Action, AsCommand, Credentials, Grant, KeyPolicy, LoginRole, RequestBody, Role, VerifiedRequest,
+};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::{Purpose, Suite};
 use crate::format::v1::key_facts::KeyFacts;
 use crate::model::lifecycle::KeyState;
+use crate::model::login::{SESSIONS_GROUP, login_group};
 use crate::model::payload;
 use crate::model::roster::RosterPlan;
+use crate::model::tenant::Tenant;
 use crate::state::access::principals::Rights;
 use crate::state::keys::parents;
 use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
@@ -34,6 +38,16 @@ impl Asker {
     /// [`StoreFault`] when they cannot be read.
     pub fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
         Ok(Rights::of(tables, client)?.asker)
+    }
+
+    /// Any subject of a login role. Policies see the role's name and never the subject, which somebody outside may have
+    /// chosen.
+    pub(crate) fn of_login_role(role: &LoginRole) -> Self {
+        let name = login_group(&role.name);
+        let mut groups = role.groups.clone();
+        groups.extend(role.tenant.as_ref().map(Tenant::group));
+        groups.extend([name.clone(), Name::constant(SESSIONS_GROUP)]);
+        Self { name, groups, grants: role.grants.clone() }
     }
 
     /// The client's roles on a subject. A role on the cluster requires a grant on `*`.

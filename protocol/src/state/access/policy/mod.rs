@@ -9,6 +9,7 @@ mod cedar;
 mod confinement;
 mod facts;
 mod text;
+pub(crate) mod widening;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};

@@ -6,7 +6,7 @@ use super::{ProposalRecord, ProposalState, Voice, all, count, current_approvals,
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, read};
-use crate::command::request::SignedRequest;
+use crate::command::request::{Command, ServiceCommand, SignedRequest};
 use crate::format::schema::replicated as schema;
 use crate::state::access::policy::Approval;
 use crate::state::access::principals;
@@ -49,6 +49,46 @@ crate::wire_struct!(ProposalView {
     approved,
     rejected,
 });
+
+/// A proposal that something else waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AwaitedApproval {
+    /// Its digest.
+    pub proposal: Digest,
+    /// The number of approvals still needed from each group.
+    pub missing: BTreeMap<Name, u8>,
+}
+crate::wire_struct!(AwaitedApproval { proposal, missing });
+
+impl_fmt!(Display for AwaitedApproval, |this| "proposal {}, which needs {}", this.proposal, this.needs());
+
+impl AwaitedApproval {
+    fn needs(&self) -> String {
+        let groups = self.missing.iter().map(|(group, count)| format!("{count} of the clients in group `{group}`"));
+        if self.missing.is_empty() { "one more approval".to_owned() } else { Vec::from_iter(groups).join(" and ") }
+    }
+}
+
+/// The waiting proposals whose requesters still exist, by what `about` says of their commands.
+pub(crate) fn awaited<K: Ord>(
+    tables: &impl Tables,
+    about: impl Fn(Command) -> Option<K>,
+) -> Result<BTreeMap<K, AwaitedApproval>, StoreFault> {
+    let time_ms = records::cluster(tables)?.time_ms;
+    let mut awaited = BTreeMap::new();
+    for (_, mut record) in all(tables)? {
+        if record.state_at(time_ms) == ProposalState::Waiting
+            && let Some(subject) = about(record.request.unverified_body()?.action)
+            && principals::stored_requester(tables, &record.client)?.is_some()
+        {
+            record.approvals = current_approvals(tables, time_ms, &record)?;
+            let missing = missing(tables, &record)?;
+            awaited.insert(subject, AwaitedApproval { proposal: record.request.digest(), missing });
+        }
+    }
+    Ok(awaited)
+}
 
 /// The proposals that a client may see, oldest first: its own, and those that involve one of its groups or a ceremony
 /// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal.
@@ -103,11 +143,15 @@ fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<Pr
         }
     }
     let body = record.request.unverified_body()?;
-    let key: Option<KeyRecord> = body.key.map_or(Ok(None), |id| read(tables, &schema::key_record(&id)))?;
+    let key = match (body.key, body.action) {
+        (Some(id), _) => read::<KeyRecord>(tables, &schema::key_record(&id))?.map(|key| key.name),
+        (None, Command::Service(ServiceCommand::BeginFor(name))) => Some(name),
+        (None, _) => None,
+    };
     let state = record.state_at(time_ms);
     Ok(ProposalView {
         client: name_of(&record.client)?,
-        key: key.map(|key| key.name),
+        key,
         proposed_ms: record.proposed_ms,
         expires_ms: record.expires_ms,
         state,

@@ -61,6 +61,7 @@ fn tenancy() -> Vec<Command> {
         LoginCommand::ShowRole(role.clone()).into(),
         LoginCommand::AddBroker { name: name("app"), key }.into(),
         LoginCommand::SetSubjects { client: name("app"), subjects: [].into() }.into(),
+        LoginCommand::AssignBroker { role: role.clone(), client: name("app") }.into(),
         LoginCommand::ShowSubjects(name("app")).into(),
         SessionCommand::Open {
             role: role.clone(),

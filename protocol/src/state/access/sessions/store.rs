@@ -1,6 +1,7 @@
 //! The rows of sessions, their quotas, and the sweep that removes what has expired.
 
 use crate::base::error::ErrorCode;
+use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
@@ -157,6 +158,29 @@ pub(super) fn extend<T: Tables>(
     schedule(tables, Expiring::Session, expires_ms, &session.identity)
 }
 
+/// Writes a role's longest lifetime into those of its sessions that were opened with a longer one. Children are bound by
+/// their ancestors.
+pub(crate) fn cap_lifetimes<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    role: &Name,
+    max_ttl_ms: u64,
+) -> Result<(), StoreFault> {
+    for session in all(tables)? {
+        let limit_ms = session.opened_ms.saturating_add(max_ttl_ms);
+        if matches!(session.origin, Origin::Broker(_))
+            && limit_ms < session.limit_ms
+            && principals::record(tables, &session.principal)?.is_some_and(|known| known.owner.role() == Some(role))
+        {
+            tables.put(schema::session(&session.identity), &SessionRecord { limit_ms, ..session });
+        }
+    }
+    Ok(())
+}
+
+fn all(tables: &impl Tables) -> Result<Vec<SessionRecord>, StoreFault> {
+    rows(tables, schema::SESSIONS).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
 pub(super) fn remove<T: Tables>(
     tables: &mut Overlay<'_, T>,
     session: &SessionRecord,
@@ -225,9 +249,7 @@ fn expire<T: Tables>(
 
 /// Ends the sessions that a wrong clock has opened or renewed, when state time is set back to `time_ms`.
 pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
-    let all: Vec<SessionRecord> =
-        rows(tables, schema::SESSIONS).map(|row| Ok(decode(&row?.1)?)).collect::<Result<_, StoreFault>>()?;
-    for session in all.iter().filter(|session| session.expires_ms > time_ms.saturating_add(session.ttl_ms)) {
+    for session in all(tables)?.iter().filter(|session| session.expires_ms > time_ms.saturating_add(session.ttl_ms)) {
         remove(tables, session, time_ms)?;
         tables.put(schema::session_revocation(), &index);
     }

@@ -247,3 +247,22 @@ fn leases_are_paged_and_limited() {
     cluster.world.tables.insert(schema::credential_lease_count("db"), encode(&limits::CREDENTIAL_LEASES_OF_MOUNT));
     assert_eq!(cluster.lease(5_000, APP, "app"), Err(TooLarge));
 }
+
+#[test]
+fn the_key_of_a_mount_needs_a_backup_until_it_is_excluded() {
+    use crate::state::backup::coverage::KeyBackups;
+
+    for engine in [Engine::Pki, Engine::Ssh] {
+        let mut cluster = Cluster::with_custodians();
+        let id = cluster.create("ca", false);
+        let needs_backup = |cluster: &Cluster| {
+            let key = records::key_named(&cluster.world.tables, &name("ca")).unwrap().unwrap();
+            KeyBackups::of(&cluster.world.tables, &key).unwrap().exposure.needs_backup
+        };
+        assert!(!needs_backup(&cluster));
+        cluster.ask(enable("authority", engine, Some("ca"))).unwrap();
+        assert!(needs_backup(&cluster));
+        cluster.ask_about(ROOT, Some(id), BackupCommand::Exclude).unwrap();
+        assert!(!needs_backup(&cluster));
+    }
+}

@@ -147,6 +147,57 @@ fn every_withdrawal_ends_a_session_and_its_children_for_good() {
 }
 
 #[test]
+fn a_session_that_a_shorter_lifetime_has_ended_stays_ended() {
+    // Also when the lifetime was shortened before the upgrade.
+    for (shortened_at, lengthened_at, revives) in [(4, 4, false), (3, 4, false), (3, 3, true)] {
+        let (mut cluster, key) = Cluster::with_session();
+        cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
+        cluster.wait(HOUR_MS / 2);
+        cluster.log_in(BROKER, "later", OTHER).unwrap();
+        cluster.set_state_version(shortened_at);
+        cluster.ask(replace(|role| (role.ttl_ms, role.max_ttl_ms) = (HOUR_MS / 4, HOUR_MS / 4))).unwrap();
+        assert_eq!([SESSION, CHILD, OTHER].map(|session| cluster.is_valid(session)), [false, false, true]);
+
+        cluster.set_state_version(lengthened_at);
+        cluster.ask(replace(|_| ())).unwrap();
+        assert_eq!([SESSION, CHILD].map(|by| cluster.signs(by, key).is_ok()), [revives; 2]);
+        cluster.ask_about(OTHER, None, SessionCommand::Renew(HOUR_MS)).unwrap();
+        cluster.wait(HOUR_MS / 4);
+        assert_eq!(cluster.is_valid(OTHER), revives);
+    }
+}
+
+#[test]
+fn a_role_without_a_broker_is_counted_until_it_is_assigned_one() {
+    let (mut cluster, key) = Cluster::with_session();
+    let without_broker = |cluster: &Cluster| login_roles::count_without_broker(&cluster.world.tables).unwrap();
+    let assign = LoginCommand::AssignBroker { role: name("ci"), client: name("broker") };
+    assert_eq!((without_broker(&cluster), code(cluster.ask(assign.clone()))), (0, AlreadyExists));
+    cluster.ask(Action::RemoveClient { name: name("broker") }).unwrap();
+    assert_eq!(code(cluster.ask(assign.clone())), ErrorCode::NotFound);
+    cluster.add_broker();
+    assert_eq!(without_broker(&cluster), 1);
+
+    assert_eq!([BROKER, SESSION].map(|by| cluster.ask_about(by, None, assign.clone()).is_ok()), [false; 2]);
+    cluster.ask(assign).unwrap();
+    assert_eq!(login_roles::record(&cluster.world.tables, &name("ci")).unwrap().unwrap().role, role());
+    cluster.log_in(BROKER, "job", OTHER).unwrap();
+    assert_eq!([SESSION, OTHER].map(|by| cluster.signs(by, key)), [Err(UnknownClient), Ok(())]);
+    assert_eq!(without_broker(&cluster), 0);
+}
+
+#[test]
+fn assigning_a_broker_needs_the_approvals_of_the_roles_groups() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(replace(|role| role.groups = [name("deployers")].into())).unwrap();
+    cluster.add_approver("alice", ALICE);
+    cluster
+        .policy("groups", r#"@approval("1 of leads") forbid (principal, action == Action::"add to group", resource);"#);
+    let (_, outcome) = cluster.ask(LoginCommand::AssignBroker { role: name("ci"), client: name("alice") }).unwrap();
+    assert!(matches!(outcome, Outcome::Waiting { .. }), "{outcome:?}");
+}
+
+#[test]
 fn a_role_that_joins_a_tenant_ends_its_sessions_and_stays_confined() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(TenantCommand::Add(Tenant::new("acme").unwrap())).unwrap();

@@ -84,6 +84,63 @@ impl Cluster {
     }
 }
 
+fn leave_acme() -> Action {
+    Action::RemoveFromGroup { group: acme().group(), clients: [name("app")].into() }
+}
+
+#[test]
+fn a_client_leaves_its_tenant_only_without_roles_beyond_it() {
+    for (pattern, is_inside) in
+        [("*", false), ("acme*", false), ("*/db", false), ("globex/db", false), ("acme/*", true), ("acme/db", true)]
+    {
+        let key = identity(APP).public();
+        let on_key = Grant { role: Role::Signer, keys: pattern.to_owned() };
+        let on_secret = DataGrant { role: DataRole::SecretReader, pattern: format!("@{pattern}") };
+        for grant in [
+            Command::from(Action::AddClient { name: name("app"), key, grant: on_key }),
+            GrantCommand::Add { name: name("app"), key, grant: on_secret }.into(),
+        ] {
+            let mut cluster = Cluster::new(3);
+            cluster.ask(TenantCommand::Add(acme())).unwrap();
+            cluster.ask(TenantCommand::AddClient { name: name("app"), key, tenant: acme() }).unwrap();
+            cluster.ask(grant.clone()).unwrap();
+            let left = cluster.ask(leave_acme()).map(drop).map_err(|refusal| refusal.code);
+            assert_eq!(left, if is_inside { Ok(()) } else { Err(InvalidArgument) }, "{grant:?}");
+            // The released rules stay.
+            cluster.set_state_version(3);
+            assert_eq!(cluster.ask(leave_acme()).is_ok(), !is_inside);
+        }
+    }
+}
+
+#[test]
+fn a_role_that_was_proposed_for_a_tenants_client_is_never_granted_outside() {
+    const LEAD: u16 = 150;
+    for exit in [leave_acme(), Action::RemoveClient { name: name("app") }] {
+        let mut cluster = Cluster::new(3);
+        let key = identity(APP).public();
+        cluster.ask(TenantCommand::Add(acme())).unwrap();
+        cluster.ask(TenantCommand::AddClient { name: name("app"), key, tenant: acme() }).unwrap();
+        cluster.add_approver("lead", LEAD);
+        cluster
+            .policy("dual", r#"@approval("1 of leads") forbid (principal, action == Action::"add client", resource);"#);
+        let on_keys = Grant { role: Role::Signer, keys: "*".to_owned() };
+        let on_secrets = DataGrant { role: DataRole::SecretReader, pattern: "*".to_owned() };
+        let for_other = Action::AddClient { name: name("other"), key: identity(151).public(), grant: on_keys.clone() };
+        let proposals = [
+            Command::from(Action::AddClient { name: name("app"), key, grant: on_keys }),
+            GrantCommand::Add { name: name("app"), key, grant: on_secrets }.into(),
+            for_other.into(),
+        ]
+        .map(|command| cluster.ask(command).unwrap().0);
+
+        cluster.ask(exit).unwrap();
+        let approve =
+            |proposal| cluster.ask_about(LEAD, None, Action::Approve { proposal }).map_err(|error| error.code).err();
+        assert_eq!(proposals.map(approve), [Some(WrongState), Some(WrongState), None]);
+    }
+}
+
 #[test]
 fn a_tenant_reaches_nothing_outside_whatever_roles_and_policies_say() {
     let mut cluster = Cluster::with_tenant();

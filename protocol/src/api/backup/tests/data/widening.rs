@@ -1,0 +1,299 @@
+//! Whatever is removed or replaced, nobody gains a right without being named.
+
+use super::sessions::role;
+use super::*;
+use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginMethod, LoginRole, Role, TenantCommand};
+use crate::model::payload::Pattern;
+use crate::model::tenant::Tenant;
+use crate::state::access::data_grants::DataGrants;
+use crate::state::access::policy::widening::{AccessRules, ClientAccess, Gain, Grantee};
+use crate::state::access::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject};
+use crate::state::records::ClientRecord;
+use crate::state::{login_roles, policies, principals, view};
+
+const SEEDS: u64 = 16;
+const STEPS: usize = 40;
+
+const CLIENTS: [&str; 4] = ["ann", "bob", "cat", "dan"];
+const GROUPS: [&str; 2] = ["red", "blue"];
+const TENANTS: [&str; 2] = ["acme", "globex"];
+const LOGIN_ROLES: [&str; 2] = ["ci", "web"];
+const POLICIES: [&str; 3] = ["one", "two", "three"];
+const KEYS: [&str; 3] = ["acme/a", "globex/a", "plain"];
+const PATTERNS: [&str; 4] = ["*", "acme/*", "globex/*", "plain"];
+const VERBS: [&str; 4] = ["sign", "rotate key", "decrypt", "read secret"];
+
+/// Random rules and changes over a few names, so that they often meet.
+struct Dice(ChaCha20Rng);
+
+impl Dice {
+    fn below(&mut self, bound: usize) -> usize {
+        self.0.next_u32() as usize % bound
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
+    }
+
+    fn tenant(&mut self) -> Tenant {
+        Tenant::new(self.pick(&TENANTS)).unwrap()
+    }
+
+    fn grant(&mut self) -> Grant {
+        Grant { role: self.pick(&[Role::Signer, Role::KeyAdmin]), keys: self.pick(&PATTERNS).to_owned() }
+    }
+
+    fn data_grant(&mut self) -> DataGrant {
+        let role = self.pick(&[DataRole::Decrypter, DataRole::SecretReader]);
+        DataGrant { role, pattern: self.pick(&PATTERNS).to_owned() }
+    }
+
+    fn entity(&mut self) -> String {
+        match self.below(5) {
+            0 => format!("Role::{:?}", self.pick(&["signer", "key-admin", "decrypter", "secret-reader"])),
+            1 => format!("Group::{:?}", self.tenant().group().as_str()),
+            _ => format!("Group::{:?}", self.pick(&GROUPS)),
+        }
+    }
+
+    fn condition(&mut self, depth: u8) -> String {
+        match self.below(if depth == 0 { 3 } else { 8 }) {
+            0 | 1 => format!("principal in {}", self.entity()),
+            2 => format!("resource.name like {:?}", self.pick(&PATTERNS)),
+            3 => format!("!({})", self.condition(depth - 1)),
+            4 => format!("({} && {})", self.condition(depth - 1), self.condition(depth - 1)),
+            5 => format!("({} || {})", self.condition(depth - 1), self.condition(depth - 1)),
+            6 => format!("(({}) == ({}))", self.condition(depth - 1), self.condition(depth - 1)),
+            _ => r#"principal in [Group::"red", Group::"blue"]"#.to_owned(),
+        }
+    }
+
+    fn statement(&mut self) -> String {
+        let effect = self.pick(&["permit", "forbid", "forbid", r#"@approval("1 of red") forbid"#]);
+        let principal = match self.below(4) {
+            0 => "principal".to_owned(),
+            1 => format!("principal == Client::{:?}", self.pick(&CLIENTS)),
+            _ => format!("principal in {}", self.entity()),
+        };
+        let verb = self.pick(&VERBS);
+        let condition = match self.pick(&["", "when", "unless"]) {
+            "" => String::new(),
+            kind => format!("{kind} {{ {} }}", self.condition(2)),
+        };
+        format!("{effect} ({principal}, action == Action::{verb:?}, resource) {condition};\n")
+    }
+
+    /// It may keep the first statement of an earlier text.
+    fn policy(&mut self, earlier: Option<&String>) -> String {
+        let kept = earlier.and_then(|text| text.split_inclusive('\n').next()).filter(|_| self.below(2) == 0);
+        kept.map_or_else(|| self.statement(), str::to_owned) + &self.statement()
+    }
+
+    fn login_role(&mut self, called: &str) -> LoginRole {
+        LoginRole {
+            name: name(called),
+            grants: [self.grant()].into(),
+            data_grants: [self.data_grant()].into(),
+            groups: GROUPS.into_iter().filter(|_| self.below(2) == 0).map(name).collect(),
+            tenant: Some(self.tenant()).filter(|_| self.below(2) == 0),
+            ..role()
+        }
+    }
+
+    /// A command that only adds, unless the cluster refuses it.
+    fn addition(&mut self, rules: &AccessRules) -> Command {
+        let number = self.below(CLIENTS.len());
+        let client = name(CLIENTS[number]);
+        let key = identity(160 + u16::try_from(number).unwrap()).public();
+        match self.below(8) {
+            0 | 1 => Action::AddClient { name: client, key, grant: self.grant() }.into(),
+            2 => GrantCommand::Add { name: client, key, grant: self.data_grant() }.into(),
+            3 | 4 => Action::AddToGroup { group: name(self.pick(&GROUPS)), clients: [client].into() }.into(),
+            5 => TenantCommand::AddClient { name: client, key, tenant: self.tenant() }.into(),
+            6 if let Some(free) = POLICIES.into_iter().map(name).find(|name| !rules.policies.contains_key(name)) => {
+                Action::PutPolicy { name: free, text: self.policy(None) }.into()
+            }
+            _ => {
+                let called = self.pick(&LOGIN_ROLES);
+                LoginCommand::PutRole { role: self.login_role(called), replace: false }.into()
+            }
+        }
+    }
+
+    /// One of every command that removes or replaces a part of the rules.
+    fn removal(&mut self, rules: &AccessRules) -> Option<Command> {
+        let client = name(self.pick(&CLIENTS));
+        let access = rules.clients.get(&client)?;
+        let policy = name(self.pick(&POLICIES));
+        let login_role = self.pick(&LOGIN_ROLES);
+        let some = |dice: &mut Self, count: usize| dice.below(count.max(1));
+        Some(match self.below(14) {
+            0..=3 => {
+                let group = access.groups.iter().nth(some(self, access.groups.len()))?.clone();
+                Action::RemoveFromGroup { group, clients: [client].into() }.into()
+            }
+            4 | 5 => ClientCommand::RemoveGrants {
+                name: client,
+                grants: access.grants.iter().skip(some(self, access.grants.len())).cloned().collect(),
+                data_grants: access.data_grants.iter().skip(self.below(2)).cloned().collect(),
+            }
+            .into(),
+            6 => Action::RemovePolicy { name: policy }.into(),
+            7 | 8 => Action::PutPolicy { text: self.policy(Some(rules.policies.get(&policy)?)), name: policy }.into(),
+            9 | 10 => {
+                // With the same roles, only its groups and tenant can make a difference.
+                let LoginRole { grants, data_grants, .. } = rules.login_roles.get(&name(login_role))?.clone();
+                let role = self.login_role(login_role);
+                let role = if self.below(2) == 0 { role } else { LoginRole { grants, data_grants, ..role } };
+                LoginCommand::PutRole { role, replace: true }.into()
+            }
+            11 => self.pick(&[
+                Command::from(Action::RemoveClient { name: client }),
+                LoginCommand::RemoveRole(name(login_role)).into(),
+            ]),
+            12 => TenantCommand::Remove(self.tenant()).into(),
+            _ => {
+                let key = identity(170 + u16::try_from(self.below(80)).unwrap()).public();
+                ClientCommand::SetIdentity { name: client, key, overlap_ms: 0 }.into()
+            }
+        })
+    }
+}
+
+impl Cluster {
+    fn clients(&self) -> Vec<ClientRecord> {
+        view::client_page(&self.world.tables, "", 100).unwrap().0
+    }
+
+    fn access_rules(&self) -> AccessRules {
+        let tables = &self.world.tables;
+        let access = |client: ClientRecord| {
+            let principals::Rights { asker, data_grants, .. } = principals::Rights::of(tables, &client).unwrap();
+            let subjects = login_roles::subjects(tables, &client.name).unwrap();
+            (client.name, ClientAccess { groups: asker.groups, grants: asker.grants, data_grants, subjects })
+        };
+        let roles = login_roles::all(tables).unwrap().into_iter();
+        AccessRules {
+            clients: self.clients().into_iter().map(access).collect(),
+            login_roles: roles.map(|record| (record.role.name.clone(), record.role)).collect(),
+            policies: policies::all(tables).unwrap().into_iter().map(|policy| (policy.name, policy.text)).collect(),
+        }
+    }
+
+    /// What the policies in force decide for everybody but the administrators.
+    fn decisions(&self) -> BTreeMap<(Grantee, &'static str, &'static str), Decision> {
+        let AccessRules { mut clients, login_roles, .. } = self.access_rules();
+        clients.retain(|client, _| CLIENTS.contains(&client.as_str()));
+        let clients = clients.into_iter().map(|(name, ClientAccess { groups, grants, data_grants, .. })| {
+            (Grantee::Client(name.clone()), Asker { name, groups, grants }, data_grants)
+        });
+        let roles = (login_roles.into_iter())
+            .map(|(name, role)| (Grantee::LoginRole(name), Asker::of_login_role(&role), role.data_grants));
+        let policies = Policies::of(&self.world.tables).unwrap();
+        let circumstances = Circumstances::of(&self.collector, self.time_ms);
+        let mut decisions = BTreeMap::new();
+        for (grantee, asker, data_grants) in clients.chain(roles) {
+            let data_grants = DataGrants::new(identity(ROOT).public(), data_grants);
+            for (verb, key) in VERBS.into_iter().flat_map(|verb| KEYS.map(|key| (verb, key))) {
+                let is_secret = verb == "read secret";
+                let subject = Subject::Key(KeyFacts::missing(name(key)));
+                let case = policies.case_with((&asker, &data_grants.roles(key, is_secret)), verb, &subject).unwrap();
+                decisions
+                    .insert((grantee.clone(), verb, key), case.decide_at(&circumstances, is_secret.then_some(key)));
+            }
+        }
+        decisions
+    }
+}
+
+/// Denied, permitted after approvals, or permitted.
+fn openness(decision: &Decision) -> u8 {
+    if decision.permitted { 2 } else { u8::from(!decision.approvals.is_empty()) }
+}
+
+#[test]
+fn whoever_gains_a_right_by_a_removal_or_replacement_is_named() {
+    let mut widening_commands = BTreeSet::new();
+    let mut silent_commands = 0;
+    for seed in 0..SEEDS {
+        let mut dice = Dice(ChaCha20Rng::seed_from_u64(seed));
+        let mut cluster = Cluster::new(3);
+        cluster.add_broker();
+        TENANTS.into_iter().for_each(|tenant| drop(cluster.ask(TenantCommand::Add(Tenant::new(tenant).unwrap()))));
+        for step in 0..STEPS {
+            for _ in 0..if step == 0 { 30 } else { 2 } {
+                let _ = cluster.ask(dice.addition(&cluster.access_rules()));
+            }
+            let rules = cluster.access_rules();
+            let Some(command) = dice.removal(&rules) else { continue };
+            let before = cluster.decisions();
+            if cluster.ask(command.clone()).is_err() {
+                continue;
+            }
+            let named = BTreeSet::from_iter(rules.widened_by(&command).unwrap().into_values().flatten());
+            silent_commands += usize::from(named.is_empty());
+            for (question, after) in cluster.decisions() {
+                if openness(&after) > before.get(&question).map_or(0, openness) {
+                    assert!(named.contains(&question.0), "seed {seed}: {command:?} opens {question:?}\n{rules:#?}");
+                    widening_commands.insert(command.name());
+                }
+            }
+        }
+    }
+    let expected = ["put login role", "put policy", "remove from group", "remove policy", "remove roles"];
+    assert_eq!(widening_commands, expected.into(), "each of these has widened something");
+    assert!(silent_commands > 50, "only {silent_commands} commands named nobody");
+}
+
+#[test]
+fn leaving_a_group_is_reported_only_where_it_can_widen_access() {
+    let less = Some(Gain::LessForbidden(name("rule")));
+    let more = Some(Gain::MorePermitted(name("rule")));
+    for (statement, expected) in [
+        (r#"permit (principal in Group::"red", action, resource);"#, None),
+        (r#"forbid (principal, action, resource) unless { principal in Group::"red" };"#, None),
+        (r#"forbid (principal, action, resource) when { !(principal in [Group::"red", Group::"x"]) };"#, None),
+        (r#"forbid (principal in Group::"blue", action, resource) when { principal in Group::"red" };"#, None),
+        (r#"forbid (principal in Group::"red", action, resource);"#, less.clone()),
+        (r#"forbid (principal is Client in Group::"red", action, resource);"#, less.clone()),
+        (r#"forbid (principal, action, resource) when { principal in Group::"red" && resource.name == "a" };"#, less),
+        (r#"permit (principal, action, resource) unless { principal in Group::"red" };"#, more),
+    ] {
+        let rules = AccessRules {
+            clients: [(name("ann"), ClientAccess { groups: [name("red")].into(), ..ClientAccess::default() })].into(),
+            policies: [(name("rule"), statement.to_owned())].into(),
+            ..AccessRules::default()
+        };
+        let command = Action::RemoveFromGroup { group: name("red"), clients: [name("ann")].into() };
+        let expected = expected.map(|gain| (gain, [Grantee::Client(name("ann"))].into()));
+        assert_eq!(rules.widened_by(&command.into()).unwrap(), expected.into_iter().collect(), "{statement}");
+    }
+}
+
+#[test]
+fn a_replaced_login_role_reports_each_requirement_that_it_drops() {
+    let claim = |role: &mut LoginRole, values: &[&str]| {
+        let LoginMethod::Jwt(rule) = &mut role.method else { panic!() };
+        rule.claims.insert("ref".to_owned(), values.iter().map(|value| Pattern::new(value).unwrap()).collect());
+        rule.claims.retain(|_, patterns| !patterns.is_empty());
+    };
+    let mut stored = LoginRole { brokers: [name("broker"), name("ann")].into(), ..role() };
+    claim(&mut stored, &["main", "next"]);
+    let rules = AccessRules {
+        clients: [(name("ann"), ClientAccess { groups: [name("leads")].into(), ..ClientAccess::default() })].into(),
+        login_roles: [(name("ci"), stored.clone())].into(),
+        ..AccessRules::default()
+    };
+    let gains = |change: &dyn Fn(&mut LoginRole)| {
+        let mut role = stored.clone();
+        change(&mut role);
+        Vec::from_iter(rules.widened_by(&LoginCommand::PutRole { role, replace: true }.into()).unwrap().into_keys())
+    };
+    assert_eq!(gains(&|role| claim(role, &["main"])), []);
+    assert_eq!(gains(&|role| role.grants.clear()), []);
+    assert_eq!(gains(&|role| claim(role, &[])), [Gain::MoreLogins]);
+    assert_eq!(gains(&|role| claim(role, &["main", "other"])), [Gain::MoreLogins]);
+    assert_eq!(gains(&|role| role.method = LoginMethod::AppRole), [Gain::MoreLogins]);
+    assert_eq!(gains(&|role| role.max_ttl_ms += 1), [Gain::LongerSessions]);
+    assert_eq!(gains(&|role| role.brokers = [name("broker")].into()), [Gain::ApprovesRole(name("ci"))]);
+}

@@ -1,0 +1,278 @@
+//! Tells whose access a removal or a replacement widens (`docs/spec/policy.md`).
+//!
+//! It compares rules, not decisions, so it holds for every key, secret and time. It names everybody who gains something,
+//! and may also name some who do not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::cedar::{Membership, StatementEffect};
+use super::{Asker, compile_stored, confinement};
+use crate::base::id::Name;
+use crate::base::table::StoreFault;
+use crate::command::request::{Action, ClientCommand, Command, DataGrant, DataRole, Grant, LoginCommand, LoginRole};
+use crate::model::login::LoginMethod;
+use crate::model::tenant::Tenant;
+use crate::state::rules::NEWEST;
+
+/// What a client has.
+#[derive(Debug, Clone, Default)]
+pub struct ClientAccess {
+    /// Its groups, among them that of its tenant.
+    pub groups: BTreeSet<Name>,
+    /// Its roles on keys.
+    pub grants: BTreeSet<Grant>,
+    /// Its roles for encryption, derivation and secrets.
+    pub data_grants: BTreeSet<DataGrant>,
+    /// The subjects that it logs in as.
+    pub subjects: BTreeSet<String>,
+}
+
+/// The rules that say who may do what.
+#[derive(Debug, Clone, Default)]
+pub struct AccessRules {
+    /// The clients, by name.
+    pub clients: BTreeMap<Name, ClientAccess>,
+    /// The login roles, by name.
+    pub login_roles: BTreeMap<Name, LoginRole>,
+    /// The texts of the stored policies, by name.
+    pub policies: BTreeMap<Name, String>,
+}
+
+/// Somebody who has rights.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Grantee {
+    /// A client, with the sessions that it opens for itself.
+    Client(Name),
+    /// The subjects of a login role.
+    LoginRole(Name),
+}
+
+impl fmt::Display for Grantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Client(name) => write!(f, "client `{name}`"),
+            Self::LoginRole(name) => write!(f, "login role `{name}`"),
+        }
+    }
+}
+
+/// A way in which access widens.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Gain {
+    /// This tenant no longer confines the grantee.
+    LeavesTenant(Tenant),
+    /// A `forbid` of this policy may no longer apply.
+    LessForbidden(Name),
+    /// A `permit` of this policy may newly apply.
+    MorePermitted(Name),
+    /// A role on a pattern.
+    Role {
+        /// The name of the role.
+        role: &'static str,
+        /// The keys or secrets that it covers.
+        pattern: String,
+    },
+    /// A login role may accept credentials that it refused.
+    MoreLogins,
+    /// The sessions of a login role last longer.
+    LongerSessions,
+    /// A client can approve the requests of a subject that it logs in as.
+    ApprovesSubject(String),
+    /// A client can approve the requests that were made under a login role while it was a broker.
+    ApprovesRole(Name),
+}
+
+impl fmt::Display for Gain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LeavesTenant(tenant) => write!(f, "tenant `{tenant}` no longer confines it"),
+            Self::LessForbidden(policy) => write!(f, "policy `{policy}` may forbid less"),
+            Self::MorePermitted(policy) => write!(f, "policy `{policy}` may permit more"),
+            Self::Role { role, pattern } => write!(f, "it gets the role `{role}` on {pattern:?}"),
+            Self::MoreLogins => write!(f, "it may accept logins that it refused"),
+            Self::LongerSessions => write!(f, "its sessions last longer"),
+            Self::ApprovesSubject(subject) => write!(f, "it can approve the requests of the subject {subject:?}"),
+            Self::ApprovesRole(role) => write!(f, "it can approve the requests of login role `{role}`"),
+        }
+    }
+}
+
+/// Each gain, with those who have it.
+pub type Widened = BTreeMap<Gain, BTreeSet<Grantee>>;
+
+/// A grantee as policies see it.
+struct Principal {
+    asker: Asker,
+    /// Its roles, each with a pattern.
+    roles: BTreeSet<(&'static str, String)>,
+}
+
+impl Principal {
+    fn new(asker: Asker, data_grants: &BTreeSet<DataGrant>) -> Self {
+        let on_keys = asker.grants.iter().map(|grant| (grant.role.name(), grant.keys.clone()));
+        let on_data = data_grants.iter().map(|grant| (grant.role.name(), grant.pattern.clone()));
+        Self { roles: on_keys.chain(on_data).collect(), asker }
+    }
+
+    /// The groups that it is in and `other` is not, and the roles that it has on a pattern and `other` has not.
+    fn memberships_beyond(&self, other: Option<&Self>) -> BTreeSet<Membership> {
+        let groups =
+            self.asker.groups.iter().filter(|group| other.is_none_or(|other| !other.asker.groups.contains(*group)));
+        let roles = self.roles.iter().filter(|role| other.is_none_or(|other| !other.roles.contains(*role)));
+        (groups.map(|group| Membership::Group(group.to_string())))
+            .chain(roles.map(|(role, _)| Membership::Role((*role).to_owned())))
+            .collect()
+    }
+
+    /// Those of some statements whose scope includes it.
+    fn within<'a>(&self, statements: &'a [StatementEffect]) -> Vec<&'a StatementEffect> {
+        let is_login = confinement::is_login(&self.asker);
+        let mut memberships = self.memberships_beyond(None);
+        // A secret that is shared with a client makes it a reader.
+        memberships.extend((!is_login).then(|| Membership::Role(DataRole::SecretReader.name().to_owned())));
+        statements.iter().filter(|statement| statement.may_concern(&self.asker.name, &memberships, is_login)).collect()
+    }
+}
+
+/// The statements of one policy, before and after a change.
+struct PolicyChange<'a> {
+    name: &'a Name,
+    before: Vec<StatementEffect>,
+    after: Vec<StatementEffect>,
+}
+
+impl PolicyChange<'_> {
+    fn gains(&self, before: &Principal, after: &Principal) -> impl Iterator<Item = Gain> {
+        let joined = after.memberships_beyond(Some(before));
+        let left = before.memberships_beyond(Some(after));
+        let is_among = |statement: &StatementEffect, others: &[StatementEffect]| {
+            others.iter().any(|other| other.is_same_as(statement))
+        };
+        // A statement stops applying exactly where it would start to, were the change undone.
+        let forbids_less = (before.within(&self.before).into_iter())
+            .any(|old| old.is_forbid() && (old.may_start_to_apply(&left, &joined) || !is_among(old, &self.after)));
+        let permits_more = (after.within(&self.after).into_iter())
+            .any(|new| !new.is_forbid() && (new.may_start_to_apply(&joined, &left) || !is_among(new, &self.before)));
+        let less_forbidden = forbids_less.then(|| Gain::LessForbidden(self.name.clone()));
+        less_forbidden.into_iter().chain(permits_more.then(|| Gain::MorePermitted(self.name.clone())))
+    }
+}
+
+impl AccessRules {
+    /// Whether a command is of a kind that can widen access by removing or replacing something.
+    #[must_use]
+    pub fn can_be_widened_by(command: &Command) -> bool {
+        Self::default().after(command).is_some()
+    }
+
+    /// Whose access a command widens by removing or replacing something. What it plainly adds is not listed.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when a policy is invalid.
+    pub fn widened_by(&self, command: &Command) -> Result<Widened, StoreFault> {
+        self.after(command).map_or(Ok(Widened::new()), |after| self.widened_in(&after))
+    }
+
+    fn after(&self, command: &Command) -> Option<Self> {
+        let mut after = self.clone();
+        let mut change_client = |name: &Name, change: &dyn Fn(&mut ClientAccess)| {
+            after.clients.get_mut(name).into_iter().for_each(change);
+        };
+        match command {
+            Command::Action(Action::RemoveFromGroup { group, clients }) => {
+                clients.iter().for_each(|name| change_client(name, &|client| client.groups.retain(|own| own != group)));
+            }
+            Command::Client(ClientCommand::RemoveGrants { name, grants, data_grants }) => {
+                change_client(name, &|client| client.grants = &client.grants - grants);
+                change_client(name, &|client| client.data_grants = &client.data_grants - data_grants);
+            }
+            Command::Login(LoginCommand::SetSubjects { client, subjects }) => {
+                change_client(client, &|client| client.subjects.clone_from(subjects));
+            }
+            Command::Login(LoginCommand::PutRole { role, replace: true }) => {
+                after.login_roles.insert(role.name.clone(), role.clone());
+            }
+            Command::Action(Action::PutPolicy { name, text }) => {
+                after.policies.insert(name.clone(), text.clone());
+            }
+            Command::Action(Action::RemovePolicy { name }) => {
+                after.policies.remove(name);
+            }
+            _ => return None,
+        }
+        Some(after)
+    }
+
+    /// Compares the grantees and policies that exist here with what becomes of them.
+    fn widened_in(&self, after: &Self) -> Result<Widened, StoreFault> {
+        let mut policies = Vec::new();
+        for name in self.policies.keys() {
+            policies.push(PolicyChange { name, before: self.statements(name)?, after: after.statements(name)? });
+        }
+        let mut widened = Widened::new();
+        let mut note = |grantee: &Grantee, gain| {
+            widened.entry(gain).or_default().insert(grantee.clone());
+        };
+        let principals_after = after.principals();
+        for (grantee, old) in &self.principals() {
+            let Some(new) = principals_after.get(grantee) else { continue };
+            let tenants = BTreeSet::from_iter(confinement::tenants_of(&new.asker));
+            let left = confinement::tenants_of(&old.asker).filter(|tenant| !tenants.contains(tenant));
+            let roles = new.roles.difference(&old.roles).cloned().map(|(role, pattern)| Gain::Role { role, pattern });
+            let by_policy = policies.iter().flat_map(|policy| policy.gains(old, new));
+            left.map(Gain::LeavesTenant).chain(roles).chain(by_policy).for_each(|gain| note(grantee, gain));
+        }
+        for (name, old) in &self.clients {
+            let unlinked = after.clients.get(name).into_iter().flat_map(|new| &old.subjects - &new.subjects);
+            unlinked.for_each(|subject| note(&Grantee::Client(name.clone()), Gain::ApprovesSubject(subject)));
+        }
+        for (name, old) in &self.login_roles {
+            let Some(new) = after.login_roles.get(name) else { continue };
+            let role = Grantee::LoginRole(name.clone());
+            if accepts_more(&old.method, &new.method) {
+                note(&role, Gain::MoreLogins);
+            }
+            if new.ttl_ms > old.ttl_ms || new.max_ttl_ms > old.max_ttl_ms {
+                note(&role, Gain::LongerSessions);
+            }
+            // Only a member of a group approves anything.
+            let has_groups =
+                |broker: &&Name| after.clients.get(*broker).is_some_and(|client| !client.groups.is_empty());
+            for broker in old.brokers.difference(&new.brokers).filter(has_groups) {
+                note(&Grantee::Client(broker.clone()), Gain::ApprovesRole(name.clone()));
+            }
+        }
+        Ok(widened)
+    }
+
+    fn principals(&self) -> BTreeMap<Grantee, Principal> {
+        let clients = self.clients.iter().map(|(name, client)| {
+            let asker = Asker { name: name.clone(), groups: client.groups.clone(), grants: client.grants.clone() };
+            (Grantee::Client(name.clone()), Principal::new(asker, &client.data_grants))
+        });
+        let roles = self.login_roles.iter().map(|(name, role)| {
+            (Grantee::LoginRole(name.clone()), Principal::new(Asker::of_login_role(role), &role.data_grants))
+        });
+        clients.chain(roles).collect()
+    }
+
+    fn statements(&self, policy: &Name) -> Result<Vec<StatementEffect>, StoreFault> {
+        let Some(text) = self.policies.get(policy) else { return Ok(Vec::new()) };
+        let statements = compile_stored(NEWEST, policy.as_str(), text)?;
+        let statements = statements.map_err(|fault| StoreFault(format!("policy `{policy}` is invalid: {fault}")))?;
+        statements.into_iter().map(StatementEffect::of).collect()
+    }
+}
+
+/// Whether `new` may accept a credential that `old` refuses.
+fn accepts_more(old: &LoginMethod, new: &LoginMethod) -> bool {
+    let (Some(old_rule), Some(new_rule)) = (old.token_rule(), new.token_rule()) else { return old != new };
+    let is_kept = |(claim, allowed): (&String, &BTreeSet<_>)| {
+        new_rule.claims.get(claim).is_some_and(|patterns| patterns.is_subset(allowed))
+    };
+    old.name() != new.name()
+        || !old.has_same_subjects(new)
+        || old_rule.audience != new_rule.audience
+        || !old_rule.claims.iter().all(is_kept)
+}

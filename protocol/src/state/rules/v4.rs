@@ -1,0 +1,19 @@
+//! State version 4: what differs from version 3. New rules go here until this version is released.
+
+use super::{Rules, v1, v2, v3};
+use crate::base::wire::Tags;
+
+pub(super) const RULES: Rules = Rules {
+    version: 4,
+    previous: Some(&v3::RULES),
+    tags: &[v1::TAGS, v2::TAGS, v3::TAGS, TAGS],
+    has_early_refresh: false,
+    guards_tenant_exit: true,
+    expires_proposed_grants: true,
+    keeps_session_limits: true,
+    tracks_prf_holders: true,
+    excludes_authorities: true,
+    ..v3::RULES
+};
+
+const TAGS: Tags = &[("KeyCommand", &[9..=9]), ("LoginCommand", &[9..=9]), ("ServiceCommand", &[13..=13])];
