@@ -1,14 +1,17 @@
 //! The controls of a key that protects data, and what depends on its versions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures::future::join_all;
-use symbolon_protocol::id::{KeyVersion, Name};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::keys::KeyChange;
-use crate::trust::Trust;
+use crate::trust::{Trust, VerifiedKey};
 
 impl Client {
     /// A key's suspension, minimum version and secrets, and when each version last decrypted or derived. That time is the latest that
@@ -40,6 +43,27 @@ impl Client {
         let id = Trust::certified_id(&*self.look_up(name).await?)?;
         let request = self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All)?;
         self.query_any("view of a key's controls", request).await
+    }
+
+    /// The post-quantum versions of a key that no longer resist a quantum computer, each with the former members that may know
+    /// its PRF key, according to one node.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn exposed_versions(&self, key: &VerifiedKey) -> Result<BTreeMap<KeyVersion, BTreeSet<NodeId>>, Error> {
+        let post_quantum = || key.view.versions.iter().filter(|version| key.is_post_quantum(version.number));
+        if post_quantum().next().is_none() {
+            return Ok(BTreeMap::new());
+        }
+        let request = self.prepare_for(KeyCommand::ShowExposed, key.view.id, VersionSelector::All)?;
+        match self.query_any("list of exposed versions", request).await {
+            // State version 3 knows only of the nodes that left without proving an erasure.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(post_quantum()
+                .filter_map(|version| Some((version.number, version.shares.as_ref()?.leaked_holders())))
+                .filter(|(_, nodes)| !nodes.is_empty())
+                .collect()),
+            exposed => exposed,
+        }
     }
 
     /// Has every version below this one refused. Nothing is lost: the minimum can be lowered again.

@@ -90,6 +90,14 @@ impl Client {
         self.order(prepared, None, None).await.map(|_| id)
     }
 
+    /// Adds a client to the brokers of a login role, and changes nothing else. It needs state version 4.
+    ///
+    /// # Errors
+    /// `not_found`, `already_exists`, and what the table has for ordered requests.
+    pub async fn assign_broker(&self, role: &Name, client: &Name) -> Result<AccessChange, Error> {
+        self.change_access(role, LoginCommand::AssignBroker { role: role.clone(), client: client.clone() }).await
+    }
+
     /// Names all the subjects that a client logs in as, so that it cannot approve their requests.
     ///
     /// # Errors

@@ -116,7 +116,8 @@ pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
         let missing = (!unwritten.is_empty()).then(|| match (exposure.is_excluded, is_included) {
             (true, _) => text("Excluded from backups: it would be lost with the cluster."),
             (_, true) => {
-                text(format!("Versions without a backup: {unwritten}. Run `symbolon backup run`.")).toned(Tone::Bad)
+                let advice = "Run `symbolon backup run`; if it runs, see whether it waits for an approval.";
+                text(format!("Versions without a backup: {unwritten}. {advice}")).toned(Tone::Bad)
             }
             (_, false) => {
                 text(format!("Not backed up: it would be lost with the cluster. Run `symbolon backup include {name}`."))

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
-use symbolon_protocol::internal::backup::staged_refusal;
+use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, staged_refusal};
+use symbolon_protocol::request::{ServiceCommand, VersionSelector};
+use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, waits};
 use crate::order::Ordered;
 use crate::request::Prepared;
 
@@ -18,6 +20,7 @@ const LOOKUP_DEADLINE: Duration = Duration::from_secs(2);
 /// Most versions are generated and written before the first lookup.
 const STAGING_INTERVAL: Duration = Duration::from_millis(700);
 const PROMOTION_INTERVAL: Duration = Duration::from_millis(100);
+const STAGED_HINT: &str = "check that the backup service runs, and that `symbolon approval list` has no request of it";
 
 impl Client {
     /// Orders a request for a new key version.
@@ -30,9 +33,13 @@ impl Client {
         let ordered = tokio::select! {
             ordered = self.order(request.clone(), Some(key), Some(name)) => ordered,
             Some(version) = self.await_staging(key) => {
-                if timeout(left(), self.await_promotion(key)).await.is_err() {
-                    let late = Certainty::Unknown.mark(Refusal::new(ErrorCode::DeadlineExceeded, String::new()));
-                    return Err(with_cause(late.into(), name, version).of_request(request.id));
+                match timeout(left(), self.await_promotion(key)).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(awaited)) => return Err(needs_approval(name, version, &awaited).of_request(request.id)),
+                    Err(_) => {
+                        let late = Certainty::Unknown.mark(Refusal::new(ErrorCode::DeadlineExceeded, String::new()));
+                        return Err(with_cause(late.into(), name, version).of_request(request.id));
+                    }
                 }
                 let client = self.with_deadline(left().max(LOOKUP_DEADLINE));
                 client.order(request, Some(key), Some(name)).await.map_err(Error::of_repetition)
@@ -50,9 +57,14 @@ impl Client {
         if !matches!(error.code(), ErrorCode::DeadlineExceeded | ErrorCode::OperationRunning) {
             return error;
         }
-        match self.find_staged(name).await {
-            Some(version) => with_cause(error, name, version),
-            None => error,
+        let Ok(key) = self.with_deadline(LOOKUP_DEADLINE).peek_key(name).await else { return error };
+        let Ok(Some(version)) = self.staged_version(key.view.id).await else { return error };
+        match self.awaited_approval(key.view.id).await {
+            Some(awaited) => {
+                let cause = needs_approval(name, version, &awaited);
+                error.with_message(cause.message().to_owned()).with_hint(cause.hint().to_owned())
+            }
+            None => with_cause(error, name, version),
         }
     }
 
@@ -75,11 +87,19 @@ impl Client {
         }
     }
 
-    /// Also returns if the version is revoked.
-    async fn await_promotion(&self, key: KeyId) {
+    /// Also returns if the version is revoked, and fails as soon as its backup waits for somebody's approval.
+    async fn await_promotion(&self, key: KeyId) -> Result<(), AwaitedApproval> {
         while self.staged_version(key).await.map_or_else(|error| error.is_retryable(), |staged| staged.is_some()) {
+            self.awaited_approval(key).await.map_or(Ok(()), Err)?;
             sleep(PROMOTION_INTERVAL).await;
         }
+        Ok(())
+    }
+
+    /// The approval that a key's backup waits for. `None` also if this client cannot tell, as below state version 4.
+    async fn awaited_approval(&self, key: KeyId) -> Option<AwaitedApproval> {
+        let request = self.prepare_for(ServiceCommand::ShowApproval, key, VersionSelector::All).ok()?;
+        self.with_deadline(LOOKUP_DEADLINE).query_any("approval of a backup", request).await.ok()?
     }
 
     async fn staged_version(&self, key: KeyId) -> Result<Option<KeyVersion>, Error> {
@@ -88,5 +108,15 @@ impl Client {
 }
 
 fn with_cause(error: Error, name: &Name, version: KeyVersion) -> Error {
-    error.with_message(staged_refusal(name, version).message).with_hint("check that the backup service runs")
+    error.with_message(staged_refusal(name, version).message).with_hint(STAGED_HINT)
+}
+
+fn needs_approval(name: &Name, version: KeyVersion, awaited: &AwaitedApproval) -> Error {
+    let message = format!(
+        "version {version} of key `{name}` is generated, and is staged until it is backed up; its backup waits for {awaited}"
+    );
+    let advice = APPROVAL_ADVICE.replace("DIGEST", &awaited.proposal.to_string());
+    Error::from(waits(awaited.proposal))
+        .with_message(message)
+        .with_hint(format!("{advice}. The version then becomes active by itself: do not repeat this command"))
 }

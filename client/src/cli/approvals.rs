@@ -182,6 +182,15 @@ async fn what(client: &Client, proposal: &Proposal) -> Done<String> {
     Ok(words::describe_request(client, &proposal.body, &key))
 }
 
+async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal) {
+    if proposal.view.state == ProposalState::Waiting {
+        super::side_effects::of(client, &proposal.body.action)
+            .await
+            .iter()
+            .for_each(|warning| context.out.warn(warning));
+    }
+}
+
 async fn show(context: &Context, args: Show) -> Done {
     let Show { target: Target { digest }, files, namespace } = args;
     let client = context.client(DEADLINE).await?;
@@ -195,6 +204,7 @@ async fn show(context: &Context, args: Show) -> Done {
     }
     let (body, view, digest) = (&proposal.body, &proposal.view, proposal.digest);
     let what = what(&client, &proposal).await?;
+    warn_of_side_effects(context, &client, &proposal).await;
     if context.out.is_json() {
         return context.out.json(&json::Proposal::new(&proposal, Some(what)));
     }
@@ -248,6 +258,9 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     let proposal = client.any_proposal(digest).await?;
     if word == Word::Approve && !context.out.is_json() {
         context.out.block(&what(&client, &proposal).await?)?;
+    }
+    if word == Word::Approve {
+        warn_of_side_effects(context, &client, &proposal).await;
     }
     let (request, said) = match word {
         Word::Approve => client.approve(&proposal).await?,

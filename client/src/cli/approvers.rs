@@ -69,6 +69,13 @@ pub(super) fn waiting_as(proposal: Digest) -> Refusal {
     with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), &[proposal])
 }
 
+/// The refusal of a command that has left a proposal for each of several roles.
+pub(super) fn all_waiting(proposals: &[Digest]) -> Refusal {
+    let listed = Vec::from_iter(proposals.iter().map(Digest::to_string)).join(", ");
+    let message = format!("these roles wait for approvals, as proposals {listed}");
+    with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), proposals)
+}
+
 /// Adds the details `proposals`, and `proposal` with the first.
 pub(super) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal {
     let Some(first) = proposals.first() else { return refusal };

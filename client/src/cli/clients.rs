@@ -13,14 +13,14 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
-use symbolon_protocol::request::{ClientCommand, Command as Request, Grant, Role};
+use symbolon_protocol::request::{Action, ClientCommand, Command as Request, Grant, LoginCommand, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, Stop, fail, usage};
 use super::roles::{self, Assignment};
-use super::{approvers, credentials, files, json, parse, policies, tenants};
+use super::{approvers, credentials, files, json, parse, policies, side_effects, tenants};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -95,7 +95,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             warn_if_copied(context, &client, &subjects).await;
             let text =
                 format!("client {name} logs in as {}", if clear { "nobody".to_owned() } else { subjects.join(", ") });
-            let change = client.set_subjects(&name, subjects.into_iter().collect()).await?;
+            let subjects = BTreeSet::from_iter(subjects);
+            let command = LoginCommand::SetSubjects { client: name.clone(), subjects: subjects.clone() };
+            let change =
+                side_effects::reported(context, &client, command, client.set_subjects(&name, subjects)).await?;
             policies::changed(context, &client, &name, &change, &text)
         }
         Command::Subjects { name, .. } => {
@@ -113,7 +116,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let client = context.client(BARRIER_DEADLINE).await?;
             let mut groups = client.groups().await.unwrap_or_default();
             groups.retain(|_, members| members.contains(&name));
-            let (request, enforcement) = client.remove_client(&name).await?;
+            let command = Action::RemoveClient { name: name.clone() };
+            let (request, enforcement) =
+                side_effects::reported(context, &client, command, client.remove_client(&name)).await?;
             context.out.note(&format!("whatever {name} has scheduled or proposed will not be carried out"));
             approvers::warn_after_removal(context, &client, &groups.into_keys().collect()).await;
             let enforcement = enforcement.as_ref();
@@ -180,15 +185,7 @@ async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &
     match waiting.as_slice() {
         [] => Ok(last?),
         [only] => Err(only.clone().into()),
-        all => {
-            let proposals = Vec::from_iter(all.iter().filter_map(Error::proposal));
-            let listed = Vec::from_iter(proposals.iter().map(ToString::to_string)).join(", ");
-            let refusal = Refusal::new(
-                ErrorCode::ApprovalNeeded,
-                format!("these roles wait for approvals, as proposals {listed}"),
-            );
-            Err(approvers::with_proposals(refusal, &proposals).into())
-        }
+        all => Err(approvers::all_waiting(&Vec::from_iter(all.iter().filter_map(Error::proposal))).into()),
     }
 }
 
@@ -283,7 +280,10 @@ async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]
         };
     }
     let client = context.client(BARRIER_DEADLINE).await?;
-    let change = client.remove_grants(name, grants, data_grants).await.map_err(Stop::from);
+    let command =
+        ClientCommand::RemoveGrants { name: name.clone(), grants: grants.clone(), data_grants: data_grants.clone() };
+    let change = client.remove_grants(name, grants, data_grants);
+    let change = side_effects::reported(context, &client, command, change).await.map_err(Stop::from);
     let change = change.map_err(|stop| {
         stop.with_hint_for(ErrorCode::NotFound, "`symbolon client list` shows each role with its pattern")
             .with_hint_for(ErrorCode::Unsupported, "leave that role out, or use `symbolon client remove`")

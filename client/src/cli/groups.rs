@@ -1,12 +1,15 @@
 //! `symbolon group`.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use symbolon_client::Name;
+use symbolon_protocol::request::Action;
 
 use super::change::BARRIER_DEADLINE;
 use super::context::{Context, DEADLINE};
 use super::out::Done;
-use super::{approvers, json, parse, policies};
+use super::{approvers, json, parse, policies, side_effects};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -37,7 +40,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         }
         Command::Remove(Members { group, clients }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
-            let change = client.remove_from_group(&group, clients.iter().cloned().collect()).await?;
+            let members = BTreeSet::from_iter(clients.iter().cloned());
+            let command = Action::RemoveFromGroup { group: group.clone(), clients: members.clone() };
+            let change =
+                side_effects::reported(context, &client, command, client.remove_from_group(&group, members)).await?;
             approvers::warn_after_removal(context, &client, &[group.clone()].into()).await;
             policies::changed(context, &client, &group, &change, &format!("{} not in group {group}", are(&clients)))
         }

@@ -243,6 +243,9 @@ async fn remove(context: &Context, args: Remove) -> Done {
     if args.lost && leaving.needed > 0 {
         context.out.warn(&format!("{} key versions count a share of {name} as leaked: reshare them", leaving.needed));
     }
+    if args.lost {
+        super::protection::warn_of_exposed(context, &client).await;
+    }
     done(context, &client, &name, Some(&change), None)
 }
 
@@ -309,6 +312,9 @@ async fn replace(context: &Context, args: Replace) -> Done {
         let left = if args.lost { leave(&client, old, true, &limit).await? } else { drain.leave().await? };
         context.out.note(&format!("{} left", client.node_name(old)));
         last = Some(left);
+    }
+    if args.lost {
+        super::protection::warn_of_exposed(context, &client).await;
     }
     // The keys of a lost node are reshared only now, by their other holders.
     let moved = drain.move_shares().await;

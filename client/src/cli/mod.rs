@@ -56,6 +56,7 @@ mod secrets;
 mod set_time;
 mod settings;
 mod shares;
+mod side_effects;
 mod sign;
 mod status;
 mod tenants;

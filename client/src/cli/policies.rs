@@ -15,11 +15,12 @@ use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::{self, Approval, Decision};
+use symbolon_protocol::request::Action;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
 use super::out::{Done, Stop, fail};
-use super::{approvers, clients, files, json, parse};
+use super::{approvers, clients, files, json, parse, side_effects};
 
 /// Clients that are asked about at the same time.
 const AT_ONCE: usize = 16;
@@ -81,14 +82,16 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Put { name, file } => {
             let (text, approvals) = read_policy(&file)?;
             let client = context.client(BARRIER_DEADLINE).await?;
-            let change = client.put_policy(&name, &text).await?;
+            let command = Action::PutPolicy { name: name.clone(), text: text.clone() };
+            let change = side_effects::reported(context, &client, command, client.put_policy(&name, &text)).await?;
             approvers::warn_of_small_groups(context, &client, &approvals, "this policy").await;
             warn_of_strangers(context, &client, &text).await;
             changed(context, &client, &name, &change, &format!("policy {name} holds"))
         }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;
-            let change = client.remove_policy(&name).await?;
+            let command = Action::RemovePolicy { name: name.clone() };
+            let change = side_effects::reported(context, &client, command, client.remove_policy(&name)).await?;
             changed(context, &client, &name, &change, &format!("policy {name} is removed"))
         }
         Command::List => list(context).await,

@@ -1,12 +1,14 @@
-//! Warns of rewraps that leave data open to a quantum computer although the user may think otherwise.
+//! Warns where data is open to a quantum computer although the user may think otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::settings::Setting;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 
 use super::context::Context;
+use super::keys;
+use super::out::{Done, first_of};
 
 /// A version of a key.
 type Version = (Name, KeyVersion);
@@ -28,9 +30,10 @@ pub(super) fn loss(name: &Name, version: KeyVersion) -> String {
 pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(Version, Version)>, moved: Moved) {
     let mut keys = BTreeMap::new();
     for name in BTreeSet::from_iter(moves.iter().flat_map(|((from, _), (to, _))| [from, to])) {
-        keys.extend(client.peek_key(name).await.ok().map(|key| (name, key)));
+        let Ok(key) = client.peek_key(name).await else { continue };
+        keys.extend(resistant_versions(client, &key).await.ok().map(|versions| (name, versions)));
     }
-    let is_post_quantum = |(name, version): &Version| keys.get(name).map(|key| key.is_post_quantum(*version));
+    let is_post_quantum = |(name, version): &Version| keys.get(name).map(|versions| versions.contains(version));
     let warnings = moves.iter().filter_map(|(from, to @ (name, version))| {
         match (is_post_quantum(from)?, is_post_quantum(to)?, moved) {
             (true, false, _) => Some(loss(name, *version)),
@@ -44,6 +47,37 @@ pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(V
         }
     });
     BTreeSet::from_iter(warnings).iter().for_each(|warning| context.out.warn(warning));
+}
+
+/// The post-quantum versions of a key, without those whose PRF key a lost node exposed.
+pub(super) async fn resistant_versions(client: &Client, key: &VerifiedKey) -> Result<BTreeSet<KeyVersion>, Error> {
+    let exposed = client.exposed_versions(key).await?;
+    let numbers = key.view.versions.iter().map(|version| version.number);
+    Ok(numbers.filter(|number| key.is_post_quantum(*number) && !exposed.contains_key(number)).collect())
+}
+
+/// After a node has left: warns of the keys that are no longer post-quantum, since resharing them looks like the cure.
+pub(super) async fn warn_of_exposed(context: &Context, client: &Client) {
+    match exposed_keys(client).await {
+        Ok(keys) if keys.is_empty() => {}
+        Ok(keys) => context.out.warn(&format!(
+            "a lost node held versions of these keys, which are no longer post-quantum, even after a resharing: {}. Run \
+             `symbolon key rotate --all --post-quantum`; `symbolon report algorithms` has the further steps",
+            first_of(keys.iter())
+        )),
+        Err(_) => context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation"),
+    }
+}
+
+async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
+    let mut names = Vec::new();
+    for key in keys::all(client, &BTreeMap::new(), None).await? {
+        let is_in_use = |number| key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state));
+        if client.exposed_versions(&key).await?.into_keys().any(is_in_use) {
+            names.push(key.view.name);
+        }
+    }
+    Ok(names)
 }
 
 /// Whether the cluster setting `post-quantum` is on. A cluster below state version 3 has no settings.

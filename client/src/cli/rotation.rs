@@ -102,13 +102,14 @@ fn step(key: &KeyView, before_ms: u64) -> Option<Step> {
 }
 
 impl Settings {
-    /// As [`step`]. A move to post-quantum versions goes by whether a key has one, whatever its age.
-    fn step(self, key: &VerifiedKey) -> Option<Step> {
+    /// As [`step`]. A move to post-quantum versions goes by whether a key has one that no lost node held, whatever its age.
+    async fn step(self, client: &Client, key: &VerifiedKey) -> Result<Option<Step>, Error> {
         if !self.options.post_quantum {
-            return step(&key.view, self.before_ms);
+            return Ok(step(&key.view, self.before_ms));
         }
-        let is_done = key.view.current.is_some_and(|current| key.is_post_quantum(current));
-        step(&key.view, if is_done { 0 } else { u64::MAX }).filter(|_| key.purpose().can_be_post_quantum())
+        let resistant = protection::resistant_versions(client, key).await?;
+        let is_done = key.view.current.is_some_and(|current| resistant.contains(&current));
+        Ok(step(&key.view, if is_done { 0 } else { u64::MAX }).filter(|_| key.purpose().can_be_post_quantum()))
     }
 }
 
@@ -128,8 +129,10 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     for key in found.iter().filter(|_| options.post_quantum).filter(is_left_out) {
         context.out.warn(&format!("key `{}` stays classical: `agree` keys cannot be post-quantum", key.view.name));
     }
-    let mut plan: Vec<(Name, Step)> =
-        found.iter().filter_map(|key| Some((key.view.name.clone(), settings.step(key)?))).collect();
+    let mut plan: Vec<(Name, Step)> = Vec::new();
+    for key in &found {
+        plan.extend(settings.step(&client, key).await?.map(|step| (key.view.name.clone(), step)));
+    }
     let mut waiting = client.all_proposals().await?;
     waiting.retain(|proposal| {
         matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
@@ -181,7 +184,7 @@ async fn work(context: &Context, client: &Client, plan: &mut [(Name, Step)], set
 async fn rotate(context: &Context, client: &Client, name: &Name, settings: Settings) -> Result<Step, Error> {
     // While it waited for its turn somebody else may have rotated it.
     let key = client.peek_key(name).await?;
-    match settings.step(&key) {
+    match settings.step(client, &key).await? {
         Some(Step::Pending) => {}
         Some(other) => return Ok(other),
         None => return Ok(Step::Failed("it has no active version any more".to_owned())),

@@ -8,12 +8,13 @@ use symbolon_client::{AccessChange, Client, Name};
 use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::policy::TENANT_RULE;
+use symbolon_protocol::request::TenantCommand;
 
 use super::change::BARRIER_DEADLINE;
 use super::context::{Context, DEADLINE};
 use super::json::logins::{TenantEntry, Tenants};
 use super::out::{Done, Stop};
-use super::{parse, policies};
+use super::{parse, policies, side_effects};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -36,7 +37,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(Named { name }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
-            let change = client.add_tenant(&name).await?;
+            let change =
+                side_effects::reported(context, &client, TenantCommand::Add(name.clone()), client.add_tenant(&name))
+                    .await?;
             policies::changed(context, &client, name.name(), &change, &format!("tenant {name} is added"))
         }
         Command::Remove(Named { name }) => {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use symbolon_client::mounts::{Engine, Mount};
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::id::NodeId;
@@ -151,6 +152,50 @@ fn a_key_serves_on_after_its_staged_version_is_revoked() {
     stage("data", 3);
     sh.ok("symbolon key delete data --confirm data").says("staged version 3 is revoked");
     sh.ok("symbolon key undelete data --resume; symbolon encrypt data plain --out newer");
+}
+
+#[test]
+fn a_staged_master_key_names_the_approval_that_its_backup_needs() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    let _service = serve(&sh);
+    sh.ok("symbolon cluster settings --recommended
+           for name in erin maker; do symbolon identity new --file $name; done
+           symbolon client add maker --public-key maker.pub --role key-admin --key '*'");
+    // The creator is no approver, and cannot list the service's proposal.
+    let error = sh.run("symbolon --identity maker key create root --class master --backup -o json").exits(5).error();
+    let proposal = error["details"]["proposal"].as_str().unwrap();
+    assert!(error["message"].as_str().unwrap().contains("1 of the clients in group `custodians`"), "{error}");
+    assert!(error["hint"].as_str().unwrap().contains("holds approvers"), "{error}");
+    let listed = sh.ok("symbolon approval list -o json").json();
+    assert_eq!((&listed["proposals"][0]["digest"], &listed["proposals"][0]["key"]), (&json!(proposal), &json!("root")));
+
+    let approve = format!("approval approve {proposal}");
+    wait_until("doctor", PATIENCE, || sh.run("symbolon doctor 2>&1 || true").text().contains(&approve));
+    sh.ok(&format!(
+        "symbolon client add erin --public-key erin.pub --role auditor --key root; symbolon group add custodians erin
+         symbolon --identity erin {approve}"
+    ));
+    wait_until("the promotion", PATIENCE, || current(&sh, "root") == 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_a_mount_fails_every_check_until_it_is_included_or_excluded() {
+    let cluster = Cluster::start(3);
+    let sh = prepared(&cluster);
+    sh.ok(&format!("symbolon key create ssh/ca; symbolon key create release; {ONCE}; symbolon backup status --check"));
+    let mut mount = Mount::new("ssh".parse().unwrap(), Engine::Ssh);
+    mount.authority = Some("ssh/ca".parse().unwrap());
+    cluster.cli().library().await.put_mount(mount, None).await.unwrap();
+
+    let is_named = || sh.run("symbolon doctor 2>&1 || true").text().contains("key `ssh/ca`: no backup");
+    sh.run(&format!("{ONCE}; symbolon backup status --check"))
+        .exits(5)
+        .says("no good backup of ssh/ca\n")
+        .says("symbolon backup include KEY");
+    wait_until("doctor to name the key", PATIENCE, is_named);
+    sh.ok(&format!("symbolon backup exclude ssh/ca; {ONCE}; symbolon backup status --check"));
+    wait_until("doctor to accept the choice", PATIENCE, || !is_named());
 }
 
 #[test]

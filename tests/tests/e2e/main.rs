@@ -50,6 +50,7 @@ mod secrets;
 mod setup;
 mod shared_requests;
 mod shares;
+mod side_effects;
 mod split;
 mod ssh;
 mod startup;

@@ -45,6 +45,9 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
     };
     let is_written = oldest_ms.is_none() && document.keys.iter().filter(is_checked).all(|key| key.written);
     let hint = match status.backlog {
+        _ if document.keys.iter().filter(is_checked).any(|key| !key.included && !key.written) => {
+            "include each key with `symbolon backup include KEY`, or choose to leave it out with `symbolon backup exclude KEY`"
+        }
         _ if is_written => "have the custodians run `symbolon backup verify`, and confirm their receipts",
         Some(_) => "check that `symbolon backup run` runs, and read its warnings",
         None => "run `symbolon backup run`, or `symbolon backup create` and have the custodians verify the file",

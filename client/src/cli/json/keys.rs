@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use symbolon_client::{Client, VerifiedKey};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, VersionView};
@@ -93,6 +93,9 @@ struct Version {
     origin: &'static str,
     /// Whether it is a version for encryption or derivation that resists a quantum computer.
     post_quantum: bool,
+    /// The former members that may know its symmetric key, so that it no longer does. Absent if there are none, and in lists.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    prf_key_exposed_to: Vec<String>,
     /// Null for a key that protects data.
     public_key: Option<String>,
     /// What identifies a version of a key that protects data, in its certificate. It verifies no signature.
@@ -148,6 +151,14 @@ impl Key {
 
     pub(crate) fn with_earlier_signing(self, earlier_signing: Option<EarlierSigning>) -> Self {
         Self { earlier_signing, ..self }
+    }
+
+    pub(crate) fn with_exposed(mut self, exposed: &BTreeMap<KeyVersion, Vec<String>>) -> Self {
+        for version in &mut self.versions {
+            let nodes = KeyVersion::new(version.version).and_then(|number| exposed.get(&number));
+            version.prf_key_exposed_to = nodes.cloned().unwrap_or_default();
+        }
+        self
     }
 
     pub(crate) fn new(client: &Client, key: &VerifiedKey, known: Option<&ControlsView>) -> Self {
@@ -207,6 +218,7 @@ impl Version {
             certified: certified.is_some(),
             origin: key.view.id.origin_of(version.number).name(),
             post_quantum: key.is_post_quantum(version.number),
+            prf_key_exposed_to: Vec::new(),
             public_key: point.clone().filter(|_| signs),
             point: point.filter(|_| !signs),
             secrets: known.map(|known| known.secrets.get(&version.number).copied().unwrap_or(0)),

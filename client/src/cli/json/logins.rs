@@ -155,3 +155,10 @@ impl Caller {
         }
     }
 }
+
+/// `login-role assign-broker`.
+#[derive(Debug, Serialize)]
+pub(crate) struct BrokerAssigned {
+    pub(crate) client: String,
+    pub(crate) login_roles: Vec<String>,
+}

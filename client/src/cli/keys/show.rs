@@ -1,5 +1,7 @@
 //! `symbolon key show`.
 
+use std::collections::BTreeMap;
+
 use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::controls::ControlsView;
@@ -26,15 +28,26 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         key.view.versions.retain(|shown| shown.number == version);
     }
     let (backup, known) = tokio::join!(coverage::of_key(&client, name), controls(context, &client, &key));
+    let exposed = exposed_versions(context, &client, &key).await;
     if context.out.is_json() {
         let document = &json::Key::new(&client, &key, known.as_ref())
             .with_deletion(deletion.as_ref().map(Summary::json))
-            .with_earlier_signing(earlier);
+            .with_earlier_signing(earlier)
+            .with_exposed(&exposed);
         return context.out.json(&json::backup::With { document, backup });
     }
-    print_key(context, &client, &key, known.as_ref(), deletion.as_ref())?;
+    print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed)?;
     earlier.iter().try_for_each(|rule| context.out.line(&super::earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
+}
+
+/// The names of the former members that may know the PRF key of each version.
+async fn exposed_versions(context: &Context, client: &Client, key: &VerifiedKey) -> BTreeMap<KeyVersion, Vec<String>> {
+    let exposed = client.exposed_versions(key).await.inspect_err(|error| {
+        context.out.warn(&format!("cannot tell whether a lost node held a post-quantum version: {error}"));
+    });
+    let named = |(number, nodes)| (number, node_names(client, &Vec::from_iter(nodes)));
+    exposed.unwrap_or_default().into_iter().map(named).collect()
 }
 
 fn print_key(
@@ -43,6 +56,7 @@ fn print_key(
     key: &VerifiedKey,
     known: Option<&ControlsView>,
     deletion: Option<&Summary>,
+    exposed: &BTreeMap<KeyVersion, Vec<String>>,
 ) -> Done {
     let (out, view, purpose) = (&context.out, &key.view, key.purpose());
     let tags: Vec<String> = view.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -77,6 +91,10 @@ fn print_key(
             Some(_) if purpose == KeyPurpose::Agree => out.line(&format!(
                 "  senders' public key: `symbolon key export-public {} --version {} --format age`",
                 view.name, version.number
+            ))?,
+            Some(_) if let Some(nodes) = exposed.get(&version.number) => out.line(&format!(
+                "  no longer post-quantum: {} may know its symmetric key; rotate, move its data, and delete this version",
+                nodes.join(", ")
             ))?,
             Some(_) if key.is_post_quantum(version.number) => out.line("  post-quantum")?,
             Some(_) if purpose.protects_data() => {}

@@ -8,15 +8,16 @@ use symbolon_client::logins::{LoginMethod, LoginRole, TokenRule};
 use symbolon_client::oidc::random_text;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{DataGrant, Name, millis};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::Pattern;
-use symbolon_protocol::request::Grant;
+use symbolon_protocol::request::{Command as Request, Grant, LoginCommand};
 
 use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::logins as json;
 use crate::cli::out::{Done, usage};
 use crate::cli::parse::AnyRole;
-use crate::cli::{parse, policies, tenants};
+use crate::cli::{approvers, parse, policies, side_effects, tenants};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -30,6 +31,15 @@ pub(crate) enum Command {
     Remove(Named),
     /// Create or remove the secret id with which a subject logs in to an approle role
     SecretId(SecretId),
+    /// Make a client a broker of login roles, which otherwise stay as they are
+    AssignBroker {
+        /// Name of the client; it can act as any subject of these roles
+        #[arg(value_parser = parse::name)]
+        client: Name,
+        /// Names of the login roles
+        #[arg(value_parser = parse::name, required = true)]
+        roles: Vec<Name>,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -187,7 +197,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => {
             let (role, client) = (args.role(context)?, context.client(BARRIER_DEADLINE).await?);
-            let change = client.put_login_role(role, args.replace).await?;
+            let command = LoginCommand::PutRole { role: role.clone(), replace: args.replace };
+            let change =
+                side_effects::reported(context, &client, command, client.put_login_role(role, args.replace)).await?;
             policies::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
         }
         Command::Remove(Named { name }) => {
@@ -204,7 +216,35 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::List => list(context).await,
         Command::Show(Named { name }) => show(context, &name).await,
         Command::SecretId(args) => secret_id(context, args).await,
+        Command::AssignBroker { client, roles } => assign_broker(context, &client, &roles).await,
     }
+}
+
+/// One request for each role. Those that have the broker are skipped, so repeating the command completes it.
+async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let proposed = approvers::own_waiting(&client).await;
+    let mut waiting = Vec::new();
+    for role in roles {
+        let command = Request::from(LoginCommand::AssignBroker { role: role.clone(), client: broker.clone() });
+        if let Some(proposal) = proposed.iter().find(|proposal| proposal.body.action == command) {
+            waiting.push(proposal.digest);
+            continue;
+        }
+        match client.assign_broker(role, broker).await {
+            Err(error) if let Some(proposal) = error.proposal() => waiting.push(proposal),
+            Err(error) if error.code() != ErrorCode::AlreadyExists => return Err(error.into()),
+            Ok(_) | Err(_) => context.out.note(&format!("login role {role} has the broker {broker}")),
+        }
+    }
+    if !waiting.is_empty() {
+        return Err(approvers::all_waiting(&waiting).into());
+    }
+    if context.out.is_json() {
+        let login_roles = roles.iter().map(Name::to_string).collect();
+        return context.out.json(&json::BrokerAssigned { client: broker.to_string(), login_roles });
+    }
+    context.out.line(&format!("client {broker} is a broker of {}", joined(roles)))
 }
 
 /// The file comes first: a secret id that the cluster accepts, and nobody has, would lock the subject out.

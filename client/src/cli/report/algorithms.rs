@@ -19,8 +19,8 @@ pub(crate) struct Args {
     /// Also write a CycloneDX 1.6 cryptography bill of materials
     #[arg(long, value_name = "FILE")]
     cbom: Option<PathBuf>,
-    /// Exit 5 if a signing key could be migrated to a quantum-resistant suite; with the setting `post-quantum`, also while an
-    /// `encrypt` or `derive` key has a classical version
+    /// Exit 5 if a signing key could be migrated to a quantum-resistant suite, or a lost node held a post-quantum version; with
+    /// the setting `post-quantum`, also while an `encrypt` or `derive` key has a classical version
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -205,6 +205,9 @@ struct Report {
     inventory: Vec<Entry>,
     infrastructure: Vec<Part>,
     plan: Vec<Planned>,
+    /// The keys with a version in use that was post-quantum until a node that held it was lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    exposed: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -241,7 +244,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let report = Report::new(&keys);
     let checks_data = args.check && protection::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
-    let open = (1..).zip(&report.plan).filter(|(_, planned)| args.check && fails(planned.step));
+    let is_exposed = |planned: &Planned| planned.keys.iter().any(|key| report.exposed.contains(key));
+    let open =
+        (1..).zip(&report.plan).filter(|(_, planned)| args.check && (fails(planned.step) || is_exposed(planned)));
     let open = Vec::from_iter(open.map(|(number, _): (u32, _)| format!("step {number}")));
     let mut document = report.document();
     if !open.is_empty() {
@@ -274,6 +279,9 @@ impl Report {
                 .collect(),
             infrastructure: INFRASTRUCTURE.map(|(used_for, algorithm)| Part { used_for, algorithm }).into(),
             plan: plan.collect(),
+            exposed: (keys.iter().filter(|key| key.in_use().any(|version| version.is_exposed)))
+                .map(|key| key.name.to_string())
+                .collect(),
         }
     }
 
@@ -291,6 +299,14 @@ impl Report {
             &["Algorithm", "Used by the cluster for", "Quantum exposure"],
             parts.map(|part| row(&part.algorithm, part.used_for.to_owned())),
         );
+        if !self.exposed.is_empty() {
+            document.heading("No longer post-quantum");
+            document.text(
+                "A lost node held versions of these keys, and so had their symmetric keys, which no refresh or resharing changes. \
+                 Those versions count as classical.",
+            );
+            document.names("Keys", &self.exposed);
+        }
         for (number, planned) in (1..).zip(&self.plan) {
             document.heading(&format!("Step {number}: {}", planned.title));
             document.text(planned.advice);

@@ -42,7 +42,10 @@ pub(super) struct Version {
     pub(super) holders: BTreeSet<NodeId>,
     /// Whether enough shares of an earlier epoch may remain to be the key.
     pub(super) has_open_epoch: bool,
+    /// Whether it resists a quantum computer.
     pub(super) is_post_quantum: bool,
+    /// Whether it did, until a node that held it was lost.
+    pub(super) is_exposed: bool,
 }
 
 impl Key {
@@ -68,7 +71,8 @@ impl Key {
 
     async fn of(client: &Client, key: VerifiedKey) -> Done<Self> {
         let made = key.view.versions.iter().filter(|version| version.state != KeyState::Failed);
-        let versions = made.map(|version| Version::of(version, key.is_post_quantum(version.number))).collect();
+        let exposed = client.exposed_versions(&key).await?;
+        let versions = made.map(|version| Version::of(&key, version, exposed.contains_key(&version.number))).collect();
         let (maintained, view) = (client.maintained_versions(&key).await?, key.view);
         let (payload, is_refreshed) = (view.policy.content.name(), view.policy.refresh_every_ms.is_some());
         Ok(Self {
@@ -84,7 +88,7 @@ impl Key {
 }
 
 impl Version {
-    fn of(view: &VersionView, is_post_quantum: bool) -> Self {
+    fn of(key: &VerifiedKey, view: &VersionView, is_exposed: bool) -> Self {
         let holders =
             view.shares.iter().flat_map(|shares| shares.holders.iter().filter(|node| !shares.stale.contains(node)));
         Self {
@@ -97,7 +101,8 @@ impl Version {
             threshold: view.threshold.get(),
             holders: holders.copied().collect(),
             has_open_epoch: view.shares.as_ref().is_some_and(|shares| !shares.open().is_empty()),
-            is_post_quantum,
+            is_post_quantum: key.is_post_quantum(view.number) && !is_exposed,
+            is_exposed,
         }
     }
 }

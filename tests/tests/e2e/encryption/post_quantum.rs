@@ -50,6 +50,39 @@ async fn current_core(cluster: &Cluster) -> CertificateCore {
 }
 
 #[test]
+fn a_version_that_a_lost_node_ever_held_is_flagged_until_it_is_deleted() {
+    let cluster = Cluster::start(4);
+    let sh = Shell::new(cluster.cli());
+    let others = "--roster node1,node2,node3";
+    sh.ok(&format!(
+        "for key in held earlier; do symbolon key create $key --purpose encrypt --post-quantum --roster node1,node2,node4; done
+         symbolon key create never --purpose encrypt --post-quantum {others}
+         symbolon key reshare earlier {others}; symbolon report algorithms --check"
+    ));
+    // A node in the hands of a thief may well claim to have erased its share.
+    let shares = || sh.ok("symbolon key show earlier").text();
+    wait_until("the proof of erasure", PATIENCE, || !shares().contains("node4"));
+    sh.ok("symbolon member remove node4 --lost --confirm node4").says("even after a resharing: earlier, held.");
+    sh.ok(&format!("symbolon key reshare held {others}"));
+
+    let exposed = |key: &str| {
+        sh.ok(&format!("symbolon key show {key} -o json")).json()["versions"][0]["prf_key_exposed_to"].clone()
+    };
+    assert_eq!(["held", "earlier", "never"].map(exposed), [json!(["node4"]), json!(["node4"]), Value::Null]);
+    sh.ok("symbolon key show held").prints("no longer post-quantum: node4");
+    let doctor = || sh.run("symbolon doctor 2>&1 || true").text();
+    assert!(doctor().contains("keys `earlier`, `held`: a lost node held a version"), "{}", doctor());
+    assert_eq!(steps(&sh), json!([["rotate", ["earlier", "held"]]]));
+
+    sh.ok("symbolon key rotate --all --post-quantum");
+    assert_eq!((steps(&sh), protection(&sh, "never")), (json!([["reencrypt", ["earlier", "held"]]]), json!([true])));
+    sh.run("symbolon report algorithms --check").exits(5).prints("No longer post-quantum");
+    sh.ok("for key in earlier held; do symbolon key delete $key --version 1 --confirm $key; done
+           symbolon report algorithms --check");
+    wait_until("the end of the problem", PATIENCE, || !doctor().contains("a lost node held"));
+}
+
+#[test]
 fn the_report_leads_through_the_migration() {
     let (_cluster, sh) = start();
     sh.ok(&format!("symbolon key create tokens --purpose derive; {WRITE}; cp file old"));

@@ -28,6 +28,7 @@ fn sound() -> Evidence {
         holders: nodes.into(),
         has_open_epoch: false,
         is_post_quantum: false,
+        is_exposed: false,
     };
     let key = |(called, purpose): (&str, KeyPurpose)| {
         let id = purpose.key_id(&Digest::from_bytes([1; 32]));
