@@ -62,7 +62,7 @@ pub(super) async fn warn_of_exposed(context: &Context, client: &Client) {
         Ok(keys) if keys.is_empty() => {}
         Ok(keys) => context.out.warn(&format!(
             "a lost node held versions of these keys, which are no longer post-quantum, even after a resharing: {}. Run \
-             `symbolon key rotate --all --post-quantum`; `symbolon report algorithms` has the further steps",
+             `symbolon key rotate KEY` for each; `symbolon report algorithms` has the further steps",
             first_of(keys.iter())
         )),
         Err(_) => context.out.warn("run `symbolon report algorithms` to see whether a post-quantum key needs a rotation"),

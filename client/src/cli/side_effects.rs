@@ -50,6 +50,12 @@ fn if_supported<T: Default>(answer: Result<T, Error>) -> Result<T, Error> {
 }
 
 async fn widened(client: &Client, command: &Command) -> Done<Vec<String>> {
+    // A new policy replaces nothing, and its author may not be allowed to list clients.
+    if let Command::Action(Action::PutPolicy { name, .. }) = command
+        && client.policies().await?.iter().all(|policy| policy.name != *name)
+    {
+        return Ok(Vec::new());
+    }
     let mut rules = access_rules(client).await?;
     if let Command::Login(LoginCommand::SetSubjects { client: name, .. }) = command
         && let Some(access) = rules.clients.get_mut(name)

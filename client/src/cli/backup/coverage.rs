@@ -46,7 +46,8 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
     let is_written = oldest_ms.is_none() && document.keys.iter().filter(is_checked).all(|key| key.written);
     let hint = match status.backlog {
         _ if document.keys.iter().filter(is_checked).any(|key| !key.included && !key.written) => {
-            "include each key with `symbolon backup include KEY`, or choose to leave it out with `symbolon backup exclude KEY`"
+            "include each key with `symbolon backup include KEY`, or leave it out with `symbolon backup exclude KEY`, which \
+             for the key of a mount needs state version 4"
         }
         _ if is_written => "have the custodians run `symbolon backup verify`, and confirm their receipts",
         Some(_) => "check that `symbolon backup run` runs, and read its warnings",

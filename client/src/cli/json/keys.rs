@@ -91,9 +91,9 @@ struct Version {
     certified: bool,
     /// `generated` or `imported`.
     origin: &'static str,
-    /// Whether it is a version for encryption or derivation that resists a quantum computer.
+    /// Whether it was made as a post-quantum version for encryption or derivation.
     post_quantum: bool,
-    /// The former members that may know its symmetric key, so that it no longer does. Absent if there are none, and in lists.
+    /// The former members that may know its symmetric key, so that it counts as classical. Absent if there are none, and in lists.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     prf_key_exposed_to: Vec<String>,
     /// Null for a key that protects data.
@@ -261,7 +261,7 @@ pub(crate) struct Made {
     pub(crate) purpose: &'static str,
     /// Always `generated`.
     pub(crate) origin: &'static str,
-    /// Whether it is a version for encryption or derivation that resists a quantum computer.
+    /// Whether it was made as a post-quantum version for encryption or derivation.
     pub(crate) post_quantum: bool,
     /// Null for a key that protects data.
     pub(crate) public_key: Option<String>,

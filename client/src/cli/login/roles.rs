@@ -223,6 +223,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 /// One request for each role. Those that have the broker are skipped, so repeating the command completes it.
 async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done {
     let client = context.client(DEADLINE).await?;
+    // Nodes of an earlier release would call the request malformed.
+    if client.node_status().await.is_ok_and(|status| status.state_version < 4) {
+        let hint = "run `symbolon cluster upgrade`, or define each role anew with `symbolon login-role add --replace`";
+        return usage("assigning a broker needs state version 4", hint);
+    }
     let proposed = approvers::own_waiting(&client).await;
     let mut waiting = Vec::new();
     for role in roles {

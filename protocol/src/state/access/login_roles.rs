@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{clients, principals, sessions, tenants};
+use super::{clients, principals, proposals, sessions, tenants};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -157,13 +157,27 @@ fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, rep
         |before: &&LoginRoleRecord| (&before.role.method, &before.role.tenant) == (&role.method, &role.tenant);
     let mut valid_after = BTreeMap::new();
     for broker in &role.brokers {
-        let key = clients::named(tables, broker)?.key;
+        let key = checked_broker(tables, broker, role)?;
         let known = before.as_ref().filter(keeps_sessions).and_then(|before| before.valid_after.get(&key));
         valid_after.insert(key, known.copied().unwrap_or(index));
     }
     let (created_index, secret_ids) =
         before.map_or((index, BTreeMap::new()), |before| (before.created_index, before.secret_ids));
     store(tables, &LoginRoleRecord { role: role.clone(), secret_ids, created_index, valid_after })
+}
+
+/// The key of a client that is to be a role's broker. One in another tenant could open no session.
+fn checked_broker(tables: &impl Tables, name: &Name, role: &LoginRole) -> Result<PublicKey, Stop> {
+    let client = clients::named(tables, name)?;
+    if Rules::in_force(tables)?.checks_broker_tenant
+        && let Some(tenant) = principals::Rights::of(tables, &client)?.tenant()
+        && role.tenant.as_ref() != Some(&tenant)
+    {
+        let message =
+            format!("client `{name}` cannot be a broker of `{}`, which is not in its tenant `{tenant}`", role.name);
+        return refuse(ErrorCode::InvalidArgument, message);
+    }
+    Ok(client.key)
 }
 
 fn assign_broker<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &Name, client: &Name) -> Result<(), Stop> {
@@ -218,10 +232,15 @@ fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRo
 impl Handler for LoginCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
-            Self::PutRole { role, replace } => put(tables, cx.index, role, *replace).map(|()| &role.name)?,
+            Self::PutRole { role, replace } => {
+                put(tables, cx.index, role, *replace)?;
+                proposals::expire_admissions_to(tables, &role.name, cx.cluster.time_ms)?;
+                &role.name
+            }
             Self::RemoveRole(name) => {
                 named(tables, name)?;
                 tables.remove(schema::login_role(name));
+                proposals::expire_admissions_to(tables, name, cx.cluster.time_ms)?;
                 name
             }
             Self::SetSecretId { role, subject, hash } => {

@@ -14,7 +14,8 @@ use crate::base::limits;
 use crate::base::table::{Overlay, StoreFault, Tables, read};
 use crate::base::wire::decode;
 use crate::command::request::{
-    Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, VerifiedRequest,
+    Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, TenantCommand,
+    VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -194,16 +195,39 @@ pub(super) fn expire_grants_to<T: Tables>(
     client: &Name,
     time_ms: u64,
 ) -> Result<(), StoreFault> {
-    if !Rules::in_force(tables)?.expires_proposed_grants {
-        return Ok(());
-    }
-    expire_matching(tables, time_ms, |command| match command {
-        Command::Action(Action::AddClient { name, .. }) | Command::Grant(GrantCommand::Add { name, .. }) => {
-            name == client
-        }
+    expire_grants(tables, time_ms, |command| match command {
+        Command::Action(Action::AddClient { name, .. })
+        | Command::Grant(GrantCommand::Add { name, .. })
+        | Command::Tenant(TenantCommand::AddClient { name, .. })
+        | Command::Login(LoginCommand::AddBroker { name, .. } | LoginCommand::AssignBroker { client: name, .. })
+        | Command::Secret(SecretCommand::Share { client: name, .. }) => name == client,
         Command::Action(Action::AddToGroup { clients, .. }) => clients.contains(client),
+        Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.contains(client),
         _ => false,
     })
+}
+
+/// Ends the proposals that would admit somebody to a login role that is removed or replaced. They name only the role, and
+/// not the rights that it had.
+pub(super) fn expire_admissions_to<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    login_role: &Name,
+    time_ms: u64,
+) -> Result<(), StoreFault> {
+    expire_grants(tables, time_ms, |command| match command {
+        Command::Login(
+            LoginCommand::AssignBroker { role, .. } | LoginCommand::SetSecretId { role, hash: Some(_), .. },
+        ) => role == login_role,
+        _ => false,
+    })
+}
+
+fn expire_grants<T: Tables>(
+    tables: &mut Overlay<'_, T>,
+    time_ms: u64,
+    matches: impl Fn(&Command) -> bool,
+) -> Result<(), StoreFault> {
+    if Rules::in_force(tables)?.expires_proposed_grants { expire_matching(tables, time_ms, matches) } else { Ok(()) }
 }
 
 fn expire_matching<T: Tables>(
@@ -433,7 +457,6 @@ fn execute<T: Tables>(
         Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.iter().collect(),
         Command::Action(Action::AddCredential { client, .. })
         | Command::Client(ClientCommand::SetIdentity { name: client, .. })
-        | Command::Login(LoginCommand::AssignBroker { client, .. })
         | Command::Secret(SecretCommand::Share { client, .. }) => vec![client],
         _ => Vec::new(),
     };

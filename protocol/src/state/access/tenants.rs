@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::policy::widening;
 use super::principals::Rights;
 use super::{clients, login_roles, policies, proposals};
 use crate::base::error::ErrorCode;
@@ -59,7 +60,7 @@ pub(crate) fn check_joined(tables: &impl Tables, client: &Name, group: &Name) ->
         .map_or(Ok(()), |tenant| check_exists(tables, &tenant).and_then(|()| check_client(tables, client)))
 }
 
-/// Completes a client's exit from a group, if that is a tenant's. Its roles were granted for the tenant alone, so none
+/// Completes a client's exit from a group, if that is a tenant's. Its rights were granted for the tenant alone, so none
 /// may reach beyond it.
 pub(super) fn leave<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name, group: &Name) -> Result<(), Stop> {
     let Some(tenant) = Tenant::of_group(group) else { return Ok(()) };
@@ -68,21 +69,34 @@ pub(super) fn leave<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name, group: 
     let Some(client) = client.filter(|client| client.grants.iter().all(|grant| grant.role != Role::Admin)) else {
         return Ok(());
     };
-    let data_grants = Rights::of(tables, &client)?.data_grants;
-    let on_keys = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
-    let on_data = data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern));
-    // A tenant's name has no wildcard, so a pattern that starts with it matches nothing outside.
-    if let Some((role, pattern)) = on_keys.chain(on_data).find(|(_, pattern)| !tenant.contains(pattern))
-        && Rules::in_force(tables)?.guards_tenant_exit
+    if Rules::in_force(tables)?.guards_tenant_exit
+        && let Some(right) = right_beyond(tables, &client, &tenant)?
     {
         let message = format!(
-            "outside tenant `{tenant}`, client `{name}` would have the role `{role}` on {pattern:?} in the whole cluster: \
-             remove the client with `symbolon client remove {name}`, or first that role with `symbolon client remove-role`"
+            "outside tenant `{tenant}`, client `{name}` would have {right} in the whole cluster: take that away first, or \
+             remove the client with `symbolon client remove {name}`"
         );
         return refuse(ErrorCode::InvalidArgument, message);
     }
     let time_ms = records::cluster(tables)?.time_ms;
     Ok(proposals::expire_grants_to(tables, name, time_ms)?)
+}
+
+/// Describes a right that only its former tenant has kept a client from using elsewhere.
+fn right_beyond(tables: &impl Tables, client: &ClientRecord, tenant: &Tenant) -> Result<Option<String>, Stop> {
+    let rights = Rights::of(tables, client)?;
+    let on_keys = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
+    let on_data = rights.data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern));
+    // A tenant's name has no wildcard, so a pattern that starts with it matches nothing outside.
+    if let Some((role, pattern)) = on_keys.chain(on_data).find(|(_, pattern)| !tenant.contains(pattern)) {
+        return Ok(Some(format!("the role `{role}` on {pattern:?}")));
+    }
+    if let Some(policy) = widening::permitting_policy(tables, &rights)? {
+        return Ok(Some(format!("what policy `{policy}` permits")));
+    }
+    let mut roles = login_roles::all(tables)?.into_iter().map(|record| record.role);
+    let brokered = roles.find(|role| role.brokers.contains(&client.name) && role.tenant.as_ref() != Some(tenant));
+    Ok(brokered.map(|role| format!("the rights of login role `{}`, as its broker,", role.name)))
 }
 
 /// Checks that a client is in at most one tenant, and then does not manage the cluster.

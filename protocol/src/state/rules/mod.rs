@@ -92,10 +92,12 @@ pub(crate) struct Rules {
     pub(crate) has_post_quantum: bool,
     /// Whether a key can be imported, and then signs the proof of that for its importer. Only so can there be RSA keys.
     pub(crate) has_import: bool,
-    /// Whether a client cannot leave its tenant while one of its roles reaches beyond it.
+    /// Whether a client cannot leave its tenant while one of its rights reaches beyond it.
     pub(crate) guards_tenant_exit: bool,
-    /// Whether the proposals that would give a client rights end when it is removed, or leaves its tenant.
+    /// Whether the proposals that would give rights end when their client or login role is removed or changed.
     pub(crate) expires_proposed_grants: bool,
+    /// Whether a login role is refused a broker from another tenant.
+    pub(crate) checks_broker_tenant: bool,
     /// Whether sessions keep a shortened lifetime when their role's is lengthened again.
     pub(crate) keeps_session_limits: bool,
     /// Whether lost members, and the former holders of post-quantum versions, are recorded.

@@ -46,6 +46,7 @@ pub(super) const RULES: Rules = Rules {
     has_import: false,
     guards_tenant_exit: false,
     expires_proposed_grants: false,
+    checks_broker_tenant: false,
     keeps_session_limits: false,
     tracks_prf_holders: false,
     excludes_authorities: false,

@@ -10,6 +10,7 @@ pub(super) const RULES: Rules = Rules {
     has_early_refresh: false,
     guards_tenant_exit: true,
     expires_proposed_grants: true,
+    checks_broker_tenant: true,
     keeps_session_limits: true,
     tracks_prf_holders: true,
     excludes_authorities: true,

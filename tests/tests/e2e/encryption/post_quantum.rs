@@ -74,7 +74,8 @@ fn a_version_that_a_lost_node_ever_held_is_flagged_until_it_is_deleted() {
     assert!(doctor().contains("keys `earlier`, `held`: a lost node held a version"), "{}", doctor());
     assert_eq!(steps(&sh), json!([["rotate", ["earlier", "held"]]]));
 
-    sh.ok("symbolon key rotate --all --post-quantum");
+    sh.ok("symbolon key rotate held; symbolon key rotate --all --post-quantum");
+    assert_eq!(protection(&sh, "held"), json!([true, true]));
     assert_eq!((steps(&sh), protection(&sh, "never")), (json!([["reencrypt", ["earlier", "held"]]]), json!([true])));
     sh.run("symbolon report algorithms --check").exits(5).prints("No longer post-quantum");
     sh.ok("for key in earlier held; do symbolon key delete $key --version 1 --confirm $key; done

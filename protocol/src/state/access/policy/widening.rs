@@ -9,11 +9,13 @@ use std::fmt;
 use super::cedar::{Membership, StatementEffect};
 use super::{Asker, compile_stored, confinement};
 use crate::base::id::Name;
-use crate::base::table::StoreFault;
+use crate::base::table::{StoreFault, Tables};
 use crate::command::request::{Action, ClientCommand, Command, DataGrant, DataRole, Grant, LoginCommand, LoginRole};
 use crate::model::login::LoginMethod;
 use crate::model::tenant::Tenant;
-use crate::state::rules::NEWEST;
+use crate::state::access::policies;
+use crate::state::access::principals::Rights;
+use crate::state::rules::{NEWEST, Rules};
 
 /// What a client has.
 #[derive(Debug, Clone, Default)]
@@ -258,11 +260,27 @@ impl AccessRules {
     }
 
     fn statements(&self, policy: &Name) -> Result<Vec<StatementEffect>, StoreFault> {
-        let Some(text) = self.policies.get(policy) else { return Ok(Vec::new()) };
-        let statements = compile_stored(NEWEST, policy.as_str(), text)?;
-        let statements = statements.map_err(|fault| StoreFault(format!("policy `{policy}` is invalid: {fault}")))?;
-        statements.into_iter().map(StatementEffect::of).collect()
+        self.policies.get(policy).map_or(Ok(Vec::new()), |text| effects(NEWEST, policy, text))
     }
+}
+
+fn effects(rules: &'static Rules, policy: &Name, text: &str) -> Result<Vec<StatementEffect>, StoreFault> {
+    let statements = compile_stored(rules, policy.as_str(), text)?;
+    let statements = statements.map_err(|fault| StoreFault(format!("policy `{policy}` is invalid: {fault}")))?;
+    statements.into_iter().map(StatementEffect::of).collect()
+}
+
+/// The first stored policy with a `permit` whose scope includes a principal. This decides entries, so its answers are part of
+/// the state version.
+pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result<Option<Name>, StoreFault> {
+    let rules = Rules::in_force(tables)?;
+    let principal = Principal::new(rights.asker.clone(), &rights.data_grants);
+    for policy in policies::all(tables)? {
+        if principal.within(&effects(rules, &policy.name, &policy.text)?).iter().any(|effect| !effect.is_forbid()) {
+            return Ok(Some(policy.name));
+        }
+    }
+    Ok(None)
 }
 
 /// Whether `new` may accept a credential that `old` refuses.

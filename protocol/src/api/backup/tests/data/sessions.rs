@@ -187,6 +187,34 @@ fn a_role_without_a_broker_is_counted_until_it_is_assigned_one() {
 }
 
 #[test]
+fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
+    let remove_app = Command::from(Action::RemoveClient { name: name("app") });
+    let remove_role = Command::from(LoginCommand::RemoveRole(name("ci")));
+    let assign = Command::from(LoginCommand::AssignBroker { role: name("ci"), client: name("app") });
+    let key = identity(OTHER).public();
+    let tenant = Tenant::new("acme").unwrap();
+    let join = TenantCommand::AddClient { name: name("app"), key, tenant: tenant.clone() };
+    for (proposed, change, expires) in [
+        (&assign, &remove_role, true),
+        (&assign, &remove_app, true),
+        (&join.into(), &remove_app, true),
+        (&assign, &Action::RemoveClient { name: name("broker") }.into(), false),
+    ] {
+        let (mut cluster, _) = Cluster::with_session();
+        cluster.ask(TenantCommand::Add(tenant.clone())).unwrap();
+        cluster.ask(LoginCommand::AddBroker { name: name("app"), key }).unwrap();
+        cluster.add_approver("alice", ALICE);
+        cluster
+            .policy("dual", r#"@approval("1 of leads") forbid (principal, action == Action::"add client", resource);"#);
+        let (proposal, _) = cluster.ask(proposed.clone()).unwrap();
+        cluster.ask(change.clone()).unwrap();
+        let approved = cluster.ask_about(ALICE, None, Action::Approve { proposal });
+        let expected = expires.then_some(WrongState);
+        assert_eq!(approved.err().map(|refusal| refusal.code), expected, "{proposed:?} after {change:?}");
+    }
+}
+
+#[test]
 fn assigning_a_broker_needs_the_approvals_of_the_roles_groups() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(replace(|role| role.groups = [name("deployers")].into())).unwrap();

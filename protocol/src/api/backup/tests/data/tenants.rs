@@ -114,6 +114,52 @@ fn a_client_leaves_its_tenant_only_without_roles_beyond_it() {
 }
 
 #[test]
+fn a_client_leaves_its_tenant_only_if_no_policy_or_login_role_then_gives_it_more() {
+    let permit = |scope: &str| {
+        let text = format!(r#"permit ({scope}, action == Action::"sign", resource);"#);
+        Command::from(Action::PutPolicy { name: name("rule"), text })
+    };
+    let broker_of = |tenant| {
+        let role = LoginRole { brokers: [name("app")].into(), tenant, ..role() };
+        Command::from(LoginCommand::PutRole { role, replace: false })
+    };
+    for (right, may_leave) in [
+        (permit("principal"), false),
+        (permit(r#"principal == Client::"app""#), false),
+        (permit(r#"principal in Group::"signers""#), false),
+        (permit(r#"principal in Group::"others""#), true),
+        (permit(r#"principal in Group::"symbolon/tenant/acme""#), true),
+        (broker_of(None), false),
+        (broker_of(Some(acme())), true),
+    ] {
+        let mut cluster = Cluster::new(3);
+        let key = identity(APP).public();
+        cluster.ask(TenantCommand::Add(acme())).unwrap();
+        cluster.ask(LoginCommand::AddBroker { name: name("app"), key }).unwrap();
+        cluster.ask(Action::AddToGroup { group: name("signers"), clients: [name("app")].into() }).unwrap();
+        cluster.ask(right.clone()).unwrap();
+        cluster.ask(TenantCommand::AddClient { name: name("app"), key, tenant: acme() }).unwrap();
+        let left = cluster.ask(leave_acme()).map(drop).map_err(|refusal| refusal.code);
+        assert_eq!(left, if may_leave { Ok(()) } else { Err(InvalidArgument) }, "{right:?}");
+    }
+}
+
+#[test]
+fn a_tenants_client_becomes_a_broker_only_of_that_tenants_roles() {
+    let mut cluster = Cluster::new(3);
+    cluster.add_broker();
+    cluster.ask(TenantCommand::Add(acme())).unwrap();
+    cluster.ask(TenantCommand::AddClient { name: name("app"), key: identity(APP).public(), tenant: acme() }).unwrap();
+    let put = |role| LoginCommand::PutRole { role, replace: true };
+    let assign = LoginCommand::AssignBroker { role: name("ci"), client: name("app") };
+    cluster.ask(put(role())).unwrap();
+    assert_eq!(code(cluster.ask(assign.clone())), InvalidArgument);
+    assert_eq!(code(cluster.ask(put(LoginRole { brokers: [name("app")].into(), ..role() }))), InvalidArgument);
+    cluster.ask(put(LoginRole { tenant: Some(acme()), ..role() })).unwrap();
+    cluster.ask(assign).unwrap();
+}
+
+#[test]
 fn a_role_that_was_proposed_for_a_tenants_client_is_never_granted_outside() {
     const LEAD: u16 = 150;
     for exit in [leave_acme(), Action::RemoveClient { name: name("app") }] {
