@@ -1,6 +1,7 @@
 //! The fields of a JSON request. Errors name a field and never repeat its value, which may be a plaintext.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -38,7 +39,19 @@ pub(crate) struct Malformed(pub(crate) String);
 
 /// A JSON object. `null` counts as absent, and numbers and booleans may come as text.
 #[derive(Clone, Default)]
-pub(crate) struct Fields(Map<String, Value>);
+pub(crate) struct Fields {
+    values: Map<String, Value>,
+    /// The names of the objects around it, each followed by a dot.
+    prefix: String,
+    /// The full names of the fields that the handler has yet to read. Copies and nested objects share it.
+    unread: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl From<Map<String, Value>> for Fields {
+    fn from(values: Map<String, Value>) -> Self {
+        Self { values, ..Self::default() }
+    }
+}
 
 impl Fields {
     /// An empty body has no fields.
@@ -49,36 +62,50 @@ impl Fields {
         match serde_json::from_slice(body) {
             _ if body.trim_ascii().is_empty() => Ok(Self::default()),
             Ok(Value::Null) => Ok(Self::default()),
-            Ok(Value::Object(fields)) => Ok(Self(fields)),
+            Ok(Value::Object(fields)) => Ok(fields.into()),
             Ok(_) => Err(Malformed("failed to parse JSON input: it is not an object".to_owned())),
             Err(error) => Err(Malformed(format!("failed to parse JSON input: {error}"))),
         }
     }
 
+    /// Fields that keep track of which of the `expected` ones have been read.
+    pub(crate) fn expecting(values: Map<String, Value>, expected: BTreeSet<String>) -> Self {
+        Self { values, prefix: String::new(), unread: Arc::new(Mutex::new(expected)) }
+    }
+
+    pub(crate) fn unread(&self) -> Vec<String> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+
+    pub(crate) fn into_values(self) -> Map<String, Value> {
+        self.values
+    }
+
+    fn nested(&self, name: &str, values: Map<String, Value>) -> Self {
+        Self { values, prefix: format!("{}{name}.", self.prefix), unread: Arc::clone(&self.unread) }
+    }
+
     pub(crate) fn set(&mut self, name: &str, value: impl Into<Value>) {
-        self.0.insert(name.to_owned(), value.into());
+        self.values.insert(name.to_owned(), value.into());
     }
 
     pub(crate) fn renamed(self, rename: impl Fn(&str) -> String) -> Self {
-        Self(self.0.into_iter().map(|(name, value)| (rename(&name), value)).collect())
+        Self { values: self.values.into_iter().map(|(name, value)| (rename(&name), value)).collect(), ..self }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
-        self.0.get(name).filter(|value| !value.is_null())
+        let value = self.values.get(name).filter(|value| !value.is_null())?;
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner).remove(&format!("{}{name}", self.prefix));
+        Some(value)
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(|(_, value)| !value.is_null()).map(|(name, _)| name.as_str())
+        self.values.iter().filter(|(_, value)| !value.is_null()).map(|(name, _)| name.as_str())
     }
 
     /// Whether a field is present, and neither false, zero nor empty.
     pub(crate) fn is_set(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| match value {
-            Value::String(text) => !matches!(text.as_str(), "" | "false" | "False" | "0" | "0s"),
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(fields) => !fields.is_empty(),
-            _ => *value != false && *value != 0,
-        })
+        self.get(name).is_some_and(is_set)
     }
 
     fn typed<'a, T>(
@@ -116,7 +143,9 @@ impl Fields {
 
     /// The fields of a form or a query.
     pub(crate) fn of_form(text: &[u8]) -> Self {
-        Self(form_urlencoded::parse(text).map(|(name, value)| (name.into_owned(), value.into_owned().into())).collect())
+        let pairs =
+            form_urlencoded::parse(text).map(|(name, value)| (name.into_owned(), Value::from(value.into_owned())));
+        pairs.collect::<Map<String, Value>>().into()
     }
 
     /// Standard base64.
@@ -126,7 +155,7 @@ impl Fields {
     }
 
     pub(crate) fn object(&self, name: &str) -> Result<Self, Malformed> {
-        Ok(Self(self.typed(name, "an object", Value::as_object)?.cloned().unwrap_or_default()))
+        Ok(self.nested(name, self.typed(name, "an object", Value::as_object)?.cloned().unwrap_or_default()))
     }
 
     pub(crate) fn strings(&self, name: &str) -> Result<BTreeMap<String, String>, Malformed> {
@@ -146,7 +175,17 @@ impl Fields {
     }
 
     pub(crate) fn objects(&self, name: &str) -> Result<Option<Vec<Self>>, Malformed> {
-        self.list(name, "objects", |item| item.as_object().cloned().map(Self))
+        self.list(name, "objects", |item| Some(self.nested(name, item.as_object()?.clone())))
+    }
+}
+
+/// Whether a value is neither false, zero nor empty.
+pub(crate) fn is_set(value: &Value) -> bool {
+    match value {
+        Value::String(text) => !matches!(text.as_str(), "" | "false" | "False" | "0" | "0s"),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(fields) => !fields.is_empty(),
+        _ => *value != false && *value != 0,
     }
 }
 

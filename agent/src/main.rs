@@ -18,6 +18,7 @@ mod kubernetes;
 mod leaf;
 mod listeners;
 mod login;
+mod parameters;
 mod pkcs11;
 mod reload;
 mod signing_keys;
@@ -110,6 +111,9 @@ struct Args {
     /// A further name or address for the certificate of --init
     #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]
     hosts: Vec<String>,
+    /// Print as JSON which parameters of Vault, AWS and Google Cloud KMS each endpoint applies, refuses or ignores, and exit
+    #[arg(long, group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls", "init"])]
+    parameters: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -134,6 +138,10 @@ fn run() -> Result<(), Error> {
         .with_target(false)
         .log_internal_errors(false)
         .init();
+    if args.parameters {
+        return writeln!(io::stdout(), "{:#}", parameters::describe())
+            .map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")));
+    }
     if let Some(directory) = &args.init {
         return init::write(directory, &args.hosts);
     }

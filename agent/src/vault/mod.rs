@@ -3,6 +3,7 @@
 //! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
 //! where any other ends.
 
+mod admission;
 mod auth;
 mod batch;
 mod capabilities;
@@ -18,12 +19,14 @@ mod route;
 mod sign_in;
 mod signing;
 mod sys;
+mod token;
 mod tools;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use self::admission::Admission;
 pub(crate) use self::engines::{Engines, end_leases};
 use self::error::{Error, bad};
 use self::namespace::Namespace;
@@ -199,7 +202,7 @@ impl http::Api for Api {
         // These need no name, and so work while the cluster is down.
         match (verb, segments.as_slice()) {
             (_, ["auth", "token", action]) => {
-                return Box::pin(auth::token(&call, credentials, (&bearer, &token), action)).await?.send();
+                return Box::pin(token::handle(&call, credentials, (&bearer, &token), action)).await?.send();
             }
             (Verb::Write, ["sys", "tools", "random", rest @ ..]) => return tools::random(&call, rest)?.send(),
             (Verb::Write, ["sys", "tools", "hash", rest @ ..]) => return tools::hash(&call, rest)?.send(),
@@ -209,12 +212,12 @@ impl http::Api for Api {
         let (namespace, own) = Namespace::of(tenant.as_ref(), request.header("x-vault-namespace"), &segments)?;
         match (verb, own) {
             (_, ["auth", "token", action]) => {
-                Box::pin(auth::token(&call, credentials, (&bearer, &token), action)).await
+                Box::pin(token::handle(&call, credentials, (&bearer, &token), action)).await
             }
             (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(&call, &namespace)).await,
-            (_, ["sys", "leases", rest @ ..]) => Box::pin(engines::leases(&call, &namespace, rest)).await,
+            (_, ["sys", "leases", rest @ ..]) => use_leases(&call, &namespace, own, rest).await,
             (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
-                Box::pin(engines::leases(&call, &namespace, own.get(1..).unwrap_or_default())).await
+                use_leases(&call, &namespace, own, own.get(1..).unwrap_or_default()).await
             }
             (_, ["sys", rest @ ..]) => Box::pin(mounts::system(&call, &namespace, rest)).await,
             (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
@@ -229,6 +232,11 @@ impl http::Api for Api {
         }?
         .send()
     }
+}
+
+async fn use_leases(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], rest: &[&str]) -> Result<Reply> {
+    let admission = Admission::new(call, own)?;
+    Ok(admission.finish(Box::pin(engines::leases(&admission.call, namespace, rest)).await?))
 }
 
 async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], body: &[u8]) -> Result<Reply> {

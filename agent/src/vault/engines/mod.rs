@@ -25,6 +25,7 @@ pub(crate) use self::database::end_leases;
 pub(super) use self::database::leases;
 pub(super) use self::rights::need;
 use self::setback::Setback;
+use super::admission::Admission;
 use super::namespace::Namespace;
 use super::{Call, Error, Reply, Result, bad, mounts, no_content};
 use crate::backend::{Age, Backend, Cache, Failure};
@@ -196,10 +197,18 @@ fn unsupported_path<T>() -> Result<T> {
 
 pub(super) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, mount: &str, rest: &[&str]) -> Result<Reply> {
     let mounted = Mounted::new(call, mount).await?;
-    match mounted.mount.engine {
+    let usual_mount = match mounted.mount.engine {
+        Engine::Pki => "pki",
+        Engine::Ssh => "ssh",
+        _ => "database",
+    };
+    let admission = Admission::new(call, &[&[usual_mount], rest].concat())?;
+    let mounted = Mounted { call: &admission.call, engines: mounted.engines, mount: mounted.mount };
+    let reply = match mounted.mount.engine {
         Engine::Pki => Box::pin(pki::dispatch(&mounted, rest)).await,
         Engine::Ssh => Box::pin(ssh::dispatch(&mounted, rest)).await,
         Engine::Database => Box::pin(database::dispatch(&mounted, namespace, rest)).await,
         _ => bad("the mount was changed meanwhile"),
-    }
+    }?;
+    Ok(admission.finish(reply))
 }

@@ -1,0 +1,5 @@
+//! Vault's leases: `sys/leases`.
+
+use super::Table;
+
+pub(super) const TABLES: &[Table] = &[];

@@ -1,0 +1,5 @@
+//! Vault's logins, which need no token.
+
+use super::Table;
+
+pub(super) const TABLES: &[Table] = &[];

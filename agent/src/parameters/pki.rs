@@ -1,0 +1,5 @@
+//! Vault's PKI engine.
+
+use super::Table;
+
+pub(super) const TABLES: &[Table] = &[];

@@ -1,0 +1,5 @@
+//! Vault's SSH engine.
+
+use super::Table;
+
+pub(super) const TABLES: &[Table] = &[];

@@ -1,0 +1,5 @@
+//! AWS STS.
+
+use super::Table;
+
+pub(super) const TABLES: &[Table] = &[];
