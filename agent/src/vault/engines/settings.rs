@@ -1,11 +1,13 @@
 //! Roles and other settings: typed records whose fields have the names of Vault's parameters.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use symbolon_files::escape::excerpt;
 
-use crate::fields::Fields;
+use crate::fields::{Fields, PADDED, decode};
 use crate::vault::{Error, Result, bad};
 
 /// The parameters of a call beyond those of its record, separated by spaces.
@@ -40,6 +42,11 @@ pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
     /// Refuses values that would not work, and fills in those that depend on others.
     fn validate(&mut self) -> Result<()>;
 
+    /// Refuses more in a record that is being written. A stored one that fails this stays usable.
+    fn check_new(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// The record as Vault shows it.
     fn shown(&self) -> Value {
         json!(self)
@@ -65,6 +72,7 @@ pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         }
         let mut changed: Self = serde_json::from_value(record.into()).map_err(|_| damaged())?;
         changed.validate()?;
+        changed.check_new()?;
         Ok((changed, warnings))
     }
 
@@ -104,24 +112,49 @@ pub(super) fn list(fields: &Fields, name: &str) -> Result<Vec<String>> {
     }
 }
 
-/// A list of SQL statements, which may also come in JSON text; or one statement.
+/// One SQL text or a list of them. Each may be a list in JSON, and either may be in base64.
 fn statements(fields: &Fields, name: &str) -> Result<Vec<String>> {
     let given = match fields.get(name) {
         Some(Value::String(text)) => Vec::from_iter(Some(text.clone()).filter(|text| !text.trim().is_empty())),
         _ => strings(fields, name)?,
     };
-    Ok(given.into_iter().flat_map(|text| serde_json::from_str(&text).unwrap_or_else(|_| vec![text])).collect())
+    let decoded = given.into_iter().map(|text| from_base64(&text).unwrap_or(text));
+    Ok(decoded.flat_map(|text| serde_json::from_str(&text).unwrap_or_else(|_| vec![text])).collect())
 }
 
-/// An object of strings, which may also come in JSON text.
-pub(super) fn map(fields: &Fields, name: &str) -> Result<std::collections::BTreeMap<String, String>> {
-    match fields.get(name) {
-        Some(Value::String(text)) if text.trim().is_empty() => Ok(Default::default()),
-        Some(Value::String(text)) => {
-            serde_json::from_str(text).or_else(|_| bad(format!("`{name}` must be an object of strings")))
-        }
-        _ => Ok(fields.strings(name)?),
+/// None unless the result is text: a statement of one word, such as `ROLLBACK`, may be valid base64 too.
+fn from_base64(encoded: &str) -> Option<String> {
+    let text = String::from_utf8(decode(&PADDED, encoded.trim())?.to_vec()).ok()?;
+    text.chars().all(|c| !c.is_control() || c.is_ascii_whitespace()).then_some(text)
+}
+
+/// An object of strings, or a list of such objects, as HCL encodes a block. Either may come in JSON text.
+pub(super) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String>> {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Given {
+        One(BTreeMap<String, String>),
+        Several(Vec<BTreeMap<String, String>>),
     }
+    let given = match fields.get(name) {
+        None => return Ok(BTreeMap::new()),
+        Some(Value::String(text)) if text.trim().is_empty() => return Ok(BTreeMap::new()),
+        Some(Value::String(text)) => serde_json::from_str(text),
+        Some(value) => serde_json::from_value(value.clone()),
+    };
+    let objects = match given {
+        Ok(Given::One(object)) => vec![object],
+        Ok(Given::Several(objects)) => objects,
+        Err(_) => return bad(format!("`{name}` must be an object of strings, or a list of such objects")),
+    };
+    let mut merged = BTreeMap::new();
+    for (key, value) in objects.into_iter().flatten() {
+        if merged.get(&key).is_some_and(|earlier| *earlier != value) {
+            return bad(format!("`{name}` has two values for {:?}", excerpt(&key)));
+        }
+        merged.insert(key, value);
+    }
+    Ok(merged)
 }
 
 /// Refuses a default lifetime above the longest one.
@@ -135,4 +168,47 @@ pub(super) fn check_lifetimes(default: u64, max: u64) -> Result<()> {
 /// Whether a pattern with `*` matches a text.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     pattern == text || symbolon_protocol::payload::Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(text))
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::fields::base64;
+
+    fn given(value: Value) -> Fields {
+        let mut fields = Fields::default();
+        fields.set("given", value);
+        fields
+    }
+
+    #[test]
+    fn statements_may_be_in_base64() {
+        let create = "CREATE ROLE \"{{name}}\";\nSELECT 1";
+        let list = json!([create, "SELECT 2"]).to_string();
+        for (value, expected) in [
+            (json!(base64(create)), &[create][..]),
+            (json!([base64(create) + "\n", "SELECT 2"]), &[create, "SELECT 2"]),
+            (json!(base64(&list)), &[create, "SELECT 2"]),
+            (json!(list), &[create, "SELECT 2"]),
+            (json!([create, "ROLLBACK"]), &[create, "ROLLBACK"]),
+        ] {
+            assert_eq!(statements(&given(value), "given").unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn a_map_may_be_a_list_of_objects() {
+        let read = |value| map(&given(value), "given").map(|map| json!(map)).map_err(|error| error.message);
+        let expected = json!({"a": "", "b": "1"});
+        for value in [expected.clone(), json!([{"a": ""}, {"b": "1", "a": ""}])] {
+            assert_eq!(read(value.to_string().into()).unwrap(), expected);
+            assert_eq!(read(value).unwrap(), expected);
+        }
+        assert_eq!(read(json!([])).unwrap(), json!({}));
+        assert!(read(json!([{"a": "1"}, {"a": "2"}])).unwrap_err().contains("two values"));
+        for value in [json!(["a"]), json!("a"), json!([[{"a": ""}]]), json!({"a": null})] {
+            assert!(read(value).unwrap_err().contains("object of strings"));
+        }
+    }
 }
