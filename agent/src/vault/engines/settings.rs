@@ -37,7 +37,7 @@ impl Parameters {
 }
 
 pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
-    const PARAMETERS: Parameters;
+    const PARAMETERS: Parameters = Parameters { accepted: "", unsupported: "" };
 
     /// Refuses values that would not work, and fills in those that depend on others.
     fn validate(&mut self) -> Result<()>;
@@ -52,10 +52,16 @@ pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         json!(self)
     }
 
-    /// The record with a request's parameters applied, and warnings. A parameter is read as the type that its field has.
+    /// Like [`Self::updated`], for an endpoint without a parameter table. Also returns warnings.
     fn with(&self, fields: &Fields) -> Result<(Self, Vec<String>)> {
-        let Value::Object(mut record) = json!(self) else { return Err(damaged()) };
+        let Value::Object(record) = json!(self) else { return Err(damaged()) };
         let warnings = Self::PARAMETERS.check_beside(fields, &record)?;
+        Ok((self.updated(fields)?, warnings))
+    }
+
+    /// The record with a request's parameters applied. A parameter is read as the type that its field has.
+    fn updated(&self, fields: &Fields) -> Result<Self> {
+        let Value::Object(mut record) = json!(self) else { return Err(damaged()) };
         for (name, value) in record.iter_mut().filter(|(name, _)| fields.get(name).is_some()) {
             *value = match value {
                 Value::Bool(_) => json!(fields.flag(name)?),
@@ -73,7 +79,7 @@ pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         let mut changed: Self = serde_json::from_value(record.into()).map_err(|_| damaged())?;
         changed.validate()?;
         changed.check_new()?;
-        Ok((changed, warnings))
+        Ok(changed)
     }
 
     /// Parses a stored record, which anybody with the right may have written without an agent.
