@@ -40,7 +40,7 @@ pub(crate) struct Malformed(pub(crate) String);
 /// A JSON object. `null` counts as absent, and numbers and booleans may come as text.
 #[derive(Clone, Default)]
 pub(crate) struct Fields {
-    values: Map<String, Value>,
+    values: Arc<Map<String, Value>>,
     /// The names of the objects around it, each followed by a dot.
     prefix: String,
     /// The full names of the fields that the handler has yet to read. Copies and nested objects share it.
@@ -49,7 +49,7 @@ pub(crate) struct Fields {
 
 impl From<Map<String, Value>> for Fields {
     fn from(values: Map<String, Value>) -> Self {
-        Self { values, ..Self::default() }
+        Self { values: Arc::new(values), ..Self::default() }
     }
 }
 
@@ -70,7 +70,7 @@ impl Fields {
 
     /// Fields that keep track of which of the `expected` ones have been read.
     pub(crate) fn expecting(values: Map<String, Value>, expected: BTreeSet<String>) -> Self {
-        Self { values, prefix: String::new(), unread: Arc::new(Mutex::new(expected)) }
+        Self { values: Arc::new(values), prefix: String::new(), unread: Arc::new(Mutex::new(expected)) }
     }
 
     pub(crate) fn unread(&self) -> Vec<String> {
@@ -78,19 +78,20 @@ impl Fields {
     }
 
     pub(crate) fn into_values(self) -> Map<String, Value> {
-        self.values
+        Arc::unwrap_or_clone(self.values)
     }
 
     fn nested(&self, name: &str, values: Map<String, Value>) -> Self {
-        Self { values, prefix: format!("{}{name}.", self.prefix), unread: Arc::clone(&self.unread) }
+        Self { values: Arc::new(values), prefix: format!("{}{name}.", self.prefix), unread: Arc::clone(&self.unread) }
     }
 
     pub(crate) fn set(&mut self, name: &str, value: impl Into<Value>) {
-        self.values.insert(name.to_owned(), value.into());
+        Arc::make_mut(&mut self.values).insert(name.to_owned(), value.into());
     }
 
     pub(crate) fn renamed(self, rename: impl Fn(&str) -> String) -> Self {
-        Self { values: self.values.into_iter().map(|(name, value)| (rename(&name), value)).collect(), ..self }
+        let values = Arc::unwrap_or_clone(self.values).into_iter().map(|(name, value)| (rename(&name), value));
+        Self { values: Arc::new(values.collect()), ..self }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {

@@ -3,12 +3,19 @@
 //! A request passes through its endpoint's [`Table`] before the handler runs. The handler then sees only the parameters that
 //! the table applies, and [`Admitted::finish`] reports those that it did not read. The tables are the modules of this one.
 
+mod aws;
 pub(crate) mod database;
+mod google;
+mod kubernetes;
+mod kv;
 pub(crate) mod leases;
 pub(crate) mod logins;
 pub(crate) mod pki;
 pub(crate) mod ssh;
 pub(crate) mod sts;
+pub(crate) mod system;
+mod tokens;
+pub(crate) mod transit;
 
 use std::collections::BTreeSet;
 
@@ -17,28 +24,37 @@ use serde_json::{Map, Value, json};
 use crate::fields::{Fields, Malformed, is_set};
 
 /// The tables of one part of a service.
-pub(crate) struct Section {
+struct Section {
     service: &'static str,
+    /// Empty if the service has only one part.
     title: &'static str,
     tables: &'static [Table],
 }
 
 pub(crate) const VAULT: &str = "Vault";
-const STS: &str = "AWS STS";
+pub(crate) const AWS: &str = "AWS KMS";
+pub(crate) const GOOGLE: &str = "Google Cloud KMS";
 
 const SECTIONS: &[Section] = &[
+    Section { service: VAULT, title: "System", tables: system::TABLES },
+    Section { service: VAULT, title: "Transit", tables: transit::TABLES },
+    Section { service: VAULT, title: "KV version 2", tables: kv::TABLES },
+    Section { service: VAULT, title: "Tokens", tables: tokens::TABLES },
     Section { service: VAULT, title: "Logins", tables: logins::TABLES },
     Section { service: VAULT, title: "PKI", tables: pki::TABLES },
     Section { service: VAULT, title: "SSH", tables: ssh::TABLES },
     Section { service: VAULT, title: "Database", tables: database::TABLES },
     Section { service: VAULT, title: "Leases", tables: leases::TABLES },
-    Section { service: STS, title: "Operations", tables: sts::TABLES },
+    Section { service: AWS, title: "", tables: aws::TABLES },
+    Section { service: "AWS STS", title: "", tables: sts::TABLES },
+    Section { service: GOOGLE, title: "", tables: google::TABLES },
+    Section { service: "Kubernetes KMS v2", title: "", tables: kubernetes::TABLES },
 ];
 
 /// The parameters of one or more endpoints.
 pub(crate) struct Table {
-    /// An operation's name, or methods and a path such as `GET|POST pki/roles/{name}`. `{name}` matches one segment, and a
-    /// last `{name..}` any number.
+    /// An operation's name, or methods and a path such as `GET|POST pki/roles/{name}`. `{name}` matches one segment, and
+    /// `{name..}` any number, which is at least one unless it comes last.
     endpoints: &'static [&'static str],
     rows: &'static [Row],
 }
@@ -56,10 +72,12 @@ enum Row {
     AppliedWhen(Names, Note),
     /// Refused unless false, zero or empty. The note says what to do instead.
     Refused(Names, Note),
-    /// Refused unless empty or one of these values, which describe what the agent does anyway.
+    /// Refused unless it is an empty text or list, or one of these values, which describe what the agent does anyway.
     Only(Names, &'static [&'static str], Note),
     /// Ignored. The note says why that cannot widen a right or weaken a protection.
     Inert(Names, Note),
+    /// Inert too, but the handler stores it for clients that read it back.
+    Kept(Names, Note),
     /// An object, or a list of objects, with parameters of its own.
     Nested(Names, &'static [Row]),
     /// Rows that several tables have. An earlier row overrides a later one.
@@ -74,6 +92,7 @@ impl Row {
             | Self::Refused(names, _)
             | Self::Only(names, ..)
             | Self::Inert(names, _)
+            | Self::Kept(names, _)
             | Self::Nested(names, _) => names,
             Self::Shared(_) => "",
         }
@@ -103,7 +122,8 @@ impl From<Refusal> for Malformed {
 
 /// A request that its table lets through.
 pub(crate) struct Admitted {
-    endpoint: &'static str,
+    /// `None` if it has no table. Its handler should then only choose the error.
+    endpoint: Option<&'static str>,
     /// The parameters that the table applies.
     pub(crate) fields: Fields,
     /// The names at the top level that the table does not have, in order.
@@ -114,24 +134,28 @@ impl Admitted {
     /// To be called when the handler has succeeded. Logs and returns the parameters that were set and that it did not read.
     pub(crate) fn finish(&self) -> Vec<String> {
         let unread = self.fields.unread();
-        if !unread.is_empty() {
-            report_defect(&format!("{} did not read [{}]", self.endpoint, unread.join(" ")));
+        // Tests fail on these lines of the log.
+        match self.endpoint {
+            None => tracing::error!("defect in the parameter tables: an endpoint has no table"),
+            Some(_) if unread.is_empty() => {}
+            Some(endpoint) => tracing::error!("defect in the parameter tables: {endpoint} did not read {unread:?}"),
         }
         unread
     }
 }
 
-/// A handler and the tables disagree. Tests fail on this line of the log.
-pub(crate) fn report_defect(what: &str) {
-    tracing::error!("defect in the parameter tables: {what}");
+/// Passes a request through the first table of its service that has its method and path, or its operation as the method.
+pub(crate) fn admit(service: &str, method: &str, path: &[&str], fields: Fields) -> Result<Admitted, Refusal> {
+    let mut tables = SECTIONS.iter().filter(|section| section.service == service).flat_map(|section| section.tables);
+    match tables.find(|table| table.endpoints.iter().any(|endpoint| matches(endpoint, method, path))) {
+        Some(table) => table.admit(fields),
+        None => Ok(Admitted { endpoint: None, fields, unknown: Vec::new() }),
+    }
 }
 
 impl Table {
-    /// The first table of a service that has an endpoint with this method and path.
-    pub(crate) fn find(service: &str, method: &str, path: &[&str]) -> Option<&'static Self> {
-        let mut tables =
-            SECTIONS.iter().filter(|section| section.service == service).flat_map(|section| section.tables);
-        tables.find(|table| table.endpoints.iter().any(|endpoint| matches(endpoint, method, path)))
+    pub(crate) fn has(&self, name: &str) -> bool {
+        Row::find(self.rows, name).is_some()
     }
 
     pub(crate) fn admit(&self, fields: Fields) -> Result<Admitted, Refusal> {
@@ -139,26 +163,26 @@ impl Table {
         let mut expected = BTreeSet::new();
         let mut unknown = filter(self.rows, "", &mut values, &mut expected)?;
         unknown.sort_unstable();
-        let endpoint = self.endpoints.first().copied().unwrap_or_default();
+        let endpoint = self.endpoints.first().copied();
         Ok(Admitted { endpoint, fields: Fields::expecting(values, expected), unknown })
     }
 }
 
 fn matches(endpoint: &str, method: &str, path: &[&str]) -> bool {
     let (methods, pattern) = endpoint.split_once(' ').unwrap_or((endpoint, ""));
-    if methods.split('|').all(|listed| listed != method) {
-        return false;
-    }
-    let mut segments = path.iter();
-    for part in pattern.split_terminator('/') {
-        if part.ends_with("..}") {
-            return true;
+    methods.split('|').any(|listed| listed == method) && matches_path(pattern, path)
+}
+
+fn matches_path(pattern: &str, path: &[&str]) -> bool {
+    let (part, rest) = pattern.split_once('/').unwrap_or((pattern, ""));
+    match path {
+        _ if pattern.is_empty() => path.is_empty(),
+        _ if part.ends_with("..}") => {
+            rest.is_empty() || (1..path.len()).any(|at| matches_path(rest, path.split_at(at).1))
         }
-        if segments.next().is_none_or(|segment| *segment != part && !part.starts_with('{')) {
-            return false;
-        }
+        [first, others @ ..] => (part.starts_with('{') || part == *first) && matches_path(rest, others),
+        [] => false,
     }
-    segments.next().is_none()
 }
 
 /// Removes all but the applied parameters, and adds those that must be read to `expected`. Returns the unknown names.
@@ -170,6 +194,8 @@ fn filter(
 ) -> Result<Vec<String>, Refusal> {
     let mut unknown = Vec::new();
     for (name, mut value) in std::mem::take(values).into_iter().filter(|(_, value)| !value.is_null()) {
+        // Vault reads the fields of a mount's `config` in any case.
+        let name = if prefix == "config." { name.to_ascii_lowercase() } else { name };
         // A form spells the items of a list as `Name.member.1`.
         let head = name.split('.').next().unwrap_or_default();
         let row = Row::find(rows, head).filter(|row| head == name || matches!(row, Row::Refused(..)));
@@ -181,7 +207,7 @@ fn filter(
             }
             Some(Row::Refused(..) | Row::Only(..) | Row::Inert(..) | Row::Shared(_)) => continue,
             Some(Row::Applied(_)) => expected.extend(is_set(&value).then(full_name)),
-            Some(Row::AppliedWhen(..)) => {}
+            Some(Row::AppliedWhen(..) | Row::Kept(..)) => {}
             Some(Row::Nested(_, rows)) => {
                 let prefix = full_name() + ".";
                 let items = match &mut value {
@@ -207,8 +233,7 @@ fn is_among(value: &Value, allowed: &[&str]) -> bool {
     let is_listed = |text: &str| allowed.iter().any(|one| one.eq_ignore_ascii_case(text));
     match value {
         Value::String(text) => text.is_empty() || is_listed(text),
-        Value::Array(items) => items.iter().all(|item| is_among(item, allowed)),
-        Value::Object(fields) => fields.is_empty(),
+        Value::Array(items) => items.iter().all(|item| item != "" && is_among(item, allowed)),
         _ => is_listed(&value.to_string()),
     }
 }
@@ -232,7 +257,7 @@ fn describe_rows(rows: &[Row], prefix: &str, described: &mut Map<String, Value>)
             Row::AppliedWhen(_, note) => json!({"treatment": "applied", "note": note}),
             Row::Refused(_, note) => json!({"treatment": "refused", "note": note}),
             Row::Only(_, allowed, note) => json!({"treatment": "refused", "except": allowed, "note": note}),
-            Row::Inert(_, note) => json!({"treatment": "inert", "note": note}),
+            Row::Inert(_, note) | Row::Kept(_, note) => json!({"treatment": "inert", "note": note}),
             Row::Shared(rows) => {
                 describe_rows(rows, prefix, described);
                 continue;
@@ -288,6 +313,7 @@ mod tests {
             (json!({"Arns.member.1.arn": "a"}), "`Arns` is not supported: use a role"),
             (json!({"enforce": false}), "`enforce` is not supported: names are always checked"),
             (json!({"items": [{}, {"nonce": "a"}]}), "`items.nonce` is not supported: leave it out"),
+            (json!({"enforce": [""]}), "`enforce` is not supported: names are always checked"),
             (json!({"items": {"nonce": "a"}}), "`items.nonce` is not supported: leave it out"),
         ] {
             assert_eq!(Malformed::from(admit(body).err().unwrap()).0, message);
@@ -310,6 +336,8 @@ mod tests {
         assert!(matches("LIST a/{path..}", "LIST", &["a"]));
         assert!(matches("LIST a/{path..}", "LIST", &["a", "b", "c"]));
         assert!(matches("Encrypt", "Encrypt", &[]));
+        assert!(matches("GET a/{path..}/tune", "GET", &["a", "b", "tune", "tune"]));
+        assert!(!matches("GET a/{path..}/tune", "GET", &["a", "tune"]));
         assert!(!matches("GET|POST a/{name}", "DELETE", &["a", "b"]));
         assert!(!matches("GET a/{name}", "GET", &["a"]));
         assert!(!matches("GET a/{name}", "GET", &["a", "b", "c"]));

@@ -7,6 +7,7 @@ use crate::backend::{Failure, describe};
 use crate::fields::Malformed;
 use crate::http::{ApiError, Rejection, Response};
 use crate::login;
+use crate::parameters::Refusal;
 
 #[derive(Debug)]
 pub(crate) struct Error {
@@ -27,6 +28,12 @@ pub(super) fn unsupported<T>(message: impl Into<String>) -> Result<T> {
 impl Error {
     pub(super) fn new(kind: &'static str, message: impl Into<String>) -> Self {
         Self { status: 400, kind, message: message.into(), is_logged: false }
+    }
+
+    pub(super) fn refused(refusal: Refusal) -> Self {
+        let kind =
+            if refusal.name == "GrantTokens" { "InvalidGrantTokenException" } else { "UnsupportedOperationException" };
+        Self::new(kind, Malformed::from(refusal).0)
     }
 
     pub(super) fn missing(field: &str) -> Self {

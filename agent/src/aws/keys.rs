@@ -19,11 +19,6 @@ const DESCRIPTION_CHARS: usize = 8192;
 const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);
 
 fn template(call: &Call<'_>) -> Result<Template> {
-    if call.fields.text("Origin")?.is_some_and(|origin| origin != "AWS_KMS") || call.fields.is_set("MultiRegion") {
-        return unsupported(
-            "no key can be replicated, kept in another store, or imported through the agent: see `symbolon key import`",
-        );
-    }
     let spec = match (call.fields.text("KeySpec")?, call.fields.text("CustomerMasterKeySpec")?) {
         (Some(spec), Some(old)) if spec != old => return invalid("`KeySpec` and `CustomerMasterKeySpec` differ"),
         (spec, old) => spec.or(old).unwrap_or(SYMMETRIC),

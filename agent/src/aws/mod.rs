@@ -30,6 +30,7 @@ use crate::backend::{Age, Backend, Key, random_uuid};
 use crate::credentials::Credentials;
 use crate::fields::{Bytes, Fields, URL_SAFE, decode, extend};
 use crate::http::{self, Request, Response};
+use crate::parameters::{self, AWS};
 
 const BODY_BYTES: usize = 128 * 1024;
 /// What the names of keys and aliases that are created here start with.
@@ -56,13 +57,14 @@ impl http::Api for Api {
             return Box::pin(sts::handle(credentials, request, &body, (account, &signer))).await;
         }
         let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
-        let (operation, fields) = (target.strip_prefix("TrentService.").unwrap_or_default(), Fields::parse(&body)?);
+        let operation = target.strip_prefix("TrentService.").unwrap_or_default();
+        let admitted = parameters::admit(AWS, operation, &[], Fields::parse(&body)?).map_err(Error::refused)?;
         // That one works while the cluster is down.
         let root = if operation == "GenerateRandom" { String::new() } else { backend.root().await? };
-        Ok(respond(
-            200,
-            &dispatch(&Call { backend, root, fields, account, arn: account.kms_prefix() }, operation).await?,
-        ))
+        let call = Call { backend, root, fields: admitted.fields.clone(), account, arn: account.kms_prefix() };
+        let result = dispatch(&call, operation).await?;
+        admitted.finish();
+        Ok(respond(200, &result))
     }
 
     fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
@@ -81,13 +83,6 @@ fn respond(status: u16, body: &Value) -> Response {
 }
 
 async fn dispatch(call: &Call<'_>, operation: &str) -> Result<Value> {
-    if call.fields.is_set("GrantTokens") {
-        return Err(Error::new("InvalidGrantTokenException", "there are no grants: roles and policies decide"));
-    }
-    if let Some(field) = ["Recipient", "CustomKeyStoreId", "XksKeyId"].into_iter().find(|name| call.fields.is_set(name))
-    {
-        return unsupported(format!("`{field}` is not supported"));
-    }
     let is_dry_run = call.fields.flag("DryRun")? == Some(true);
     if is_dry_run && call.fields.is_set("DryRunModifiers") {
         return unsupported("`DryRunModifiers` is not supported: the holders decide only about a real ciphertext");

@@ -9,61 +9,13 @@ use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, ServiceDescriptor};
 use serde_json::Value;
 
+use super::methods::Binding;
 use super::{BODY_BYTES, Code, Error, RestCall, Result, invalid, no_route};
 use crate::fields::{Bytes, Fields};
 use crate::http::{Request, Response};
 
 const SERVICE: &str = "google.cloud.kms.v1.KeyManagementService";
 const GRPC: &str = "application/grpc";
-
-/// A kind of resource, as the number of segments in its name.
-type Depth = usize;
-const LOCATION: Depth = 4;
-const RING: Depth = 6;
-const KEY: Depth = 8;
-const VERSION: Depth = 10;
-
-/// The REST form of a method.
-struct Binding {
-    method: &'static str,
-    /// The kinds of resource that the request may name.
-    targets: &'static [Depth],
-    /// The collection below that resource.
-    collection: Option<&'static str>,
-    verb: &'static str,
-    /// The field with the body, unless that is the whole request.
-    body: Option<&'static str>,
-}
-
-fn binding(rpc: &str) -> Option<Binding> {
-    let on = |method, targets, verb| Binding { method, targets, collection: None, verb, body: None };
-    let below = |method, targets, collection| Binding { collection: Some(collection), ..on(method, targets, "") };
-    let (key, version) = (Some("cryptoKey"), Some("cryptoKeyVersion"));
-    Some(match rpc {
-        "GenerateRandomBytes" => on("POST", &[LOCATION], "generateRandomBytes"),
-        "CreateKeyRing" => below("POST", &[LOCATION], "keyRings"),
-        "ListKeyRings" => below("GET", &[LOCATION], "keyRings"),
-        "GetKeyRing" => on("GET", &[RING], ""),
-        "CreateCryptoKey" => Binding { body: key, ..below("POST", &[RING], "cryptoKeys") },
-        "ListCryptoKeys" => below("GET", &[RING], "cryptoKeys"),
-        "GetCryptoKey" => on("GET", &[KEY], ""),
-        "UpdateCryptoKey" => Binding { body: key, ..on("PATCH", &[KEY], "") },
-        "UpdateCryptoKeyPrimaryVersion" => on("POST", &[KEY], "updatePrimaryVersion"),
-        "Encrypt" => on("POST", &[KEY, VERSION], "encrypt"),
-        "Decrypt" => on("POST", &[KEY], "decrypt"),
-        "CreateCryptoKeyVersion" => Binding { body: version, ..below("POST", &[KEY], "cryptoKeyVersions") },
-        "ListCryptoKeyVersions" => below("GET", &[KEY], "cryptoKeyVersions"),
-        "GetCryptoKeyVersion" => on("GET", &[VERSION], ""),
-        "UpdateCryptoKeyVersion" => Binding { body: version, ..on("PATCH", &[VERSION], "") },
-        "DestroyCryptoKeyVersion" => on("POST", &[VERSION], "destroy"),
-        "RestoreCryptoKeyVersion" => on("POST", &[VERSION], "restore"),
-        "GetPublicKey" => below("GET", &[VERSION], "publicKey"),
-        "AsymmetricSign" => on("POST", &[VERSION], "asymmetricSign"),
-        "MacSign" => on("POST", &[VERSION], "macSign"),
-        "MacVerify" => on("POST", &[VERSION], "macVerify"),
-        _ => return None,
-    })
-}
 
 pub(super) fn is_used_by(request: &Request) -> bool {
     matches!(request.header("content-type"), Some(GRPC | "application/grpc+proto"))
@@ -80,14 +32,14 @@ impl Service {
     pub(super) fn method(&self, request: &Request) -> Result<Method> {
         let name = request.path().strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE)?.strip_prefix('/'));
         let name = name.filter(|_| request.method() == "POST").ok_or_else(no_route)?;
-        let found = self.0.methods().find(|method| method.name() == name).zip(binding(name));
+        let found = self.0.methods().find(|method| method.name() == name).zip(Binding::named(name));
         found.map(|(descriptor, binding)| Method { descriptor, binding }).ok_or_else(no_route)
     }
 }
 
 pub(super) struct Method {
     descriptor: MethodDescriptor,
-    binding: Binding,
+    binding: &'static Binding,
 }
 
 impl Method {
@@ -96,7 +48,8 @@ impl Method {
             || Error::new(Code::InvalidArgument, format!("the body is no {} request", self.descriptor.name()));
         let message = DynamicMessage::decode(self.descriptor.input(), read_message(request).await?.as_slice());
         let json = serde_json::to_vec(&message.map_err(|_| malformed())?).map_err(|_| malformed())?;
-        let (query, binding) = (Fields::parse(&Bytes::new(json))?, &self.binding);
+        let query = Fields::parse(&Bytes::new(json))?;
+        let binding = self.binding;
         let body = binding.body.map_or_else(|| Ok(query.clone()), |field| query.object(field))?;
         let name = query.text("parent")?.or(query.text("location")?).or(body.text("name")?).unwrap_or_default();
         // Otherwise the path would be that of another method.
@@ -139,15 +92,37 @@ async fn read_message(request: &mut Request) -> Result<Bytes> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests {
+    use prost_reflect::Kind;
+
     use super::*;
 
     #[test]
     fn every_method_has_a_rest_form() {
         for method in Service::new().unwrap().0.methods() {
-            let body = binding(method.name()).unwrap().body;
+            let body = Binding::named(method.name()).unwrap().body;
             assert!(body.is_none_or(|field| method.input().get_field_by_json_name(field).is_some()), "{method:?}");
+        }
+    }
+
+    /// Decoding drops a field that the message lacks, before its table can apply or refuse it.
+    #[test]
+    fn the_messages_have_every_field_that_is_not_inert() {
+        let described = crate::parameters::describe();
+        let tables = described["tables"].as_array().unwrap();
+        for method in Service::new().unwrap().0.methods() {
+            let is_own = |table: &&Value| {
+                table["service"] == crate::parameters::GOOGLE
+                    && table["endpoints"].as_array().unwrap().contains(&method.name().into())
+            };
+            let parameters = tables.iter().find(is_own).unwrap()["parameters"].as_object().unwrap();
+            for (name, _) in parameters.iter().filter(|(_, parameter)| parameter["treatment"] != "inert") {
+                let kind = name.split('.').try_fold(Kind::Message(method.input()), |kind, field| {
+                    Some(kind.as_message()?.get_field_by_json_name(field)?.kind())
+                });
+                assert!(kind.is_some(), "{} lacks {name}", method.name());
+            }
         }
     }
 }

@@ -12,9 +12,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::suite::NO_RSA;
 
 use super::error::precondition;
-use super::{
-    Call, Code, CryptoKey, Error, Result, Ring, camel_case, check_id, enumerated, invalid, page, rings, versions,
-};
+use super::{Call, Code, CryptoKey, Error, Result, Ring, check_id, enumerated, invalid, page, rings, versions};
 use crate::backend::mac::BITS_TAG;
 use crate::backend::{Age, Key, Scope, Template};
 use crate::fields::{Fields, extend};
@@ -145,18 +143,7 @@ fn relabel(fields: &Fields, before: BTreeMap<String, String>) -> Result<EntryCha
 }
 
 fn template(call: &Call<'_>) -> Result<Template> {
-    // Even an empty one is a rule: it refuses every use.
-    if call.body.get("keyAccessJustificationsPolicy").is_some() {
-        return invalid("access justifications would not be enforced: use `symbolon policy`");
-    }
-    if call.query.is_set("skipInitialVersionCreation")
-        || call.query.is_set("trustedWrappingEnabled")
-        || call.body.is_set("importOnly")
-        || call.body.is_set("cryptoKeyBackend")
-    {
-        return invalid("a key starts with a generated version: import one with `symbolon key import`");
-    }
-    let versions = call.body.object("versionTemplate")?.renamed(camel_case);
+    let versions = call.body.object("versionTemplate")?;
     enumerated(&versions, "protectionLevel", &[(1, PROTECTION)])?;
     if matches!(enumerated(&versions, "algorithm", &RSA_ALGORITHMS), Ok(Some(_))) {
         return invalid(NO_RSA);
@@ -223,7 +210,6 @@ pub(super) async fn describe(call: &Call<'_>, crypto_key: &CryptoKey) -> Result<
 }
 
 pub(super) async fn list(call: &Call<'_>, ring: &Ring) -> Result<Value> {
-    call.check_unfiltered()?;
     let (after, size) = call.paging()?;
     let (keys, has_more) =
         call.backend.list((&ring.scope.listed_prefix(), &after), size, |key| Scope::of(key).0 == ring.scope).await?;

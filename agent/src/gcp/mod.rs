@@ -7,6 +7,7 @@ mod crypto;
 mod error;
 mod grpc;
 mod keys;
+mod methods;
 mod rings;
 mod versions;
 
@@ -16,10 +17,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
 use self::error::{Code, Error, invalid};
+use self::methods::Binding;
 use crate::backend::{self, Age, Backend, Key, Scope};
 use crate::credentials::Credentials;
-use crate::fields::{Fields, URL_SAFE, decode, extend};
+use crate::fields::{Fields, Malformed, URL_SAFE, decode, extend};
 use crate::http::{self, Request, Response};
+use crate::parameters::{self, GOOGLE};
 
 const BODY_BYTES: usize = 512 * 1024;
 const DEFAULT_RING: &str = "default";
@@ -103,9 +106,33 @@ impl RestCall {
                 format!("these credentials are for the project `{tenant}` only"),
             ));
         }
+        let binding = Binding::of_rest(&method, &segments, &verb);
+        let field = binding.and_then(|binding| binding.body);
+        let message = request_message(query, body, field, &verb)?;
+        let rpc = binding.map_or("", |binding| binding.rpc);
+        let admitted = parameters::admit(GOOGLE, rpc, &[], message).map_err(Malformed::from)?;
+        let query = admitted.fields.clone();
+        let body = field.map_or_else(|| Ok(query.clone()), |field| query.object(field))?;
         let call = Call { backend, root, location: format!("projects/{project}/locations/{location}"), body, query };
-        Box::pin(route(&call, &method, rest, &verb)).await
+        let reply = Box::pin(route(&call, &method, rest, &verb)).await?;
+        admitted.finish();
+        Ok(reply)
     }
+}
+
+/// Puts together what REST spreads over query and body. The body is one `field`, or with a `verb` the whole message.
+fn request_message(query: Fields, mut body: Fields, field: Option<&str>, verb: &str) -> Result<Fields> {
+    // The other nested objects have labels, or names of one word.
+    if body.get("versionTemplate").is_some() {
+        body.set("versionTemplate", body.object("versionTemplate")?.renamed(camel_case).into_values());
+    }
+    let mut message = query.into_values();
+    match field {
+        Some(field) => message.extend([(field.to_owned(), body.into_values().into())]),
+        None if verb.is_empty() => {}
+        None => message.extend(body.into_values()),
+    }
+    Ok(message.into())
 }
 
 fn respond(status: u16, body: &Value) -> Response {
@@ -211,14 +238,6 @@ impl Call<'_> {
             (Some(after), Ok(size)) => Ok((after, if size == 0 { MAX_PAGE } else { size.min(MAX_PAGE) })),
             _ => invalid("`pageToken` is not one that was returned, or `pageSize` is negative"),
         }
-    }
-
-    fn check_unfiltered(&self) -> Result<()> {
-        if self.query.is_set("filter") || self.query.text("orderBy")?.is_some_and(|order| !matches!(order, "" | "name"))
-        {
-            return invalid("`filter` and `orderBy` are supported only for versions");
-        }
-        Ok(())
     }
 
     /// The fields that a PATCH changes.

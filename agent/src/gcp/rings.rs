@@ -59,7 +59,6 @@ pub(super) async fn get(call: &Call<'_>, ring: &Ring) -> Result<Value> {
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
-    call.check_unfiltered()?;
     let (keys, _) = call.backend.list((&call.root, ""), SEARCHED, |_| true).await?;
     let ring_of = |key: &Key| (id_of(call, &Scope::of(key).0).to_owned(), key.view.created_ms);
     let (mut rings, mut next): (BTreeMap<_, _>, _) = (keys.iter().rev().map(ring_of).collect(), Some(String::new()));

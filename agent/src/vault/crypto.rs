@@ -11,6 +11,7 @@ use super::keys::{Creation, Named, check_newest, is_derived, type_of};
 use super::{Call, Error, Reply, Result, bad, data};
 use crate::backend::{Age, Backend, Key, random, version};
 use crate::fields::{Bytes, Fields, PADDED, base64, decode, extend};
+use crate::parameters::transit;
 
 /// A longer context is bound by its hash.
 const READABLE_CONTEXT_BYTES: usize = 1024;
@@ -60,9 +61,6 @@ async fn seal(backend: &Backend, key: &Key, item: &Fields, plaintext: Bytes) -> 
 }
 
 async fn encrypt_item(backend: &Backend, key: &Key, item: &Fields, plaintext: Bytes) -> Result<Ciphertext> {
-    if item.is_set("nonce") {
-        return bad("provided nonce not allowed for this key");
-    }
     let ciphertext = backend.encrypt(key, plaintext, context(key, item)?).await?;
     check_newest(item, ciphertext.header.version)?;
     Ok(ciphertext)
@@ -124,7 +122,7 @@ async fn upsert(fields: &Fields, named: &Named<'_>) -> Result<Key> {
     if matches!(fields.text("type")?, Some("ed25519" | "hmac")) {
         return bad("key type not supported for this operation");
     }
-    let mut options = fields.clone();
+    let mut options = transit::CREATE_KEY.admit(fields.clone())?.fields;
     options.set("derived", first.is_set("context"));
     named.provide(&options, Creation::OnFirstUse).await
 }

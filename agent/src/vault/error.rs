@@ -7,6 +7,7 @@ use crate::backend::{Failure, describe};
 use crate::fields::Malformed;
 use crate::http::{self, ApiError, Rejection, Response};
 use crate::login;
+use crate::parameters::Refusal;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Error {
@@ -89,6 +90,12 @@ impl From<login::Failure> for Error {
 impl From<Malformed> for Error {
     fn from(Malformed(message): Malformed) -> Self {
         Self::bad(message)
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        Malformed::from(refusal).into()
     }
 }
 

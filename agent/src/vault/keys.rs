@@ -19,7 +19,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::{Call, Error, NO_EXPORT, Reply, Result, bad, data, listing, no_content};
+use super::{Call, Error, Reply, Result, bad, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
 use crate::fields::{Fields, base64, extend, seconds};
 
@@ -257,7 +257,10 @@ impl<'a> Named<'a> {
     pub(super) async fn create(&self, options: &Fields) -> Result<Reply> {
         let key = self.provide(options, Creation::Explicit).await?;
         let one_cipher = "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM";
-        let warnings = Vec::from_iter(key.tag(TYPE).map(|_| one_cipher.to_owned()));
+        let mut warnings = Vec::from_iter(key.tag(TYPE).map(|_| one_cipher.to_owned()));
+        if !has_options(&key, options)? {
+            warnings.push(format!("key {} already existed, and keeps its type and settings", self.id));
+        }
         Ok(Reply { warnings, ..Reply::new(self.describe(&key).await?) })
     }
 
@@ -320,7 +323,6 @@ impl<'a> Named<'a> {
 
     pub(super) async fn configure(&self, fields: &Fields) -> Result<Reply> {
         let (key, lifecycle) = (self.existing().await?, &self.backend.lifecycle);
-        check_unexportable(fields)?;
         let (old, period) = (Config::of(self.backend, &key).await?, rotation_period(fields)?);
         let (new, mut change) = (old.changed(fields, key.current)?, EntryChange::default());
         if new.min_decryption != old.min_decryption && key.purpose().protects_data() {
@@ -395,21 +397,14 @@ pub(super) async fn list(call: &Call<'_>, scope: &Scope) -> Result<Reply> {
     listing(keys.iter().map(|key| Scope::of(key).1.to_owned()).collect::<BTreeSet<_>>(), has_more)
 }
 
-fn check_unexportable(fields: &Fields) -> Result<()> {
-    if fields.flag("exportable")? == Some(true) || fields.flag("allow_plaintext_backup")? == Some(true) {
-        bad(NO_EXPORT)
-    } else {
-        Ok(())
-    }
+/// Whether a key is as a request to create it asks.
+fn has_options(key: &Key, options: &Fields) -> Result<bool> {
+    Ok(options.text("type")?.is_none_or(|kind| kind.is_empty() || kind == type_of(key))
+        && (options.flag("derived")? != Some(true) || is_derived(key))
+        && rotation_period(options)?.is_none_or(|period| key.view.policy.rotate_every_ms == Some(period)))
 }
 
 fn template(options: &Fields) -> Result<Template> {
-    check_unexportable(options)?;
-    if options.flag("convergent_encryption")? == Some(true) {
-        return bad(
-            "convergent encryption is not supported: it would let whoever encrypts also test guesses at plaintexts",
-        );
-    }
     let kind = options.text("type")?.filter(|kind| !kind.is_empty()).unwrap_or(DEFAULT_TYPE);
     let purpose = match kind {
         DEFAULT_TYPE | "aes128-gcm96" | "chacha20-poly1305" => KeyPurpose::Encrypt,

@@ -14,7 +14,6 @@ mod keys;
 mod kv;
 mod mounts;
 mod namespace;
-mod parameters;
 mod route;
 mod sign_in;
 mod signing;
@@ -32,9 +31,10 @@ use self::error::{Error, bad};
 use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
 use crate::backend::{Backend, Scope, random_uuid};
-use crate::credentials::Credentials;
+use crate::credentials::{Bearer, Credentials};
 use crate::fields::{Fields, extend};
 use crate::http::{self, Request, Response};
+use crate::parameters::system;
 
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;
@@ -173,17 +173,13 @@ impl http::Api for Api {
         if let (Verb::Read, &["sys", page @ ("health" | "seal-status" | "init" | "leader")]) =
             (verb, segments.as_slice())
         {
-            return self.health.page(credentials, page, &query).await;
+            return self.health.page(credentials, page, &system::HEALTH.admit(query)?.fields).await;
         }
-        let check_unwrapped = |request: &Request| match request.header("x-vault-wrap-ttl") {
-            None | Some("0") => Ok(()),
-            Some(_) => bad("response wrapping is not supported: the agent keeps no state"),
-        };
+        admission::check_request(request, &query)?;
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
         // The login role decides the tenant. With a token, such a path may lie in a mount.
         let in_namespace = || auth::Anonymous::of(verb, segments.get(1..).filter(|_| token.is_empty())?);
         if let Some(login) = auth::Anonymous::of(verb, &segments).or_else(in_namespace) {
-            check_unwrapped(request)?;
             return Box::pin(login.handle(credentials, request)).await?.send();
         }
         let engines = credentials.engines.as_deref();
@@ -192,7 +188,6 @@ impl http::Api for Api {
             let engines = engines.filter(|_| verb == Verb::Read).ok_or_else(Error::invalid_token)?;
             return Box::pin(engines.published(&namespace.with(own))).await?.ok_or_else(Error::invalid_token)?.send();
         };
-        check_unwrapped(request)?;
         if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
             return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
         }
@@ -200,26 +195,29 @@ impl http::Api for Api {
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
         let call = Call { backend: &bearer.backend, engines, verb, fields };
         // These need no name, and so work while the cluster is down.
-        match (verb, segments.as_slice()) {
-            (_, ["auth", "token", action]) => {
-                return Box::pin(token::handle(&call, credentials, (&bearer, &token), action)).await?.send();
-            }
-            (Verb::Write, ["sys", "tools", "random", rest @ ..]) => return tools::random(&call, rest)?.send(),
-            (Verb::Write, ["sys", "tools", "hash", rest @ ..]) => return tools::hash(&call, rest)?.send(),
-            _ => {}
+        if let ["auth", "token", "lookup" | "lookup-self" | "renew" | "renew-self" | "revoke" | "revoke-self"]
+        | ["sys", "tools", ..] = segments.as_slice()
+        {
+            let admission = Admission::new(&call, &segments)?;
+            let reply = match (verb, segments.as_slice()) {
+                (_, ["auth", _, action]) => {
+                    Box::pin(token::handle(&admission.call, credentials, (&bearer, &token), action)).await
+                }
+                (Verb::Write, [_, _, "random", rest @ ..]) => tools::random(&admission.call, rest),
+                (Verb::Write, [_, _, "hash", rest @ ..]) => tools::hash(&admission.call, rest),
+                _ => Err(Error::new(404, "unsupported path")),
+            };
+            return admission.finish(reply?).send();
         }
         let tenant = call.backend.tenant().await?;
         let (namespace, own) = Namespace::of(tenant.as_ref(), request.header("x-vault-namespace"), &segments)?;
         match (verb, own) {
-            (_, ["auth", "token", action]) => {
-                Box::pin(token::handle(&call, credentials, (&bearer, &token), action)).await
+            (_, ["auth", "token", _] | ["sys", ..]) => {
+                let admission = Admission::new(&call, own)?;
+                let reply =
+                    Box::pin(use_system(&admission.call, credentials, (&bearer, &token), &namespace, own)).await;
+                reply.map(|reply| admission.finish(reply))
             }
-            (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(&call, &namespace)).await,
-            (_, ["sys", "leases", rest @ ..]) => use_leases(&call, &namespace, own, rest).await,
-            (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
-                use_leases(&call, &namespace, own, own.get(1..).unwrap_or_default()).await
-            }
-            (_, ["sys", rest @ ..]) => Box::pin(mounts::system(&call, &namespace, rest)).await,
             (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
             (Verb::Write | Verb::Patch | Verb::Delete, _) if path.ends_with('/') => {
                 bad("cannot write to a path ending in '/'")
@@ -234,18 +232,36 @@ impl http::Api for Api {
     }
 }
 
-async fn use_leases(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], rest: &[&str]) -> Result<Reply> {
-    let admission = Admission::new(call, own)?;
-    Ok(admission.finish(Box::pin(engines::leases(&admission.call, namespace, rest)).await?))
+/// The calls below `sys/` and `auth/token/` of a namespace.
+async fn use_system(
+    call: &Call<'_>,
+    credentials: &Credentials,
+    caller: (&Bearer, &str),
+    namespace: &Namespace<'_>,
+    own: &[&str],
+) -> Result<Reply> {
+    let below = own.get(1..).unwrap_or_default();
+    match (call.verb, own) {
+        (Verb::Write, ["auth", "token", "create"]) => Box::pin(token::create(call, caller.0, namespace)).await,
+        (_, ["auth", "token", action]) => Box::pin(token::handle(call, credentials, caller, action)).await,
+        (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(call, namespace)).await,
+        (_, ["sys", "leases", rest @ ..]) => Box::pin(engines::leases(call, namespace, rest)).await,
+        (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
+            Box::pin(engines::leases(call, namespace, below)).await
+        }
+        _ => Box::pin(mounts::system(call, namespace, below)).await,
+    }
 }
 
 async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], body: &[u8]) -> Result<Reply> {
     let segments = namespace.with(own);
     let route = mounts::route(call.backend, call.verb, namespace, &segments).await?;
-    let warning = parameters::check(call.verb, route.endpoint, route.is_engine_inferred(), &call.fields)?;
-    let mut reply = dispatch(call, namespace, &route, body).await?;
-    reply.warnings.extend(warning);
-    Ok(reply)
+    // The table of such a call depends on the mount's engine, which is looked up there.
+    if matches!(route.endpoint, Endpoint::Engine(_)) {
+        return dispatch(call, namespace, &route, body).await;
+    }
+    let admission = Admission::in_mount(call, &route, &segments)?;
+    Ok(admission.finish(dispatch(&admission.call, namespace, &route, body).await?))
 }
 
 async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>, body: &[u8]) -> Result<Reply> {
@@ -263,9 +279,6 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
         }
         Endpoint::Key(id, action) => use_key(call, &keys::Named::new(call.backend, scope, id)?, action).await,
         Endpoint::ListKeys => Box::pin(keys::list(call, scope)).await,
-        Endpoint::KeysConfig if call.verb == Verb::Write && call.fields.is_set("disable_upsert") => {
-            bad("disable_upsert cannot be set: an identity without the role `key-admin` never creates a key")
-        }
         Endpoint::KeysConfig => data(json!({"disable_upsert": false})),
         Endpoint::Random(rest) => tools::random(call, rest),
         Endpoint::Hash(rest) => tools::hash(call, rest),

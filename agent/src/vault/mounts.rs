@@ -358,8 +358,10 @@ async fn enable_again(call: &Call<'_>, present: Mount, place: &Place) -> Result<
     if mount == present || !call.backend.is_upgraded().await? {
         return no_content();
     }
+    let changes_leases =
+        !matches!(mount.engine, Engine::Kv | Engine::Transit) && lifetimes(&mount) != lifetimes(&present);
     match call.backend.put_mount(mount, place.recorded().cloned()).await {
-        Err(error) if Failure::of(&error) == Failure::Denied => {
+        Err(error) if Failure::of(&error) == Failure::Denied && !changes_leases => {
             warned(format!("the mount exists, and keeps its settings: {error}"))
         }
         changed => changed.map_err(Error::from).and_then(|()| no_content()),
@@ -395,12 +397,7 @@ async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
     if mount != before {
         call.backend.put_mount(mount, place.recorded().cloned()).await?;
     }
-    let is_kept =
-        |name: &&str| [DESCRIPTION, "options"].contains(name) || LEASES.contains(name) || !call.fields.is_set(name);
-    match call.fields.names().filter(|name| !is_kept(name)).collect::<Vec<_>>() {
-        ignored if ignored.is_empty() => no_content(),
-        ignored => warned(format!("Endpoint ignored these unrecognized parameters: [{}]", excerpt(&ignored.join(" ")))),
-    }
+    no_content()
 }
 
 async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {

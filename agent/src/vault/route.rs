@@ -193,6 +193,12 @@ impl<'a> Route<'a> {
         matches!(self.endpoint, Endpoint::Engine([word, ..]) if *word != "sign") && self.mount == older.mount
     }
 
+    /// The path of a KV or Transit call as if the engine had its usual mount. `segments` are those that were resolved.
+    pub(super) fn usual_path(&self, segments: Segments<'a>) -> Vec<&'a str> {
+        let rest = segments.get(self.mount.len()..).unwrap_or_default();
+        [&[engine_of(rest).default_path()], rest].concat()
+    }
+
     /// Whether its mount is `secret` or `transit`, which no record can change.
     pub(super) fn is_in_default_mount(&self) -> bool {
         matches!(self.inferred, Some([own]) if Engine::reserved(own).is_some())

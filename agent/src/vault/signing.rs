@@ -66,23 +66,20 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
         return bad(format!("key type {} does not support signing", type_of(key)));
     }
     let named = tools::hash_name(fields, hash, "hash_algorithm")?;
-    let (is_prehashed, has_context) = (fields.is_set("prehashed"), fields.is_set("signature_context"));
+    let is_prehashed = fields.flag("prehashed")? == Some(true);
     let mut scheme = None;
     match key.algorithm {
-        SigningAlgorithm::Rsa if has_context => return bad("RSA keys support no `signature_context`"),
         SigningAlgorithm::Rsa => scheme = Some(rsa_scheme(fields, named)?),
         SigningAlgorithm::Ecdsa => {
-            if named.is_some_and(|name| name != "sha2-256") || has_context {
-                return bad("ECDSA keys support only the hash_algorithm sha2-256, and no `signature_context`");
+            if named.is_some_and(|name| name != "sha2-256") {
+                return bad("ECDSA keys support only the hash_algorithm sha2-256");
             }
         }
         SigningAlgorithm::Ed25519 => {
             // In Vault, SHA-512 selects Ed25519ph.
             let is_ph = named.filter(|name| *name != "sha1").map(tools::hash_named).transpose()? == Some(Hash::Sha512);
-            if is_ph || is_prehashed || has_context {
-                return bad(
-                    "only Pure Ed25519 signatures supported: leave out `hash_algorithm`, `prehashed` and `signature_context`",
-                );
+            if is_ph || is_prehashed {
+                return bad("only Pure Ed25519 signatures supported: leave out `hash_algorithm` and `prehashed`");
             }
         }
     }

@@ -9,6 +9,7 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::SESSION_MS;
 
+use super::namespace::Namespace;
 use super::{Call, Error, Reply, Result, Verb, bad, data, no_content};
 use crate::backend::{Age, Backend};
 use crate::credentials::{Bearer, Credentials};
@@ -18,6 +19,10 @@ use crate::login::Purpose;
 /// The lifetime of a child token that asks for none.
 const DEFAULT_TTL: Duration = Duration::from_secs(3600);
 const MAX_TTL: Duration = Duration::from_millis(SESSION_MS);
+/// The cluster's clock sets the end of a token, and the agent's gives the time that is left.
+const CLOCK_MARGIN: Duration = Duration::from_secs(5);
+const NOT_SHORTENED: &str =
+    "a renewal does not shorten a token's life: revoke it, or use a child token with that `ttl`";
 const FROM_FILE: &str = "this token is revoked by removing it from the agent's token file";
 
 pub(super) fn metadata(role: &str, subject: &str) -> Value {
@@ -57,7 +62,7 @@ impl Terms {
     }
 }
 
-/// The calls below `auth/token/`. Whoever has a token may look it up, renew it and revoke it.
+/// The calls below `auth/token/` but `create`. Whoever has a token may look it up, renew it and revoke it.
 pub(super) async fn handle(
     call: &Call<'_>,
     credentials: &Credentials,
@@ -66,7 +71,6 @@ pub(super) async fn handle(
 ) -> Result<Reply> {
     let named;
     let (action, (bearer, token)) = match (call.verb, action) {
-        (Verb::Write, "create") => return create(call, own.0).await,
         (Verb::Read | Verb::Write, "lookup-self") => ("lookup", own),
         (Verb::Write, "renew-self" | "revoke-self") => (action.trim_end_matches("-self"), own),
         (Verb::Write, "lookup" | "renew" | "revoke") => {
@@ -98,9 +102,13 @@ pub(super) async fn handle(
             Ok(reply)
         }
         ("renew", Some(session)) => {
-            let increment = call.fields.duration("increment")?.unwrap_or(Duration::from_millis(session.ttl_ms));
+            let asked = call.fields.duration("increment")?;
+            let increment = asked.unwrap_or(Duration::from_millis(session.ttl_ms));
             backend.client().renew_session(increment.min(MAX_TTL)).await?;
-            Ok(Terms::of(&current(backend).await?).grant(token, &session.identity))
+            let terms = Terms::of(&current(backend).await?);
+            let is_longer = asked.is_some_and(|asked| terms.ttl > asked.saturating_add(CLOCK_MARGIN));
+            let warnings = Vec::from_iter(is_longer.then(|| NOT_SHORTENED.to_owned()));
+            Ok(Reply { warnings, ..terms.grant(token, &session.identity) })
         }
         (_, None) => bad(FROM_FILE),
         (_, Some(_)) => backend.lifecycle.end_session().await.map_err(Error::from).and_then(|()| no_content()),
@@ -133,19 +141,23 @@ fn look_up(session: &Session, token: &str) -> Value {
     })
 }
 
-async fn create(call: &Call<'_>, parent: &Bearer) -> Result<Reply> {
-    let fields = &call.fields;
-    let has_policies =
-        fields.get("policies").is_some_and(|policies| fields.is_set("policies") && *policies != json!(["default"]));
-    let unenforced = ["id", "num_uses", "period", "no_parent", "entity_alias", "role_name"]
-        .into_iter()
-        .find(|name| fields.is_set(name));
-    if let Some(name) = unenforced.or(has_policies.then_some("policies")) {
-        return bad(format!("`{name}` is not supported: a child token has its parent's rights, and ends with it"));
+/// A child has its parent's rights, so it is refused in a namespace that should confine it further.
+pub(super) async fn create(call: &Call<'_>, parent: &Bearer, namespace: &Namespace<'_>) -> Result<Reply> {
+    if !namespace.is_callers() {
+        return bad(
+            "a child token would not stay in this namespace, because it has all of its parent's rights: use a credential of \
+             the tenant, or create the token without a namespace (Terraform: set `namespace` in the provider block, not VAULT_NAMESPACE)",
+        );
     }
+    let fields = &call.fields;
     let max_ttl = fields.duration("explicit_max_ttl")?.unwrap_or(MAX_TTL).min(MAX_TTL);
     let ttl = fields.duration("ttl")?.or(fields.duration("lease")?).unwrap_or(DEFAULT_TTL).min(max_ttl);
-    let is_fixed = fields.flag("renewable")? == Some(false) || fields.text("type")? == Some("batch");
+    let is_batch = match fields.text("type")?.unwrap_or_default() {
+        "" | "service" => false,
+        "batch" => true,
+        _ => return bad("invalid 'token_type' value: `type` is service or batch"),
+    };
+    let is_fixed = fields.flag("renewable")? == Some(false) || is_batch;
     let (token, identity) = parent.minter.mint(Purpose::Token);
     call.backend
         .client()

@@ -35,7 +35,7 @@ def test_what_cannot_be_honoured_creates_no_key(kms):
         ("UnsupportedOperation", "P384", {"CustomerMasterKeySpec": "ECC_NIST_P384", "KeyUsage": "SIGN_VERIFY"}),
         ("UnsupportedOperation", "not be enforced", {"Policy": '{"Statement": []}'}),
         ("UnsupportedOperation", "key import", {"Origin": "EXTERNAL"}),
-        ("UnsupportedOperation", "key import", {"MultiRegion": True}),
+        ("UnsupportedOperation", "not replicated", {"MultiRegion": True}),
         ("UnsupportedOperation", "CustomKeyStoreId", {"CustomKeyStoreId": "cks-1"}),
         ("UnsupportedOperation", "XksKeyId", {"XksKeyId": "outside"}),
         ("Validation", "KeyUsage", {"KeySpec": "HMAC_256"}),

@@ -76,8 +76,8 @@ def test_what_cannot_be_honoured_creates_no_key(client, ring, name):
     ]:
         with refused("INVALID_ARGUMENT", reason):
             create(client, ring, name, settings)
-    for flag in "skip_initial_version_creation", "trusted_wrapping_enabled":
-        with refused("INVALID_ARGUMENT", "key import"):
+    for flag, reason in ("skip_initial_version_creation", "key import"), ("trusted_wrapping_enabled", "exported"):
+        with refused("INVALID_ARGUMENT", reason):
             client.create_crypto_key({"parent": ring, "crypto_key_id": name, "crypto_key": SYMMETRIC, flag: True})
     with refused("NOT_FOUND"):
         client.get_crypto_key(name=f"{ring}/cryptoKeys/{name}")

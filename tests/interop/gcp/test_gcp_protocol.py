@@ -7,7 +7,7 @@ import pytest
 import requests
 from google.auth.exceptions import RefreshError
 
-from gcp_client import LOCATION, connect, crc32c, decrypt, refused, version
+from gcp_client import LOCATION, connect, connect_grpc, crc32c, decrypt, refused, version
 
 
 def send(agent, path, token, headers=None, **request):
@@ -88,3 +88,13 @@ def test_every_other_method_says_that_it_is_not_supported(client, ring, key):
         for method in methods.split():
             with refused("UNIMPLEMENTED"):
                 getattr(client, method)(request)
+
+
+@pytest.mark.parametrize("transport", [connect, connect_grpc])
+def test_a_version_that_is_to_be_external_or_wrapped_is_refused(agent, key, transport):
+    client = transport(agent)
+    external = {"external_protection_level_options": {"external_key_uri": "https://ekm.example/key"}}
+    for settings in (external, {"trusted_wrapping_enabled": True}):
+        with refused("INVALID_ARGUMENT", "is not supported"):
+            client.create_crypto_key_version(parent=key, crypto_key_version=settings)
+    assert len(list(client.list_crypto_key_versions(parent=key))) == 1

@@ -87,6 +87,19 @@ resource "vault_kv_secret_v2" "plain" {
 }
 """
 
+IN_NAMESPACE = """
+provider "vault" {
+  namespace = "terraform-team"
+}
+
+resource "vault_kv_secret_v2" "db" {
+  mount               = "secret"
+  name                = "db"
+  data_json           = jsonencode({ n = "1" })
+  delete_all_versions = true
+}
+"""
+
 
 @pytest.fixture
 def apply(tool, tmp_path):
@@ -125,3 +138,13 @@ def test_the_vault_provider(agent, apply):
     assert vault.write("terraform/transit/encrypt/orders", plaintext=b64(b"data"))["data"]["key_version"] == 1
     terraform("destroy", "-auto-approve")
     assert not any("terraform" in path for path in vault.sys.list_mounted_secrets_engines()["data"])
+
+
+def test_the_vault_provider_in_a_namespace(agent, apply):
+    """Its child token is made outside the provider's namespace, unless that comes from the environment."""
+    env = {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": agent.token}
+    terraform = apply(IN_NAMESPACE, env)
+    assert client_of(agent).read("terraform-team/secret/data/db")["data"]["data"] == {"n": "1"}
+    terraform("destroy", "-auto-approve")
+    with pytest.raises(AssertionError, match=r"would\s+not\s+stay"):
+        apply(IN_NAMESPACE, env | {"VAULT_NAMESPACE": "terraform-team"})

@@ -7,10 +7,9 @@ import os
 import random
 
 import pytest
-import requests
 
 from harness import Agent, Cluster
-from vault_support import DevVault
+from vault_support import DevVault, Server
 
 SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "0:3").split(":")))
 CALLS = 250
@@ -24,15 +23,6 @@ KV = [("POST", "data", "data"), ("GET", "data", None)] * 3 + [
     ("POST", "config", {"password": "x"}),
 ]
 TRANSIT = [("POST", "keys", {}), ("GET", "keys", None), ("LIST", "keys", None), ("POST", "encrypt", {"plaintext": ""})]
-
-
-class Server:
-    def __init__(self, url, token):
-        self.url, self.session = url, requests.Session()
-        self.session.headers["X-Vault-Token"] = token
-
-    def call(self, method, path, body=None):
-        return self.session.request(method, f"{self.url}/v1/{path}", json=body, timeout=120)
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,25 @@ def client_of(agent):
     return hvac.Client(agent.vault, agent.token)
 
 
+class Server:
+    """Vault's HTTP API, of an agent or of Vault, with one token."""
+
+    def __init__(self, url, token):
+        self.url = url
+        self.session = requests.Session()
+        self.session.headers["X-Vault-Token"] = token
+
+    def call(self, method, path, body=None):
+        return self.session.request(method, f"{self.url}/v1/{path}", json=body, timeout=120)
+
+    def using(self, reply):
+        """With the token that a reply grants."""
+        return Server(self.url, reply.json()["auth"]["client_token"])
+
+    def child(self, options):
+        return self.using(self.call("POST", "auth/token/create", options))
+
+
 class Vault(Process):
     """`vault server`, which has answered once when this returns. It uses `port` and the one after it."""
 

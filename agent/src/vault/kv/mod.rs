@@ -75,8 +75,8 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
     match (call.verb, word) {
         (Verb::Read, "data") => secret.read().await,
         (Verb::Read, "subkeys") => secret.read_subkeys().await,
-        (Verb::Write, "data") => secret.write(given(body)?.get()).await,
-        (Verb::Patch, "data") => secret.patch(&given(body)?).await,
+        (Verb::Write, "data") => secret.write(given(call, body)?.get()).await,
+        (Verb::Patch, "data") => secret.patch(&given(call, body)?).await,
         (Verb::Delete, "data") => secret.set(None, Availability::Disabled).await,
         (Verb::Write, "delete") => secret.set(Some(versions(call)?), Availability::Disabled).await,
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
@@ -98,8 +98,9 @@ fn found<T>(result: std::result::Result<T, symbolon_client::Error>) -> Result<Op
     }
 }
 
-fn given(body: &[u8]) -> Result<Box<RawValue>> {
-    let given = serde_json::from_slice::<Object>(body).ok().and_then(|mut body| body.remove("data"));
+/// The parameter `data`, as the body spells it.
+fn given(call: &Call<'_>, body: &[u8]) -> Result<Box<RawValue>> {
+    let given = call.fields.get("data").and_then(|_| serde_json::from_slice::<Object>(body).ok()?.remove("data"));
     // Before a patch is merged, which copies it at each level.
     if given.as_ref().is_some_and(|given| given.get().len() > limits::SECRET_BYTES) {
         return bad(format!("a secret has at most {} bytes", limits::SECRET_BYTES));
