@@ -1,6 +1,7 @@
 //! The rule by which earlier versions of a key keep signing: its options, and how it is shown.
 
-use symbolon_client::{Client, EarlierSigning, EarlierVersions, KeyChange, VerifiedKey, now_ms};
+use symbolon_client::mounts::{Engine, Mount};
+use symbolon_client::{Client, EarlierSigning, EarlierVersions, KeyChange, KeyPurpose, VerifiedKey, now_ms};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{PayloadRule, X509};
@@ -70,10 +71,35 @@ fn advice(key: &VerifiedKey) -> String {
     format!("`symbolon key policy {} --earlier-versions-sign TIME --only-crls`", key.view.name)
 }
 
-/// The earlier versions of a key whose payload rule allows revocation lists; none for other keys.
-async fn of_authority(client: &Client, key: &VerifiedKey) -> Option<EarlierVersions> {
-    let is_authority = matches!(key.view.policy.content.decoded(), PayloadRule::X509(rule) if rule.allows(X509::CRL));
-    if is_authority { client.earlier_versions(key).await.ok() } else { None }
+/// A key that may sign revocation lists.
+struct Authority {
+    earlier: EarlierVersions,
+    /// Whether its payload rule or a PKI mount shows that it is a CA's. Nothing records that `x509 root` used a key.
+    is_known: bool,
+}
+
+impl Authority {
+    async fn of(client: &Client, key: &VerifiedKey) -> Option<Self> {
+        let is_known = match key.view.policy.content.decoded() {
+            PayloadRule::X509(rule) if rule.allows(X509::CRL) => true,
+            PayloadRule::Raw if key.purpose() == KeyPurpose::Sign && key.suite().signs("x509") => {
+                let uses =
+                    |mount: &Mount| mount.engine == Engine::Pki && mount.authority.as_ref() == Some(&key.view.name);
+                client.mounts("").await.is_ok_and(|page| page.mounts.iter().any(uses))
+            }
+            _ => return None,
+        };
+        Some(Self { earlier: client.earlier_versions(key).await.ok()?, is_known })
+    }
+
+    /// Most keys without a payload rule are no CA's, so they get only a note.
+    fn warn(&self, context: &Context, text: &str) {
+        if self.is_known {
+            context.out.warn(text);
+        } else {
+            context.out.note(&format!("if this is the key of an X.509 CA: {text}"));
+        }
+    }
 }
 
 /// Warns if the current version, rotated now, would expire before the rule's time is over.
@@ -93,12 +119,12 @@ pub(super) fn warn_of_early_expiry(context: &Context, key: &VerifiedKey, grace_m
 
 /// Warns if the version of a CA that a rotation has replaced signs no revocation lists. `key` was read before it.
 pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client, key: &VerifiedKey) {
-    let Some((earlier, before)) = of_authority(client, key).await.zip(key.view.current) else { return };
-    if let Some(rule) = earlier.rule.filter(|_| earlier.covers(before, now_ms())) {
+    let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
+    if let Some(rule) = authority.earlier.rule.filter(|_| authority.earlier.covers(before, now_ms())) {
         warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
     } else {
-        context.out.warn(&format!(
-            "version {before} of CA `{}` can no longer sign CRLs, so its certificates cannot be revoked, and verifiers that \
+        authority.warn(context, &format!(
+            "version {before} of `{}` can no longer sign CRLs, so its certificates cannot be revoked, and verifiers that \
              check CRLs will reject them: reissue them. Before the next rotation, run {}",
             key.view.name,
             advice(key)
@@ -115,9 +141,10 @@ pub(crate) async fn note_missing_rule(context: &Context, client: &Client, key: &
 
 /// The same, if a CA is to rotate by itself.
 pub(super) async fn warn_of_automatic_rotation(context: &Context, client: &Client, key: &VerifiedKey) {
-    if of_authority(client, key).await.is_some_and(|earlier| earlier.rule.is_none()) {
-        context
-            .out
-            .warn(&format!("an automatic rotation ends the CRLs of this CA's certificates: run {}", advice(key)));
+    if let Some(authority) = Authority::of(client, key).await.filter(|authority| authority.earlier.rule.is_none()) {
+        authority.warn(
+            context,
+            &format!("an automatic rotation ends the CRLs of this CA's certificates: run {}", advice(key)),
+        );
     }
 }
