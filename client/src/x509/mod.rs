@@ -1,5 +1,6 @@
 //! What goes into an X.509 certificate, as RFC 5280 and strict verifiers require it.
 
+mod constraints;
 pub mod crl;
 pub mod names;
 pub mod request;
@@ -21,7 +22,7 @@ use x509_cert::ext::pkix::crl::dp::DistributionPoint;
 use x509_cert::ext::pkix::name::{DistributionPointName, GeneralName};
 use x509_cert::ext::pkix::{
     AuthorityKeyIdentifier, BasicConstraints, CrlDistributionPoints, ExtendedKeyUsage, KeyUsage, KeyUsages,
-    NameConstraints, SubjectAltName, SubjectKeyIdentifier,
+    SubjectAltName, SubjectKeyIdentifier,
 };
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
@@ -30,10 +31,13 @@ use x509_cert::spki::{self, AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned,
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
+pub use self::constraints::check_name_constraints;
 use crate::format::any::to_spki_der;
 use crate::verify::verifies;
 
-/// Whom a certificate is for. Nothing else is taken from a CSR: the issuer decides constraints and usages.
+const SERIAL_BYTES: usize = 17;
+
+/// Whom a certificate is for. A CSR's other wishes are in [`request::Request`].
 pub struct Subject {
     pub name: Name,
     pub key: SubjectPublicKeyInfoOwned,
@@ -163,21 +167,38 @@ pub fn check_issuer(issuer: &TbsCertificate, path_length: Option<Option<u8>>) ->
     }
 }
 
-/// Refuses names that the issuer, or a CA above it among `chain`, may not certify.
-pub fn check_name_constraints(subject: &Subject, issuer: &TbsCertificate, chain: &[Certificate]) -> Result<(), String> {
-    let issuer_of = |below: &&TbsCertificate| {
-        let mut all = chain.iter().map(Certificate::tbs_certificate);
-        all.find(|one| one.subject() == below.issuer() && one.subject() != below.subject())
-    };
-    for ca in std::iter::successors(Some(issuer), issuer_of).take(chain.len()) {
-        let unreadable = |error| format!("the name constraints of `{}` cannot be read: {error}", ca.subject());
-        if let Some((_, constraints)) = ca.get_extension::<NameConstraints>().map_err(unreadable)?
-            && !subject.alternative_names.iter().all(|name| names::is_permitted(&constraints, name))
-        {
-            return Err(format!("the name constraints of `{}` do not permit {subject}", ca.subject()));
-        }
+/// Checks that verifiers accept the revocation lists of a CA.
+pub fn check_crl_issuer(issuer: &TbsCertificate) -> Result<(), String> {
+    let usage = issuer.get_extension::<KeyUsage>().map_err(|error| error.to_string())?;
+    if usage.is_some_and(|(_, usage)| !usage.crl_sign()) {
+        return Err("its key usage lacks cRLSign, so no verifier would accept the list".to_owned());
     }
     Ok(())
+}
+
+/// A certificate, and those above it among some others.
+pub fn chain<'a>(first: &'a Certificate, others: &'a [Certificate]) -> Vec<&'a Certificate> {
+    let mut chain = vec![first];
+    while let Some(above) = chain.last().and_then(|below| issuer_of(below, others)).filter(|one| !chain.contains(one)) {
+        chain.push(above);
+    }
+    chain
+}
+
+/// Several CAs may have one name, so the signature decides. Key ids do where its algorithm is not supported.
+fn issuer_of<'a>(certificate: &Certificate, others: &'a [Certificate]) -> Option<&'a Certificate> {
+    let content = certificate.tbs_certificate();
+    let signed = content.to_der().ok().filter(|_| content.issuer() != content.subject())?;
+    let mut named = others.iter().filter(|one| one.tbs_certificate().subject() == content.issuer());
+    let has_signed = |one: &&Certificate| {
+        is_signed_by(one.tbs_certificate().subject_public_key_info(), &signed, certificate.signature())
+    };
+    let wanted = content.get_extension::<AuthorityKeyIdentifier>().ok().flatten().and_then(|(_, id)| id.key_identifier);
+    let may_have_signed = |one: &&Certificate| {
+        let stated = one.tbs_certificate().get_extension::<SubjectKeyIdentifier>().ok().flatten();
+        stated.zip(wanted.as_ref()).is_none_or(|((_, stated), wanted)| stated.0 == *wanted)
+    };
+    named.clone().find(has_signed).or_else(|| named.find(may_have_signed))
 }
 
 /// Whether a signature is valid under any algorithm of the web PKI.
@@ -250,12 +271,12 @@ pub struct Unsigned<'a> {
     /// What is to be signed.
     pub payload: Vec<u8>,
     /// Positive and of fixed length, with 128 random bits.
-    pub serial: [u8; 17],
+    pub serial: [u8; SERIAL_BYTES],
 }
 
 impl<'a> Unsigned<'a> {
     pub fn new(profile: Profile<'a>, validity: Validity, signer: ClusterKey) -> Result<Self, builder::Error> {
-        let mut serial = [1; 17];
+        let mut serial = [1; SERIAL_BYTES];
         OsRng.fill_bytes(&mut serial[1..]);
         let key = profile.subject.key.clone();
         let mut builder = CertificateBuilder::new(profile, SerialNumber::new(&serial)?, validity, key)?;

@@ -1,10 +1,14 @@
 //! Certificate signing requests (PKCS#10).
 
 use x509_cert::builder;
-use x509_cert::der::oid::AssociatedOid as _;
-use x509_cert::der::{self, Any, Decode as _, Encode as _};
+use x509_cert::der::oid::AssociatedOid;
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::{self, Any, Decode, Encode as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages, SubjectAltName};
+use x509_cert::ext::pkix::{
+    BasicConstraints, ExtendedKeyUsage, InhibitAnyPolicy, KeyUsage, KeyUsages, NameConstraints, PolicyConstraints,
+    SubjectAltName,
+};
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 use x509_cert::request::{CertReq, CertReqInfo, ExtensionReq, Version};
@@ -12,8 +16,60 @@ use x509_cert::spki::DynSignatureAlgorithmIdentifier as _;
 
 use super::{ClusterKey, Subject, is_signed_by};
 
-/// Parses a request and checks its self-signature. Also returns the extensions that it asks for.
-pub fn parse(der: &[u8]) -> Result<(Subject, Vec<Extension>), String> {
+/// The extensions that only a CA has, and that limit what it may certify.
+pub const CA_LIMITS: [ObjectIdentifier; 3] = [NameConstraints::OID, PolicyConstraints::OID, InhibitAnyPolicy::OID];
+
+/// A request whose self-signature is valid.
+pub struct Request {
+    pub subject: Subject,
+    /// The extensions that it asks for.
+    pub extensions: Vec<Extension>,
+}
+
+impl Request {
+    /// Its extensions of some types, to be copied into a certificate.
+    pub fn select(&self, types: &[ObjectIdentifier]) -> Result<Vec<Extension>, String> {
+        let mut selected = Vec::<Extension>::new();
+        for extension in self.extensions.iter().filter(|one| types.contains(&one.extn_id)) {
+            if selected.iter().any(|earlier| earlier.extn_id == extension.extn_id) {
+                return Err(format!("the request has the extension {} twice", name_of(extension)));
+            }
+            check_value(extension)
+                .map_err(|error| format!("the request's extension {} is malformed: {error}", name_of(extension)))?;
+            selected.push(extension.clone());
+        }
+        Ok(selected)
+    }
+
+    /// The value of its extension of one type.
+    pub fn extension<T: AssociatedOid + for<'a> Decode<'a, Error = der::Error>>(&self) -> Result<Option<T>, String> {
+        let found = self.select(&[T::OID])?.pop();
+        found.map(|one| T::from_der(one.extn_value.as_bytes()).map_err(|error| error.to_string())).transpose()
+    }
+}
+
+/// An extension's type, for people.
+pub fn name_of(extension: &Extension) -> String {
+    let name = der::oid::db::DB.by_oid(&extension.extn_id);
+    name.map_or_else(|| extension.extn_id.to_string(), |name| name.trim_start_matches("id-ce-").to_owned())
+}
+
+/// A verifier might ignore a limit that it cannot read.
+fn check_value(extension: &Extension) -> der::Result<()> {
+    let value = extension.extn_value.as_bytes();
+    match extension.extn_id {
+        BasicConstraints::OID => BasicConstraints::from_der(value).map(drop),
+        ExtendedKeyUsage::OID => ExtendedKeyUsage::from_der(value).map(drop),
+        InhibitAnyPolicy::OID => InhibitAnyPolicy::from_der(value).map(drop),
+        KeyUsage::OID => KeyUsage::from_der(value).map(drop),
+        NameConstraints::OID => NameConstraints::from_der(value).map(drop),
+        PolicyConstraints::OID => PolicyConstraints::from_der(value).map(drop),
+        _ => Any::from_der(value).map(drop),
+    }
+}
+
+/// Parses a request and checks its self-signature.
+pub fn parse(der: &[u8]) -> Result<Request, String> {
     let malformed = |error: der::Error| format!("not a PKCS#10 certificate request: {error}");
     let request = CertReq::from_der(der).map_err(malformed)?;
     if !is_self_signed(der, &request).map_err(malformed)? {
@@ -29,7 +85,8 @@ pub fn parse(der: &[u8]) -> Result<(Subject, Vec<Extension>), String> {
     for extension in extensions.iter().filter(|one| one.extn_id == SubjectAltName::OID) {
         alternative_names.extend(SubjectAltName::from_der(extension.extn_value.as_bytes()).map_err(malformed)?.0);
     }
-    Ok((Subject { name: request.info.subject, key: request.info.public_key, alternative_names }, extensions))
+    let subject = Subject { name: request.info.subject, key: request.info.public_key, alternative_names };
+    Ok(Request { subject, extensions })
 }
 
 fn is_self_signed(der: &[u8], request: &CertReq) -> der::Result<bool> {

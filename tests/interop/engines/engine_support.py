@@ -6,7 +6,7 @@ import os
 import re
 import secrets
 import sys
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
 import requests
@@ -46,6 +46,10 @@ class Api:
         reply = self.ok("POST", path, **body)
         return reply.json()["data"] if reply.content else None
 
+    def warnings(self, path, /, **body):
+        """Those of a write that succeeds, as one text."""
+        return "\n".join(self.ok("POST", path, **body).json()["warnings"] or [])
+
     def capabilities(self, *paths):
         """Without `create`, which always comes with `update`."""
         found = self.write("/sys/capabilities-self", paths=[f"{self.mount}/{path}" for path in paths])
@@ -78,6 +82,13 @@ class Site:
         self.cluster.cli("login-role", "secret-id", role, subject, "--out", file)
         reply = self.public.ok("POST", "/auth/approle/login", role_id=role, secret_id=file.read_text().strip())
         return Api(self.agent.vault, reply.json()["auth"]["client_token"])
+
+    def set_custodians(self, directory):
+        """Alice and Bob, who are both needed. Their files are in `directory`."""
+        with chdir(directory):
+            for custodian in ("alice", "bob"):
+                self.cluster.cli("custodian", "new", custodian)
+            self.cluster.cli("custodian", "set", "--threshold", "2", "alice.custodian", "bob.custodian")
 
     def shell_env(self, tool):
         path = f"{BIN}:{Path(tool('vault')).parent}"

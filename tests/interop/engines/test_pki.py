@@ -10,28 +10,15 @@ from functools import partial
 import hvac
 import pytest
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from engine_support import BROKER, Api, Issuer, assert_same, guide_blocks, open_site, refusal, shell
-from harness import Agent, Cluster, FavouredCluster, Process, run, wait_for
+from harness import BIN, Agent, Cluster, FavouredCluster, Process, run, wait_for
 from vault_support import DevVault, b64
+from x509_support import WWW, OutsideRoot, extensions_of, key_usage, parse, request
 
-WWW = "www.example.org"
 WEB = {"allowed_domains": "example.org", "allow_subdomains": True, "key_type": "ec", "ttl": "1h", "max_ttl": "2160h"}
-KEY = ec.generate_private_key(ec.SECP256R1())
-
-
-def request(common_name=WWW, *names, key=KEY, extensions=()):
-    subject = [x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)] if common_name else []
-    builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name(subject))
-    for extension in [*extensions, *([x509.SubjectAlternativeName(names)] if names else [])]:
-        builder = builder.add_extension(extension, False)
-    return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
-
-
-def parse(text):
-    return x509.load_pem_x509_certificate(text.encode())
 
 
 def names_of(certificate):
@@ -114,6 +101,7 @@ def ecdsa_site(tmp_path_factory):
 def test_the_guide_with_keys_of_p256(ecdsa_site, tool, verify, tmp_path, monkeypatch):
     site = ecdsa_site
     monkeypatch.chdir(tmp_path)
+    site.set_custodians(tmp_path)
     *blocks, revoking = guide_blocks("pki.md")
     assert "www.crt: OK" in shell("".join(blocks), site.shell_env(tool)).stdout
     revoked = shell(revoking, site.shell_env(tool), check=False)
@@ -130,6 +118,7 @@ def test_the_guide_with_keys_of_p256(ecdsa_site, tool, verify, tmp_path, monkeyp
     below = tls.write("issue/web", common_name=WWW)
     assert verify(root, below["certificate"], below["ca_chain"], tls.ok("GET", "crl/pem").text) == "OK"
     tls.refuses(403, "signs only", "issue/web", common_name="www.example.com")
+    assert [key["included"] for key in site.cluster.json("backup", "status")["keys"]] == [True, True]
 
 
 # The comparison with Vault
@@ -441,6 +430,35 @@ def test_openssl_reads_each_private_key(ca, kind, bits, tmp_path):
         assert data["private_key_type"] == kind
 
 
+def test_an_rsa_ca_signs_with_the_hash_that_is_asked_for(site, name, verify, tmp_path):
+    run("openssl", "genrsa", "-out", tmp_path / "key", "2048")
+    site.cluster.cli("cluster", "settings", "--enable", "key-import")
+    rule = ["--payload=x509", "--subject=CN=*", "--dns=*", "--authority", "--max-validity=2y"]
+    site.cluster.cli("key", "import", f"{name}/ca", tmp_path / "key", *rule)
+    ca = site.admin.enable("pki", name)
+    of_root = {"key_ref": f"{name}/ca", "common_name": "Root"}
+    for other in ({"key_type": "ec"}, {"key_type": "rsa", "key_bits": 4096}):
+        ca.refuses(400, "does not match", "root/generate/existing", **of_root, **other)
+    root = ca.write("root/generate/existing", **of_root, ttl="8760h", signature_bits=512)["certificate"]
+    csr = ca.write("intermediate/generate/existing", **of_root, signature_bits=384)["csr"]
+    asked = x509.load_pem_x509_csr(csr.encode())
+    assert (asked.is_signature_valid, asked.signature_hash_algorithm.name) == (True, "sha384")
+    assert ca.write("roles/web", **WEB, signature_bits=384)["signature_bits"] == 384
+    others = [
+        ca.write(path, csr=request(), **more)["certificate"]
+        for path, more in (
+            ("sign/web", {}),
+            ("sign-verbatim", {}),
+            ("sign-verbatim/web", {"signature_bits": 512}),
+            ("root/sign-intermediate", {"signature_bits": 384}),
+        )
+    ]
+    assert verify(root, issue(ca)) == "OK"
+    for text, bits in zip([root, issue(ca), *others], [512, 384, 384, 256, 512, 384], strict=True):
+        parse(text).verify_directly_issued_by(parse(root))
+        assert parse(text).signature_hash_algorithm.name == f"sha{bits}"
+
+
 def test_an_imported_rsa_ca(site, name, verify, tmp_path):
     key, root = tmp_path / "ca.key", tmp_path / "ca.crt"
     flags = ["-subj", "/CN=Old Root", "-addext", "keyUsage=critical,keyCertSign,cRLSign", "-keyout", key, "-out", root]
@@ -456,6 +474,7 @@ def test_an_imported_rsa_ca(site, name, verify, tmp_path):
     crl = ca.ok("GET", "crl/pem").text
     assert [verify(root.read_text(), one, crl=crl) for one in (kept, revoked)] == ["OK", "certificate revoked"]
     ca.refuses(400, "payload rule", "sign-verbatim", csr=request())
+    assert "other software" in ca.warnings("revoke", serial_number="01" + "ab" * 15)
 
     # Serial numbers that RFC 5280 forbids, and older CAs have issued.
     for serial in (f"0x{'f1' * 20}", "-4660"):
@@ -465,7 +484,126 @@ def test_an_imported_rsa_ca(site, name, verify, tmp_path):
         assert verify(root.read_text(), old, crl=ca.ok("GET", "crl/pem").text) == "certificate revoked"
 
 
+# Limits of CAs
+
+TEAM = x509.NameConstraints([x509.DNSName("team.example.org")], None)
+SERVERS = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+UNKNOWN = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3"), b"\x05\x00")
+
+
+def test_an_intermediate_keeps_the_limits_of_its_request(ca, verify, tmp_path):
+    key = rsa.generate_private_key(65537, 2048)
+    limits = [TEAM, SERVERS, x509.BasicConstraints(True, 0), x509.InhibitAnyPolicy(0), key_usage("key_cert_sign")]
+    csr = request("Team", key=key, extensions=limits, critical=True)
+    signed = ca.ok("POST", "root/sign-intermediate", csr=csr, use_csr_values=True, max_path_length=3).json()
+    team = signed["data"]["certificate"]
+    assert not signed["warnings"]
+    assert [extensions_of(parse(team))[type(limit)] for limit in limits] == limits
+
+    (tmp_path / "team.crt").write_text(team)
+    forms = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    (tmp_path / "team.key").write_bytes(key.private_bytes(*forms))
+    for host, verdict in (("a.team.example.org", "OK"), ("other.test", "permitted subtree violation")):
+        flags = ["-CA", tmp_path / "team.crt", "-CAkey", tmp_path / "team.key", "-key", tmp_path / "team.key"]
+        flags += ["-subj", "/CN=leaf", "-addext", "basicConstraints=CA:false", "-addext", f"subjectAltName=DNS:{host}"]
+        assert verify(ca.root, run("openssl", "req", "-x509", *flags).stdout, [team]) == verdict
+
+    assert "use_csr_values=true" in ca.warnings("root/sign-intermediate", csr=csr)
+    for path in ("root/sign-intermediate", "sign-verbatim"):
+        assert "not copied: [1.2.3]" in ca.warnings(path, csr=request(extensions=[UNKNOWN]), use_csr_values=True)
+        critical = request(extensions=[UNKNOWN], critical=True)
+        ca.refuses(400, "critical extension 1.2.3", path, csr=critical, use_csr_values=True)
+
+
+def test_sign_verbatim_refuses_the_request_of_a_ca(ca):
+    for extension in (AS_CA, key_usage("key_cert_sign"), TEAM):
+        ca.refuses(400, "root/sign-intermediate", "sign-verbatim", csr=request(extensions=[extension]))
+    stapling = x509.TLSFeature([x509.TLSFeatureType.status_request])
+    leaf = ca.write("sign-verbatim", csr=request(extensions=[stapling]))["certificate"]
+    assert extensions_of(parse(leaf))[x509.TLSFeature] == stapling
+
+
+def test_the_constraints_of_the_root_that_signed_bound_every_kind_of_name(site, name, verify):
+    hosts = [x509.DNSName("example.org"), x509.UniformResourceIdentifier("example.org")]
+    root = OutsideRoot(x509.NameConstraints(hosts, [x509.DNSName("hr.example.org")]))
+    ca = site.admin.enable("pki", name)
+    root.install(ca, others=OutsideRoot().pem)
+    ca.write("roles/web", allow_any_name=True, enforce_hostnames=False, allowed_uri_sans="*", key_type="ec")
+    bare = {"exclude_cn_from_sans": True}
+    for body in ({"uri_sans": URI}, bare, {"common_name": "Ann Lee"}, bare | {"common_name": "a.test", "alt_names": WWW}):
+        issued = ca.write("issue/web", **{"common_name": WWW} | body)
+        assert parse(issued["ca_chain"][-1]) == parse(root.pem)
+        assert verify(root.pem, issued["certificate"], issued["ca_chain"]) == "OK"
+    for body, words in (
+        ({"uri_sans": "spiffe://other.test/web"}, "URI:spiffe://other.test/web"),
+        ({"uri_sans": "urn:a:b"}, "URI:urn:a:b"),
+        (bare | {"common_name": "other.test"}, "DNS:other.test"),
+        ({"common_name": "10.0.0.1"}, "DNS:10.0.0.1"),
+        ({"alt_names": "*.example.org"}, r"DNS:\*.example.org"),
+    ):
+        ca.refuses(400, f"do not permit {words}", "issue/web", **{"common_name": WWW} | body)
+
+
+def test_a_parameter_that_is_not_used_draws_a_warning(ca, site, name):
+    csr = request(WWW, x509.DNSName("a.example.org"), extensions=[SERVERS])
+    other_names = {"common_name": "b.example.org", "alt_names": "b.example.org", "ip_sans": "10.0.0.1", "uri_sans": URI}
+    for path, body, unused in (
+        ("sign/web", {"common_name": WWW, "alt_names": f"{WWW},a.example.org"}, {}),
+        ("sign/web", {}, other_names),
+        ("sign-verbatim", {"key_usage": "KeyAgreement"}, other_names | {"ext_key_usage": "ClientAuth"}),
+        ("root/sign-intermediate", {"use_csr_values": True}, {"common_name": "Other", "ou": "Shop"}),
+    ):
+        warnings = ca.warnings(path, csr=csr, **body, **unused)
+        assert set(re.findall(r"the (\w+) field was provided but not used", warnings)) == set(unused)
+    assert "[key_usage]" in ca.warnings("sign/web", csr=csr, key_usage="KeyAgreement")
+    assert "`key_bits` were not used" in ca.warnings("issue/web", common_name=WWW, key_bits=384)
+    assert "applies to RSA" in ca.warnings("sign-verbatim", csr=csr, signature_bits=384)
+
+    own = new_root(site.admin, name)
+    own.write("roles/any", allow_any_name=True, key_type="ec")
+    assert "is an IP address" in own.warnings("issue/any", common_name="10.0.0.1")
+    assert not own.warnings("issue/any", common_name="10.0.0.1", ip_sans="10.0.0.1")
+
+
 # Revocation lists
+
+
+def test_a_mistyped_serial_is_not_reported_as_revoked(own_ca):
+    serial = own_ca.write("issue/web", common_name=WWW)["serial_number"]
+    number = int(serial.replace(":", ""), 16)
+    own_ca.refuses(400, "decimal", "revoke", serial_number=str(number))
+    for damaged in (serial[:-3], serial[:-1], serial[:6] + serial[9:], f"{serial}:00"):
+        own_ca.refuses(400, "digits missing or added", "revoke", serial_number=damaged)
+    assert serials(own_ca) == set()
+    assert "revokes nothing unless other software" in own_ca.warnings("revoke", serial_number="a7" * 16)
+    assert not own_ca.warnings("revoke", serial_number=f"{number:X}")
+    assert number in serials(own_ca)
+
+
+def test_a_renewed_root_undoes_no_revocation(own_ca, verify):
+    def renew(common_name="Root", **more):
+        return own_ca.warnings("root/generate/existing", key_ref=own_ca.key, common_name=common_name, **more)
+
+    lasting = own_ca.write("issue/web", common_name=WWW)
+    assert "no longer covers" not in renew(ttl=2)
+    own_ca.write("revoke", serial_number=lasting["serial_number"])
+    renew()
+    # When this has expired, so has the brief root.
+    brief = own_ca.write("issue/web", common_name=WWW, ttl=2)["certificate"]
+    own_ca.write("revoke", certificate=brief)
+    tidy = {"tidy_revoked_certs": True, "safety_buffer": 1}
+    wait_for("the expiry", lambda: own_ca.write("tidy", **tidy) and parse(brief).serial_number not in serials(own_ca), 0.3)
+    assert verify(own_ca.root, lasting["certificate"], crl=own_ca.ok("GET", "crl/pem").text) == "certificate revoked"
+
+    assert "name was `CN=Root`, so the revocation list no longer covers" in renew("Other")
+    own_ca.refuses(400, "does not cover it", "revoke", certificate=lasting["certificate"])
+
+
+def test_a_ca_that_may_sign_no_list_revokes_nothing(site, name):
+    ca = site.admin.enable("pki", name)
+    OutsideRoot().install(ca, key_usage("key_cert_sign"))
+    ca.write("roles/web", **WEB)
+    ca.refuses(400, "cRLSign", "revoke", certificate=issue(ca))
 
 
 def test_the_list_renews_itself_and_reaches_other_agents(site, own_ca, name, start_agent):
@@ -526,7 +664,7 @@ def test_tidy_forgets_only_expired_certificates(own_ca):
     brief, lasting = own_ca.write("issue/web", common_name=WWW, ttl=1)["certificate"], issue(own_ca)
     for certificate in (brief, lasting):
         own_ca.write("revoke", certificate=certificate)
-    tidy = {"tidy_revoked_certs": True, "safety_buffer": 1}
+    tidy = {"tidy_revocation_list": True, "safety_buffer": 1}
     assert wait_for("the expiry", lambda: own_ca.write("tidy", **tidy)["revoked_cert_deleted_count"], 0.3) == 1
     assert serials(own_ca) == {parse(lasting).serial_number}
 
@@ -643,9 +781,20 @@ def test_a_rotated_key_needs_a_new_certificate(site, own_ca, verify):
     site.cluster.cli("key", "rotate", own_ca.key)
     reply = refusal(own_ca, "issue/web", common_name=WWW)
     assert 400 <= reply.status_code < 500 and "certificate" in reply.text, reply.text
-    root = own_ca.write("root/generate/existing", key_ref=own_ca.key, common_name="Root 2")["certificate"]
+    renewed = own_ca.ok("POST", "root/generate/existing", key_ref=own_ca.key, common_name="Root 2").json()
+    root = renewed["data"]["certificate"]
+    assert "no longer covers the certificates of the key's earlier version" in renewed["warnings"][0]
     assert parse(root).public_key() != parse(own_ca.root).public_key()
     assert verify(root, issue(own_ca), crl=own_ca.ok("GET", "crl/pem").text) == "OK"
+
+
+def test_a_ca_without_a_rule_or_a_backup_is_warned_of_both(site, name):
+    site.cluster.cli("key", "create", f"{name}/ca")
+    ca = site.admin.enable("pki", name)
+    warning = ca.warnings("root/generate/existing", key_ref=f"{name}/ca", common_name="Root")
+    assert f"`symbolon custodian set`, and then `symbolon backup include {name}/ca`" in warning
+    rotated = run(BIN / "symbolon", "key", "rotate", f"{name}/ca", env=site.cluster.env())
+    assert re.search("warning: version 1 .* can no longer sign CRLs", rotated.stderr)
 
 
 def test_a_suspended_or_deleted_key_issues_nothing(site, own_ca):
@@ -684,6 +833,16 @@ def test_bad_input_is_named(site, ca, name):
         ("issue/web", {"common_name": f"a\0.{WWW}"}, "common name"),
         ("issue/web", {"common_name": WWW, "other_sans": "1.2.3;utf8:a"}, "other_sans"),
         ("issue/web", {"common_name": WWW, "alt_names": [f"a{n}.example.org" for n in range(600)]}, "at most"),
+        ("issue/web", {"common_name": "a" * (30 << 20)}, "common name .* at most 64"),
+        ("issue/web", {"common_name": WWW, "uri_sans": "a" * (1 << 20)}, "`uri_sans` is too long"),
+        ("issue/web", {"common_name": WWW, "uri_sans": "https://a..b/"}, "not valid in uri_sans"),
+        ("sign-verbatim", {"csr": request(WWW, x509.UniformResourceIdentifier("https://a/%zz"))}, "malformed"),
+        ("issue/web", {"common_name": WWW, "issuer_ref": "other"}, "one issuer"),
+        ("issuer/default/roles/bad", {"not_after": "2030-01-01T00:00:00Z"}, "not_after"),
+        ("roles/bad", {"allowed_domains": [f"service-{n}.example.org" for n in range(1000)]}, "allowed_domains.*24566"),
+        ("roles/bad", {"allowed_ip_sans_cidr": "10.0.0.0/8"}, "allowed_ip_sans_cidr"),
+        ("roles/bad", {"not_after_bound": "2030-01-01T00:00:00Z"}, "not_after_bound"),
+        ("roles/bad", {"signature_bits": 100}, "signature_bits"),
         ("roles/a+b", WEB, "name"),
         (f"roles/{'a' * 64}", WEB, "at most"),
         ("roles/bad", {"key_usage": "CertSign"}, "CertSign"),
@@ -704,6 +863,8 @@ def test_bad_input_is_named(site, ca, name):
     empty.write("roles/web", **WEB)
     empty.refuses(400, "issuer", "issue/web", common_name=WWW)
     empty.refuses(400, "key import", "root/generate/internal", common_name="Root", key_type="rsa")
+    empty.refuses(400, "256 `key_bits`", "root/generate/internal", common_name="Root", key_bits=4096)
+    empty.refuses(400, "generate/existing", "root/generate/internal", common_name="Root", key_ref=ca.key)
 
 
 def test_each_node_may_be_down(site, own_ca):
@@ -719,9 +880,7 @@ def test_each_node_may_be_down(site, own_ca):
 def test_a_backup_folder_restores_the_mount(tmp_path_factory, tmp_path, monkeypatch, verify):
     monkeypatch.chdir(tmp_path)
     with open_site(tmp_path_factory) as old:
-        for custodian in ("alice", "bob"):
-            old.cluster.cli("custodian", "new", custodian)
-        old.cluster.cli("custodian", "set", "--threshold", "2", "alice.custodian", "bob.custodian")
+        old.set_custodians(tmp_path)
         ca = new_root(old.admin, "pki")
         revoked = issue(ca)
         ca.write("revoke", certificate=revoked)

@@ -55,6 +55,7 @@ class Provider(Issuer):
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
     with open_site(tmp_path_factory) as site:
+        site.set_custodians(tmp_path_factory.mktemp("custodians"))
         yield site
 
 
@@ -101,6 +102,8 @@ def test_a_person_follows_the_guide_to_a_real_sshd(site, provider, ssh, tool, tm
     *setup, logging_in = guide_blocks("ssh.md")
     env, user = site.shell_env(tool) | {"HOME": str(tmp_path)}, getpass.getuser()
     shell("".join(setup).replace("https://login.example.org", provider.url).replace("/etc/ssh", str(tmp_path)), env)
+
+    assert {key["name"]: key["included"] for key in site.cluster.json("backup", "status")["keys"]}["ssh/ca"]
 
     script = logging_in.replace("role=people", f"role=people port={free_ports()} skip_browser=true")
     script = "unset VAULT_TOKEN\n" + script.replace("ssh server.example.org", f"{ssh} 'echo I am $USER'")
@@ -225,6 +228,16 @@ CALLS = {
     "unlisted option": ({"allowed_critical_options": "source-address"}, {"critical_options": {"force-command": "id"}}),
     "forced command": (FORCED, {}),
     "replaced command": (FORCED, {"critical_options": {"force-command": "id"}}),
+    "star as an option": (FORCED | {"allowed_critical_options": "*"}, {"critical_options": {"force-command": "id"}}),
+    "star among extensions": ({"allowed_extensions": "permit-pty,*"}, {"extensions": {"permit-user-rc": ""}}),
+    "defaults as lists": (
+        {"default_extensions": [{"permit-pty": ""}], "default_critical_options": [{"force-command": "date"}]},
+        {},
+    ),
+    "requests as lists": (
+        {"allowed_extensions": "*"},
+        {"extensions": [{"permit-pty": ""}, {"permit-user-rc": ""}], "critical_options": [{"verify-required": ""}]},
+    ),
     "P-256": ({}, {"public_key": line_of(ec.generate_private_key(ec.SECP256R1()).public_key()) + " ann@laptop\n"}),
     "key without its type": ({}, {"public_key": PUBLIC_KEY.split()[1]}),
     "bad key": ({}, {"public_key": "ssh-ed25519 AAAA"}),
@@ -370,6 +383,15 @@ def test_the_payload_rule_bounds_a_wider_role(site, name):
         {"extensions": {"permit-pty": ""}},
     ):
         ca.refuses(403, "signs only", "sign/users", **{"public_key": PUBLIC_KEY, "valid_principals": "ann"} | more)
+
+
+def test_a_key_that_no_backup_holds_draws_a_warning(site, name):
+    site.cluster.cli("key", "create", f"{name}/ca")
+    ca = site.admin.enable("ssh", name)
+    ca.refuses(400, "does not match", "config/ca", key_ref=f"{name}/ca", key_type="ec")
+    assert f"run `symbolon backup include {name}/ca`" in ca.warnings("config/ca", key_ref=f"{name}/ca")
+    ca.ok("DELETE", "config/ca")
+    assert not ca.warnings("config/ca", generate_signing_key=True)
 
 
 def test_the_key_is_rotated_suspended_and_deleted(site, ca):

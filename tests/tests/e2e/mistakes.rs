@@ -26,14 +26,34 @@ fn nothing_is_signed_that_verifiers_would_reject_or_misread() {
     sh.ok("openssl req -x509 -newkey ed25519 -nodes -keyout top.key -out top.pem -subj /CN=Top
            symbolon x509 csr ca --subject CN=Limited --ca >limited.csr
            printf '%s\n' basicConstraints=critical,CA:true extendedKeyUsage=anyExtendedKeyUsage \
-             'nameConstraints=critical,permitted;DNS:example.org,excluded;DNS:hr.example.org,permitted;IP:10.0.0.0/255.0.0.0' >ext
+             'nameConstraints=critical,permitted;DNS:example.org,excluded;DNS:hr.example.org,permitted;IP:10.0.0.0/255.0.0.0,permitted;URI:example.org' >ext
            openssl x509 -req -in limited.csr -CA top.pem -CAkey top.key -extfile ext -out limited.pem");
     let issue = "symbolon x509 issue ca csr --issuer limited.pem --subject O=Leaf --out leaf.pem";
     sh.ok(&format!("{issue} --dns example.org,A.Example.org --ip 10.1.2.3; openssl verify -CAfile top.pem -untrusted limited.pem leaf.pem"))
         .says("anyExtendedKeyUsage");
-    for names in ["--dns badexample.org", "--dns a.hr.example.org", "--ip 11.0.0.1", "--ip ::1"] {
+    for names in ["--dns badexample.org", "--dns a.hr.example.org", "--ip 11.0.0.1", "--ip ::1", "--uri a://b.test"] {
         sh.fails(2, "name constraints", &format!("{issue} {names}"));
     }
+    sh.fails(
+        2,
+        "name constraints",
+        "symbolon x509 issue ca csr --issuer limited.pem --subject CN=b.test --usage client",
+    );
+    sh.fails(2, "malformed host", &format!("{issue} --uri https://a..b/"));
+
+    let limits = "-addext 'nameConstraints=critical,permitted;DNS:team.example' -addext extendedKeyUsage=clientAuth";
+    let issue = "symbolon x509 issue ca csr --issuer root.pem --ca --out team.pem";
+    sh.ok(&format!("{REQUEST} -subj /CN=Team {limits}; {issue}; openssl x509 -in team.pem -noout -text"))
+        .prints("DNS:team.example")
+        .prints("TLS Web Client Authentication");
+
+    let revoke = "symbolon x509 crl ca --issuer root.pem --first --serial";
+    sh.fails(2, "looks decimal", &format!("{revoke} {}", u128::MAX));
+    sh.fails(2, "digits missing", &format!("{revoke} 01{}", "ab".repeat(15)));
+    sh.ok(&format!("{revoke} 1000")).says("revokes nothing unless");
+    sh.fails(2, "does not cover it", "symbolon x509 crl ca --issuer limited.pem --first --revoke team.pem");
+    sh.ok("symbolon key create unruled; symbolon x509 root unruled --subject CN=Unruled");
+    sh.ok("symbolon key rotate unruled").says("can no longer sign CRLs");
 
     let issue = "symbolon ssh-cert issue ca id.pub --principal";
     sh.fails(2, "host bits", &format!("{issue} a --option source-address=192.0.2.5/24"));

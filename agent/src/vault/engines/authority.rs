@@ -1,23 +1,35 @@
 //! What PKI and SSH mounts share: a key of the cluster, and roles in the catalog.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::logins::Owner;
 use symbolon_client::mounts::Mount;
+use symbolon_client::x509::names::LONG_COMMON_NAME;
 use symbolon_client::{KeyPurpose, KeySuite, Name, RsaScheme};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::limits::VALIDITY_SLACK_MS;
+use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
 use symbolon_protocol::payload::ContentRule;
 
 use super::settings::Settings;
 use super::{Engines, Labels, Mounted, named, own, unsupported_path};
 use crate::backend::{Age, Backend, Input, Key, Template, random};
+use crate::fields::Fields;
 use crate::vault::{Error, Reply, Result, Verb, bad, data, listing, no_content, warned};
 
 /// The label of a role's entry that has its settings, in JSON.
 const ROLE: &str = "vault.role";
+/// The longest parameter. It bounds the memory of a call, whose parameters are copied and encoded several times.
+const PARAMETER_BYTES: usize = 256 * 1024;
+
+/// Where the key of a new CA comes from.
+pub(super) enum KeySource<'a> {
+    /// The cluster has a key of this name.
+    Existing(&'a str),
+    /// It is generated with a payload rule, and in a default suite unless the call names one.
+    New { default: KeySuite, rule: ContentRule },
+}
 
 impl Engines {
     /// The key of a mount, if it has one.
@@ -58,8 +70,39 @@ impl Mounted<'_> {
         key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
     }
 
+    /// The key of a new CA. It has the `suite` that the call names, and is as strong as its `key_bits`.
+    /// `use_imported` says how to go on with an RSA key.
+    pub(super) async fn provide_key(
+        &self,
+        source: KeySource<'_>,
+        suite: Option<KeySuite>,
+        use_imported: &str,
+    ) -> Result<Key> {
+        let bits = self.call.fields.integer("key_bits")?.unwrap_or(0);
+        // Without `key_type`, the size is that of Vault's default, RSA. A curve of 256 bits is as strong as 3072 of those.
+        let fits_curve = suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits);
+        match source {
+            KeySource::Existing(name) => {
+                let key = self.existing_key(name).await?;
+                let is_strong = key.rsa_bits(key.current).map_or(fits_curve, |own| i64::from(own) >= bits);
+                if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
+                    return bad(format!(
+                        "key `{name}` is {}, and does not match `key_type` and `key_bits`",
+                        key.suite()
+                    ));
+                }
+                Ok(key)
+            }
+            KeySource::New { .. } if suite == Some(KeySuite::Rsa) => bad(format!(
+                "RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {use_imported}"
+            )),
+            KeySource::New { .. } if !fits_curve => bad("a generated CA key has 256 `key_bits`, on P-256 or Ed25519"),
+            KeySource::New { default, rule } => self.generate_key(suite.unwrap_or(default), rule).await,
+        }
+    }
+
     /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
-    pub(super) async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
+    async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
         let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
         self.call.backend.authorise("sign", name.as_str()).await?;
         let template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
@@ -74,6 +117,16 @@ impl Mounted<'_> {
             Box::pin(self.call.backend.put_mount(mount, Some(self.mount.clone()))).await?;
         }
         Ok(())
+    }
+
+    /// Warns if no backup will hold a CA's key. None also if the caller may not see that.
+    pub(super) async fn backup_warning(&self, key: &Key) -> Option<String> {
+        let name = key.name();
+        let overview = Box::pin(self.call.backend.client().backups_of(name)).await.ok()?;
+        let first_step = if overview.custody.is_some() { "" } else { "`symbolon custodian set`, and then " };
+        overview.keys.first()?.inclusion.from_ms.is_none().then(|| {
+            format!("key `{name}` is not included in backups, so this CA is lost with the cluster: run {first_step}`symbolon backup include {name}`")
+        })
     }
 
     /// Takes the key from the mount, and deletes nothing.
@@ -137,9 +190,41 @@ impl Mounted<'_> {
                 };
             }
         };
-        let (role, warnings) = before.with(&self.call.fields)?;
-        self.label(&name, [(ROLE.to_owned(), Some(json!(role).to_string()))]).await?;
-        Ok(Reply { warnings, ..Reply::new(json!(role)) })
+        let role = json!(before.updated(&self.call.fields)?);
+        self.label(&name, [(ROLE.to_owned(), Some(label_text(ROLE, &role)?))]).await?;
+        data(role)
+    }
+}
+
+/// The bytes of all texts in a value.
+fn size(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
+/// Refuses a parameter that is far too long, before anything copies it.
+pub(super) fn check_sizes(fields: &Fields) -> Result<()> {
+    match fields.names().find(|name| fields.get(name).is_some_and(|value| size(value) > PARAMETER_BYTES)) {
+        None => Ok(()),
+        Some("common_name") => bad(LONG_COMMON_NAME),
+        Some(name) => bad(format!("`{}` is too long: a parameter has at most {PARAMETER_BYTES} bytes", excerpt(name))),
+    }
+}
+
+/// Settings as the value of a label, unless they are too long for the catalog.
+pub(super) fn label_text(label: &str, settings: &Value) -> Result<String> {
+    let text = settings.to_string();
+    let limit = LABELS_BYTES - label.len();
+    match settings.as_object().into_iter().flatten().max_by_key(|(_, value)| size(value)) {
+        Some((longest, _)) if text.len() > limit => bad(format!(
+            "`{longest}` is too long: the settings take {} bytes in JSON, and may have at most {limit}",
+            text.len()
+        )),
+        _ => Ok(text),
     }
 }
 
@@ -159,9 +244,4 @@ pub(super) async fn entries(
         after = page.next.map(|name| name.to_string());
     }
     Ok(all)
-}
-
-/// Refuses to generate an RSA key, with the way to use one.
-pub(super) fn no_rsa<T>(how: &str) -> Result<T> {
-    bad(format!("RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {how}"))
 }

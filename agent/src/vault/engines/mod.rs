@@ -197,11 +197,15 @@ fn unsupported_path<T>() -> Result<T> {
 
 pub(super) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, mount: &str, rest: &[&str]) -> Result<Reply> {
     let mounted = Mounted::new(call, mount).await?;
+    if mounted.mount.engine.is_authority() {
+        authority::check_sizes(&call.fields)?;
+    }
     let usual_mount = match mounted.mount.engine {
         Engine::Pki => "pki",
         Engine::Ssh => "ssh",
         _ => "database",
     };
+    let rest = if mounted.mount.engine == Engine::Pki { pki::usual_path(rest) } else { rest };
     let admission = Admission::new(call, &[&[usual_mount], rest].concat())?;
     let mounted = Mounted { call: &admission.call, engines: mounted.engines, mount: mounted.mount };
     let reply = match mounted.mount.engine {

@@ -22,8 +22,8 @@ fn in_authority(mount: &Mount, verb: Verb, path: &[&str]) -> Need {
     use Engine::{Pki, Ssh};
     use Verb::{Delete, List, Patch, Read, Write};
     let on = |action, entry: &str| Need::Action(action, format!("{}/{entry}", mount.path));
-    let of_issuer = path.strip_prefix(&["issuer", "default"]).filter(|_| mount.engine == Pki);
-    match (mount.engine, verb, of_issuer.unwrap_or(path)) {
+    let path = if mount.engine == Pki { pki::usual_path(path) } else { path };
+    match (mount.engine, verb, path) {
         (Pki, Write, [.., "generate", "exported"]) => Need::Impossible,
         (Pki, Read, _) if pki::Published::at(path).is_some() => Need::Nothing,
         (Ssh, Read, _) if path == ssh::PUBLIC_KEY => Need::Nothing,
@@ -31,11 +31,9 @@ fn in_authority(mount: &Mount, verb: Verb, path: &[&str]) -> Need {
         (_, Write, ["sign", role]) | (Pki, Write, ["issue", role]) => on("sign", &format!("roles/{role}")),
         (_, Read, ["roles", role]) => on("show key", &format!("roles/{role}")),
         (_, Write | Patch | Delete, ["roles", role]) => on("set key policy", &format!("roles/{role}")),
-        (
-            Pki,
-            Write,
-            ["sign-verbatim"] | ["sign-verbatim", _] | ["root", "sign-intermediate"] | ["sign-intermediate"],
-        ) => mount.authority.as_ref().map_or(Need::Impossible, |key| Need::Action("sign", key.to_string())),
+        (Pki, Write, ["sign-verbatim"] | ["sign-verbatim", _] | ["root", "sign-intermediate"]) => {
+            mount.authority.as_ref().map_or(Need::Impossible, |key| Need::Action("sign", key.to_string()))
+        }
         (Pki, Write, ["revoke" | "tidy"]) | (Pki, Read, ["crl", "rotate"]) => on("set key policy", "revoked/00"),
         (Pki, Read, ["config", "urls" | "crl"]) => on("show key", "issuer"),
         (Ssh, Write | Delete, ["config", "ca"])

@@ -20,10 +20,6 @@ pub(super) struct Parameters {
 
 impl Parameters {
     /// Refuses unsupported parameters, and returns the warning about unknown ones.
-    pub(super) fn check(&self, fields: &Fields) -> Result<Vec<String>> {
-        self.check_beside(fields, &Map::new())
-    }
-
     fn check_beside(&self, fields: &Fields, record: &Map<String, Value>) -> Result<Vec<String>> {
         if let Some(name) = self.unsupported.split_whitespace().find(|name| fields.is_set(name)) {
             return bad(format!("`{name}` is not supported"));

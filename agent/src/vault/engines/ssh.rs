@@ -17,12 +17,12 @@ use symbolon_files::public_key::parse_ssh;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 
-use super::authority::{self, longest_lifetime, no_rsa};
-use super::settings::{self, Parameters, Settings, check_lifetimes, split};
-use super::{Engines, Mounted, now_s, own, unsupported_path, written};
+use super::authority::{self, KeySource, longest_lifetime};
+use super::settings::{self, Settings, check_lifetimes, split};
+use super::{Engines, Mounted, now_s, own, unsupported_path};
 use crate::backend::{Age, Key};
 use crate::fields::extend;
-use crate::vault::{Data, Error, NO_EXPORT, Reply, Result, Verb, bad, data};
+use crate::vault::{Data, Error, Reply, Result, Verb, bad, data, no_content};
 
 /// The path of the CA's public key.
 pub(super) const PUBLIC_KEY: [&str; 1] = ["public_key"];
@@ -86,13 +86,6 @@ impl Default for Role {
 }
 
 impl Settings for Role {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "name port admin_user key_bits",
-        unsupported:
-            "allowed_user_key_lengths allow_empty_principals allowed_domains_template default_extensions_template
-            default_critical_options_template cidr_list exclude_cidr_list",
-    };
-
     fn validate(&mut self) -> Result<()> {
         if self.key_type != "ca" {
             return bad("`key_type` must be ca: one-time passwords are not supported");
@@ -183,7 +176,7 @@ impl Role {
     /// The critical options and the extensions. Those that are asked for replace the role's defaults, except for critical
     /// options that it does not list as allowed: in Vault, callers can drop a forced command.
     fn options(&self, mut critical: Options, extensions: Options) -> Result<[Vec<(String, String)>; 2]> {
-        let lists = |allowed: &str, name: &str| split(allowed).any(|known| known == "*" || known == name);
+        let lists = |allowed: &str, name: &str| split(allowed).any(|known| known == name);
         let is_fixed = |name: &String| {
             self.default_critical_options.contains_key(name) && !lists(&self.allowed_critical_options, name)
         };
@@ -193,7 +186,9 @@ impl Role {
         {
             return bad(format!("critical options [{}] are not on allowed list", excerpt(name)));
         }
-        if let Some(name) = extensions.keys().find(|name| !lists(&self.allowed_extensions, name)) {
+        // As in Vault, this is the only place where a star stands for all.
+        let allows_all = self.allowed_extensions.trim() == "*";
+        if let Some(name) = extensions.keys().find(|name| !allows_all && !lists(&self.allowed_extensions, name)) {
             return bad(format!("extensions [{}] are not on allowed list", excerpt(name)));
         }
         check_critical(&critical)?;
@@ -228,7 +223,7 @@ pub(super) async fn dispatch(mounted: &Mounted<'_>, path: &[&str]) -> Result<Rep
         (_, ["roles", rest @ ..]) => {
             let mut reply = mounted.roles::<Role>(rest).await?;
             match (mounted.call.verb, &mut reply.data) {
-                (Verb::Write, _) => return written(reply.warnings),
+                (Verb::Write, _) => return no_content(),
                 (Verb::List, Data::Parsed(list)) => {
                     let names =
                         list.get("keys").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
@@ -272,43 +267,32 @@ pub(super) async fn public_key_file(engines: &Engines, mount: &Mount) -> Result<
 }
 
 async fn configure(mounted: &Mounted<'_>) -> Result<Reply> {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "generate_signing_key key_type key_bits key_ref public_key private_key",
-        unsupported: "managed_key_name managed_key_id",
-    };
-    let fields = &mounted.call.fields;
-    let warnings = PARAMETERS.check(fields)?;
-    if fields.is_set("private_key") || fields.is_set("public_key") {
-        return bad(format!("{NO_EXPORT}; then give its name as `key_ref`"));
-    }
     if mounted.mount.authority.is_some() {
         return bad("keys are already configured; delete them before reconfiguring");
     }
-    let key = match (mounted.text("key_ref")?, mounted.text("key_type")?, fields.integer("key_bits")?.unwrap_or(0)) {
-        (Some(name), ..) => mounted.existing_key(name).await?,
-        _ if fields.flag("generate_signing_key")? == Some(false) => return bad("missing key_ref"),
-        (_, None | Some("ed25519" | "ssh-ed25519"), _) => {
-            mounted.generate_key(KeySuite::Ed25519, ContentRule::default()).await?
-        }
-        (_, Some("ec" | "ecdsa-sha2-nistp256"), 0 | 256) => {
-            mounted.generate_key(KeySuite::EcdsaP256, ContentRule::default()).await?
-        }
-        (_, Some("rsa" | "ssh-rsa"), _) => return no_rsa("give its name as `key_ref`"),
-        _ => return bad("`key_type` is ssh-ed25519 or ecdsa-sha2-nistp256"),
+    let suite = match mounted.text("key_type")? {
+        None => None,
+        Some("ed25519" | "ssh-ed25519") => Some(KeySuite::Ed25519),
+        Some("ec" | "ecdsa-sha2-nistp256") => Some(KeySuite::EcdsaP256),
+        Some("rsa" | "ssh-rsa") => Some(KeySuite::Rsa),
+        Some(_) => return bad("`key_type` is ssh-ed25519 or ecdsa-sha2-nistp256"),
     };
+    let source = match (mounted.text("key_ref")?, mounted.call.fields.flag("generate_signing_key")?) {
+        (Some(name), _) => KeySource::Existing(name),
+        (None, Some(false)) => return bad("missing key_ref"),
+        (None, _) => KeySource::New { default: KeySuite::Ed25519, rule: ContentRule::default() },
+    };
+    let key = mounted.provide_key(source, suite, "give its name as `key_ref`").await?;
     let public_key = public_key(&key)?;
     mounted.bind(Some(&key)).await?;
+    let warnings = Vec::from_iter(mounted.backup_warning(&key).await);
     Ok(Reply { warnings, ..Reply::new(json!({"public_key": public_key, "key_name": key.name().as_str()})) })
 }
 
 async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Reply> {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "name public_key ttl valid_principals cert_type key_id critical_options extensions",
-        unsupported: "",
-    };
     let (name, role, caller): (_, Role, _) = mounted.use_role(role_name).await?;
-    let (fields, key) = (&mounted.call.fields, key_of(mounted.engines, &mounted.mount, age).await?);
-    let warnings = PARAMETERS.check(fields)?;
+    let fields = &mounted.call.fields;
+    let key = key_of(mounted.engines, &mounted.mount, age).await?;
     let unparsed =
         |problem: &dyn std::fmt::Display| Error::bad(format!("failed to parse public_key as SSH key: {problem}"));
     let text = Some(mounted.required("public_key")?).filter(|text| text.len() <= PUBLIC_KEY_BYTES);
@@ -327,7 +311,8 @@ async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Reply>
     let subject = if let Owner::Subject { subject, .. } = &caller { Some(subject.as_str()) } else { None };
     let [critical_options, extensions] =
         role.options(settings::map(fields, "critical_options")?, settings::map(fields, "extensions")?)?;
-    let (serial, now_s) = (OsRng.next_u64(), now_s());
+    let serial = OsRng.next_u64();
+    let now_s = now_s();
     let content = Content {
         key_id: role.key_id(
             mounted.text("key_id")?,
@@ -353,8 +338,7 @@ async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Reply>
         signature => signature.map_err(own)?,
     };
     let certificate = unsigned.signed(&signature).map_err(Error::bad)?;
-    let reply = json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())});
-    Ok(Reply { warnings, ..Reply::new(reply) })
+    data(json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())}))
 }
 
 fn sign_again<'a>(mounted: &'a Mounted<'a>, role: &'a str) -> futures::future::BoxFuture<'a, Result<Reply>> {
@@ -411,5 +395,7 @@ mod tests {
         role.allowed_critical_options = "force-command,verify-required".to_owned();
         assert_eq!(names(&role, "verify-required").unwrap(), ["verify-required"]);
         assert!(role.options(Options::new(), option("permit-pty")).is_err());
+        role.allowed_critical_options = "*".to_owned();
+        assert_eq!(names(&role, "force-command"), None);
     }
 }

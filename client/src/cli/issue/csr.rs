@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use symbolon_client::x509::names::check_name;
-use symbolon_client::x509::{Subject, request};
+use symbolon_client::x509::request::{self, Request};
 use symbolon_files::{input, text};
 use symbolon_protocol::error::ErrorCode;
 use x509_cert::Certificate;
@@ -17,10 +17,10 @@ use crate::cli::out::Done;
 const SUBJECT_BYTES: usize = 1024;
 
 /// Reads a CSR and checks its self-signature.
-pub(super) fn read_request(path: &Path) -> Done<Subject> {
+pub(super) fn read_request(path: &Path) -> Done<Request> {
     let blocks = read_der(path, "CERTIFICATE REQUEST", input::SMALL_BYTES)?;
     let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one certificate request is expected")) };
-    request::parse(der).map(|(subject, _)| subject).map_err(|problem| invalid(path, problem))
+    request::parse(der).map_err(|problem| invalid(path, problem))
 }
 
 /// Reads one certificate or a chain.

@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use symbolon_client::x509::names::{check_name, dns_name, is_well_formed, uri};
+use symbolon_client::x509::request::{CA_LIMITS, Request};
 use symbolon_client::x509::{
-    ClusterKey, Profile, Subject, Unsigned, Usage, check_issuer, check_name_constraints, crl_location,
+    ClusterKey, Profile, Subject, Unsigned, Usage, chain, check_issuer, check_name_constraints, crl_location,
 };
 use symbolon_client::{RsaScheme, VerifyingKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::EncodePem as _;
+use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::der::oid::db::rfc5280::ANY_EXTENDED_KEY_USAGE;
 use x509_cert::der::pem::LineEnding;
+use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 use x509_cert::name::Name;
@@ -64,8 +67,8 @@ pub(crate) struct Root {
 pub(crate) struct Issue {
     #[command(flatten)]
     common: Common,
-    /// Certificate signing request in PEM or DER; - is standard input. Only its key and names are used, and
-    /// --dns, --ip and --uri replace its alternative names
+    /// Certificate signing request in PEM or DER; - is standard input. Its key and names are used, and with --ca
+    /// its limits; --dns, --ip and --uri replace its alternative names
     #[arg(required_unless_present = "subject_key")]
     csr: Option<PathBuf>,
     /// The CA certificate of KEY, optionally with its chain
@@ -85,7 +88,7 @@ pub(crate) struct Issue {
     /// Also accept alternative names of the CSR that are not DNS names or IP addresses, such as email addresses and URIs
     #[arg(long)]
     all_names: bool,
-    /// Extended key usages [default: server,client; unrestricted for a CA]
+    /// Extended key usages [default: server,client; for a CA, those of the CSR or any]
     #[arg(long = "usage", value_name = "USAGE,...", value_delimiter = ',')]
     usages: Vec<Usage>,
     /// Issue the certificate of an intermediate CA
@@ -136,7 +139,8 @@ async fn issue(context: &Context, args: Issue) -> Done {
     let inputs: Vec<&Path> = args.csr.iter().chain([&args.issuer]).map(PathBuf::as_path).collect();
     let issuer = Issuer::new(context, &args.common, "x509", &inputs).await?;
     let certificates = read_certificates(&args.issuer)?;
-    let parent = parent(&issuer, &args, &certificates)?;
+    let own = parent(&issuer, &args, &certificates)?;
+    let parent = own.tbs_certificate();
 
     let parent_expiry_s = parent.validity().not_after.to_unix_duration().as_secs();
     let expiry_s = issuer.expiry_s(args.valid_for, if args.ca { INTERMEDIATE_VALIDITY } else { LEAF_VALIDITY })?;
@@ -145,19 +149,28 @@ async fn issue(context: &Context, args: Issue) -> Done {
         return usage(message, "shorten --valid-for, or renew the issuer's certificate");
     }
     let usages = &usages(context, &args, parent)?;
-    let subject = subject(&issuer, &args, !args.ca && usages.contains(&Usage::Server)).await?;
+    let request = args.csr.as_deref().map(read_request).transpose()?;
+    let mut extensions = requested_limits(&args, request.as_ref())?;
+    let subject = subject(&issuer, &args, request, !args.ca && usages.contains(&Usage::Server)).await?;
     if subject.name == *parent.subject() {
         return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
     }
-    if let Err(message) = check_name_constraints(&subject, parent, &certificates) {
+    if let Err(message) = check_name_constraints(&subject, args.ca, chain(own, &certificates)) {
         return usage(message, "verifiers would reject it: choose other names, or another issuer");
     }
     let constraints = BasicConstraints { ca: args.ca, path_len_constraint: args.ca.then_some(args.path_length) };
     let is_root = |one: &Certificate| one.tbs_certificate().subject() == one.tbs_certificate().issuer();
     let chain: Vec<&Certificate> = certificates.iter().filter(|one| args.chain && !is_root(one)).collect();
-    let extensions = crl_location(Vec::from_iter(args.crl_url.clone())).map_err(unencodable)?.into_iter().collect();
+    extensions.extend(crl_location(Vec::from_iter(args.crl_url.clone())).map_err(unencodable)?);
     let profile = Profile { subject, parent: Some(parent), constraints, usages, extensions };
     certify(&issuer, profile, expiry_s.min(parent_expiry_s), &chain).await
+}
+
+/// The limits that a CA asks for itself. `--usage` replaces its usages.
+fn requested_limits(args: &Issue, request: Option<&Request>) -> Done<Vec<Extension>> {
+    let Some((request, path)) = request.zip(args.csr.as_ref()).filter(|_| args.ca) else { return Ok(Vec::new()) };
+    let usages = args.usages.is_empty().then_some(ExtendedKeyUsage::OID);
+    request.select(&Vec::from_iter(CA_LIMITS.into_iter().chain(usages))).map_err(|problem| invalid(path, problem))
 }
 
 /// Finds the signing key's certificate among those of a file.
@@ -165,19 +178,19 @@ pub(super) fn own_certificate<'a>(
     issuer: &Issuer<'_>,
     path: &Path,
     certificates: &'a [Certificate],
-) -> Done<&'a TbsCertificate> {
+) -> Done<&'a Certificate> {
     let key = key_info(&issuer.public_key)?;
-    let own = certificates.iter().map(Certificate::tbs_certificate).filter(|one| *one.subject_public_key_info() == key);
-    own.max_by_key(|one| one.validity().not_after.to_unix_duration()).ok_or_else(|| {
+    let own = certificates.iter().filter(|one| *one.tbs_certificate().subject_public_key_info() == key);
+    own.max_by_key(|one| one.tbs_certificate().validity().not_after.to_unix_duration()).ok_or_else(|| {
         invalid(path, format!("it does not certify {}", versioned(&issuer.args.key, issuer.version)))
             .with_hint("name that key's own CA certificate; a rotated key needs a new one")
     })
 }
 
 /// The issuer's certificate, unless no verifier would accept the new one under it.
-fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a TbsCertificate> {
+fn parent<'a>(issuer: &Issuer<'_>, args: &Issue, certificates: &'a [Certificate]) -> Done<&'a Certificate> {
     let parent = own_certificate(issuer, &args.issuer, certificates)?;
-    check_issuer(parent, args.ca.then_some(Some(args.path_length)))
+    check_issuer(parent.tbs_certificate(), args.ca.then_some(Some(args.path_length)))
         .map_err(|problem| invalid(&args.issuer, problem))?;
     Ok(parent)
 }
@@ -202,9 +215,9 @@ fn usages(context: &Context, args: &Issue, parent: &TbsCertificate) -> Done<Vec<
     Ok(usages)
 }
 
-async fn subject(issuer: &Issuer<'_>, args: &Issue, is_server: bool) -> Done<Subject> {
-    let mut subject = match (&args.csr, &args.subject_key) {
-        (Some(path), _) => read_request(path)?,
+async fn subject(issuer: &Issuer<'_>, args: &Issue, request: Option<Request>, is_server: bool) -> Done<Subject> {
+    let mut subject = match (request, &args.subject_key) {
+        (Some(request), _) => request.subject,
         (None, Some(name)) => {
             let key = issuer.client.show_key(name).await?;
             crate::cli::keys::check_signs(&key)?;

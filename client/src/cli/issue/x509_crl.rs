@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ArgGroup;
-use symbolon_client::x509::crl;
+use symbolon_client::KeyOrigin;
+use symbolon_client::x509::check_crl_issuer;
+use symbolon_client::x509::crl::{self, Serial};
 use symbolon_files::is_stdio;
 use symbolon_protocol::limits::MESSAGE_BYTES;
 use x509_cert::crl::{CertificateList, RevokedCert};
@@ -15,7 +17,7 @@ use x509_cert::der::oid::db::rfc5280::{ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{self, Decode as _, Encode as _, EncodePem as _, Tag, Tagged as _};
 use x509_cert::ext::ToExtension as _;
-use x509_cert::ext::pkix::{CrlNumber, CrlReason, KeyUsage};
+use x509_cert::ext::pkix::{CrlNumber, CrlReason};
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::Validity;
 use x509_cert::{TbsCertificate, Version};
@@ -47,8 +49,8 @@ pub(crate) struct Args {
     #[arg(long = "revoke", value_name = "FILE", group = "revoked")]
     certificates: Vec<PathBuf>,
     /// Revoke by serial number, in hexadecimal
-    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = crl::serial, group = "revoked")]
-    serials: Vec<SerialNumber>,
+    #[arg(long = "serial", value_name = "HEX,...", value_delimiter = ',', value_parser = Serial::parse, group = "revoked")]
+    serials: Vec<Serial>,
     /// Revocation reason [default: not stated]
     #[arg(long, requires = "revoked")]
     reason: Option<Reason>,
@@ -88,10 +90,12 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         key_info(key)
             .is_ok_and(|key| certificates.iter().any(|one| *one.tbs_certificate().subject_public_key_info() == key))
     });
-    let authority = own_certificate(&issuer, &args.issuer, &certificates)?;
-    let usage = authority.get_extension::<KeyUsage>().map_err(|error| invalid(&args.issuer, error))?;
-    if usage.is_some_and(|(_, usage)| !usage.crl_sign()) {
-        return Err(invalid(&args.issuer, "its key usage lacks cRLSign, so no verifier would accept the list"));
+    let authority = own_certificate(&issuer, &args.issuer, &certificates)?.tbs_certificate();
+    check_crl_issuer(authority).map_err(|problem| invalid(&args.issuer, problem))?;
+    let is_imported = issuer.key.view.id.origin_of(issuer.version) == KeyOrigin::Imported;
+    for serial in &args.serials {
+        let warning = serial.check(is_imported).map_err(|problem| invalid("--serial", problem))?;
+        warning.iter().for_each(|warning| context.out.warn(warning));
     }
     let previous = args.previous.as_deref().map(|path| read_previous(&issuer, authority, path)).transpose()?;
     let (number, mut entries) = previous.unwrap_or((1, Vec::new()));
@@ -100,8 +104,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let reason = args.reason.map(|reason| (false, &reason.code()).to_extension(name, &[]).map(|one| vec![one]));
     let crl_entry_extensions = reason.transpose().map_err(unencodable)?;
     let mut listed: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.serial_number.as_bytes().to_vec()).collect();
-    let from_files = args.certificates.iter().map(|path| serial_of(&issuer, path));
-    for serial_number in from_files.chain(args.serials.iter().cloned().map(Ok)) {
+    let from_files = args.certificates.iter().map(|path| serial_of(&issuer, authority, path));
+    for serial_number in from_files.chain(args.serials.iter().map(|serial| Ok(serial.number().clone()))) {
         let (serial_number, crl_entry_extensions) = (serial_number?, crl_entry_extensions.clone());
         if listed.insert(serial_number.as_bytes().to_vec()) {
             entries.push(RevokedCert { serial_number, revocation_date: this_update, crl_entry_extensions });
@@ -172,8 +176,10 @@ fn read_previous(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -
     Ok((next, list.tbs_cert_list.revoked_certificates.unwrap_or_default()))
 }
 
-fn serial_of(issuer: &Issuer<'_>, path: &Path) -> Done<SerialNumber> {
+fn serial_of(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Done<SerialNumber> {
     let first = read_certificates(path)?.into_iter().next();
     let own = first.filter(|one| cluster_key(issuer).has_issued(one));
-    Ok(own.ok_or_else(|| invalid(path, "this CA did not issue it"))?.tbs_certificate().serial_number().clone())
+    let own = own.ok_or_else(|| invalid(path, "this CA did not issue it"))?;
+    crl::check_covers(authority, own.tbs_certificate()).map_err(|problem| invalid(path, problem))?;
+    Ok(own.tbs_certificate().serial_number().clone())
 }

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use symbolon_client::mounts::Mount;
-use symbolon_client::x509::{ClusterKey, authority_key_id, check_issuer, crl_location, names};
+use symbolon_client::x509::{ClusterKey, authority_key_id, chain, check_issuer, crl_location, names};
 use symbolon_client::{Name, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
+use x509_cert::der::asn1::Ia5String;
 use x509_cert::der::oid::db::rfc5280::ID_AD_CA_ISSUERS;
 use x509_cert::der::referenced::OwnedToRef as _;
 use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{AccessDescription, AuthorityInfoAccessSyntax};
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::{Certificate, TbsCertificate};
 
 use crate::backend::{Age, Key};
-use crate::vault::engines::settings::{Parameters, Settings};
+use crate::vault::engines::settings::Settings;
 use crate::vault::engines::{Engines, Labels, named};
 use crate::vault::{Error, Result, bad};
 
@@ -34,18 +36,22 @@ pub(super) struct Urls {
 }
 
 impl Settings for Urls {
-    const PARAMETERS: Parameters =
-        Parameters { accepted: "", unsupported: "ocsp_servers enable_templating delta_crl_distribution_points" };
-
     fn validate(&mut self) -> Result<()> {
         self.extensions().map(drop)
+    }
+
+    fn check_new(&self) -> Result<()> {
+        let mut urls = self.issuing_certificates.iter().chain(&self.crl_distribution_points);
+        urls.try_for_each(|url| names::uri(url).map(drop).map_err(Error::bad))
     }
 }
 
 impl Urls {
     pub(super) fn extensions(&self) -> Result<Vec<Extension>> {
-        let parse =
-            |urls: &[String]| urls.iter().map(|url| names::uri(url).map_err(Error::bad)).collect::<Result<Vec<_>>>();
+        let name = |url: &String| Ia5String::new(url).map(GeneralName::UniformResourceIdentifier);
+        let parse = |urls: &[String]| {
+            urls.iter().map(|url| name(url).or_else(|_| bad("a URI in ASCII is expected"))).collect::<Result<Vec<_>>>()
+        };
         let describe = |access_location| AccessDescription { access_method: ID_AD_CA_ISSUERS, access_location };
         let access = AuthorityInfoAccessSyntax(parse(&self.issuing_certificates)?.into_iter().map(describe).collect());
         let access = (!access.0.is_empty()).then(|| (false, &access).to_extension(&Default::default(), &[]));
@@ -68,11 +74,6 @@ impl Default for CrlSettings {
 }
 
 impl Settings for CrlSettings {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "auto_rebuild auto_rebuild_grace_period delta_rebuild_interval ocsp_disable ocsp_expiry",
-        unsupported: "disable enable_delta cross_cluster_revocation unified_crl unified_crl_on_existing_paths",
-    };
-
     fn validate(&mut self) -> Result<()> {
         if !(2..=366 * 86_400).contains(&self.expiry) {
             return bad("`expiry` is 2 seconds to 366 days");
@@ -147,13 +148,7 @@ impl Issuer {
         };
         check_issuer(own.tbs_certificate(), None)
             .map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
-        let above = |below: &&Certificate| {
-            let below = below.tbs_certificate();
-            given
-                .iter()
-                .find(|one| one.tbs_certificate().subject() == below.issuer() && below.issuer() != below.subject())
-        };
-        let chain = Vec::from_iter(std::iter::successors(Some(own), above).take(given.len()).cloned());
+        let chain = Vec::from_iter(chain(own, given).into_iter().cloned());
         Ok(Self {
             version,
             public_key,
@@ -216,4 +211,18 @@ pub(super) fn pem(label: &str, der: Vec<u8>) -> String {
 
 pub(super) fn unencodable(error: impl std::fmt::Display) -> Error {
     Error::bad(format!("the document cannot be encoded: {error}"))
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::fields::Fields;
+
+    #[test]
+    fn a_stored_url_that_is_now_refused_keeps_the_mount_working() {
+        let settings = br#"{"crl_distribution_points": ["http://ca.test/{crl}"]}"#;
+        assert_eq!(Urls::parse(settings).unwrap().extensions().unwrap().len(), 1);
+        assert!(Urls::default().updated(&Fields::parse(settings).unwrap()).is_err());
+    }
 }

@@ -1,8 +1,10 @@
 //! Vault's PKI engine. A mount has one issuer, and keeps no record of the certificates that it issues.
 
 mod certificates;
+mod issuance;
 mod issuer;
 mod leaf_key;
+mod request;
 mod revocation;
 mod role;
 mod setup;
@@ -82,20 +84,26 @@ impl Published {
     }
 }
 
+/// A path without the name of the mount's one issuer. The parameter table and the handler are both chosen by this.
+pub(super) fn usual_path<'a>(path: &'a [&'a str]) -> &'a [&'a str] {
+    match path.strip_prefix(&["issuer", "default"]).filter(|_| Published::at(path).is_none()).unwrap_or(path) {
+        ["sign-intermediate"] => &["root", "sign-intermediate"],
+        usual => usual,
+    }
+}
+
 pub(super) async fn dispatch(mounted: &Mounted<'_>, path: &[&str]) -> Result<Reply> {
     use Verb::{Delete, List, Read, Write};
     if let Some(published) = Published::at(path).filter(|_| mounted.call.verb == Read) {
         return published.send(mounted.engines, &mounted.mount).await;
     }
-    match (mounted.call.verb, path.strip_prefix(&["issuer", "default"]).unwrap_or(path)) {
+    match (mounted.call.verb, path) {
         (Write, ["issue", role]) => certificates::issue(mounted, role).await,
         (Write, ["sign", role]) => certificates::sign(mounted, role).await,
         (Write, ["sign-verbatim", role @ ..]) if role.len() <= 1 => {
             certificates::sign_verbatim(mounted, role.first().copied()).await
         }
-        (Write, ["root", "sign-intermediate"] | ["sign-intermediate"]) => {
-            certificates::sign_intermediate(mounted).await
-        }
+        (Write, ["root", "sign-intermediate"]) => certificates::sign_intermediate(mounted).await,
         (_, ["roles", rest @ ..]) => mounted.roles::<Role>(rest).await,
         (Write, ["revoke"]) => revocation::revoke(mounted).await,
         (Write, ["tidy"]) => revocation::tidy(mounted).await,

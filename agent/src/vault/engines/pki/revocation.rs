@@ -7,21 +7,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::json;
 use symbolon_client::mounts::Mount;
-use symbolon_client::x509::{crl, time};
+use symbolon_client::x509::crl::{self, Serial};
+use symbolon_client::x509::{check_crl_issuer, time};
 use symbolon_client::{Name, RsaScheme, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::date::rfc3339;
+use symbolon_protocol::limits::LABELS;
 use x509_cert::crl::RevokedCert;
 use x509_cert::der::{AnyRef, Encode as _, Tag};
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::Validity;
 
-use super::certificates::serial_text;
+use super::issuance::serial_text;
 use super::issuer::{self, Issuer, unencodable};
 use crate::backend::{Age, Cache};
 use crate::vault::engines::authority::{self, entries, longest_lifetime};
 use crate::vault::engines::setback::Setback;
-use crate::vault::engines::settings::Parameters;
 use crate::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
 use crate::vault::{Error, Reply, Result, bad, data, listing};
 
@@ -34,15 +35,20 @@ const BACKDATE_S: u64 = 60;
 #[derive(Clone, Copy)]
 struct Revocation {
     revoked_s: u64,
-    /// The certificate has expired by then.
-    expiry_s: u64,
+    /// When the certificate expires, if that is known.
+    expiry_s: Option<u64>,
 }
 
 impl Revocation {
     /// A label that cannot be read still revokes.
     fn parse(value: &str) -> Self {
         let mut times = value.split(' ').map(|number| number.parse().ok().filter(|seconds| time(*seconds).is_ok()));
-        Self { revoked_s: times.next().flatten().unwrap_or(0), expiry_s: times.next().flatten().unwrap_or(u64::MAX) }
+        Self { revoked_s: times.next().flatten().unwrap_or(0), expiry_s: times.next().flatten() }
+    }
+
+    fn encode(self) -> String {
+        let Self { revoked_s, expiry_s } = self;
+        expiry_s.map_or_else(|| revoked_s.to_string(), |expiry_s| format!("{revoked_s} {expiry_s}"))
     }
 }
 
@@ -155,29 +161,55 @@ fn with_colons(serial: &str) -> String {
     if serial.split('-').all(|byte| byte.len() == 2) { serial.replace('-', ":") } else { serial.to_owned() }
 }
 
-pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
-    let warnings = Parameters { accepted: "serial_number certificate", unsupported: "" }.check(&mounted.call.fields)?;
-    let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
-    let (serial, expiry_s) = match (mounted.text("serial_number")?, mounted.text("certificate")?) {
-        // The issuer's certificate may be renewed, but not one that was issued under it.
-        (Some(serial), None) => (crl::serial(&with_colons(serial)).map_err(Error::bad)?, issuer.expiry_s()),
-        (None, Some(text)) => {
-            let first = issuer::certificates(text)?.into_iter().next().filter(|one| issuer.public_key.has_issued(one));
-            let own = first.ok_or_else(|| Error::bad("this mount's issuer did not sign the certificate"))?;
-            let own = own.tbs_certificate();
-            (own.serial_number().clone(), own.validity().not_after.to_unix_duration().as_secs())
+/// The certificate that a call names.
+struct Target {
+    serial: SerialNumber,
+    /// Unknown for a serial number. The CA's certificate is no bound: an earlier one may have lasted longer.
+    expiry_s: Option<u64>,
+    warning: Option<String>,
+}
+
+impl Target {
+    fn of(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Self> {
+        match (mounted.text("serial_number")?, mounted.text("certificate")?) {
+            (Some(text), None) => {
+                let serial = Serial::parse(&with_colons(text)).map_err(Error::bad)?;
+                let warning = serial.check(issuer.key.is_imported(issuer.version)).map_err(Error::bad)?;
+                Ok(Self { serial: serial.number().clone(), expiry_s: None, warning })
+            }
+            (None, Some(text)) => {
+                let first =
+                    issuer::certificates(text)?.into_iter().next().filter(|one| issuer.public_key.has_issued(one));
+                let own = first.ok_or_else(|| Error::bad("this mount's issuer did not sign the certificate"))?;
+                let own = own.tbs_certificate();
+                crl::check_covers(&issuer.certificate, own).map_err(Error::bad)?;
+                let expiry_s = Some(own.validity().not_after.to_unix_duration().as_secs());
+                Ok(Self { serial: own.serial_number().clone(), expiry_s, warning: None })
+            }
+            _ => bad("The serial number or certificate to revoke must be provided, and not both."),
         }
-        _ => return bad("The serial number or certificate to revoke must be provided, and not both."),
-    };
+    }
+}
+
+pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
+    let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
+    let Target { serial, expiry_s, warning } = Target::of(mounted, &issuer)?;
+    check_crl_issuer(&issuer.certificate)
+        .map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
     if serial == *issuer.certificate.serial_number() && issuer.certificate.issuer() == issuer.certificate.subject() {
         return bad("a root cannot revoke its own certificate");
     }
     let entry = format!("{:02x}", serial.as_bytes().last().map_or(0, |byte| byte % ENTRIES));
-    let (entry, label) = (named(&prefix(&mounted.mount), &entry)?, hex::encode(serial.as_bytes()));
+    let entry = named(&prefix(&mounted.mount), &entry)?;
+    let label = hex::encode(serial.as_bytes());
     let stored = mounted.call.backend.client().by_majority().catalog_entry(&entry).await?;
-    let earlier = stored.as_ref().and_then(|entry| entry.labels.get(&label)).map(|value| Revocation::parse(value));
-    let Revocation { revoked_s, expiry_s } = earlier.unwrap_or(Revocation { revoked_s: now_s(), expiry_s });
-    mounted.label(&entry, [(label, Some(format!("{revoked_s} {expiry_s}")))]).await?;
+    let stored = stored.map(|entry| entry.labels).unwrap_or_default();
+    let revoked_s = match stored.get(&label) {
+        Some(earlier) => Revocation::parse(earlier).revoked_s,
+        None if stored.len() < LABELS => now_s(),
+        None => return bad(format!("`{entry}` has its limit of {LABELS} revocations: `tidy` removes expired ones")),
+    };
+    mounted.label(&entry, [(label, Some(Revocation { revoked_s, expiry_s }.encode()))]).await?;
     if let Err(error) = mounted.engines.pki.lists.current(mounted.engines, &mounted.mount, &issuer, Age::Fresh).await {
         return Err(Error::new(
             error.status,
@@ -186,7 +218,7 @@ pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
     }
     let reply =
         json!({"revocation_time": revoked_s, "revocation_time_rfc3339": rfc3339(revoked_s * 1000), "state": "revoked"});
-    Ok(Reply { warnings, ..Reply::new(reply) })
+    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::new(reply) })
 }
 
 pub(super) async fn list(mounted: &Mounted<'_>) -> Result<Reply> {
@@ -208,17 +240,15 @@ pub(super) async fn rotate(mounted: &Mounted<'_>) -> Result<Reply> {
 pub(super) async fn tidy(mounted: &Mounted<'_>) -> Result<Reply> {
     const SAFETY_BUFFER_S: u64 = 72 * 3600;
     let fields = &mounted.call.fields;
-    let warnings =
-        Parameters { accepted: "tidy_revoked_certs tidy_cert_store safety_buffer", unsupported: "" }.check(fields)?;
     mounted.call.backend.authorise("set key policy", &format!("{}00", prefix(&mounted.mount))).await?;
-    let (before_s, mut removed) =
-        (now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S)), 0);
-    if fields.flag("tidy_revoked_certs")? == Some(true) {
+    let before_s = now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S));
+    let mut removed = 0;
+    if [fields.flag("tidy_revoked_certs")?, fields.flag("tidy_revocation_list")?].contains(&Some(true)) {
         for (entry, mut labels) in entries(mounted.call.backend, &prefix(&mounted.mount)).await? {
-            labels.retain(|_, value| Revocation::parse(value).expiry_s < before_s);
+            labels.retain(|_, value| Revocation::parse(value).expiry_s.is_some_and(|expiry_s| expiry_s < before_s));
             removed += labels.len();
             mounted.label(&entry, labels.into_keys().map(|label| (label, None))).await?;
         }
     }
-    Ok(Reply { warnings, ..Reply::new(json!({"revoked_cert_deleted_count": removed})) })
+    data(json!({"revoked_cert_deleted_count": removed}))
 }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use symbolon_client::x509::names::{self, check_name, describe};
+use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_files::escape::excerpt;
 use x509_cert::der::flagset::FlagSet;
 use x509_cert::der::oid::db::rfc5280;
@@ -14,7 +15,8 @@ use x509_cert::name::Name;
 
 use super::issuer::unencodable;
 use super::leaf_key::KeyType;
-use crate::vault::engines::settings::{Parameters, Settings, check_lifetimes, matches};
+use crate::backend::Key;
+use crate::vault::engines::settings::{Settings, check_lifetimes, matches};
 use crate::vault::{Error, Result, bad};
 
 #[derive(Serialize, Deserialize)]
@@ -40,6 +42,7 @@ pub(super) struct Role {
     pub(super) use_csr_sans: bool,
     key_type: String,
     key_bits: u32,
+    pub(super) signature_bits: u32,
     pub(super) key_usage: Vec<String>,
     ext_key_usage: Vec<String>,
     server_flag: bool,
@@ -79,6 +82,7 @@ impl Default for Role {
             use_csr_sans: true,
             key_type: "rsa".to_owned(),
             key_bits: 0,
+            signature_bits: 0,
             key_usage: ["DigitalSignature", "KeyAgreement", "KeyEncipherment"].map(str::to_owned).into(),
             ext_key_usage: Vec::new(),
             server_flag: true,
@@ -99,12 +103,6 @@ impl Default for Role {
 }
 
 impl Settings for Role {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "name backend basic_constraints_valid_for_non_ca no_store_metadata signature_bits serial_number_source",
-        unsupported: "allowed_domains_template allowed_uri_sans_template allowed_other_sans allowed_serial_numbers allowed_user_ids
-            allow_token_displayname ext_key_usage_oids generate_lease not_after policy_identifiers use_pss",
-    };
-
     fn validate(&mut self) -> Result<()> {
         self.key_bits = self.key_type()?.map_or(0, KeyType::bits);
         self.no_store = true;
@@ -116,6 +114,7 @@ impl Settings for Role {
         {
             return bad("`cn_validations` is disabled, or lists email and hostname");
         }
+        self.scheme()?;
         self.usages()?;
         self.subject("")?;
         check_lifetimes(self.ttl, self.max_ttl)
@@ -126,6 +125,23 @@ impl Role {
     /// None for any type.
     pub(super) fn key_type(&self) -> Result<Option<KeyType>> {
         (self.key_type != "any").then(|| KeyType::parse(&self.key_type, self.key_bits.into())).transpose()
+    }
+
+    /// How an RSA key signs. Other keys have only one hash.
+    pub(super) fn scheme(&self) -> Result<RsaScheme> {
+        match self.signature_bits {
+            0 | 256 => Ok(RsaScheme::Pkcs1Sha256),
+            384 => Ok(RsaScheme::Pkcs1Sha384),
+            512 => Ok(RsaScheme::Pkcs1Sha512),
+            _ => bad("`signature_bits` is 256, 384 or 512"),
+        }
+    }
+
+    /// Warns if a CA's key cannot use the longer hash that is asked for.
+    pub(super) fn hash_warning(&self, key: &Key) -> Option<String> {
+        let suite = key.suite();
+        (self.signature_bits > 256 && suite != KeySuite::Rsa)
+            .then(|| format!("`signature_bits` was not used: it applies to RSA, and the CA's key is {suite}"))
     }
 
     /// The role's attributes, and a common name unless that is empty.
@@ -256,7 +272,7 @@ mod tests {
 
     fn role(settings: &str) -> Role {
         let body = format!(r#"{{"allowed_domains": "example.org,*-db.test", "allow_localhost": false{settings}}}"#);
-        Role::default().with(&Fields::parse(body.as_bytes()).unwrap()).unwrap().0
+        Role::default().updated(&Fields::parse(body.as_bytes()).unwrap()).unwrap()
     }
 
     #[test]

@@ -1,18 +1,22 @@
 //! Gives a mount its issuer. The certificate is stored first and the key bound last, so a call that is cut off changes no issuer.
 
 use serde_json::json;
-use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, request, time};
+use symbolon_client::x509::names::is_same_name;
+use symbolon_client::x509::request::{self, CA_LIMITS};
+use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, time};
 use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
+use x509_cert::TbsCertificate;
 use x509_cert::der::Encode as _;
 use x509_cert::ext::pkix::BasicConstraints;
 use x509_cert::time::Validity;
 
-use super::certificates::{CA_PARAMETERS, Format, ca_role, given_names, path_length, serial_text};
+use super::issuance::{Format, serial_text};
 use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
+use super::request::{ca_role, given_names, path_length};
 use crate::backend::{Age, Key};
-use crate::vault::engines::authority::{self, longest_lifetime, no_rsa};
-use crate::vault::engines::settings::{Parameters, Settings};
+use crate::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
+use crate::vault::engines::settings::Settings;
 use crate::vault::engines::{Mounted, now_s};
 use crate::vault::{Error, Reply, Result, Verb, bad, data};
 
@@ -31,22 +35,31 @@ fn any_name(authority: bool, validity_s: u64) -> ContentRule {
 }
 
 /// The key that a `generate` call asks for, and its current public key.
-async fn provide_key(mounted: &Mounted<'_>, kind: &str, rule: ContentRule) -> Result<(Key, ClusterKey)> {
-    let key = match (kind, mounted.text("key_type")?, mounted.call.fields.integer("key_bits")?.unwrap_or(0)) {
-        ("existing", ..) => mounted.existing_key(mounted.required("key_ref")?).await?,
-        ("internal", None, _) | ("internal", Some("ec"), 0 | 256) => {
-            mounted.generate_key(KeySuite::EcdsaP256, rule).await?
-        }
-        ("internal", Some("ed25519"), _) => mounted.generate_key(KeySuite::Ed25519, rule).await?,
-        ("internal", Some("rsa"), _) => {
-            return no_rsa("use generate/existing with its name as `key_ref`; or set `key_type` to ec");
-        }
-        ("internal", ..) => return bad("a CA's `key_type` is ec with 256 `key_bits`, or ed25519"),
+async fn provide_key(
+    mounted: &Mounted<'_>,
+    kind: &str,
+    rule: ContentRule,
+    scheme: RsaScheme,
+) -> Result<(Key, ClusterKey)> {
+    let suite = match mounted.text("key_type")? {
+        None => None,
+        Some("ec") => Some(KeySuite::EcdsaP256),
+        Some("ed25519") => Some(KeySuite::Ed25519),
+        Some("rsa") => Some(KeySuite::Rsa),
+        Some(_) => return bad("a CA's `key_type` is ec, ed25519 or rsa"),
+    };
+    let source = match (kind, mounted.text("key_ref")?) {
+        ("existing", _) => KeySource::Existing(mounted.required("key_ref")?),
+        ("internal", None | Some("default")) => KeySource::New { default: KeySuite::EcdsaP256, rule },
+        ("internal", Some(_)) => return bad("generate/internal makes a new key: for `key_ref`, use generate/existing"),
         _ => return bad("the key is internal or existing"),
     };
+    let key = mounted
+        .provide_key(source, suite, "use generate/existing with its name as `key_ref`; or set `key_type` to ec")
+        .await?;
     let public_key =
         key.verifying_key(key.current).ok_or_else(|| Error::new(503, "the key has no certificate yet"))?.clone();
-    Ok((key, ClusterKey(public_key, RsaScheme::default())))
+    Ok((key, ClusterKey(public_key, scheme)))
 }
 
 /// Another key would no longer sign the revocation list for the certificates of the present one.
@@ -63,25 +76,60 @@ async fn store(mounted: &Mounted<'_>, key: &Key, chain: String) -> Result<()> {
     mounted.label(&entry_name(&mounted.mount)?, [(format!("{CHAIN}{}", key.name()), Some(chain))]).await
 }
 
+/// Warns of what a key's new certificate no longer does.
+fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<String> {
+    let limits = |certificate: &TbsCertificate| {
+        let extensions = certificate.extensions().into_iter().flatten();
+        Vec::from_iter(extensions.filter(|one| CA_LIMITS.contains(&one.extn_id)).map(|one| one.extn_id))
+    };
+    let mut warnings = Vec::new();
+    if earlier.subject_public_key_info() != new.subject_public_key_info() {
+        warnings.push(
+            "the revocation list no longer covers the certificates of the key's earlier version: reissue them"
+                .to_owned(),
+        );
+    } else if !is_same_name(earlier.subject(), new.subject()) {
+        warnings.push(format!(
+            "the CA's name was `{}`, so the revocation list no longer covers its earlier certificates: renew it under that name, or reissue them",
+            earlier.subject()
+        ));
+    }
+    if !limits(earlier).iter().all(|limit| limits(new).contains(limit)) {
+        warnings.push("the CA's earlier certificate has name or policy constraints that the new one lacks".to_owned());
+    }
+    warnings
+}
+
 /// Stores an issuer's certificates and binds its key. Then drops the certificates of keys that the mount had before.
-async fn commit(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<()> {
+/// Returns warnings.
+async fn commit(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Vec<String>> {
     let labels = issuer::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    let earlier =
+        labels.get(&format!("{CHAIN}{}", issuer.key.name())).and_then(|chain| issuer::certificates(chain).ok());
+    let earlier = earlier.iter().flatten().next();
+    let mut warnings =
+        earlier.map_or_else(Vec::new, |one| renewal_warnings(one.tbs_certificate(), &issuer.certificate));
     store(mounted, &issuer.key, issuer.chain_pem.join("\n")).await?;
     mounted.bind(Some(&issuer.key)).await?;
+    warnings.extend(mounted.backup_warning(&issuer.key).await);
     let is_stale = |label: &&String| label.strip_prefix(CHAIN).is_some_and(|key| key != issuer.key.name().as_str());
     let stale = Vec::from_iter(labels.keys().filter(is_stale).map(|label| (label.clone(), None)));
     // They are unused, and the next issuer tries again.
     let _ = mounted.label(&entry_name(&mounted.mount)?, stale).await;
-    Ok(())
+    Ok(warnings)
 }
 
 pub(super) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<Reply> {
-    let (mut warnings, format, role) =
-        (CA_PARAMETERS.check(&mounted.call.fields)?, Format::of(mounted)?, ca_role(mounted)?);
+    let format = Format::of(mounted)?;
+    let role = ca_role(mounted)?;
+    let scheme = role.scheme()?;
+    let mut warnings = Vec::new();
     check_free(mounted, mounted.text("key_ref")?.filter(|_| kind == "existing"))?;
-    let (name, alternative_names) = (role.subject(mounted.required("common_name")?)?, given_names(mounted)?);
+    let name = role.subject(mounted.required("common_name")?)?;
+    let alternative_names = given_names(mounted)?;
     let constraints = BasicConstraints { ca: true, path_len_constraint: path_length(mounted)? };
-    let (asked, now_s) = (mounted.seconds("ttl")?, now_s());
+    let asked = mounted.seconds("ttl")?;
+    let now_s = now_s();
     let (ttl, max_ttl) = mounted.lifetime(asked, (0, 0));
     if asked.is_some_and(|asked| asked > max_ttl) {
         warnings.push(format!("the TTL is longer than the mount's max_lease_ttl of {max_ttl}s, which is being used"));
@@ -89,18 +137,19 @@ pub(super) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<R
     let end = |ttl: u64| time(now_s.saturating_add(ttl)).map_err(unencodable);
     end(ttl)?;
     let (key, public_key) =
-        provide_key(mounted, kind, any_name(true, ttl.saturating_add(role.not_before_duration))).await?;
+        provide_key(mounted, kind, any_name(true, ttl.saturating_add(role.not_before_duration)), scheme).await?;
+    warnings.extend(role.hash_warning(&key));
     let ttl = if asked.is_some() { ttl } else { ttl.min(longest_lifetime(&key, role.not_before_duration)) };
     let validity = Validity::new(time(now_s.saturating_sub(role.not_before_duration)).map_err(unencodable)?, end(ttl)?);
     let subject = Subject { name, key: public_key.info().map_err(unencodable)?, alternative_names };
     let profile = Profile { subject, parent: None, constraints, usages: &[], extensions: Vec::new() };
     let unsigned = Unsigned::new(profile, validity, public_key).map_err(unencodable)?;
-    let signature =
-        authority::sign(mounted.call.backend, (&key, key.current), RsaScheme::default(), &unsigned.payload).await?;
+    let signature = authority::sign(mounted.call.backend, (&key, key.current), scheme, &unsigned.payload).await?;
     let serial = serial_text(&unsigned.serial);
     let issuer = Issuer::new(key, &[unsigned.signed(&signature).map_err(unencodable)?], &Default::default())?;
-    commit(mounted, &issuer).await?;
-    let (certificate, key) = (format.encode("CERTIFICATE", issuer.der()?), issuer.key.name().as_str());
+    warnings.extend(commit(mounted, &issuer).await?);
+    let certificate = format.encode("CERTIFICATE", issuer.der()?);
+    let key = issuer.key.name().as_str();
     let reply = json!({
         "certificate": certificate, "issuing_ca": certificate, "serial_number": serial, "expiration": issuer.expiry_s(),
         "issuer_id": "default", "issuer_name": "", "key_id": key, "key_name": key,
@@ -109,28 +158,28 @@ pub(super) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<R
 }
 
 pub(super) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Result<Reply> {
-    let (warnings, format) = (CA_PARAMETERS.check(&mounted.call.fields)?, Format::of(mounted)?);
+    let format = Format::of(mounted)?;
+    let role = ca_role(mounted)?;
+    let scheme = role.scheme()?;
     check_free(mounted, mounted.text("key_ref")?.filter(|_| kind == "existing"))?;
-    let name = ca_role(mounted)?.subject(mounted.text("common_name")?.unwrap_or_default())?;
+    let name = role.subject(mounted.text("common_name")?.unwrap_or_default())?;
     let names = Some(given_names(mounted)?).filter(|names| !names.is_empty());
-    let (key, public_key) = provide_key(mounted, kind, any_name(false, INTERMEDIATE_VALIDITY)).await?;
+    let (key, public_key) = provide_key(mounted, kind, any_name(false, INTERMEDIATE_VALIDITY), scheme).await?;
     let info = request::unsigned(&public_key, name, names, true).map_err(unencodable)?;
     let payload = info.to_der().map_err(unencodable)?;
-    let signature = authority::sign(mounted.call.backend, (&key, key.current), RsaScheme::default(), &payload).await?;
+    let signature = authority::sign(mounted.call.backend, (&key, key.current), scheme, &payload).await?;
     let der = request::signed(&public_key, info, &signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
     if mounted.mount.authority.is_none() {
         store(mounted, &key, String::new()).await?;
     }
     Ok(Reply {
-        warnings,
+        warnings: Vec::from_iter(role.hash_warning(&key)),
         ..Reply::new(json!({"csr": format.encode("CERTIFICATE REQUEST", der), "key_id": key.name().as_str()}))
     })
 }
 
 /// Takes the certificate in a parameter for the key that `key_ref` names, or else for one that the mount knows.
 pub(super) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Reply> {
-    let warnings =
-        Parameters { accepted: "certificate pem_bundle key_ref", unsupported: "" }.check(&mounted.call.fields)?;
     let given = issuer::certificates(mounted.required(parameter)?)?;
     let labels = issuer::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
     let candidates = match mounted.text("key_ref")?.or(mounted.mount.authority.as_ref().map(|key| key.as_str())) {
@@ -149,7 +198,7 @@ pub(super) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Re
     if issuer.expiry_s() <= now_s() {
         return bad("the certificate has expired");
     }
-    commit(mounted, &issuer).await?;
+    let warnings = commit(mounted, &issuer).await?;
     let reply = json!({"imported_issuers": ["default"], "imported_keys": null, "mapping": {"default": issuer.key.name().as_str()}});
     Ok(Reply { warnings, ..Reply::new(reply) })
 }
@@ -163,7 +212,7 @@ pub(super) async fn configure<S: Settings>(mounted: &Mounted<'_>, label: &str) -
     if mounted.call.verb == Verb::Read {
         return data(stored?.shown());
     }
-    let (changed, warnings) = stored.unwrap_or_default().with(&mounted.call.fields)?;
-    mounted.label(&entry, [(label.to_owned(), Some(json!(changed).to_string()))]).await?;
-    Ok(Reply { warnings, ..Reply::new(changed.shown()) })
+    let changed = stored.unwrap_or_default().updated(&mounted.call.fields)?;
+    mounted.label(&entry, [(label.to_owned(), Some(label_text(label, &json!(changed))?))]).await?;
+    data(changed.shown())
 }
