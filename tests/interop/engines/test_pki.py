@@ -530,7 +530,8 @@ def test_the_constraints_of_the_root_that_signed_bound_every_kind_of_name(site, 
     root.install(ca, others=OutsideRoot().pem)
     ca.write("roles/web", allow_any_name=True, enforce_hostnames=False, allowed_uri_sans="*", key_type="ec")
     bare = {"exclude_cn_from_sans": True}
-    for body in ({"uri_sans": URI}, bare, {"common_name": "Ann Lee"}, bare | {"common_name": "a.test", "alt_names": WWW}):
+    beside_a_host = bare | {"common_name": "a.test", "alt_names": WWW}
+    for body in ({"uri_sans": URI}, bare, {"common_name": "Ann Lee"}, beside_a_host):
         issued = ca.write("issue/web", **{"common_name": WWW} | body)
         assert parse(issued["ca_chain"][-1]) == parse(root.pem)
         assert verify(root.pem, issued["certificate"], issued["ca_chain"]) == "OK"
@@ -592,7 +593,8 @@ def test_a_renewed_root_undoes_no_revocation(own_ca, verify):
     brief = own_ca.write("issue/web", common_name=WWW, ttl=2)["certificate"]
     own_ca.write("revoke", certificate=brief)
     tidy = {"tidy_revoked_certs": True, "safety_buffer": 1}
-    wait_for("the expiry", lambda: own_ca.write("tidy", **tidy) and parse(brief).serial_number not in serials(own_ca), 0.3)
+    number = parse(brief).serial_number
+    wait_for("the expiry", lambda: own_ca.write("tidy", **tidy) and number not in serials(own_ca), 0.3)
     assert verify(own_ca.root, lasting["certificate"], crl=own_ca.ok("GET", "crl/pem").text) == "certificate revoked"
 
     assert "name was `CN=Root`, so the revocation list no longer covers" in renew("Other")
