@@ -72,12 +72,21 @@ impl Web {
     /// # Errors
     /// `invalid_argument` unless the URL is https or on loopback; `unreachable` without an answer.
     pub async fn call(&self, url: &str, body: Option<(&'static str, String)>) -> Result<(u16, Value), Error> {
+        let (status, json) = self.fetch(url, body).await?;
+        Ok((status, json.unwrap_or_default()))
+    }
+
+    async fn fetch(
+        &self,
+        url: &str,
+        body: Option<(&'static str, String)>,
+    ) -> Result<(u16, serde_json::Result<Value>), Error> {
         let receiver = check_url(url, self.authorities.as_deref())?;
         let headers = self.authorization.iter().map(|value| ("authorization", value.to_string()));
         let fetch = receiver.fetch(headers.chain([("accept", "*/*".to_owned())]), body, RESPONSE_BYTES);
         let answer = timeout(TIMEOUT, fetch).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
         let (status, body) = answer.map_err(|why| failed(url, &why))?;
-        Ok((status, serde_json::from_slice(&Zeroizing::new(body)).unwrap_or_default()))
+        Ok((status, serde_json::from_slice(&Zeroizing::new(body))))
     }
 
     /// Fetches a document.
@@ -85,8 +94,9 @@ impl Web {
     /// # Errors
     /// As [`Self::call`], also for another status than 200 or another form.
     pub async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, Error> {
-        match self.call(url, None).await? {
-            (200, document) => {
+        match self.fetch(url, None).await? {
+            (200, Err(error)) => Err(failed(url, &format!("the answer is not JSON: {error}"))),
+            (200, Ok(document)) => {
                 serde_json::from_value(document).map_err(|_| failed(url, "this is not the expected document"))
             }
             (status, _) => Err(failed(url, &format!("status {status}"))),

@@ -76,6 +76,9 @@ impl From<login::Failure> for Error {
     fn from(failure: login::Failure) -> Self {
         let error = match failure {
             login::Failure::Refused(reason) => Self::new("InvalidIdentityTokenException", reason),
+            login::Failure::Expired(reason) => Self::new("ExpiredTokenException", reason),
+            login::Failure::Invalid(reason) => Self::new("ValidationException", reason),
+            login::Failure::IssuerDown(error) => Self::new("IDPCommunicationErrorException", error.message()),
             login::Failure::Limited => Self::new("ThrottlingException", failure.to_string()),
             login::Failure::Unavailable(error) => error.into(),
         };

@@ -141,9 +141,11 @@ impl From<Error> for Failure {
 impl From<login::Failure> for Failure {
     fn from(failure: login::Failure) -> Self {
         match failure {
-            login::Failure::Refused(reason) => Self::new(403, reason),
+            login::Failure::Refused(reason) | login::Failure::Expired(reason) | login::Failure::Invalid(reason) => {
+                Self::new(403, reason)
+            }
             login::Failure::Limited => Self::new(429, failure.to_string()),
-            login::Failure::Unavailable(error) => error.into(),
+            login::Failure::IssuerDown(error) | login::Failure::Unavailable(error) => error.into(),
         }
     }
 }

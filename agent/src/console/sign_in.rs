@@ -97,7 +97,7 @@ impl Flow<'_> {
         let (issuer, redirect_uri) = (self.issuer().await?, self.redirect_uri());
         let id_token = self.broker.exchange(peer, role, issuer.finish(&attempt, &redirect_uri, query)).await?;
         let ((token, identity), nonce) = (self.broker.minter().mint(Purpose::Console), nonce(&attempt));
-        let login = Login { peer, role, credential: &id_token, nonce: Nonce::Required(&nonce), lifetime: None };
+        let login = Login { peer, role, credential: &id_token, nonce: Nonce::Required(&nonce), web_identity: None };
         let opened = self.broker.open(&login, SessionKey::of(&identity)).await?;
         Ok(self.with_cookie(redirect("/")?, SESSION, &token, opened.ttl))
     }

@@ -1,12 +1,10 @@
 //! The public keys of the issuers of tokens, from discovery, a URL or a file. They are fetched again to follow a rotation.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use jsonwebtoken::{AlgorithmFamily, DecodingKey};
-use serde::Deserialize;
+use hyper::Uri;
 use serde_json::Value;
 use symbolon_client::Error;
 use symbolon_client::oidc::{Discovery, Web};
@@ -16,6 +14,8 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
+use super::Failure;
+use super::key_set::{IssuerKey, KeySet};
 use crate::config::IssuerSettings;
 
 /// How long a key that the issuer has withdrawn is still accepted.
@@ -24,43 +24,19 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 const OUTAGE: Duration = Duration::from_secs(3600);
 /// Anybody can send a token under an unknown key, so that causes no more frequent fetches.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-const MAX_KEYS: usize = 64;
-
-/// A key that verifies tokens.
-pub(super) struct IssuerKey {
-    pub(super) id: Option<String>,
-    pub(super) key: DecodingKey,
-}
+/// Where a Kubernetes API server has its keys.
+const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
 
 pub(super) type Keys = Arc<Vec<IssuerKey>>;
-
-#[derive(Deserialize)]
-struct KeySet {
-    keys: Vec<Value>,
-}
-
-impl KeySet {
-    /// Skips shared secrets, keys for encryption, and kinds that the library does not know.
-    fn usable(self) -> Result<Keys, Error> {
-        let usable = |key: Value| {
-            let jwk = Jwk::deserialize(key).ok()?;
-            let signs = jwk.common.public_key_use.as_ref().is_none_or(|usage| *usage == PublicKeyUse::Signature);
-            let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| signs && key.family() != AlgorithmFamily::Hmac)?;
-            Some(IssuerKey { id: jwk.common.key_id, key })
-        };
-        match self.keys.into_iter().filter_map(usable).take(MAX_KEYS).collect::<Vec<_>>() {
-            keys if keys.is_empty() => {
-                Err(Error::new(ErrorCode::InvalidArgument, "the set has no public key for signatures"))
-            }
-            keys => Ok(Arc::new(keys)),
-        }
-    }
-}
 
 #[derive(Default)]
 struct Fetched {
     keys: Option<(Keys, Instant)>,
     tried: Option<Instant>,
+    /// Whether the last fetch failed.
+    is_down: bool,
+    /// What was last logged about keys that are not used.
+    unused: Vec<String>,
 }
 
 pub(super) struct Issuer {
@@ -82,12 +58,15 @@ impl Issuer {
         Web::trusting(self.settings.ca_file.as_deref())
     }
 
-    fn younger_than(&self, age: Duration) -> Option<Keys> {
-        let fetched = self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
-        fetched.keys.as_ref().filter(|(_, at)| at.elapsed() < age).map(|(keys, _)| Arc::clone(keys))
+    fn fetched(&self) -> std::sync::MutexGuard<'_, Fetched> {
+        self.fetched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn keys(&self) -> Result<Keys, Error> {
+    fn younger_than(&self, age: Duration) -> Option<Keys> {
+        self.fetched().keys.as_ref().filter(|(_, at)| at.elapsed() < age).map(|(keys, _)| Arc::clone(keys))
+    }
+
+    pub(super) async fn keys(&self) -> Result<Keys, Failure> {
         if let Some(keys) = self.younger_than(MAX_AGE) {
             return Ok(keys);
         }
@@ -95,7 +74,7 @@ impl Issuer {
         let hangs = tokio::time::timeout(MIN_PAUSE, self.turn.lock()).await.is_err();
         match self.younger_than(OUTAGE).filter(|_| hangs) {
             Some(keys) => Ok(keys),
-            None => self.refreshed().await,
+            None => self.refreshed().await.or_else(|outage| self.younger_than(OUTAGE).ok_or(outage)),
         }
     }
 
@@ -112,26 +91,26 @@ impl Issuer {
         known.insert(latest).0.clone()
     }
 
-    /// The keys after another fetch, if one is allowed yet.
-    pub(super) async fn refreshed(&self) -> Result<Keys, Error> {
+    /// The keys after another fetch, if one is allowed yet. It fails while the issuer is down.
+    pub(super) async fn refreshed(&self) -> Result<Keys, Failure> {
         let _turn = self.turn.lock().await;
-        let fetched = || self.fetched.lock().unwrap_or_else(PoisonError::into_inner);
-        if fetched().tried.is_none_or(|at| at.elapsed() >= MIN_PAUSE) {
-            match self.fetch().await {
-                Ok(keys) => fetched().keys = Some((keys, Instant::now())),
-                Err(error) => {
-                    tracing::warn!(
-                        "cannot get the keys of issuer {}: {}",
-                        excerpt(&self.settings.url),
-                        escape::line(error.message())
-                    );
-                }
+        if self.fetched().tried.is_none_or(|at| at.elapsed() >= MIN_PAUSE) {
+            let keys = self.fetch().await.inspect_err(|error| {
+                let issuer = excerpt(&self.settings.url);
+                tracing::warn!("cannot get the keys of issuer {issuer}: {}", escape::line(error.message()));
+            });
+            let mut fetched = self.fetched();
+            fetched.tried = Some(Instant::now());
+            fetched.is_down = keys.is_err();
+            if let Ok(keys) = keys {
+                fetched.keys = Some((keys, Instant::now()));
             }
-            fetched().tried = Some(Instant::now());
         }
-        let unavailable =
-            || Error::new(ErrorCode::Unreachable, "the agent cannot get the issuer's keys: its log says why");
-        self.younger_than(OUTAGE).ok_or_else(unavailable)
+        let is_down = self.fetched().is_down;
+        self.younger_than(OUTAGE).filter(|_| !is_down).ok_or_else(|| {
+            let message = "the agent cannot get the issuer's keys: its log says why";
+            Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message))
+        })
     }
 
     async fn fetch(&self) -> Result<Keys, Error> {
@@ -145,36 +124,92 @@ impl Issuer {
                 Zeroizing::new(read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
             web.authorization = Some(Zeroizing::new(format!("Bearer {}", token.trim())));
         }
-        let keys_url = match keys_url {
-            Some(keys_url) => keys_url.clone(),
-            None => Discovery::fetch(&web, url).await?.jwks_uri,
+        let document = match keys_url {
+            Some(keys_url) => web.get(keys_url).await?,
+            None => self.fetch_discovered(&web, &Discovery::fetch(&web, url).await?.jwks_uri).await?,
         };
-        web.get::<KeySet>(&keys_url).await?.usable()
+        self.usable(&document).map_err(|problem| Error::new(ErrorCode::InvalidArgument, problem))
+    }
+
+    /// The bearer token goes only to the issuer's own origin, since whoever gets it can use it.
+    async fn fetch_discovered(&self, web: &Web, jwks_uri: &str) -> Result<Value, Error> {
+        let own_origin = origin(&self.settings.url);
+        if web.authorization.is_none() || origin(jwks_uri) == own_origin {
+            return web.get(jwks_uri).await;
+        }
+        // By default an API server names its keys under its IP address. It has them under the issuer's name too.
+        if let Some(own_origin) = own_origin.filter(|_| jwks_uri.ends_with(KUBERNETES_KEYS))
+            && let Ok(document) = web.get(&format!("{own_origin}{KUBERNETES_KEYS}")).await
+        {
+            return Ok(document);
+        }
+        self.web().get(jwks_uri).await.map_err(|error| {
+            let remedy = "`token_file` is sent to another host or port than the issuer's only if `keys_url` names it";
+            Error::new(error.code(), format!("{}; {remedy}", error.message()))
+        })
     }
 
     fn read_keys(&self) -> Result<Keys, Error> {
         let Some(path) = &self.settings.keys_file else { return Ok(Keys::default()) };
         let text = read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
-        let unusable = |why: &str| Error::file("use", path, &std::io::Error::other(why.to_owned()));
-        let set: KeySet = serde_json::from_str(&text).map_err(|_| unusable("it is no JSON Web Key Set"))?;
-        set.usable().map_err(|error| unusable(error.message()))
+        let document = serde_json::from_str(&text).map_err(|error| match text.contains("-----BEGIN") {
+            true => "it is PEM: convert it to a JSON Web Key Set".to_owned(),
+            false => format!("it is not JSON: {error}"),
+        });
+        let keys = document.and_then(|document| self.usable(&document));
+        keys.map_err(|problem| Error::file("use", path, &std::io::Error::other(problem)))
+    }
+
+    /// The keys of a set that verify tokens. Each other one is logged when it first appears.
+    fn usable(&self, document: &Value) -> Result<Keys, String> {
+        let KeySet { keys, unused } = KeySet::read(document)?;
+        let logged = std::mem::replace(&mut self.fetched().unused, unused.clone());
+        for problem in unused.iter().filter(|problem| !logged.contains(problem)) {
+            tracing::warn!("issuer {}: {problem}", excerpt(&self.settings.url));
+        }
+        Ok(Arc::new(keys))
     }
 }
 
+/// A URL's scheme, host and port, in one spelling.
+fn origin(url: &str) -> Option<String> {
+    let uri: Uri = url.parse().ok()?;
+    let scheme = uri.scheme_str()?;
+    let usual_port = if scheme == "http" { 80 } else { 443 };
+    let port = uri.port_u16().filter(|port| *port != usual_port).map(|port| format!(":{port}"));
+    Some(format!("{scheme}://{}{}", uri.host()?.to_ascii_lowercase(), port.unwrap_or_default()))
+}
+
 /// The issuers that are configured, or that a login role has named.
-pub(super) struct Issuers(Mutex<HashMap<String, Arc<Issuer>>>);
+pub(super) struct Issuers {
+    entries: Vec<IssuerSettings>,
+    known: Mutex<HashMap<String, Arc<Issuer>>>,
+}
 
 impl Issuers {
     /// Checks the files of keys.
-    pub(super) fn new(settings: Vec<IssuerSettings>) -> Result<Self, Error> {
-        let issuers: HashMap<_, _> = settings.into_iter().map(|one| (one.url.clone(), Issuer::new(one))).collect();
-        issuers.values().try_for_each(|issuer| issuer.read_keys().map(drop))?;
-        Ok(Self(Mutex::new(issuers)))
+    pub(super) fn new(entries: Vec<IssuerSettings>) -> Result<Self, Error> {
+        let known: HashMap<_, _> = entries.iter().map(|one| (one.url.clone(), Issuer::new(one.clone()))).collect();
+        known.values().try_for_each(|issuer| issuer.read_keys().map(drop))?;
+        Ok(Self { entries, known: Mutex::new(known) })
+    }
+
+    /// The entry of the configuration for a role's issuer. Their URLs may differ by a final slash.
+    pub(super) fn entry(&self, url: &str) -> Option<&IssuerSettings> {
+        let is_similar = |entry: &&IssuerSettings| entry.url.trim_end_matches('/') == url.trim_end_matches('/');
+        self.entries.iter().find(|entry| entry.url == url).or_else(|| self.entries.iter().find(is_similar))
+    }
+
+    /// The URLs of the entries that none of these issuers uses.
+    pub(super) fn unused_entries<'a>(&self, issuers: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &String> {
+        let used = BTreeSet::from_iter(issuers.filter_map(|url| self.entry(url)).map(|entry| &entry.url));
+        self.entries.iter().map(|entry| &entry.url).filter(move |url| !used.contains(url))
     }
 
     pub(super) fn named(&self, url: &str) -> Arc<Issuer> {
-        let new = || Issuer::new(IssuerSettings { url: url.to_owned(), ..IssuerSettings::default() });
-        Arc::clone(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(url.to_owned()).or_insert_with(new))
+        let new =
+            || Issuer::new(IssuerSettings { url: url.to_owned(), ..self.entry(url).cloned().unwrap_or_default() });
+        Arc::clone(self.known.lock().unwrap_or_else(PoisonError::into_inner).entry(url.to_owned()).or_insert_with(new))
     }
 }
 
@@ -183,14 +218,22 @@ impl Issuers {
 mod tests {
     use super::*;
 
+    #[test]
+    fn an_origin_has_one_spelling() {
+        assert_eq!(origin("https://Issuer.test:443/a").unwrap(), "https://issuer.test");
+        assert_eq!(origin("https://issuer.test@other.test:6443").unwrap(), "https://other.test:6443");
+        assert_eq!(origin("http://[::1]:443").unwrap(), "http://[::1]:443");
+        assert_eq!(origin("issuer.test"), None);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn while_a_fetch_hangs_logins_use_the_last_keys_unless_those_are_too_old() {
         let issuer = Issuer::new(IssuerSettings::default());
-        issuer.fetched.lock().unwrap().keys = Some((Keys::default(), Instant::now()));
+        issuer.fetched().keys = Some((Keys::default(), Instant::now()));
         let _hanging_fetch = issuer.turn.lock().await;
         tokio::time::advance(MAX_AGE).await;
         let started = Instant::now();
-        tokio::time::timeout(2 * MIN_PAUSE, issuer.keys()).await.unwrap().unwrap();
+        assert!(tokio::time::timeout(2 * MIN_PAUSE, issuer.keys()).await.unwrap().is_ok());
         assert!(started.elapsed() >= MIN_PAUSE, "a fetch that ends in time may withdraw a key");
         tokio::time::advance(OUTAGE).await;
         assert!(tokio::time::timeout(2 * MIN_PAUSE, issuer.keys()).await.is_err());

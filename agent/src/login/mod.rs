@@ -3,14 +3,17 @@
 
 mod issuers;
 mod jwt;
+mod key_set;
 mod limiter;
 mod token;
+mod web_identity;
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::logins::{LoginRoleRecord, NewSession, SessionKey, TokenRule};
 use symbolon_client::oidc::{DEFAULT_SCOPE, Discovery, SignIn, Web};
@@ -24,6 +27,7 @@ use self::issuers::Issuers;
 pub(crate) use self::jwt::Nonce;
 use self::limiter::{Limiter, Source, network};
 pub(crate) use self::token::{Minter, Purpose, Sessions};
+pub(crate) use self::web_identity::{DURATIONS_S, WebIdentity};
 use crate::backend::{Age, Backend, Cache, LogIn};
 use crate::config::{ConsoleSettings, LoginSettings};
 use crate::credentials::read_secret;
@@ -35,7 +39,12 @@ const UNKNOWN_ROLE: &str = "there is no such login role, or this agent is not it
 /// Why a login failed. The broker has logged it, unless it is one of too many.
 pub(crate) enum Failure {
     Refused(String),
+    /// A newer token may work.
+    Expired(String),
+    /// The credential is good, and what the request asks for is not.
+    Invalid(String),
     Limited,
+    IssuerDown(Error),
     Unavailable(Error),
 }
 
@@ -48,9 +57,9 @@ impl From<Error> for Failure {
 impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Refused(reason) => f.write_str(reason),
+            Self::Refused(reason) | Self::Expired(reason) | Self::Invalid(reason) => f.write_str(reason),
             Self::Limited => f.write_str("too many failed logins from this address: wait a moment"),
-            Self::Unavailable(error) => f.write_str(error.message()),
+            Self::IssuerDown(error) | Self::Unavailable(error) => f.write_str(error.message()),
         }
     }
 }
@@ -62,8 +71,8 @@ pub(crate) struct Login<'a> {
     /// A signed token or a secret id.
     pub(crate) credential: &'a str,
     pub(crate) nonce: Nonce<'a>,
-    /// A fixed lifetime in place of the role's.
-    pub(crate) lifetime: Option<Duration>,
+    /// For a login through STS.
+    pub(crate) web_identity: Option<WebIdentity<'a>>,
 }
 
 /// A session that was opened.
@@ -91,6 +100,8 @@ pub(crate) struct Broker {
     listed: Mutex<HashSet<Name>>,
     /// Whether that list is recent.
     listing: Cache<(), ()>,
+    /// The warnings about its set-up that it has logged.
+    warned: Mutex<HashSet<String>>,
     limiter: Limiter,
     exchanges: Limiter,
     pub(crate) console: Option<ConsoleLogin>,
@@ -116,6 +127,7 @@ impl Broker {
             roles: Cache::default(),
             listed: Mutex::default(),
             listing: Cache::default(),
+            warned: Mutex::default(),
             limiter: Limiter::default(),
             exchanges: Limiter::default(),
             console: console.transpose()?,
@@ -129,17 +141,18 @@ impl Broker {
     /// Checks a login, and opens a session.
     pub(crate) async fn open(&self, login: &Login<'_>, key: SessionKey) -> Result<Opened, Failure> {
         let opened = Box::pin(self.limited(login.peer, login.role, |age| self.try_open(login, key, age))).await?;
-        let (role, subject) = (&opened.role.role.name, escape::line(&opened.subject));
-        tracing::info!("{subject} logged in as {role} from {}: session {}", login.peer, key.public);
+        let role = &opened.role.role.name;
+        let subject = escape::line(&opened.subject);
+        let name = login.web_identity.as_ref().and_then(|asked| asked.session_name);
+        let name = name.map(|name| format!(", named {}", escape::excerpt(name))).unwrap_or_default();
+        tracing::info!("{subject} logged in as {role} from {}: session {}{name}", login.peer, key.public);
         Ok(opened)
     }
 
     /// The rule of a role that takes tokens.
     pub(crate) async fn token_rule(&self, peer: IpAddr, role: &str) -> Result<TokenRule, Failure> {
-        let find = |age| async move {
-            let no_token = || Failure::Refused("this login role takes a secret id".to_owned());
-            self.role(role, age).await?.role.method.token_rule().cloned().ok_or_else(no_token)
-        };
+        let find =
+            |age| async move { self.role(role, age).await?.role.method.token_rule().cloned().ok_or_else(no_token) };
         Box::pin(self.limited(peer, role, find)).await
     }
 
@@ -152,7 +165,8 @@ impl Broker {
     /// The application with which the people of a role sign in for a Vault token.
     pub(crate) async fn sign_in(&self, peer: IpAddr, role: &str) -> Result<SignIn, Failure> {
         let rule = self.token_rule(peer, role).await?;
-        let ((web, discovery), secret) = (self.discover(&rule.issuer).await?, self.client_secrets.get(&rule.issuer));
+        let (web, discovery) = self.discover(&rule.issuer).await?;
+        let secret = self.issuers.entry(&rule.issuer).and_then(|entry| self.client_secrets.get(&entry.url));
         Ok(SignIn::new(web, discovery, (&rule.audience, secret.map(|secret| secret.as_str())), DEFAULT_SCOPE))
     }
 
@@ -180,6 +194,12 @@ impl Broker {
         self.listed.lock().unwrap_or_else(PoisonError::into_inner).contains(role)
     }
 
+    fn warn_once(&self, warning: String) {
+        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
+            tracing::warn!("{warning}");
+        }
+    }
+
     /// An unknown role is not named: it may be a misplaced secret.
     fn logged(&self, peer: IpAddr, role: &str, failure: Failure) -> Failure {
         let shown = self.source(peer, role).1.map_or_else(|| "an unknown role".to_owned(), |role| role.to_string());
@@ -199,8 +219,9 @@ impl Broker {
         match step(Age::Recent).await {
             Ok(done) => return Ok(done),
             Err(Failure::Unavailable(error)) if is_outdated(&error) => {}
-            Err(failure @ Failure::Unavailable(_)) if is_within_limit() => return Err(self.logged(peer, role, failure)),
-            Err(failure @ Failure::Unavailable(_)) => return Err(failure),
+            Err(failure @ (Failure::IssuerDown(_) | Failure::Unavailable(_))) => {
+                return Err(if is_within_limit() { self.logged(peer, role, failure) } else { failure });
+            }
             Err(_) if is_within_limit() => {}
             Err(_) => return Err(Failure::Limited),
         }
@@ -209,11 +230,18 @@ impl Broker {
 
     async fn role(&self, name: &str, age: Age) -> Result<Arc<LoginRoleRecord>, Failure> {
         let unknown = || Failure::Refused(UNKNOWN_ROLE.to_owned());
-        let (name, client) = (Name::new(name).map_err(|_| unknown())?, self.minter.owner().client());
+        let name = Name::new(name).map_err(|_| unknown())?;
+        let client = self.minter.owner().client();
         // A mistyped role id may be a secret, and so must not reach the nodes' logs.
         if !self.is_listed(&name) {
             let list = async {
-                let names = client.login_roles().await?.into_iter().map(|record| record.role.name).collect();
+                let records = client.login_roles().await?;
+                let rules = records.iter().filter_map(|record| record.role.method.token_rule());
+                for url in self.issuers.unused_entries(rules.map(|rule| rule.issuer.as_str())) {
+                    let url = escape::excerpt(url);
+                    self.warn_once(format!("[[login.issuer]] {url} is not used: no login role has this issuer"));
+                }
+                let names = records.into_iter().map(|record| record.role.name).collect();
                 *self.listed.lock().unwrap_or_else(PoisonError::into_inner) = names;
                 Ok(Some(()))
             };
@@ -234,22 +262,42 @@ impl Broker {
 
     async fn try_open(&self, login: &Login<'_>, key: SessionKey, age: Age) -> Result<Opened, Failure> {
         let role = self.role(login.role, age).await?;
-        let subject = self.subject(&role, login).await?;
+        let (subject, claims) = self.authenticate(&role, login).await?;
+        let lifetime = login.web_identity.as_ref().map(|asked| asked.lifetime(&role.role, &claims)).transpose()?;
         let mut session = NewSession::new(&subject, key);
-        session.limit_ms = login.lifetime.map(millis);
+        session.limit_ms = lifetime.map(millis);
         self.logins.submit(&role.role.name, (Arc::clone(&role), session)).await?;
-        let [ttl, max_ttl] = [role.role.ttl_ms, role.role.max_ttl_ms].map(Duration::from_millis);
-        Ok(Opened { ttl: login.lifetime.unwrap_or(ttl).min(max_ttl), role, subject })
+        let ttl = lifetime.unwrap_or(Duration::from_millis(role.role.ttl_ms.min(role.role.max_ttl_ms)));
+        Ok(Opened { role, subject, ttl })
     }
 
-    async fn subject(&self, role: &LoginRoleRecord, login: &Login<'_>) -> Result<String, Failure> {
+    /// The subject of a credential, and its claims if it is a token.
+    async fn authenticate(&self, role: &LoginRoleRecord, login: &Login<'_>) -> Result<(String, Value), Failure> {
         let Some(rule) = role.role.method.token_rule() else {
+            if login.web_identity.is_some() {
+                return Err(no_token());
+            }
             let hash = secret_id_hash(login.credential);
-            let subject = role.secret_ids.iter().find(|(_, known)| **known == hash).map(|(subject, _)| subject.clone());
-            return subject.ok_or_else(|| Failure::Refused("invalid role or secret ID".to_owned()));
+            let found = role.secret_ids.iter().find(|(_, known)| **known == hash);
+            let (subject, _) = found.ok_or_else(|| Failure::Refused("invalid role or secret ID".to_owned()))?;
+            return Ok((subject.clone(), Value::Null));
         };
-        jwt::subject(rule, &jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?, login.nonce)
+        let claims = jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?;
+        let subject = jwt::subject(rule, &claims, login.nonce)?;
+        // Some providers never send that claim, so its absence cannot be refused.
+        if jwt::is_email_verified(rule, &claims).is_none() {
+            self.warn_once(format!(
+                "login role {} trusts `email` in a token without `email_verified`: if people can choose their address, \
+                 require `--claim email_verified=true` or use another claim",
+                role.role.name
+            ));
+        }
+        Ok((subject, claims))
     }
+}
+
+fn no_token() -> Failure {
+    Failure::Refused("this login role takes a secret id, and no token".to_owned())
 }
 
 /// Whether the cluster refused a session because the role has changed since it was read.

@@ -1,16 +1,19 @@
 //! Logins: the calls below `auth/` that need no token.
 
+use std::net::IpAddr;
+
 use serde_json::json;
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::nonce_for;
 use symbolon_protocol::wire::decode;
 
 use super::token::{Terms, metadata};
-use super::{Error, Reply, Result, Verb, bad, data, sign_in};
+use super::{Error, Reply, Result, Verb, admission, bad, data, sign_in};
 use crate::credentials::Credentials;
-use crate::fields::Fields;
+use crate::fields::{Fields, Malformed};
 use crate::http::Request;
 use crate::login::{Broker, Login, NO_BROKER, Nonce, Purpose};
+use crate::parameters::logins;
 
 const LOGIN_BYTES: usize = 48 * 1024;
 
@@ -40,8 +43,23 @@ impl<'a> Anonymous<'a> {
     }
 
     pub(super) async fn handle(self, credentials: &Credentials, request: &mut Request) -> Result<Reply> {
-        let (broker, peer) = (credentials.broker().ok_or_else(|| Error::bad(NO_BROKER))?, request.peer());
-        let fields = Fields::parse(&request.body(LOGIN_BYTES).await?)?;
+        let broker = credentials.broker().ok_or_else(|| Error::bad(NO_BROKER))?;
+        let body = Fields::parse(&request.body(LOGIN_BYTES).await?)?;
+        let admitted = match self {
+            Self::Login if body.get("role_id").is_some() => logins::WITH_SECRET_ID.admit(body),
+            Self::Login => logins::WITH_TOKEN.admit(body),
+            Self::LoginWithKey => logins::WITH_KEY.admit(body),
+            Self::Issuer(_) => logins::ISSUER.admit(request.query()),
+            Self::BeginSignIn => logins::BEGIN_SIGN_IN.admit(body),
+            Self::FinishSignIn => logins::FINISH_SIGN_IN.admit(request.query()),
+        };
+        let admitted = admitted.map_err(Malformed::from)?;
+        let mut reply = self.answer(broker, request.peer(), &admitted.fields).await?;
+        reply.warnings.extend(admission::warning(&admitted));
+        Ok(reply)
+    }
+
+    async fn answer(self, broker: &Broker, peer: IpAddr, fields: &Fields) -> Result<Reply> {
         let text = |name: &str| match fields.text(name)?.map(str::trim) {
             None | Some("") => bad(format!("missing {name}")),
             Some(text) => Ok(text),
@@ -54,23 +72,25 @@ impl<'a> Anonymous<'a> {
             Self::LoginWithKey => {
                 let key = hex::decode(text("session_key")?).ok().and_then(|bytes| decode::<SessionKey>(&bytes).ok());
                 let key = key.filter(|key| key.check().is_ok()).ok_or_else(|| Error::bad("invalid session_key"))?;
-                let (role, credential, nonce) = (text("role")?, text("credential")?, nonce_for(&key.public));
-                broker
-                    .open(&Login { peer, role, credential, nonce: Nonce::IfAny(&nonce), lifetime: None }, key)
-                    .await?;
+                let nonce = nonce_for(&key.public);
+                let login = Login {
+                    peer,
+                    role: text("role")?,
+                    credential: text("credential")?,
+                    nonce: Nonce::IfAny(&nonce),
+                    web_identity: None,
+                };
+                broker.open(&login, key).await?;
                 data(json!({"genesis": broker.minter().owner().client().trust().genesis().to_file()}))
             }
             Self::Login => {
                 let is_app_role = fields.get("role_id").is_some();
-                let [role, credential] = if is_app_role { ["role_id", "secret_id"] } else { ["role", "jwt"] }.map(text);
-                log_in(
-                    broker,
-                    &Login { peer, role: role?, credential: credential?, nonce: Nonce::None, lifetime: None },
-                )
-                .await
+                let role = text(if is_app_role { "role_id" } else { "role" })?;
+                let credential = text(if is_app_role { "secret_id" } else { "jwt" })?;
+                log_in(broker, &Login { peer, role, credential, nonce: Nonce::None, web_identity: None }).await
             }
-            Self::BeginSignIn => sign_in::begin(broker, peer, &fields).await,
-            Self::FinishSignIn => sign_in::finish(broker, peer, &request.query()).await,
+            Self::BeginSignIn => sign_in::begin(broker, peer, fields).await,
+            Self::FinishSignIn => sign_in::finish(broker, peer, fields).await,
         }
     }
 }

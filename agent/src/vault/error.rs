@@ -79,9 +79,11 @@ impl From<symbolon_client::Error> for Error {
 impl From<login::Failure> for Error {
     fn from(failure: login::Failure) -> Self {
         let error = match failure {
-            login::Failure::Refused(reason) => Self::bad(reason),
+            login::Failure::Refused(reason) | login::Failure::Expired(reason) | login::Failure::Invalid(reason) => {
+                Self::bad(reason)
+            }
             login::Failure::Limited => Self::new(429, failure.to_string()),
-            login::Failure::Unavailable(error) => error.into(),
+            login::Failure::IssuerDown(error) | login::Failure::Unavailable(error) => error.into(),
         };
         Self { is_logged: true, ..error }
     }

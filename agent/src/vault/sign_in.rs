@@ -45,9 +45,13 @@ pub(super) async fn begin(broker: &Broker, peer: IpAddr, fields: &Fields) -> Res
         return bad("`redirect_uri` must be on localhost, such as http://localhost:8250/oidc/callback");
     }
     let issuer = broker.sign_in(peer, role).await?;
-    let (role, expires_ms, salt) = (role.to_owned(), now_ms() + LIFETIME_MS, random_text().to_string());
-    let state =
-        URL_SAFE.encode(json!(State { role, redirect_uri: redirect_uri.to_owned(), expires_ms, salt }).to_string());
+    let state = State {
+        role: role.to_owned(),
+        redirect_uri: redirect_uri.to_owned(),
+        expires_ms: now_ms() + LIFETIME_MS,
+        salt: random_text().to_string(),
+    };
+    let state = URL_SAFE.encode(json!(state).to_string());
     let (attempt, nonce) = attempt(broker, &state, fields)?;
     data(json!({"auth_url": issuer.authorization_url_with(&attempt, &state, redirect_uri, &nonce)?}))
 }
@@ -60,8 +64,9 @@ pub(super) async fn finish(broker: &Broker, peer: IpAddr, query: &Fields) -> Res
     };
     let code =
         query.text("code")?.filter(|code| !code.is_empty()).ok_or_else(|| Error::bad("the issuer sent no code"))?;
-    let (issuer, (attempt, nonce)) = (broker.sign_in(peer, &role).await?, attempt(broker, text, query)?);
+    let issuer = broker.sign_in(peer, &role).await?;
+    let (attempt, nonce) = attempt(broker, text, query)?;
     let id_token = broker.exchange(peer, &role, issuer.exchange(&attempt, &redirect_uri, code)).await?;
-    log_in(broker, &Login { peer, role: &role, credential: &id_token, nonce: Nonce::Required(&nonce), lifetime: None })
-        .await
+    let login = Login { peer, role: &role, credential: &id_token, nonce: Nonce::Required(&nonce), web_identity: None };
+    log_in(broker, &login).await
 }

@@ -16,14 +16,19 @@ use symbolon_protocol::payload::Pattern;
 #[derive(Debug)]
 enum Failure {
     Refused(String),
+    Expired(String),
 }
 
-/// An issuer with one key, in place of the one that fetches its keys.
-mod issuers {
+mod key_set {
     pub(super) struct IssuerKey {
         pub(super) id: Option<String>,
         pub(super) key: jsonwebtoken::DecodingKey,
     }
+}
+
+/// An issuer with one key, in place of the one that fetches its keys.
+mod issuers {
+    use super::key_set::IssuerKey;
 
     pub(super) struct Issuer(pub(super) [u8; 32]);
 

@@ -32,7 +32,8 @@ class Handler(BaseHTTPRequestHandler):
         target = urlsplit(self.path)
         form = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
         status, answer = self.server.answer(target.path, dict(parse_qsl(form or target.query)))
-        body = json.dumps(answer).encode()
+        self.server.authorizations.add(self.headers.get("authorization"))
+        body = answer if isinstance(answer, bytes) else json.dumps(answer).encode()
         self.send_response(status)
         self.send_header("content-length", str(len(body)))
         if status == 302:
@@ -53,6 +54,9 @@ class Issuer(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.algorithm = f"http://127.0.0.1:{self.server_port}", algorithm
         self.codes, self.devices, self.key_fetches, self.exchanges = {}, {}, 0, 0
+        self.jwks_uri = f"{self.url}/jwks_uri"
+        # The values of that header in all requests so far.
+        self.authorizations = set()
         self.rotate()
 
     def __enter__(self):
@@ -81,9 +85,10 @@ class Issuer(ThreadingHTTPServer):
     def answer(self, path, given):
         match path:
             case "/.well-known/openid-configuration":
-                endpoints = ("jwks_uri", "authorization_endpoint", "token_endpoint", "device_authorization_endpoint")
-                return 200, {"issuer": self.url} | {name: f"{self.url}/{name}" for name in endpoints}
-            case "/jwks_uri":
+                endpoints = ("authorization_endpoint", "token_endpoint", "device_authorization_endpoint")
+                urls = {name: f"{self.url}/{name}" for name in endpoints}
+                return 200, {"issuer": self.url, "jwks_uri": self.jwks_uri} | urls
+            case "/jwks_uri" | "/openid/v1/jwks":
                 self.key_fetches += 1
                 return 200, self.key_set()
             case "/authorization_endpoint" if given["code_challenge_method"] == "S256":

@@ -2,6 +2,8 @@
 
 import hvac
 import pytest
+import requests
+from botocore.config import Config
 from hvac.exceptions import Forbidden
 
 from aws_client import REGION, connect, session
@@ -17,6 +19,18 @@ def log_in(agent, role, token):
     vault = hvac.Client(agent.vault)
     vault.granted = vault.auth.jwt.jwt_login(role, token)["auth"]
     return vault
+
+
+def try_login(agent, role, token):
+    return requests.post(f"{agent.vault}/v1/auth/jwt/login", json={"role": role, "jwt": token}, timeout=60)
+
+
+def accepts(agent, role, token):
+    return try_login(agent, role, token).ok
+
+
+def sessions(cluster, role):
+    return cluster.json("session", "list", "--role", role)["sessions"]
 
 
 def child_of(vault, **settings):
@@ -41,12 +55,21 @@ def assert_denied(ciphertext, *clients):
             decrypt(vault, ciphertext)
 
 
+def role_arn(role):
+    return f"arn:aws:iam::123456789012:role/{role}"
+
+
+def sts_login(agent, role, token, **more):
+    """Returns the answer of AssumeRoleWithWebIdentity."""
+    config = Config(retries={"total_max_attempts": 1})
+    sts = session().client("sts", endpoint_url=agent.aws, region_name=REGION, config=config)
+    parameters = {"RoleArn": role_arn(role), "RoleSessionName": "test", "WebIdentityToken": token} | more
+    return sts.assume_role_with_web_identity(**parameters)
+
+
 def assume_role(agent, role, token, **more):
     """Returns the settings of a boto3 client."""
-    sts = session().client("sts", endpoint_url=agent.aws, region_name=REGION)
-    arn = f"arn:aws:iam::123456789012:role/{role}"
-    answer = sts.assume_role_with_web_identity(RoleArn=arn, RoleSessionName="test", WebIdentityToken=token, **more)
-    keys = answer["Credentials"]
+    keys = sts_login(agent, role, token, **more)["Credentials"]
     return {
         "aws_access_key_id": keys["AccessKeyId"],
         "aws_secret_access_key": keys["SecretAccessKey"],

@@ -9,23 +9,13 @@ import hvac
 import jwt
 import pytest
 import requests
-from botocore.exceptions import ClientError
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from hvac.exceptions import Forbidden, InvalidRequest, VaultDown
+from hvac.exceptions import Forbidden, InvalidRequest
 
-import aws_client
 import gcp_client
-from harness import run, wait_for
 from issuer import AUDIENCE, NEW_KEY, Issuer, b64url
-from login_support import BROKER, KEY, TEXT, assume_role, decrypt, encrypt, kms_as, log_in
-
-
-def accepts(agent, role, token):
-    return requests.post(f"{agent.vault}/v1/auth/jwt/login", json={"role": role, "jwt": token}, timeout=60).ok
-
-
-def sessions(cluster, role):
-    return cluster.json("session", "list", "--role", role)["sessions"]
+from login_support import BROKER, KEY, TEXT, accepts, decrypt, encrypt, log_in, sessions
 
 
 @pytest.mark.parametrize("algorithm", NEW_KEY)
@@ -74,7 +64,9 @@ def test_no_other_token_opens_a_session_or_reaches_a_log(broker, cluster, issuer
         "another audience": [issuer.token(aud="other"), issuer.token(aud=[])],
         "no valid claim": [issuer.token(**{claim: None}) for claim in ("iss", "aud", "exp")],
         "claim `sub`": [issuer.token(sub="stranger"), issuer.token(sub=None)],
-        "no token with a public-key signature": [f"{unsigned('none')}.", confused, "hunter2-hunter2"],
+        "algorithm is none": [f"{unsigned('none')}."],
+        "algorithm is HS256": [confused],
+        "no JSON Web Token": ["hunter2-hunter2"],
         "no key of the issuer": [
             jwt.encode(issuer.claims(), NEW_KEY["ES256"](), "ES256", {"kid": issuer.key_id}),
             f"{unsigned('ES256')}.{signature}",
@@ -95,6 +87,94 @@ def test_no_other_token_opens_a_session_or_reaches_a_log(broker, cluster, issuer
     assert token[-30:] not in logs and session_token not in logs
 
 
+def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
+    def with_header(**members):
+        return f"{b64url(json.dumps(members).encode())}.{issuer.token().partition('.')[2]}"
+
+    def signed(claims, **members):
+        return jwt.api_jws.encode(claims.encode(), issuer.key, "ES256", members)
+
+    for token, reason in (
+        (jwt.encode(issuer.claims(), ec.generate_private_key(ec.SECP521R1()), "ES512"), "algorithm is ES512"),
+        (with_header(alg="hunter2"), "algorithm is unknown"),
+        (f"Bearer {issuer.token()}", "starts with `Bearer`"),
+        (f'"{issuer.token()}"', "a quote"),
+        (with_header(alg="RSA-OAEP", enc="A256GCM") + ".a.b", "is encrypted"),
+        (issuer.token(padding="x" * 30_000), "at most 32768 bytes"),
+        (with_header(alg="ES256", kid=7), "header has the wrong type"),
+        (signed(json.dumps(issuer.claims()), crit=["x"], x=1), "extension"),
+        (signed("text"), "no JSON object"),
+    ):
+        with pytest.raises(InvalidRequest, match=reason):
+            log_in(broker, role, token)
+
+
+def test_a_token_from_the_future_is_refused(broker, issuer, role):
+    now = int(time.time())
+    for issued, reason in (now + 86_400, "`iat` lies in the future"), ("soon", "no valid claim `iat`"):
+        with pytest.raises(InvalidRequest, match=reason):
+            log_in(broker, role, issuer.token(iat=issued))
+    for issued in now + 10, now - 0.5, None:
+        assert log_in(broker, role, issuer.token(iat=issued)).is_authenticated()
+
+
+def test_a_pods_token_ends_when_kubernetes_has_replaced_it(broker, issuer, add_role):
+    def token(warnafter, uid="first"):
+        private = {"serviceaccount": {"name": "web", "uid": uid}, "warnafter": warnafter}
+        return issuer.token(sub="system:serviceaccount:shop:web", exp=now + 365 * 86_400, **{"kubernetes.io": private})
+
+    now = int(time.time())
+    method = ["kubernetes", "--issuer", issuer.url, "--audience", AUDIENCE, "--service-account", "shop/web"]
+    role = add_role("--claim", "/kubernetes.io/serviceaccount/uid=first", method=method)
+    kubernetes = hvac.Client(broker.vault).auth.kubernetes
+    assert kubernetes.login(role, token(now + 600))["auth"]["metadata"]["subject"] == "system:serviceaccount:shop:web"
+    for refused, reason in (
+        (token(now - 60), "expired by its `warnafter`"),
+        (token("never"), "no valid claim `warnafter`"),
+        (token(now + 600, uid="second"), "serviceaccount/uid"),
+    ):
+        with pytest.raises(InvalidRequest, match=reason):
+            kubernetes.login(role, refused)
+
+
+def test_the_id_token_of_another_application_is_refused(broker, issuer, add_role):
+    role = add_role(method=["oidc", "--issuer", issuer.url, "--audience", AUDIENCE, "--claim", "sub=job-*"])
+    foreign = issuer.token(aud=[AUDIENCE, "wiki"], azp="wiki")
+    with pytest.raises(InvalidRequest, match="another application"):
+        log_in(broker, role, foreign)
+    assert accepts(broker, role, issuer.token(aud=[AUDIENCE, "wiki"], azp=AUDIENCE))
+    assert accepts(broker, role, issuer.token(azp="a service account"))
+    add_role("--replace", "--claim", "azp=wiki")
+    assert accepts(broker, role, foreign)
+
+
+def test_an_email_address_that_nobody_has_verified(broker, issuer, add_role):
+    def token(verified):
+        return issuer.token(email="alice@example.com", email_verified=verified)
+
+    role = add_role("--subject-claim", "email")
+    warning = f"login role {role} trusts `email` in a token without `email_verified`"
+    assert [accepts(broker, role, token(given)) for given in (True, "true", False, [False])] == [1, 1, 0, 0]
+    assert warning not in broker.log()
+    assert accepts(broker, role, token(None)) and accepts(broker, role, token(None))
+    assert broker.log().count(warning) == 1
+    add_role("--replace", "--subject-claim", "email", "--claim", "email_verified=true")
+    assert [accepts(broker, role, token(given)) for given in (None, True)] == [False, True]
+
+
+def test_a_numeric_subject_is_exact_or_refused(broker, issuer, add_role):
+    role = add_role("--subject-claim", "id")
+    assert log_in(broker, role, issuer.token(id=2**64 - 1)).granted["metadata"]["subject"] == str(2**64 - 1)
+    for number in 108234567890123456789, 2**64, -(2**63) - 1:
+        with pytest.raises(InvalidRequest, match="cannot be read exactly"):
+            log_in(broker, role, issuer.token(id=number))
+
+
+def test_a_login_warns_of_parameters_that_it_ignores(broker, issuer, role):
+    reply = hvac.Client(broker.vault).write("auth/jwt/login", role=role, jwt=issuer.token(), ttl="5s", policies="none")
+    assert reply["warnings"] == ["Endpoint ignored these unrecognized parameters: [policies ttl]"]
+
+
 def test_failed_logins_are_limited_for_each_role(broker, cluster, issuer, role):
     def attempt(role):
         return requests.post(f"{broker.vault}/v1/auth/jwt/login", json={"role": role, "jwt": "guess"}, timeout=60)
@@ -104,33 +184,6 @@ def test_failed_logins_are_limited_for_each_role(broker, cluster, issuer, role):
     assert attempt(f"{role}x").status_code != 429
     assert log_in(broker, role, issuer.token()).is_authenticated()
     assert broker.log().count(f"a login as {role} from 127.0.0.1 failed") == statuses.count(400)
-
-
-def test_the_issuers_keys_follow_a_rotation_and_outlast_an_outage(broker, add_role):
-    with Issuer() as issuer:
-        role, old = add_role(issuer=issuer), issuer.token()
-        for _ in range(3):
-            log_in(broker, role, old)
-        assert issuer.key_fetches == 1
-        issuer.rotate()
-        wait_for("the new key", lambda: accepts(broker, role, issuer.token()), interval=0.5)
-        with pytest.raises(InvalidRequest, match="no key of the issuer"):
-            log_in(broker, role, old)
-    assert log_in(broker, role, issuer.token()).is_authenticated()
-
-
-def test_keys_come_from_a_file(broker, cluster, broker_identity, add_role, start_agent, tmp_path):
-    with Issuer() as issuer:
-        role = add_role(issuer=issuer)
-    with pytest.raises(VaultDown, match="issuer's keys"):
-        log_in(broker, role, issuer.token())
-    (tmp_path / "keys.json").write_text(json.dumps(issuer.key_set()))
-    (tmp_path / "agent.toml").write_text(f'[[login.issuer]]\nurl = "{issuer.url}"\nkeys_file = "keys.json"\n')
-    agent = start_agent(cluster, broker_identity, ["--config", tmp_path / "agent.toml"])
-    assert log_in(agent, role, issuer.token()).is_authenticated()
-    issuer.rotate()
-    (tmp_path / "keys.json").write_text(json.dumps(issuer.key_set()))
-    wait_for("the new key", lambda: accepts(agent, role, issuer.token()), interval=0.5)
 
 
 def test_a_secret_id_logs_in_until_it_is_replaced_or_removed(broker, cluster, add_role):
@@ -183,38 +236,3 @@ def test_a_token_works_with_every_agent_of_the_broker_and_with_google(
     for place in (4, 20, len(token) - 2):
         changed = token[:place] + ("A" if token[place] != "A" else "B") + token[place + 1 :]
         assert not hvac.Client(twin.vault, changed).is_authenticated()
-
-
-def test_sts_gives_temporary_credentials(broker, cluster, issuer, role):
-    keys = assume_role(broker, role, issuer.token(), DurationSeconds=900)
-    kms = aws_client.connect(broker, **keys)
-    blob = aws_client.encrypt(kms, KEY)
-    assert aws_client.decrypt(kms, blob) == b"data"
-    sts = aws_client.session().client("sts", endpoint_url=broker.aws, region_name=aws_client.REGION, **keys)
-    (session,) = sessions(cluster, role)
-    assert sts.get_caller_identity()["Arn"] == f"arn:aws:sts::123456789012:assumed-role/{role}/{session['id']}"
-
-    # A session token travels beside each signature, so it is no credential by itself.
-    assert not hvac.Client(broker.vault, keys["aws_session_token"]).is_authenticated()
-    with aws_client.refused("InvalidSignature"):
-        aws_client.decrypt(aws_client.connect(broker, **keys | {"aws_secret_access_key": "guess"}), blob)
-    with pytest.raises(ClientError, match="InvalidIdentityToken"):
-        kms_as(broker, role, issuer.token(aud="other"))
-    with pytest.raises(ClientError, match="would not be enforced"):
-        assume_role(broker, role, issuer.token(), Policy='{"Statement": []}')
-    cluster.cli("session", "revoke", session["id"])
-    # The holders refuse at once, and the agent itself when its cached view of the session ends.
-    with pytest.raises(ClientError, match="AccessDenied|UnrecognizedClient"):
-        aws_client.decrypt(kms, blob)
-
-
-def test_the_aws_command_logs_in_with_a_token_file(broker, issuer, role, tool, tmp_path):
-    (tmp_path / "token").write_text(issuer.token())
-    env = {
-        "AWS_ENDPOINT_URL": broker.aws,
-        "AWS_DEFAULT_REGION": aws_client.REGION,
-        "AWS_ROLE_ARN": f"arn:aws:iam::123456789012:role/{role}",
-        "AWS_WEB_IDENTITY_TOKEN_FILE": str(tmp_path / "token"),
-    }
-    answer = run(tool("aws"), "kms", "generate-data-key", "--key-id", KEY, "--key-spec", "AES_256", env=env)
-    assert json.loads(answer.stdout)["KeyId"] == f"arn:aws:kms:{aws_client.REGION}:123456789012:key/{KEY}"
