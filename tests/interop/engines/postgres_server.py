@@ -2,6 +2,7 @@
 
 import json
 import os
+import secrets
 import shutil
 import signal
 import subprocess
@@ -39,9 +40,12 @@ def certify(stem, subject, *more):
 
 
 class Postgres:
-    """Asks everybody for a password, and logs every statement. It offers TLS as `localhost`, certified by `ca`."""
+    """Asks everybody for a password, and logs every statement. It offers TLS as `localhost`, certified by `ca`.
 
-    def __init__(self, directory, require):
+    With `primary`, it is a hot standby of that server.
+    """
+
+    def __init__(self, directory, require, primary=None):
         require(str(PROGRAMS / "postgres"))
         self._log, self._server, self.port = directory / "postgres.log", None, free_ports()
         # Only their owner can enter pytest's directories.
@@ -53,8 +57,12 @@ class Postgres:
             (home / "password").write_text(SUPERUSER["password"])
             if UNPRIVILEGED:
                 run("chown", "-R", "nobody", home)
-            access = ["--username=postgres", f"--pwfile={home}/password", "--auth=scram-sha-256"]
-            run(*UNPRIVILEGED, PROGRAMS / "initdb", "--no-sync", "--no-locale", "-EUTF8", *access, home / "data")
+            if primary:
+                copy = [PROGRAMS / "pg_basebackup", "--no-sync", "--checkpoint=fast", "--write-recovery-conf"]
+                run(*UNPRIVILEGED, *copy, f"--pgdata={home}/data", env=primary._env(SUPERUSER, "postgres"))
+            else:
+                access = ["--username=postgres", f"--pwfile={home}/password", "--auth=scram-sha-256"]
+                run(*UNPRIVILEGED, PROGRAMS / "initdb", "--no-sync", "--no-locale", "-EUTF8", *access, home / "data")
             self.start()
         except BaseException:
             self.__exit__()
@@ -169,6 +177,17 @@ class Shop:
 
     def lease(self, vault=None):
         return Lease((vault or self.vault).read(self.prefix))
+
+    def add_stray(self, role=None, mount="db", until="infinity"):
+        """A user as a lost lease leaves it. With `mount` None, it has no comment."""
+        role = role or self.name
+        number = secrets.token_hex(16)
+        user = {"username": f"v-{role}-{number}", "password": number}
+        statements = f"{CREATE}; {GRANT}".replace("{{password}}", number).replace("{{expiration}}", until)
+        if mount:
+            statements += f"""; COMMENT ON ROLE "{{{{name}}}}" IS 'Symbolon lease in {mount}'"""
+        self.sql(statements.replace("{{name}}", user["username"]), self.admin)
+        return Lease({"data": user, "lease_id": f"db/creds/{role}/{number}", "lease_duration": 0})
 
     def expire(self, lease, vault=None):
         """Leaves it one second, so that no test races with a short lifetime."""

@@ -4,12 +4,13 @@ import hashlib
 import json
 import math
 import re
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
 import pytest
-from hvac.exceptions import InternalServerError, InvalidRequest, VaultError
+from hvac.exceptions import InternalServerError, InvalidRequest, VaultDown, VaultError
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
 from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, certify, identifier
@@ -149,6 +150,109 @@ def test_revocation_by_id_by_prefix_and_by_force(shop):
     assert shop.sql("SELECT item FROM orders") == ["tea", first["username"], second["username"]]
     shop.vault.sys.revoke_force(f"{shop.prefix}x")
     assert not shop.postgres.admits(neighbour)
+
+
+def test_revoking_a_lost_lease_by_id_drops_only_the_mounts_own_user(shop):
+    shop.define(revocation_statements="INSERT INTO orders VALUES ('{{name}}')")
+    lost, other = shop.add_stray(), shop.add_stray()
+    foreign = [shop.add_stray(mount=mount) for mount in ("db2", None)]
+    with shop.connection(lost) as answers:
+        for lease in lost, lost, *foreign:
+            shop.vault.sys.revoke_lease(lease.id)
+        assert not answers()
+    assert shop.users() == {one["username"] for one in (other, *foreign)} and all(map(shop.postgres.admits, foreign))
+    assert shop.sql("SELECT item FROM orders") == ["tea", lost["username"]]
+
+    # Without its role, the user is found through a connection to another database too, which cannot drop it.
+    shop.vault.delete(f"db/roles/{shop.name}")
+    shop.vault.write_data("db/config/a", data=shop.settings(connection_url=shop.url().replace(shop.name, "postgres")))
+    try:
+        shop.vault.sys.revoke_lease(other.id)
+    finally:
+        shop.vault.delete("db/config/a")
+    assert shop.users() == {one["username"] for one in foreign}
+
+
+def test_revoking_by_prefix_fails_while_the_user_of_a_lost_lease_works(shop):
+    known, lost, expired = shop.lease(), shop.add_stray(), shop.add_stray(until="2001-01-01")
+    spared = [shop.add_stray(mount="db2"), shop.add_stray(mount=None), neighbour := shop.add_stray(f"{shop.name}-x")]
+    for call, prefix in (shop.vault.sys.revoke_prefix, shop.prefix), (shop.vault.sys.revoke_force, shop.prefix):
+        with pytest.raises(VaultError, match=rf"can still log in \(1 in all\): {lost.id}\."):
+            call(prefix)
+    assert shop.users().isdisjoint({known["username"], expired["username"]}) and shop.postgres.admits(lost)
+
+    shop.vault.write_data(f"sys/leases/revoke-prefix/{shop.prefix}", data={"include_unknown": True})
+    assert shop.users() == {one["username"] for one in spared}
+    with pytest.raises(VaultError, match=neighbour.id):
+        shop.vault.sys.revoke_prefix("db")
+    shop.vault.sys.revoke_prefix(neighbour.id)
+    shop.vault.sys.revoke_prefix("db")
+    assert list(map(shop.postgres.admits, spared)) == [True, True, False]
+
+
+def test_a_lost_lease_is_not_revoked_while_its_database_is_away(shop):
+    lost = shop.add_stray()
+    shop.configure(connection_url=shop.url() + "-absent", verify_connection=False)
+    for call, target in (shop.vault.sys.revoke_lease, lost.id), (shop.vault.sys.revoke_prefix, shop.prefix):
+        with pytest.raises(VaultDown, match="cannot look for users whose leases are lost"):
+            call(target)
+    shop.vault.sys.revoke_force(shop.prefix)
+    shop.configure()
+    shop.vault.sys.revoke_lease(lost.id)
+    assert shop.holds()
+
+
+def test_a_template_that_would_not_be_filled_in_is_refused(cluster, shop):
+    mistyped = CREATE.replace("{{password}}", "{{ password }}")
+    for parameter, statement in (
+        ("creation_statements", mistyped),
+        ("creation_statements", b64encode(mistyped.encode()).decode()),
+        ("creation_statements", CREATE.replace("{{expiration}}", "{{expiry}}")),
+        ("renew_statements", "ALTER ROLE \"{{name}}\" PASSWORD '{{password}}'"),
+        ("revocation_statements", 'DROP ROLE "{{.Name}}"'),
+    ):
+        with pytest.raises(InvalidRequest, match=f"`{parameter}` have .* not be filled in"):
+            shop.define(**{parameter: statement})
+    rotation = "ALTER ROLE CURRENT_USER PASSWORD '{{ password }}'"
+    with pytest.raises(InvalidRequest, match="not be filled in"):
+        shop.configure(root_rotation_statements=rotation)
+    shop.define(creation_statements=b64encode(f"{CREATE}; SELECT '{{{{1,2}},{{3,4}}}}'::int[]".encode()).decode())
+    lease = shop.lease()
+    assert shop.postgres.admits(lease)
+
+    # Those that an earlier release has stored stay readable, but set no password.
+    for path, change in (
+        (f"db/roles/{shop.name}", {"creation_statements": [mistyped]}),
+        (shop.config, {"root_rotation_statements": [rotation]}),
+    ):
+        stored = json.loads(cluster.cli("secret", "get", f"@{path}"))
+        cluster.cli("secret", "put", f"@{path}", input=json.dumps(stored | change))
+        assert "{{ password }}" in json.dumps(shop.vault.read(path))
+    for call in shop.lease, lambda: shop.vault.write_data(f"db/rotate-root/{shop.name}"):
+        with pytest.raises(InvalidRequest, match="not be filled in"):
+            call()
+    shop.vault.sys.revoke_lease(lease.id)
+    assert shop.holds() and shop.postgres.admits(shop.admin)
+
+
+def test_a_server_gets_plain_passwords_only_on_request(cluster, agent, shop):
+    with pytest.raises(InvalidRequest, match="`password_authentication` must be"):
+        shop.configure(password_authentication="md5")
+    assert "plain text" in shop.configure(password_authentication="password")["warnings"][0]
+    assert shop.vault.read(shop.config)["data"]["connection_details"]["password_authentication"] == "password"
+    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    lease = shop.lease()
+    assert shop.postgres.admits(lease)
+    for password in lease["password"], *shop.stored(cluster):
+        assert f"PASSWORD '{password}'" in shop.postgres.log()
+
+    shop.define(creation_statements="SELECT '{{password}}'::int")
+    with pytest.raises(InternalServerError, match=r"integer: \W*\[password\]"):
+        shop.lease()
+    assert "Sy-1" not in agent.log()
+    shop.define()
+    shop.vault.write_data(shop.config, data={"password_authentication": "scram-sha-256"})
+    assert shop.lease()["password"] not in shop.postgres.log()
 
 
 def test_a_user_that_cannot_be_dropped_is_locked_out(shop):

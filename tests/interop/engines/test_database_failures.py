@@ -1,6 +1,7 @@
 """The database engine while agents, nodes and the database fail. No agent runs here unless a test starts it."""
 
 import importlib
+import re
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -8,10 +9,10 @@ from contextlib import suppress
 
 import pytest
 import requests
-from hvac.exceptions import InvalidRequest, VaultDown
+from hvac.exceptions import InvalidRequest, VaultDown, VaultError
 
 from harness import PATIENCE_SECONDS, ROOT, wait_for
-from postgres_server import Shop
+from postgres_server import Postgres, Shop
 from vault_support import client_of
 
 WAITING = "SELECT pid FROM pg_locks WHERE NOT granted"
@@ -209,6 +210,37 @@ def test_the_database_goes_down_and_comes_back(shop, postgres):
     assert shop.holds(kept, shop.lease())
 
 
+def test_only_the_primary_is_believed_and_a_standby_keeps_its_sessions(shop, postgres, require, tmp_path):
+    def connect_to(*servers, query=""):
+        hosts = ",".join(f"127.0.0.1:{server.port}" for server in servers)
+        shop.configure(connection_url=shop.url(query=query).replace(f"127.0.0.1:{postgres.port}", hosts))
+
+    reader = shop.lease()
+    with Postgres(tmp_path, require, primary=postgres) as standby, standby.connection(reader, shop.name) as answers:
+        standby.sql("SELECT pg_wal_replay_pause()")
+        wait_for("the pause", lambda: standby.sql("SELECT pg_get_wal_replay_pause_state()") == ["paused"])
+        first, second = shop.lease(), shop.lease()
+        connect_to(standby, postgres)
+        shop.vault.sys.revoke_lease(first.id)
+        assert shop.holds(reader, second)
+
+        # As if a pooler had chosen the standby.
+        connect_to(standby, query="?target_session_attrs=read-only")
+        with pytest.raises(VaultDown, match="the database is a standby"):
+            shop.vault.sys.revoke_lease(second.id)
+        assert shop.holds(reader, second)
+        connect_to(postgres)
+        shop.vault.sys.revoke_prefix(shop.prefix)
+        assert shop.holds()
+
+        standby.sql("SELECT pg_wal_replay_resume()")
+        wait_for("the standby to catch up", lambda: not standby.admits(reader))
+        assert answers()
+        guide = (ROOT / "docs/engines/database.md").read_text()
+        assert standby.sql(re.search(r"```sql\n(.*?)```", guide, re.DOTALL)[1]) == ["t"]
+        wait_for("the session to end", lambda: not answers())
+
+
 def test_with_a_node_down(cluster, shop):
     before = shop.lease()
     cluster.kill(1)
@@ -224,7 +256,7 @@ def test_with_a_node_down(cluster, shop):
 
 
 @pytest.mark.long
-def test_after_a_restore_expired_users_without_a_lease_are_dropped(postgres, name, monkeypatch, tmp_path):
+def test_after_a_restore_users_without_a_lease_expire_or_are_revoked(postgres, name, monkeypatch, tmp_path):
     monkeypatch.syspath_prepend(ROOT / "tests/interop/model")
     with importlib.import_module("world").World(tmp_path, service=True) as world:
         shop = Shop(world.agent, postgres, name)
@@ -240,3 +272,7 @@ def test_after_a_restore_expired_users_without_a_lease_are_dropped(postgres, nam
         world.agent.wait_for("the drop", lambda: f"dropped {expired['username']}" in world.agent.log())
         assert (shop.leases(), shop.users()) == (set(), {valid["username"], foreign})
         assert shop.sql("SELECT item FROM orders", shop.lease()) == ["tea"]
+        with pytest.raises(VaultError, match=valid.id):
+            shop.vault.sys.revoke_prefix("db")
+        shop.vault.sys.revoke_lease(valid.id)
+        assert shop.users() == {foreign}

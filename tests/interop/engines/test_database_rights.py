@@ -20,6 +20,7 @@ CLIENTS = {
     "alice": READER,
     "bob": READER,
     "leaver": READER,
+    "auditor": [("auditor", "*")],
     "writer": [("secret-writer", "@db/*")],
     "manager": [("secret-admin", "@db/*"), ("secret-writer", "@db/*")],
 }
@@ -145,6 +146,20 @@ def test_a_manager_configures_and_revokes_but_gets_no_user(cluster, agent, shop)
             cluster.cli("secret", "get", f"@{shop.config}", identity=cluster.directory / f"{client}.identity")
 
 
+def test_only_a_manager_drops_the_user_of_a_lost_lease(cluster, agent, shop):
+    lost = shop.add_stray()
+    for client in "alice", "writer":
+        with pytest.raises(Forbidden):
+            agent.clients[client].sys.revoke_lease(lost.id)
+    path = f"sys/leases/revoke-prefix/{shop.prefix}"
+    for client in "alice", "auditor":
+        assert call(agent.clients[client], "PUT", path, include_unknown=True).status_code == 403
+    assert shop.postgres.admits(lost)
+    agent.clients["manager"].sys.revoke_lease(lost.id)
+    assert shop.holds() and lost.id.rpartition("/")[2] in cluster.cli("audit", "log", "--client", "manager")
+    agent.clients["alice"].sys.revoke_lease(lost.id)
+
+
 def test_a_writer_cannot_redirect_the_password(cluster, agent, shop):
     def ask_for_the_password():
         with listener.accept()[0] as peer:
@@ -245,6 +260,8 @@ def test_bad_input_is_explained(shop, tmp_path):
         ({"max_open_connections": "many"}, "max_open_connections"),
         ({"username_template": "{{.RoleName}}"}, "not supported"),
         ({"rotation_period": "1h"}, "not supported"),
+        ({"rotation_policy": "weekly"}, "not supported"),
+        ({"use_private_ip": True}, "not supported"),
     ]
     roles = [
         ({"db_name": ""}, "database name"),
@@ -268,6 +285,7 @@ def test_bad_input_is_explained(shop, tmp_path):
         ("PUT", "sys/leases/renew", {"lease_id": f"{shop.prefix}/nonsense"}, "lease"),
         ("PUT", "sys/leases/renew", {"lease_id": lease.id, "increment": "soon"}, "increment"),
         ("PUT", "sys/leases/revoke-prefix/secret", {}, "database mount"),
+        ("PUT", "sys/leases/revoke-prefix/db/creds/other", {"lease_id": "db"}, "`lease_id` is not supported"),
     ]
     replies = [(path, says, call(shop.vault, method, path, **fields)) for method, path, fields, says in calls]
     unclear = [

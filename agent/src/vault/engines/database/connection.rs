@@ -12,16 +12,20 @@ use symbolon_client::tenants::Tenant;
 use symbolon_files::escape::excerpt;
 use symbolon_rpc::http::post::{tls_config, tls_config_of};
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use super::postgres::{Password, Pool, Server};
-use super::{Folder, written};
+use super::{Folder, statements};
 use crate::backend::Age;
-use crate::vault::engines::settings::{Parameters, Settings, matches};
+use crate::fields::extend;
+use crate::vault::engines::settings::{Settings, matches};
 use crate::vault::engines::{Engines, Mounted};
 use crate::vault::{Error, Reply, Result, Verb, bad, data, no_content, warned};
 
 const PLUGIN: &str = "postgresql-database-plugin";
+const PLAIN_TEXT: &str = "password";
+const SCRAM: &str = "scram-sha-256";
+const PLAIN_TEXT_WARNING: &str = "new passwords go to the server as plain text, and may appear in its log: prefer password_authentication=scram-sha-256";
 const MAX_CONNECTIONS: u32 = 32;
 /// Stand for the templates while a URL is parsed, so that no name or password needs escaping.
 const PLACEHOLDERS: [(&str, &str); 2] = [("{{username}}", "symbolon-username"), ("{{password}}", "symbolon-password")];
@@ -42,6 +46,8 @@ pub(super) struct Connection {
     allowed_roles: Vec<String>,
     max_open_connections: u32,
     root_rotation_statements: Vec<String>,
+    /// How statements carry new passwords. Empty means [`SCRAM`].
+    password_authentication: String,
 }
 
 impl Default for Connection {
@@ -57,29 +63,35 @@ impl Default for Connection {
             allowed_roles: Vec::new(),
             max_open_connections: 4,
             root_rotation_statements: Vec::new(),
+            password_authentication: String::new(),
         }
     }
 }
 
 impl Settings for Connection {
-    const PARAMETERS: Parameters = Parameters {
-        accepted: "name max_idle_connections max_connection_lifetime password_authentication disable_escaping plugin_version",
-        unsupported:
-            "username_template password_policy auth_type service_account_json tls_certificate private_key self_managed
-            rotation_period rotation_schedule rotation_window",
-    };
-
     fn validate(&mut self) -> Result<()> {
         if self.plugin_name != PLUGIN {
             return bad(format!("`plugin_name` must be {PLUGIN}"));
+        }
+        if !matches!(self.password_authentication.as_str(), "" | PLAIN_TEXT | SCRAM) {
+            return bad(format!("`password_authentication` must be {SCRAM} or {PLAIN_TEXT}"));
         }
         self.max_open_connections =
             if self.max_open_connections == 0 { 4 } else { self.max_open_connections.min(MAX_CONNECTIONS) };
         self.config().map(drop)
     }
+
+    fn check_new(&self) -> Result<()> {
+        statements::ROTATION.check(&self.root_rotation_statements)
+    }
 }
 
 impl Connection {
+    /// What a statement has in place of a new password.
+    pub(super) fn encode(&self, password: &Password) -> Password {
+        if self.password_authentication == PLAIN_TEXT { password.clone() } else { password.scram_verifier() }
+    }
+
     pub(super) fn allows(&self, role: &Name) -> bool {
         self.allowed_roles.iter().any(|pattern| matches(pattern, role.as_str()))
     }
@@ -114,6 +126,10 @@ impl Connection {
             .all(|host| *host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
         if config.get_ssl_mode() == SslMode::Prefer {
             config.ssl_mode(if is_local && self.tls_ca.is_empty() { SslMode::Disable } else { SslMode::Require });
+        }
+        // Of several hosts, only the primary can create and drop users.
+        if config.get_target_session_attrs() == TargetSessionAttrs::Any {
+            config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
         Ok(config)
     }
@@ -210,7 +226,13 @@ async fn existing(
 
 pub(super) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
     let (.., settings) = existing(mounted, "show secret", name).await?;
-    let details = json!({"connection_url": settings.connection_url, "username": settings.username, "max_open_connections": settings.max_open_connections});
+    let mut details = json!({
+        "connection_url": settings.connection_url, "username": settings.username,
+        "max_open_connections": settings.max_open_connections,
+    });
+    if !settings.password_authentication.is_empty() {
+        extend(&mut details, json!({"password_authentication": settings.password_authentication}));
+    }
     data(json!({
         "connection_details": details, "plugin_name": PLUGIN, "plugin_version": "", "password_policy": "", "verify_connection": settings.verify_connection,
         "allowed_roles": settings.allowed_roles, "root_credentials_rotate_statements": settings.root_rotation_statements,
@@ -218,10 +240,11 @@ pub(super) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
 }
 
 pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let (fields, path) = (&mounted.call.fields, Folder::Connections.path(&mounted.mount.path, name)?);
+    let fields = &mounted.call.fields;
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
     let stored = mounted.record("write secret", &path).await?;
     let before = stored.as_ref().and_then(|secret| Connection::parse(&secret.value).ok()).unwrap_or_default();
-    let (mut settings, warnings) = before.with(fields)?;
+    let mut settings = before.updated(fields)?;
     let destination = |of: &Connection| [of.connection_url.clone(), of.username.clone(), of.tls_ca.clone()];
     let is_moved = destination(&before) != destination(&settings);
     if fields.get("password").is_some() {
@@ -236,7 +259,10 @@ pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Repl
         server.connect().await.map_err(|error| Error::bad(format!("error verifying connection: {}", error.message)))?;
     }
     mounted.store(&path, &settings, stored.map(|secret| secret.version)).await?;
-    written(warnings)
+    if settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT {
+        return warned(PLAIN_TEXT_WARNING.to_owned());
+    }
+    no_content()
 }
 
 /// The cluster refuses this while the connection has leases.
@@ -255,7 +281,8 @@ pub(super) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
 
 /// The secret has both passwords before the database gets the new one, so one of them works wherever this is cut off.
 pub(super) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let (mount, (_, _, first)) = (&mounted.mount.path, existing(mounted, "write secret", name).await?);
+    let mount = &mounted.mount.path;
+    let (.., first) = existing(mounted, "write secret", name).await?;
     let (session, _) = mounted.engines.server(mount, &first).await?.connect().await?;
     session.begin_rotation().await?;
     // Only under the lock can no other rotation change which password works.
@@ -263,19 +290,21 @@ pub(super) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> 
     if (&settings.connection_url, &settings.username) != (&first.connection_url, &first.username) {
         return bad("the connection was changed meanwhile");
     }
+    statements::ROTATION.check_password(&settings.root_rotation_statements)?;
     let server = mounted.engines.server(mount, &settings).await?;
-    let (working, next) = (server.connect().await?.1, Password::random());
-    (settings.password, settings.next_password) = (working, Some(next.clone()));
+    let next = Password::random();
+    settings.password = server.connect().await?.1;
+    settings.next_password = Some(next.clone());
     let version = mounted.store(&path, &settings, Some(secret.version)).await?;
-    session
-        .finish_rotation(server.config.get_user().unwrap_or_default(), &next, &settings.root_rotation_statements)
-        .await?;
+    let username = server.config.get_user().unwrap_or_default();
+    session.finish_rotation(username, &settings.encode(&next), &settings.root_rotation_statements).await?;
     // Custom statements may have set no password.
     let working = mounted.engines.server(mount, &settings).await?.preferring_last().connect().await?.1;
     if working != next {
         return bad("`root_rotation_statements` did not set the new password");
     }
-    (settings.password, settings.next_password) = (next.clone(), None);
+    settings.password = next.clone();
+    settings.next_password = None;
     let Err(error) = mounted.store(&path, &settings, Some(version)).await else { return no_content() };
     let (.., now) = existing(mounted, "write secret", name).await?;
     if now.password != next && now.next_password != Some(next) {

@@ -9,16 +9,14 @@ use symbolon_client::leases::{Lease, LeaseCommand, LeaseId, LeaseTerms};
 use symbolon_client::mounts::Engine;
 use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
-use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
 use super::postgres::{Password, User};
-use super::{Folder, Role};
+use super::{Folder, Role, revocation, statements};
 use crate::backend::Age;
 use crate::vault::engines::settings::Settings as _;
 use crate::vault::engines::{Engines, Mounted, own, unsupported_path, within};
 use crate::vault::namespace::Namespace;
-use crate::vault::{Call, Error, Reply, Result, Verb, bad, data, listing, mounts, no_content};
+use crate::vault::{Call, Error, Reply, Result, Verb, bad, data, listing, mounts};
 
 /// Users that one agent drops at a time in one database.
 const DROPS_AT_ONCE: usize = 4;
@@ -26,7 +24,7 @@ const DROPS_AT_ONCE: usize = 4;
 const LONGEST_S: u64 = 10 * 366 * 86_400;
 
 /// A lease's id as Vault's clients see it: relative to their namespace.
-fn shown_id(namespace: &Namespace<'_>, mount: &Name, role: &Name, id: &LeaseId) -> String {
+pub(super) fn shown_id(namespace: &Namespace<'_>, mount: &Name, role: &Name, id: &LeaseId) -> String {
     format!("{}/creds/{role}/{id}", mount.as_str().strip_prefix(&namespace.prefix()).unwrap_or(mount.as_str()))
 }
 
@@ -50,6 +48,7 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
         .role(mount, role_name, Age::Recent)
         .await?
         .ok_or_else(|| Error::bad(format!("unknown role: {role_name}")))?;
+    statements::CREATION.check_password(&role.creation_statements)?;
     let connection = Name::new(&role.db_name).map_err(|error| Error::bad(error.to_string()))?;
     let database = engines.open_database(mount, &connection).await?;
     if !database.settings.allows(role_name) {
@@ -58,8 +57,10 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
     let mut id = [0; 16];
     OsRng.fill_bytes(&mut id);
     let id = LeaseId::from_bytes(id);
-    let (user, password, deputy) =
-        (User::of(role_name, &id), Password::random(), engines.deputy(&path, &caller).await?);
+    let user = User::of(role_name, &id);
+    let password = Password::random();
+    let encoded = database.settings.encode(&password);
+    let deputy = engines.deputy(&path, &caller).await?;
 
     let borrowed = database.pool.session().await?;
     borrowed.session.begin_creation(&user).await?;
@@ -68,7 +69,7 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
     let holder = call.backend.client().identity();
     deputy.client().change_leases(LeaseCommand::Open { mount: mount.clone(), id, holder, terms }).await.map_err(own)?;
     if let Err(error) =
-        borrowed.session.finish_creation((mount, &user), &role.creation_statements, &password, now_ms + ttl_ms).await
+        borrowed.session.finish_creation(mount, &user, &role.creation_statements, &encoded, now_ms + ttl_ms).await
     {
         drop(borrowed);
         // Otherwise it ends when it expires.
@@ -182,6 +183,7 @@ async fn locate<'a>(
 /// The calls below `sys/leases`. A lease id or prefix is in the path or in a parameter.
 pub(in crate::vault) async fn leases(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
     let [action, rest @ ..] = path else { return unsupported_path() };
+    // Only the tables of the calls for one lease have this parameter.
     let target =
         call.fields.text("lease_id")?.filter(|id| !id.is_empty()).map_or_else(|| rest.join("/"), str::to_owned);
     let located = locate(call, namespace, &target).await?;
@@ -194,7 +196,7 @@ pub(in crate::vault) async fn leases(call: &Call<'_>, namespace: &Namespace<'_>,
         }
         (Verb::List, "lookup", None) => Err(Error::absent()),
         (Verb::Write, "revoke-prefix" | "revoke-force", Some((mounted, prefix))) => {
-            revoke_prefix(&mounted, &prefix, *action == "revoke-force").await
+            Box::pin(revocation::by_prefix(&mounted, namespace, &prefix, *action == "revoke-force")).await
         }
         (Verb::Write, "revoke-prefix" | "revoke-force", None) => bad("the prefix must start with a database mount"),
         (Verb::Write, "lookup" | "renew" | "revoke", located) => {
@@ -206,7 +208,7 @@ pub(in crate::vault) async fn leases(call: &Call<'_>, namespace: &Namespace<'_>,
             match *action {
                 "lookup" => look_up(&mounted, (&role, id), target.clone()).await,
                 "renew" => renew(&mounted, (&role, id), target.clone()).await,
-                _ => revoke(&mounted, id).await,
+                _ => Box::pin(revocation::by_id(&mounted, &role, id)).await,
             }
         }
         _ => unsupported_path(),
@@ -218,7 +220,7 @@ fn segments(lease: &Lease) -> [String; 3] {
 }
 
 /// The leases whose ids start with some segments, if the caller may list them.
-async fn below(mounted: &Mounted<'_>, prefix: &[&str]) -> Result<Vec<Lease>> {
+pub(super) async fn below(mounted: &Mounted<'_>, prefix: &[&str]) -> Result<Vec<Lease>> {
     let mut leases = all(mounted.call.backend.client(), &mounted.mount.path).await?;
     leases.retain(|lease| prefix.len() <= 3 && segments(lease).iter().zip(prefix).all(|(own, given)| own == given));
     Ok(leases)
@@ -269,58 +271,4 @@ async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: 
     let is_capped = seconds < asked.unwrap_or(ttl_ms / 1000);
     let warnings = Vec::from_iter(is_capped.then(|| capped(seconds)));
     Ok(Reply { warnings, lease: Some((shown, seconds)), ..Reply::new(Value::Null) })
-}
-
-/// Its owner needs no further right, and anybody else the right to manage leases.
-async fn revoke(mounted: &Mounted<'_>, id: LeaseId) -> Result<Reply> {
-    let (caller, mount) = (mounted.call.backend.client(), &mounted.mount.path);
-    let agent = mounted.engines.backend.client().without_proposals();
-    let Some(lease) = agent.leases(mount, [id].into()).await.map_err(own)?.pop() else { return no_content() };
-    // A stranger must not make the agent send requests that are refused.
-    let may_own = [lease.session, Some(lease.owner)].contains(&Some(caller.identity()))
-        || mounted.call.backend.authorise("read secret", &LeaseTerms::path(mount, &lease.terms.role)).await.is_ok();
-    let command = |holder| LeaseCommand::Revoke { mount: mount.clone(), ids: [id].into(), holder };
-    let as_owner = if may_own { Some(agent.change_leases(command(Some(caller.identity()))).await) } else { None };
-    match as_owner.filter(|revoked| !revoked.as_ref().is_err_and(|error| error.code() == ErrorCode::PermissionDenied)) {
-        Some(revoked) => revoked?,
-        None => caller.change_leases(command(None)).await?,
-    }
-    finish(mounted, [id].into()).await.and_then(|()| no_content())
-}
-
-/// Closes leases that were just revoked. It succeeds only if a majority of the voters know them no longer.
-async fn finish(mounted: &Mounted<'_>, ids: BTreeSet<LeaseId>) -> Result<()> {
-    let pending = |error: Error| {
-        Error::new(
-            error.status.max(500),
-            format!("the lease is revoked, and agents keep trying to drop its user: {}", error.message),
-        )
-    };
-    let (engines, mount) = (mounted.engines, &mounted.mount.path);
-    if let Some((_, error)) = engines.close_leases(mount, ids.clone()).await.map_err(pending)?.pop() {
-        return Err(pending(error));
-    }
-    match engines.backend.client().leases(mount, ids).await.map_err(|error| pending(own(error)))?.is_empty() {
-        true => Ok(()),
-        false => Err(pending(Error::new(503, "the voters have not caught up"))),
-    }
-}
-
-/// With `force`, leases are closed even if their users cannot be dropped.
-async fn revoke_prefix(mounted: &Mounted<'_>, prefix: &[&str], force: bool) -> Result<Reply> {
-    let (caller, mount, mut failure) = (mounted.call.backend.client(), &mounted.mount.path, None);
-    let ids = Vec::from_iter(below(mounted, prefix).await?.iter().map(|lease| lease.id));
-    let batches = Vec::from_iter(
-        ids.chunks(CREDENTIAL_LEASES_PER_REQUEST).map(|batch| BTreeSet::from_iter(batch.iter().copied())),
-    );
-    for ids in batches.iter().cloned() {
-        caller.change_leases(LeaseCommand::Revoke { mount: mount.clone(), ids, holder: None }).await?;
-    }
-    for ids in batches {
-        match finish(mounted, ids.clone()).await {
-            Err(_) if force => caller.change_leases(LeaseCommand::Close(mount.clone(), ids)).await?,
-            finished => failure = failure.or(finished.err()),
-        }
-    }
-    failure.map_or_else(no_content, Err)
 }

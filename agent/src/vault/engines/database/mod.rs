@@ -3,6 +3,9 @@
 mod connection;
 mod leases;
 mod postgres;
+mod revocation;
+mod statements;
+mod strays;
 mod sweeper;
 
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use symbolon_protocol::error::ErrorCode;
 
 pub(in crate::vault) use self::leases::leases;
 pub(crate) use self::sweeper::end_leases;
-use super::settings::{Parameters, Settings, check_lifetimes};
-use super::{Engines, Mounted, named, own, unsupported_path, written};
+use super::settings::{Settings, check_lifetimes};
+use super::{Engines, Mounted, named, own, unsupported_path};
 use crate::backend::{Age, Backend, Cache, changing};
 use crate::vault::namespace::Namespace;
 use crate::vault::{Error, Reply, Result, Verb, bad, data, kv, listing, no_content};
@@ -42,10 +45,6 @@ struct Role {
 }
 
 impl Settings for Role {
-    // Creation is one transaction, so nothing is left to roll back.
-    const PARAMETERS: Parameters =
-        Parameters { accepted: "name rollback_statements", unsupported: "credential_config" };
-
     fn validate(&mut self) -> Result<()> {
         if self.db_name.is_empty() {
             return bad("database name is required");
@@ -59,6 +58,12 @@ impl Settings for Role {
         "password".clone_into(&mut self.credential_type);
         named("", &self.db_name)?;
         check_lifetimes(self.default_ttl, self.max_ttl)
+    }
+
+    fn check_new(&self) -> Result<()> {
+        statements::CREATION.check(&self.creation_statements)?;
+        statements::RENEWAL.check(&self.renew_statements)?;
+        statements::REVOCATION.check(&self.revocation_statements)
     }
 }
 
@@ -173,9 +178,9 @@ async fn role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<Reply> {
         Verb::Write => {
             let stored = mounted.record("write secret", path).await?;
             let before = stored.as_ref().and_then(|secret| Role::parse(&secret.value).ok()).unwrap_or_default();
-            let (role, warnings) = before.with(&mounted.call.fields)?;
+            let role = before.updated(&mounted.call.fields)?;
             mounted.store(path, &role, stored.map(|secret| secret.version)).await?;
-            written(warnings)
+            no_content()
         }
         Verb::Delete => mounted.delete(path).await,
         Verb::List | Verb::Patch => Err(Error::unsupported_operation()),

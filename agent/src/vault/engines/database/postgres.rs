@@ -13,14 +13,13 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::Name;
 use symbolon_client::leases::LeaseId;
-use symbolon_protocol::date::rfc3339;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
-use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use zeroize::{Zeroize as _, Zeroizing};
 
+use super::statements::{self, expiration};
 use crate::backend::random;
 use crate::vault::{Error, Result};
 
@@ -54,6 +53,16 @@ impl Password {
     pub(super) fn random() -> Self {
         Self(format!("Sy-1{}", *Zeroizing::new(hex::encode(random(16)))))
     }
+
+    /// What a server takes in place of the password, so that its log shows none.
+    pub(super) fn scram_verifier(&self) -> Self {
+        Self(scram_sha_256(self.0.as_bytes()))
+    }
+
+    /// A server's error may quote a part of the statement.
+    fn redact(&self, error: Error) -> Error {
+        Error::new(error.status, error.message.replace(&self.0, "[password]"))
+    }
 }
 
 impl std::ops::Deref for Password {
@@ -71,55 +80,60 @@ impl Drop for Password {
 }
 
 /// The database user of a lease. Its name has at most 63 of `a-z 0-9 _ -`.
-pub(super) struct User(String);
+pub(super) struct User {
+    name: String,
+    role: Name,
+    lease: LeaseId,
+}
 
 impl User {
-    pub(super) fn of(role: &Name, id: &LeaseId) -> Self {
+    pub(super) fn of(role: &Name, lease: &LeaseId) -> Self {
+        Self { name: format!("{}{lease}", Self::prefix(role)), role: role.clone(), lease: *lease }
+    }
+
+    /// What the names of a role's users start with.
+    pub(super) fn prefix(role: &Name) -> String {
         let role = role.as_str().chars().take(28).map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
-        Self(format!("v-{}-{id}", String::from_iter(role)))
+        format!("v-{}-", String::from_iter(role))
     }
 
     /// The user with a name, if a lease can have it.
-    fn parse(name: &str) -> Option<(Self, LeaseId)> {
-        let (role, id) = name.strip_prefix("v-")?.rsplit_once('-')?;
-        let id = id.parse().ok()?;
-        Some((Self::of(&Name::new(role).ok()?, &id), id)).filter(|(user, _)| user.0 == name)
+    fn parse(name: &str) -> Option<Self> {
+        let (role, lease) = name.strip_prefix("v-")?.rsplit_once('-')?;
+        Some(Self::of(&Name::new(role).ok()?, &lease.parse().ok()?)).filter(|user| user.name == name)
     }
 
     /// The role that inherits what it owns. With an owner that has anything else, its SECURITY DEFINER functions would
     /// gain privileges.
     fn heir(&self) -> String {
-        format!("symbolon_former_{}", self.0.rsplit('-').next().unwrap_or_default())
+        format!("symbolon_former_{}", self.lease)
     }
 
     pub(super) fn name(&self) -> &str {
-        &self.0
+        &self.name
+    }
+
+    pub(super) const fn role(&self) -> &Name {
+        &self.role
+    }
+
+    pub(super) const fn lease(&self) -> LeaseId {
+        self.lease
     }
 }
 
-/// Fills in Vault's templates. The server gets a SCRAM verifier in place of a password, so its logs show none.
-fn render(statements: &[String], name: &str, password: Option<&str>, expires_ms: Option<u64>) -> String {
-    let (identifier, literal) = (escape_identifier(name), escape_literal(name));
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-    let (bare, mut values) = (if is_plain { name } else { &identifier }, Vec::new());
-    for template in ["{{name}}", "{{username}}"] {
-        values.extend([
-            (format!("\"{template}\""), identifier.clone()),
-            (format!("'{template}'"), literal.clone()),
-            (template.to_owned(), bare.to_owned()),
-        ]);
-    }
-    let verifier = password.map(|password| ("{{password}}", scram_sha_256(password.as_bytes())));
-    for (template, value) in verifier.into_iter().chain(expires_ms.map(|ms| ("{{expiration}}", expiration(ms)))) {
-        values.extend([(format!("'{template}'"), escape_literal(&value)), (template.to_owned(), value)]);
-    }
-    // A statement may end in a comment.
-    let own = values.iter().fold(statements.join("\n;"), |sql, (template, value)| sql.replace(template, value));
-    format!("RESET search_path; {own}\n; RESET ROLE; {OWN_PATH}")
+/// Whether a user can log in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It can, or is still connected.
+    Active,
+    LockedOut,
+    Expired,
 }
 
-fn expiration(expires_ms: u64) -> String {
-    rfc3339(expires_ms.div_ceil(1000).saturating_mul(1000))
+/// A role's statements, which run with the administrator's usual `search_path`.
+fn render(own: &[String], name: &str, password: Option<&str>, expires_ms: Option<u64>) -> String {
+    format!("RESET search_path; {}; RESET ROLE; {OWN_PATH}", statements::render(own, name, password, expires_ms))
 }
 
 fn lock_key(name: &str) -> i64 {
@@ -129,6 +143,10 @@ fn lock_key(name: &str) -> i64 {
 /// Takes a lock until the end of the transaction.
 fn lock(name: &str) -> String {
     format!("SELECT pg_catalog.pg_advisory_xact_lock({})", lock_key(name))
+}
+
+fn valid_until(user: &User, expires_ms: u64) -> String {
+    format!("ALTER ROLE {} VALID UNTIL {}", escape_identifier(&user.name), escape_literal(&expiration(expires_ms)))
 }
 
 /// The comment by which a mount knows its users.
@@ -175,8 +193,8 @@ impl Server {
                     session.query(&format!("{OWN_PATH}; {LIMITS}")).await?;
                     return Ok((session, password.clone()));
                 }
-                Err(error) if error.code() == Some(&SqlState::INVALID_PASSWORD) => refusal = failed(&error),
-                Err(error) => return Err(Error::new(503, failed(&error).message)),
+                // With several hosts this is only the last one's error, and another may have refused the password.
+                Err(error) => refusal = failed(&error),
             }
         }
         Err(Error::new(503, refusal.message))
@@ -214,11 +232,18 @@ impl Session {
         Ok(messages.into_iter().filter_map(first).collect())
     }
 
+    /// The same for a query of which roles exist. A standby's answer may be out of date, and a pooler may choose one
+    /// for any transaction.
+    async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
+        match self.query(&format!("SELECT pg_catalog.pg_is_in_recovery(); {sql}")).await?.split_first() {
+            Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
+            _ => Err(Error::new(503, "the database is a standby: `connection_url` must lead to the primary")),
+        }
+    }
+
     async fn oid(&self, name: &str) -> Result<Option<u32>> {
-        let found = self
-            .query(&format!("SELECT oid FROM pg_catalog.pg_roles WHERE rolname = {}", escape_literal(name)))
-            .await?;
-        Ok(found.first().and_then(|oid| oid.parse().ok()))
+        let sql = format!("SELECT oid FROM pg_catalog.pg_roles WHERE rolname = {}", escape_literal(name));
+        Ok(self.query_primary(&sql).await?.first().and_then(|oid| oid.parse().ok()))
     }
 
     /// Excludes other rotations until the session is dropped.
@@ -228,35 +253,36 @@ impl Session {
         self.query(&format!("SELECT pg_catalog.pg_advisory_lock({})", lock_key("rotation"))).await.map(drop)
     }
 
-    pub(super) async fn finish_rotation(&self, name: &str, password: &str, statements: &[String]) -> Result<()> {
+    pub(super) async fn finish_rotation(&self, name: &str, password: &Password, statements: &[String]) -> Result<()> {
         let default = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}'"#.to_owned()];
         let statements = if statements.is_empty() { &default } else { statements };
-        self.query(&format!("BEGIN; {}; COMMIT", render(statements, name, Some(password), None))).await.map(drop)
+        let sql = format!("BEGIN; {}; COMMIT", render(statements, name, Some(password), None));
+        self.query(&sql).await.map(drop).map_err(|error| password.redact(error))
     }
 
     pub(super) async fn begin_creation(&self, user: &User) -> Result<()> {
-        self.query(&format!("BEGIN; {}", lock(&user.0))).await.map(drop)
+        self.query(&format!("BEGIN; {}", lock(&user.name))).await.map(drop)
     }
 
     /// The user expires with its lease, whatever the statements say.
     pub(super) async fn finish_creation(
         &self,
-        (mount, user): (&Name, &User),
+        mount: &Name,
+        user: &User,
         statements: &[String],
-        password: &str,
+        password: &Password,
         expires_ms: u64,
     ) -> Result<()> {
-        let (own, name) = (render(statements, &user.0, Some(password), Some(expires_ms)), escape_identifier(&user.0));
-        let (grants, until, mark) = (lock(GRANTS), escape_literal(&expiration(expires_ms)), mark(mount));
-        let sql =
-            format!("{grants}; {own}; ALTER ROLE {name} VALID UNTIL {until}; COMMENT ON ROLE {name} IS {mark}; COMMIT");
-        self.query(&sql).await.map(drop)
+        let own = render(statements, &user.name, Some(password), Some(expires_ms));
+        let comment = format!("COMMENT ON ROLE {} IS {}", escape_identifier(&user.name), mark(mount));
+        let sql = format!("{}; {own}; {}; {comment}; COMMIT", lock(GRANTS), valid_until(user, expires_ms));
+        self.query(&sql).await.map(drop).map_err(|error| password.redact(error))
     }
 
     pub(super) async fn renew(&self, user: &User, statements: &[String], expires_ms: u64) -> Result<()> {
-        let (own, name) = (render(statements, &user.0, None, Some(expires_ms)), escape_identifier(&user.0));
-        let (lock, until) = (lock(&user.0), escape_literal(&expiration(expires_ms)));
-        self.query(&format!("BEGIN; {lock}; {own}; ALTER ROLE {name} VALID UNTIL {until}; COMMIT")).await.map(drop)
+        let own = render(statements, &user.name, None, Some(expires_ms));
+        let sql = format!("BEGIN; {}; {own}; {}; COMMIT", lock(&user.name), valid_until(user, expires_ms));
+        self.query(&sql).await.map(drop)
     }
 
     /// Terminates a role's backends, and waits until they are gone.
@@ -276,7 +302,7 @@ impl Session {
 
     /// Ends a user's logins and connections. It waits for no advisory lock, since the user could hold any.
     async fn lock_out(&self, user: &User, oid: u32) -> Result<()> {
-        let name = escape_identifier(&user.0);
+        let name = escape_identifier(&user.name);
         if self.query(&format!("SELECT 1 WHERE NOT pg_catalog.pg_has_role({oid}::oid, 'USAGE')")).await?.len() == 1 {
             // Memberships cannot form a cycle.
             let leading_here = format!(
@@ -298,17 +324,17 @@ impl Session {
     }
 
     pub(super) async fn lock_out_if_present(&self, user: &User) -> Result<()> {
-        let Some(oid) = self.oid(&user.0).await? else { return Ok(()) };
+        let Some(oid) = self.oid(&user.name).await? else { return Ok(()) };
         self.lock_out(user, oid).await
     }
 
     /// Drops a user and closes its connections. It is safe to repeat, and succeeds if the user never existed.
     pub(super) async fn drop_user(&self, user: &User, statements: &[String]) -> Result<()> {
-        let oid = match self.oid(&user.0).await? {
+        let oid = match self.oid(&user.name).await? {
             Some(oid) => oid,
             None => {
-                self.query(&lock(&user.0)).await?;
-                let Some(oid) = self.oid(&user.0).await? else { return Ok(()) };
+                self.query(&lock(&user.name)).await?;
+                let Some(oid) = self.oid(&user.name).await? else { return Ok(()) };
                 oid
             }
         };
@@ -316,7 +342,7 @@ impl Session {
             let Err(error) = self.try_drop((user, oid), statements, attempt).await else { break };
             // Another agent may be changing the role too, or have dropped it.
             self.query("ROLLBACK").await?;
-            if self.oid(&user.0).await?.is_none() {
+            if self.oid(&user.name).await?.is_none() {
                 break;
             }
             if attempt == DROP_ATTEMPTS {
@@ -333,11 +359,11 @@ impl Session {
         let try_lock = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(LONG_DROP));
         let may_wait = attempt == DROP_ATTEMPTS && !self.query(&try_lock).await?.is_empty();
         let waits = if may_wait { LONG_WAITS } else { BRIEF_WAITS };
-        self.query(&format!("{}; {}; {waits}", lock(&user.0), lock(GRANTS))).await?;
-        if !statements.is_empty() && self.oid(&user.0).await?.is_some() {
-            self.query(&render(statements, &user.0, None, None)).await?;
+        self.query(&format!("{}; {}; {waits}", lock(&user.name), lock(GRANTS))).await?;
+        if !statements.is_empty() && self.oid(&user.name).await?.is_some() {
+            self.query(&render(statements, &user.name, None, None)).await?;
         }
-        if self.oid(&user.0).await?.is_some() {
+        if self.oid(&user.name).await?.is_some() {
             self.drop_role(user, oid).await?;
         }
         self.query("COMMIT").await.map(drop)
@@ -345,8 +371,10 @@ impl Session {
 
     /// Its last query is atomic, even if a role's statements have ended the transaction.
     async fn drop_role(&self, user: &User, oid: u32) -> Result<()> {
-        let (name, heir) = (escape_identifier(&user.0), escape_identifier(&user.heir()));
-        let (owned, mut sql) = (format!("pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o'"), Vec::new());
+        let name = escape_identifier(&user.name);
+        let heir = escape_identifier(&user.heir());
+        let owned = format!("pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o'");
+        let mut sql = Vec::new();
         if !self.query(&format!("SELECT 1 FROM {owned} LIMIT 1")).await?.is_empty() {
             sql.push(format!("CREATE ROLE {heir} NOLOGIN"));
             if self.query("SELECT 1 FROM pg_roles WHERE rolname = current_user AND rolsuper").await?.is_empty() {
@@ -368,13 +396,26 @@ impl Session {
         self.query(&sql.join("; ")).await.map(drop)
     }
 
-    /// The users of a mount that can no longer log in.
-    pub(super) async fn expired_users(&self, mount: &Name) -> Result<Vec<(User, LeaseId)>> {
+    /// The users that have a mount's comment, and a lease's name with this prefix.
+    pub(super) async fn users(&self, mount: &Name, prefix: &str) -> Result<Vec<(User, Standing)>> {
         let sql = format!(
-            "SELECT rolname FROM pg_catalog.pg_roles WHERE rolvaliduntil < pg_catalog.now() AND pg_catalog.shobj_description(oid, 'pg_authid') = {}",
+            "SELECT CASE WHEN rolvaliduntil < now() THEN 'expired ' \
+             WHEN rolcanlogin OR oid IN (SELECT usesysid FROM pg_stat_activity) THEN 'active ' ELSE 'locked ' END \
+             || rolname FROM pg_roles WHERE left(rolname, {}) = {} AND shobj_description(oid, 'pg_authid') = {}",
+            prefix.len(),
+            escape_literal(prefix),
             mark(mount)
         );
-        Ok(self.query(&sql).await?.iter().filter_map(|name| User::parse(name)).collect())
+        let read = |row: &String| {
+            let (standing, name) = row.split_once(' ')?;
+            let standing = match standing {
+                "expired" => Standing::Expired,
+                "locked" => Standing::LockedOut,
+                _ => Standing::Active,
+            };
+            Some((User::parse(name)?, standing))
+        };
+        Ok(self.query_primary(&sql).await?.iter().filter_map(read).collect())
     }
 }
 
@@ -426,19 +467,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_quoted_and_no_password_is_sent() {
-        let statements = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}' -- {{username}}"#, "SELECT '{{name}}'"]
-            .map(str::to_owned);
-        let sql = render(&statements, r#"a"b'c"#, Some("hunter2"), None);
-        assert!(sql.contains(r#"ALTER ROLE "a""b'c" PASSWORD 'SCRAM-SHA-256$"#) && !sql.contains("hunter2"), "{sql}");
-        assert!(sql.contains("-- \"a\"\"b'c\"\n;SELECT 'a\"b''c'\n"), "{sql}");
-    }
-
-    #[test]
     fn a_name_fits_and_leads_back_to_its_lease() {
-        let (id, role) = (LeaseId::from_bytes([0xab; 16]), Name::new(&"a.b".repeat(20)).unwrap());
-        let user = User::of(&role, &id);
-        assert_eq!((user.name().len(), User::parse(user.name()).unwrap().1), (63, id));
+        let id = LeaseId::from_bytes([0xab; 16]);
+        let user = User::of(&Name::new(&"a.b".repeat(20)).unwrap(), &id);
+        assert_eq!((user.name().len(), User::parse(user.name()).unwrap().lease()), (63, id));
         assert!(User::parse("postgres").is_none() && User::parse(&user.name().to_uppercase()).is_none());
     }
 }

@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::Folder;
 use crate::access::Access;
 use crate::vault::engines::{Engines, own};
 use crate::vault::{Error, Result};
@@ -87,7 +86,9 @@ impl Sweeper {
             };
             if Instant::now() >= strays_due {
                 strays_due = Instant::now() + STRAYS_PAUSE;
-                tokio::spawn(drop_strays(Arc::clone(&self.engines), self.mount.clone()));
+                let engines = Arc::clone(&self.engines);
+                let mount = self.mount.clone();
+                tokio::spawn(async move { engines.drop_expired_strays(&mount).await });
             }
             sleep(pause).await;
         }
@@ -143,31 +144,5 @@ impl Sweeper {
             self.report(&format!("cannot drop the users of {} leases, such as {}", failures.len(), lease.id), error);
         }
         Ok(())
-    }
-}
-
-/// Drops expired users that have no lease, as after a restore. One that is still valid may belong to another cluster.
-async fn drop_strays(engines: Arc<Engines>, mount: Name) {
-    let of_connection = async |name: &str| {
-        let database = engines.open_database(&mount, &Name::new(name).map_err(|_| Error::absent())?).await?;
-        let borrowed = database.pool.session().await?;
-        for users in borrowed.session.expired_users(&mount).await?.chunks(CREDENTIAL_LEASES_PER_REQUEST) {
-            let known = engines.backend.client().leases(&mount, users.iter().map(|(_, id)| *id).collect()).await?;
-            for (user, _) in users.iter().filter(|(_, id)| known.iter().all(|lease| lease.id != *id)) {
-                match borrowed.session.drop_user(user, &[]).await {
-                    Ok(()) => tracing::info!("mount `{mount}`: dropped {}, which had no lease", user.name()),
-                    Err(error) => {
-                        tracing::warn!("mount `{mount}`: cannot drop {}: {}", user.name(), escape::line(&error.message))
-                    }
-                }
-            }
-        }
-        borrowed.give_back();
-        Ok::<_, Error>(())
-    };
-    for name in Folder::Connections.names(&engines.backend, &mount).await.unwrap_or_default().0 {
-        if let Err(error) = of_connection(&name).await {
-            tracing::warn!("mount `{mount}`: cannot look for users without a lease: {}", escape::line(&error.message));
-        }
     }
 }
