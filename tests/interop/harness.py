@@ -284,6 +284,13 @@ class Agent(Process):
         super().__init__([BIN / "symbolon-agent", *flags, *args], log, cluster.env(identity))
         self.vault, self.aws, self.gcp = map(self.address, ("vault", "aws", "gcp"))
 
+    def stop(self) -> int:
+        """Fails if any call has shown that a handler and its parameter table disagree."""
+        code = super().stop()
+        defects = set(re.findall(r"defect in the parameter tables: .*", self.log()))
+        assert not defects, defects
+        return code
+
     def address(self, listener: str) -> str:
         """The URL that the agent logs for a listener."""
         line = re.compile(rf"listening: --{listener} on (\S+)\n")
