@@ -76,7 +76,7 @@ enum Row {
     Only(Names, &'static [&'static str], Note),
     /// Ignored. The note says why that cannot widen a right or weaken a protection.
     Inert(Names, Note),
-    /// Inert too, but the handler stores it for clients that read it back.
+    /// Inert too, but the handler sees it: to check it, to warn of it, or to store it for clients that read it back.
     Kept(Names, Note),
     /// An object, or a list of objects, with parameters of its own.
     Nested(Names, &'static [Row]),

@@ -1,6 +1,6 @@
 //! Vault's tokens: `auth/token`.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Only, Refused};
+use super::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Refused};
 use super::Table;
 
 const SAME_RIGHTS: &str = "a child token has all of its parent's rights; for fewer, log in under a login role";
@@ -19,7 +19,7 @@ pub(super) const TABLES: &[Table] = &[
             Refused("period", "every token has a longest lifetime; give `ttl` and `explicit_max_ttl`"),
             Refused("no_parent", "a child token ends with its parent; for an independent one, log in"),
             Only("id", &[], "the agent chooses the token; put one of your own into its token file"),
-            AppliedWhen("meta", "it is not kept, and a warning says so; no rule reads it"),
+            Kept("meta", "no rule reads it; a warning says that it is not stored"),
             Inert("display_name", "it is only shown, and records name the token's owner"),
         ],
     },

@@ -1,6 +1,6 @@
 //! Vault's Transit engine.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Nested, Refused, Shared};
+use super::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Refused, Shared};
 use super::Table;
 
 const WITHOUT_BATCH: &str = "without `batch_input`";
@@ -38,7 +38,8 @@ const CMAC: &[Row] =
 pub(crate) const CREATE_KEY: Table = Table {
     endpoints: &["POST transit/keys/{name}"],
     rows: &[
-        Applied("type derived auto_rotate_period key_size"),
+        Applied("type derived auto_rotate_period"),
+        Kept("key_size", "it is only checked; every MAC key has 32 bytes, which is beyond any search"),
         UNEXPORTABLE,
         Refused(
             "convergent_encryption",
@@ -75,7 +76,7 @@ pub(super) const TABLES: &[Table] = &[
             ),
             AppliedWhen(
                 "type auto_rotate_period key_size convergent_encryption exportable allow_plaintext_backup",
-                "if the call creates the key, these are applied or refused as at `keys/{name}`",
+                "if the call creates the key, these are treated as at `keys/{name}`",
             ),
             NONCE,
             Inert("iv", "only for AES-CBC keys, which cannot be created"),
