@@ -93,9 +93,10 @@ fn commands_and_flags_only_grow() {
 }
 
 /// Each release, with the script that runs the commands that it added, and the JSON fields that it added.
-const SESSIONS: [(&str, &str, &str); 3] = [
+const SESSIONS: [(&str, &str, &str); 4] = [
     ("0.1.0", "session.sh", "json.txt"),
     ("0.2.0", "session-0.2.0.sh", "json-0.2.0.txt"),
+    ("0.3.0", "session-0.3.0.sh", "json-0.3.0.txt"),
     ("next", "session-next.sh", "json-next.txt"),
 ];
 
@@ -151,14 +152,18 @@ fn json_fields_and_metrics_only_grow() {
     }
     let sh = Shell::new(cluster.cli());
     sh.ok(&script);
-    // The last snapshot also has what the commands of earlier sessions have gained.
+    // A snapshot also has what the commands of earlier sessions have gained.
     let mut gained = Lines::new();
+    let mut released = Lines::new();
     for (release, _, snapshot) in sessions {
         let found = fields_of_session(&sh.read(snapshot));
+        let offered = &found | &gained;
         if *release == "next" {
-            assert_only_grew(snapshot, &(&found | &gained));
+            assert_only_grew(snapshot, &(&offered - &released));
         } else {
-            gained.extend(&found - &assert_kept(snapshot, &found));
+            let kept = assert_kept(snapshot, &offered);
+            gained.extend(&found - &kept);
+            released.extend(kept);
         }
     }
 
