@@ -319,9 +319,7 @@ impl Client {
         let client = self.with_deadline(self.deadline() / 2);
         let request = |command| client.prepare_for(command, id, VersionSelector::All);
         let offer_of = async |holder: NodeId| {
-            let member = self.trust().membership().members.get(&holder).cloned();
-            let member =
-                member.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, format!("node {holder} is no member")))?;
+            let member = self.find_member_by_id(holder).await?;
             let offer = client.query_node(&member.name, "offer", request(ImportCommand::Offer(version))?, Vec::new());
             let offer: Offer = offer.await.map_err(|error| error.at_node(&member.name))?;
             let is_genuine = offer.ceremony.cluster == self.trust().cluster() && offer.is_signed_by(&member.key);

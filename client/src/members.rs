@@ -34,6 +34,13 @@ pub struct MembershipChange {
     pub enforcement: Option<Enforcement>,
 }
 
+/// The nodes that a new key version may have as holders.
+pub(crate) struct Candidates {
+    pub(crate) membership: Arc<Membership>,
+    /// Those to prefer. Empty if the caller names the roster.
+    pub(crate) reachable: BTreeSet<NodeId>,
+}
+
 /// The error for a name that no member has.
 pub(crate) fn no_member(node: &Name) -> Error {
     Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
@@ -92,12 +99,35 @@ impl Client {
         self.members().members.values().map(|member| member.name.clone()).collect()
     }
 
-    /// The membership to plan a roster in. It is refreshed if the options name nodes, which may be new to this client.
+    /// The membership in which to look up the nodes that the options name. They may be new to this client.
     pub(crate) async fn membership_for(&self, options: &PlanOptions) -> Arc<Membership> {
         if !options.roster.is_empty() {
             self.refresh_members().await;
         }
         self.members()
+    }
+
+    /// The current members, to choose a roster from. A client that was idle may have missed a change, and would then choose a node
+    /// that has left, or leave out one that has joined.
+    pub(crate) async fn candidates(&self, options: &PlanOptions) -> Result<Candidates, Error> {
+        if !options.roster.is_empty() {
+            return Ok(Candidates { membership: self.membership_for(options).await, reachable: BTreeSet::new() });
+        }
+        let status = self.node_status().await?;
+        if status.membership > self.members().version {
+            self.refresh_members().await;
+        }
+        let reachable = status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect();
+        Ok(Candidates { membership: self.members(), reachable })
+    }
+
+    /// Looks a member up by number. An unknown number refreshes the membership first, because the node may be new.
+    pub(crate) async fn find_member_by_id(&self, id: NodeId) -> Result<Member, Error> {
+        if !self.members().members.contains_key(&id) {
+            Box::pin(self.refresh_members()).await;
+        }
+        let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is no member"));
+        self.members().members.get(&id).cloned().ok_or_else(unknown)
     }
 
     /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket
@@ -145,8 +175,8 @@ impl Client {
     /// # Errors
     /// `not_found`, `invalid_argument`, and as [`Client::add_member`].
     pub async fn move_member(&self, id: NodeId, peer: &str, client: &str) -> Result<MembershipChange, Error> {
-        let (peer_address, client_address) = (peer.to_owned(), client.to_owned());
-        self.change_membership(Action::MoveMember { id, peer_address, client_address }).await
+        let action = Action::MoveMember { id, peer_address: peer.to_owned(), client_address: client.to_owned() };
+        self.change_membership(action).await
     }
 
     /// Completes [`Client::set_identity`] for an administrator or operator: the membership then lists the new identity,

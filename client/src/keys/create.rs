@@ -1,6 +1,6 @@
 //! Creates and rotates keys, and waits until the new version is certified.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
@@ -19,6 +19,7 @@ use symbolon_rpc::convert;
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
+use crate::members::Candidates;
 use crate::order::Ordered;
 use crate::roster::{self, PlanOptions};
 use crate::shares::faults;
@@ -131,8 +132,8 @@ impl Client {
     /// # Errors
     /// `invalid_argument` when the options do not fit the cluster, and what the table has for reads.
     pub async fn plan(&self, name: &Name, options: &PlanOptions) -> Result<RosterPlan, Error> {
-        let reachable = self.reachable(options).await?;
-        Ok(roster::plan(name, &self.membership_for(options).await.members, options, &reachable)?)
+        let Candidates { membership, reachable } = self.candidates(options).await?;
+        Ok(roster::plan(name, &membership.members, options, &reachable)?)
     }
 
     /// Who would hold the shares of a new version: those of the version before, unless the options say otherwise.
@@ -152,8 +153,8 @@ impl Client {
         }
         let awaited = degraded::awaited(before);
         let before = self.holders_now(key, before).await?;
-        let reachable = self.reachable(options).await?;
-        let members = &self.membership_for(options).await.members;
+        let Candidates { membership, reachable } = self.candidates(options).await?;
+        let members = &membership.members;
         let mut plan = roster::plan_like(&before, &view.name, members, options, &reachable)?;
         // The new version awaits a node only if it is among the spares, of which a large cluster has too many.
         if plan.spares.len() == limits::SPARES {
@@ -164,15 +165,6 @@ impl Client {
             plan.spares.extend(kept);
         }
         Ok(plan)
-    }
-
-    /// The nodes that a default roster is chosen from; none for a named roster.
-    async fn reachable(&self, options: &PlanOptions) -> Result<BTreeSet<NodeId>, Error> {
-        if !options.roster.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        let status = self.node_status().await?;
-        Ok(status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect())
     }
 
     /// Makes a key: no machine ever holds it. Returns once the cluster has certified its first version.

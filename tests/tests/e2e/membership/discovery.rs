@@ -6,15 +6,17 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use serde_json::json;
-use symbolon_client::{Name, keyfile};
+use symbolon_client::import::PrivateKey;
+use symbolon_client::{CreateOptions, Name, NewKey, PlanOptions, keyfile};
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::Page;
 use symbolon_protocol::events::{Place, webhook};
+use symbolon_protocol::id::NodeId;
 use symbolon_tests::hostile::{Liar, Lies};
-use symbolon_tests::{Cli, Cluster, PATIENCE, eventually, wait_until};
+use symbolon_tests::{Cli, Cluster, PATIENCE, Shell, eventually, wait_until};
 use tokio::runtime::Runtime;
 
-use super::{Newcomer, join, members, nodes_in, stranger};
+use super::{Newcomer, holders, join, members, nodes_in, stranger};
 
 const ALL: [&str; 4] = ["node1", "node2", "node3", "node4"];
 
@@ -73,6 +75,47 @@ fn a_client_that_missed_a_change_finds_the_new_node() {
 
     fourth.kill();
     unaware().call(&["audit", "log", "--refused", "--timeout", "2s"]).says("cannot read refusals from node4");
+}
+
+#[test]
+fn an_idle_client_creates_rotates_and_imports_keys_after_a_replacement() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    let runtime = Runtime::new().unwrap();
+    cli.ok(&["cluster", "settings", "--enable", "key-import"]);
+    // A new version of this key has the third node as a spare.
+    cli.ok(&["key", "create", "pair", "--roster", "node1,node2"]);
+    // One client for each call, because the first call tells a client of the change.
+    let [creator, rotator, importer] = [(); 3].map(|()| runtime.block_on(cli.library()));
+    let pair = runtime.block_on(rotator.show_key(&Name::new("pair").unwrap())).unwrap();
+
+    let mut fourth = Newcomer::init(&cluster, "node4");
+    join(&cluster, &mut fourth, "4");
+    let ticket = cluster.scratch("ticket");
+    cli.ok(&["member", "replace", "node3", &fourth.line, "--id", "4", "--ticket", ticket.to_str().unwrap()]);
+    wait_until("every node to know the change", PATIENCE, || {
+        [1, 2].iter().all(|node| members(&cluster.cli_at(*node))["settled"] == true)
+    });
+
+    let pem = Shell::offline().ok("openssl genpkey -algorithm ed25519").text();
+    runtime.block_on(async {
+        let name = Name::new("created").unwrap();
+        let plan = creator.plan(&name, &PlanOptions::default()).await.unwrap();
+        creator.create_key(&name, NewKey::new(plan.clone())).await.unwrap();
+
+        let rotation = rotator.plan_rotation(&pair, &PlanOptions::default()).await.unwrap();
+        assert_eq!(rotation.spares, [NodeId::new(4).unwrap()]);
+        rotator.rotate_key(&pair.view.name, rotation, None).await.unwrap();
+
+        let private = PrivateKey::parse(pem.as_bytes(), || unreachable!("it has no passphrase")).unwrap();
+        let name = Name::new("imported").unwrap();
+        importer.import_key(&name, &private, NewKey::new(plan), CreateOptions::default()).await.unwrap();
+    });
+    for key in ["created", "imported"] {
+        let mut holders = holders(cli, key);
+        holders.sort();
+        assert_eq!(holders, ["node1", "node2", "node4"]);
+    }
 }
 
 #[test]
