@@ -22,8 +22,12 @@ fn advice_names_commands_that_exist() {
     for text in hints.chain(advice) {
         // Every second piece stands between back quotes.
         for line in text.split('`').skip(1).step_by(2).filter_map(|piece| piece.strip_prefix("symbolon ")) {
-            let (mut command, mut words) = (Some(Args::command()), line.split_whitespace());
-            while let Some(before) = command.take_if(|command| command.has_subcommands()) {
+            let mut command = Some(Args::command());
+            let mut words = line.split_whitespace().peekable();
+            // A group of commands is not complete, but has its help.
+            while words.peek() != Some(&"--help")
+                && let Some(before) = command.take_if(|command| command.has_subcommands())
+            {
                 command = words.next().and_then(|word| before.find_subcommand(word)).cloned();
             }
             assert!(command.is_some(), "there is no `symbolon {line}`");

@@ -88,6 +88,7 @@ fn a_heading_lists_only_its_own_flags() {
         ("Common options", flags_of(Global::augment_args(Command::new("")))),
         ("Allowed payloads", flags_of(PayloadOptions::augment_args(Command::new("")))),
         ("Rules and limits", named("refresh-every max-staleness rounds rotate-every max-age grace warn uses rate")),
+        ("Deletion", named("deletion-lock min-deletion-wait")),
         ("HPKE", named("hpke info info-hex aad aad-hex")),
     ]);
     let mut root = command();
