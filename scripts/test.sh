@@ -24,11 +24,16 @@ build() {
     scripts/tool.sh nextest list "${ALL[@]}" --list-type binaries-only --message-format json >"$RESULTS/binaries.json"
 }
 
-# nextest PART PROFILE FILTER
+every_test_runs() {
+  scripts/tool.sh nextest list --cargo-metadata "$RESULTS/metadata.json" --binaries-metadata "$RESULTS/binaries.json" \
+    --message-format json | scripts/unrun-tests.py
+}
+
+# nextest PART PROFILE FILTER : `#[ignore]` only keeps a long test out of plain `cargo test`.
 nextest() {
   local report=target/nextest/$2/junit.xml status=0
   rm -f "$report"
-  scripts/tool.sh nextest run --profile "$2" --filterset "$3" \
+  scripts/tool.sh nextest run --profile "$2" --filterset "$3" --run-ignored all \
     --cargo-metadata "$RESULTS/metadata.json" --binaries-metadata "$RESULTS/binaries.json" || status=$?
   cp "$report" "$RESULTS/$1.xml" && return "$status"
 }
@@ -49,7 +54,7 @@ run_tests() {
   join_lanes
 }
 
-# prepare [COMMAND] : sets up and builds, with the command beside the build. Exits if anything has failed.
+# prepare [COMMAND] : sets up and builds, with the command beside the build. Exits if that has failed.
 prepare() {
   part setup scripts/setup.sh --tests
   nothing_failed || exit
@@ -57,6 +62,7 @@ prepare() {
   part build build
   join_lanes
   nothing_failed || exit
+  part unrun every_test_runs
 }
 
 case ${1:-} in
