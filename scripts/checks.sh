@@ -58,6 +58,6 @@ cargo_checks() {
   part clippy cargo clippy "${ALL[@]}" --all-targets -- -D warnings
   part doc documentation
   doctests
-  part api scripts/api.sh --if-prepared
+  part api scripts/api.sh
   part rocksdb one_rocksdb
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a cargo plugin at its pinned version, installing it on first use.
 #
-#   scripts/tool.sh deb|deny|fuzz|nextest|semver-checks [ARGUMENTS]
+#   scripts/tool.sh deb|deny|fuzz|nextest [ARGUMENTS]
 set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
@@ -11,7 +11,6 @@ case $name in
   deny) version=0.19 prebuilt=1 ;;
   fuzz) version=0.13 ;;
   nextest) version=0.9.132 prebuilt=1 ;;
-  semver-checks) version=0.51 ;;
   *) printf 'unknown tool: %s\n' "$name" >&2 && exit 2 ;;
 esac
 root=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/$name-$version
