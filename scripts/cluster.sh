@@ -33,6 +33,8 @@ free_base_port() {
   local nodes=$1 base k port attempt
   for attempt in {1..50}; do
     base=$((20000 + RANDOM % 1000 * 10))
+    # The frozen store of state version 3 can use no other ports than these.
+    ((base + 10 * nodes + 5 < 25950 || base > 25981)) || continue
     for ((k = 0; k <= nodes; k++)); do
       for port in $((base + 10 * k)) $((base + 10 * k + 1)) $((base + 10 * k + 2)) $((base + 10 * k + 3)) $((base + 10 * k + 5)); do
         if (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then continue 3; fi
@@ -106,9 +108,10 @@ stop_agent() {
   wait_for "the agent to be gone" 20 gone "$AGENT"
 }
 
-# pack DIRECTORY FILE [NAME] : writes a fixture, with nothing in it that depends on this machine.
+# pack DIRECTORY FILE [NAME] : writes a fixture, with nothing in it that depends on this machine. The file's suffix chooses the
+# compression. Only xz finds what the stores of several nodes have in common.
 pack() {
-  tar --create --directory "$1" --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 "${3:-.}" | gzip -9n >"$2"
+  XZ_OPT=-9 tar --create --auto-compress --file "$2" --directory "$1" --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 "${3:-.}"
 }
 
 # Has every node listen for its peers behind a proxy that carries slowly.

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Freezes logs that together have every ordered command, written by the programs in SYMBOLON_BIN. The first is the log of a fixture
-# from freeze-store.sh; without one, only the commands of state version 3 are frozen. A released fixture is never made again.
-# Needs libfaketime.
+# from freeze-store.sh. A released fixture is never made again. Needs libfaketime and PostgreSQL.
 #
-#   scripts/freeze-log.sh log-vN.tar.gz [STORE.tar.gz]
+#   scripts/freeze-log.sh LOGS.tar.xz STORE.tar.xz
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-fixture=$(realpath "${1:?name the fixture}") store=${2:+$(realpath "$2")}
+fixture=$(realpath "${1:?name the fixture}")
+store=$(realpath "${2:?name the frozen store}")
 [[ ! -e $fixture ]] || fail "$fixture exists"
 BASE_PORT=${BASE_PORT:-$(free_base_port 6)}
 RELEASED=$ROOT/tests/fixtures/released
@@ -15,7 +15,7 @@ RELEASED=$ROOT/tests/fixtures/released
 . "$RELEASED/agent.sh"
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
-logs=$files/$(basename "$fixture" .tar.gz)
+logs=$files/$(basename "$fixture" .tar.xz)
 
 # save NAME : the log of the running cluster.
 save() {
@@ -142,6 +142,8 @@ upgrade() {
 
   symbolon key destroy revoked --confirm revoked
   replace node3
+  symbolon cluster upgrade --to 3 --wait 1m
+  symbolon key rotate data --post-quantum
   save 04-upgrade
 }
 
@@ -381,14 +383,10 @@ engines() {
   save 13-engines
 }
 
-scenarios=(service folder logins imports rsa rsa_restore engines)
-if [[ -n $store ]]; then
-  mkdir -p "$logs/01-store"
-  tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
-  tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
-  scenarios=(commands restore upgrade clock deadlines "${scenarios[@]}")
-fi
-for scenario in "${scenarios[@]}"; do
+mkdir -p "$logs/01-store"
+tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
+tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
+for scenario in commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done
 pack "$files" "$fixture" "${logs##*/}"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Freezes a cluster that has one of everything, made by the programs in SYMBOLON_BIN. A released fixture is never made again.
-# Needs curl and age.
+# Needs curl, age, OpenSSH and PostgreSQL.
 #
-#   scripts/freeze-store.sh FILE.tar.gz
+#   scripts/freeze-store.sh FILE.tar.xz
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
@@ -11,8 +11,9 @@ set -euo pipefail
 fixture=$(realpath "${1:?name the fixture}")
 [[ ! -e $fixture ]] || fail "$fixture exists"
 
-# Genesis names the addresses of the nodes, so every run of the test needs the ports 30910 to 30931.
-BASE_PORT=30900
+# Genesis names the addresses of the nodes, and a secret that of the database, so every run of the test needs the ports 25955 to 25981.
+BASE_PORT=25950
+PATH=$BIN:$PATH
 
 create() { symbolon key create "$@" && printf '%s\n' "$1" >>keys; }
 # state KEY STATE : whether the first version is in it.
@@ -38,6 +39,7 @@ access() {
   symbolon class set api --max-age 400d
   for name in alice bob; do symbolon custodian new $name; done
   symbolon custodian set --threshold 2 ./*.custodian
+  symbolon cluster settings --enable backup-data-keys --enable key-import
   symbolon audit init
 }
 
@@ -117,6 +119,7 @@ agent_keys() {
   vault POST transit/encrypt/orders '{"plaintext":"dmF1bHQ=","context":"YQ=="}' | value ciphertext >vault.ciphertext
   vault POST transit/hmac/orders '{"input":"aGk="}'
   vault POST transit/keys/orders/rotate
+  vault POST sys/mounts/shop '{"type":"transit"}'
   vault POST shop/keys/signing '{"type":"ed25519"}'
   vault POST shop/sign/signing '{"input":"aGk="}' | value signature >vault.signature
   for name in deleted again; do
@@ -148,6 +151,201 @@ agent_keys() {
   printf '%s\n' orders orders/hmac shop/signing deleted again ring/files "aws/$(<aws.key)" "aws/$(<aws.deleted)" >>keys
 }
 
+# import KEY FILE [ARGUMENTS...]
+import() {
+  symbolon key import "$@" --backup
+  symbolon key export-public "$1" --out "$1.pem"
+  printf '%s\n' "$1" >>keys
+}
+
+imported_keys() {
+  local whole=$WORK/whole.pem
+  openssl genpkey -algorithm ed25519 -out "$whole"
+  import imported-ed25519 "$whole"
+  openssl genpkey -algorithm ec -pkeyopt group:P-256 -out "$whole"
+  import imported-p256 "$whole"
+  openssl genpkey -algorithm ec -pkeyopt group:secp256k1 -out "$whole"
+  import imported-secp256k1 "$whole"
+  openssl genpkey -algorithm ec -pkeyopt group:secp256k1 -out "$whole"
+  import imported-bip340 "$whole" --suite bip340
+  openssl genrsa -out "$whole" 2048
+  import rsa "$whole"
+  openssl genrsa -out "$whole" 2048
+  symbolon key rotate rsa --import "$whole"
+  openssl pkey -in "$whole" -pubout -out rsa.pem
+  openssl dgst -sha256 -sign "$whole" -out rsa.raw message
+  symbolon sign rsa message --rsa-scheme pss-sha256 --out - >/dev/null
+  symbolon sign imported-bip340 message --taproot bip86 --out - >/dev/null
+  symbolon member unban node3
+}
+
+key_versions() {
+  create earlier --backup
+  symbolon key export-public earlier --out earlier.pem
+  symbolon key policy earlier --earlier-versions-sign 300d
+  symbolon key rotate earlier
+
+  create quantum --purpose encrypt --deletion-lock on --min-deletion-wait 30d
+  symbolon encrypt quantum message --out classical.age
+  symbolon key rotate quantum --post-quantum
+  symbolon encrypt quantum message --out post-quantum.age
+  printf quantum | symbolon secret put quantum/db --key quantum
+  create quantum-tokens --purpose derive --post-quantum
+
+  create loose --purpose encrypt --no-backup
+  for key in pending staged; do create $key --purpose encrypt; done
+  for key in loose pending staged; do symbolon encrypt $key message --out $key.age; done
+  symbolon key delete pending --confirm pending --in 30d
+}
+
+# A master key from a ceremony, and an approval to sign with it that is not used yet.
+ceremony() {
+  local digest check node
+  digest=$(symbolon ceremony plan master --participant admin=node1,node2,node3 --participant auditor -o json | value digest)
+  symbolon ceremony confirm "$digest" --identity auditor
+  check=$(symbolon ceremony run "$digest" -o json | value check_value)
+  for node in node{1,2,3}; do wait_for "$node to attest" 30 symbolon ceremony attest master --node "$node" --check "$check"; done
+  symbolon ceremony record master --out master.json
+  symbolon approval approve "$(propose sign master message)" --identity auditor
+  echo master >>keys
+}
+
+tenant_and_login_roles() {
+  local name
+  for name in acme acme-former broker; do symbolon identity new --file $name; done
+  symbolon tenant add acme
+  symbolon client add acme --public-key acme-former.pub --tenant acme --role key-admin --key '*'
+  symbolon client add acme --public-key acme-former.pub --role secret-reader,secret-writer --secret '*'
+  symbolon client set-identity acme --public-key acme.pub --overlap 7d
+  create acme/secrets --purpose encrypt --identity acme
+  printf tenant | symbolon secret put acme/db --identity acme
+  symbolon client subjects auditor alice@example.com
+
+  symbolon client add broker --public-key broker.pub --role broker
+  local -a common=(--broker broker --ttl 30d --max-ttl 31d)
+  local -a token=("${common[@]}" --issuer https://issuer.test --audience kms)
+  symbolon login-role add hosts --method approle "${common[@]}" --tenant acme --group web \
+    --grant 'key-admin=*' --grant 'encrypter=*' --grant 'decrypter=*' --grant 'secret-writer=*' --grant 'secret-reader=*'
+  symbolon login-role add jobs --method jwt "${token[@]}" --claim sub=job --grant 'secret-reader=kv' --grant 'decrypter=aws/*'
+  symbolon login-role add pods --method kubernetes "${token[@]}" --service-account shop/web --grant 'signer=pki/roles/web'
+  symbolon login-role add people --method oidc "${token[@]}" --claim 'email=*@example.com' --subject-claim email --grant 'auditor=*'
+  symbolon login-role secret-id hosts web1 --out secret-id
+  symbolon login-role secret-id hosts web2 --out withdrawn.secret-id
+  symbolon login-role secret-id hosts web2 --remove
+
+  create issuer
+  symbolon key export-public issuer --format jwks --out issuer.jwks
+  symbolon jwt sign issuer --issuer https://issuer.test --audience kms --subject job --valid-for 30d --out job.jwt
+  printf '[login]\nidentity = "broker"\n[[login.issuer]]\nurl = "https://issuer.test"\nkeys_file = "issuer.jwks"\n' >agent.toml
+}
+
+sessions() {
+  local token credentials
+  vault POST auth/approle/login "{\"role_id\":\"hosts\",\"secret_id\":\"$(<secret-id)\"}" | value client_token >hosts.token
+  for token in jobs revoked ended; do
+    vault POST auth/jwt/login "{\"role\":\"jobs\",\"jwt\":\"$(<job.jwt)\"}" | value client_token >$token.token
+  done
+  vault_as jobs.token POST auth/token/create '{"ttl":"24h"}' | value client_token >jobs-child.token
+  vault POST auth/token/create '{"ttl":"24h"}' | value client_token >child.token
+  symbolon session revoke "$(vault_as revoked.token GET auth/token/lookup-self | value accessor)"
+  vault_as ended.token POST auth/token/revoke-self
+
+  credentials=$(http "http://$AWS/" --data Action=AssumeRoleWithWebIdentity --data RoleArn=arn:aws:iam::000000000000:role/jobs \
+    --data RoleSessionName=job --data DurationSeconds=43200 --data "WebIdentityToken=$(<job.jwt)")
+  element() { sed "s|.*<$1>\(.*\)</$1>.*|\1|" <<<"$credentials"; }
+  printf '%s:%s\n' "$(element AccessKeyId)" "$(element SecretAccessKey)" >sts.user
+  element SessionToken >sts.token
+  env -u SYMBOLON_GENESIS -u SYMBOLON_IDENTITY -u SYMBOLON_ENDPOINTS XDG_CONFIG_HOME="$PWD/config" \
+    symbolon login --agent "http://$VAULT" --role jobs --token-file job.jwt
+  # The directory of the fixture moves.
+  sed -i "s|$PWD/config/symbolon/||" config/symbolon/profiles.toml
+
+  vault_as hosts.token POST transit/keys/orders
+  vault_as hosts.token POST transit/encrypt/orders '{"plaintext":"YWNtZQ=="}' | value ciphertext >acme.ciphertext
+  vault_as hosts.token POST secret/data/db '{"data":{"owner":"acme"}}'
+  echo acme/transit/orders >>keys
+}
+
+mounts() {
+  local version
+  vault POST sys/mounts/apps/prod '{"type":"kv-v2","description":"Shop"}'
+  vault POST apps/prod/config '{"max_versions":2}'
+  vault POST apps/prod/metadata/db '{"cas_required":true,"delete_version_after":"7200h","custom_metadata":{"owner":"ann"}}'
+  for version in 0 1 2; do vault POST apps/prod/data/db "{\"options\":{\"cas\":$version},\"data\":{\"after\":$version}}"; done
+  vault POST sys/mounts/cards '{"type":"transit"}'
+  vault POST cards/keys/signing '{"type":"ecdsa-p256"}'
+  vault POST cards/sign/signing '{"input":"aGk="}' | value signature >cards.signature
+  aws CreateKey '{"KeySpec":"ECC_NIST_P256","KeyUsage":"SIGN_VERIFY"}' | value KeyId >aws.signing
+  gcp POST 'keyRings/ring/cryptoKeys?cryptoKeyId=signing' '{"purpose":"ASYMMETRIC_SIGN","versionTemplate":{"algorithm":"EC_SIGN_ED25519"}}'
+}
+
+# json_text FILE : its lines as the content of a JSON string.
+json_text() { sed -z 's/\n/\\n/g' "$1"; }
+
+authorities() {
+  local name
+  create pki/root --suite ecdsa-p256 --backup
+  vault POST sys/mounts/pki '{"type":"pki","config":{"max_lease_ttl":"87600h"}}'
+  vault POST pki/root/generate/existing '{"key_ref":"pki/root","common_name":"Root","ttl":"87600h"}' | pem certificate >root.crt
+  vault POST pki/config/urls '{"crl_distribution_points":"http://pki.test/crl","issuing_certificates":"http://pki.test/ca"}'
+  vault POST pki/config/crl '{"expiry":"48h"}'
+  vault POST pki/roles/web '{"allowed_domains":"example.org","allow_subdomains":true,"key_type":"ec","ttl":"72h","max_ttl":"96h",
+    "organization":"Example","client_flag":false}'
+  for name in valid revoked; do vault POST pki/issue/web "{\"common_name\":\"$name.example.org\"}" | pem certificate >$name.crt; done
+  vault POST pki/revoke "{\"certificate\":\"$(json_text revoked.crt)\"}"
+  vault POST pki/revoke '{"serial_number":"7a:01:02"}'
+
+  # This CA's key is the agent's own making.
+  vault POST sys/mounts/tls '{"type":"pki"}'
+  vault POST tls/intermediate/generate/internal '{"common_name":"Intermediate","key_type":"ed25519"}' | pem csr >"$WORK/csr"
+  vault POST pki/root/sign-intermediate "{\"csr\":\"$(json_text "$WORK/csr")\",\"ttl\":\"8760h\"}" | pem certificate >intermediate.crt
+  vault POST tls/intermediate/set-signed "{\"certificate\":\"$(json_text intermediate.crt)$(json_text root.crt)\"}"
+  vault POST tls/roles/any '{"allow_any_name":true,"key_type":"ed25519","ttl":"1h"}'
+
+  create ssh/ca --backup --payload ssh-certificate --certificate user --principal '*' --option 'permit-*' --max-validity 1d
+  vault POST sys/mounts/ssh '{"type":"ssh"}'
+  vault POST ssh/config/ca '{"key_ref":"ssh/ca"}'
+  vault POST ssh/roles/people '{"key_type":"ca","allow_user_certificates":true,"allowed_users":"deploy","default_user":"deploy",
+    "ttl":"1h","max_ttl":"2h","default_extensions":{"permit-pty":""}}'
+  ssh-keygen -q -t ed25519 -N '' -C '' -f "$WORK/user"
+  cp "$WORK/user.pub" .
+}
+
+# The test starts an empty server, and runs `users.sql` as the engine's administrator.
+database() {
+  cd "$WORK"
+  start_postgres
+  cd "$CLUSTER/files"
+  vault POST sys/mounts/db '{"type":"database"}'
+  vault POST db/config/shop '{"plugin_name":"postgresql-database-plugin","allowed_roles":"app","username":"symbolon",
+    "password":"'"$PGPASSWORD"'","connection_url":"postgresql://{{username}}:{{password}}@'"$PGHOST:$PGPORT"'/shop"}'
+  vault POST db/rotate-root/shop
+  vault POST db/roles/app '{"db_name":"shop","default_ttl":"24h","max_ttl":"48h",
+    "creation_statements":"CREATE ROLE \"{{name}}\" LOGIN PASSWORD '"'{{password}}'"'"}'
+  vault GET db/creds/app | value lease_id >lease
+  psql -XAtq --username postgres >users.sql <<'END'
+SELECT format('CREATE ROLE %I LOGIN; COMMENT ON ROLE %1$I IS %L;', rolname, shobj_description(oid, 'pg_authid'))
+  FROM pg_authid WHERE rolname LIKE 'v-%';
+SELECT format('ALTER ROLE symbolon PASSWORD %L;', rolpassword) FROM pg_authid WHERE rolname = 'symbolon';
+END
+}
+
+# A file, and a folder with a full snapshot and a later change. Then a version that waits for the service.
+backups() {
+  local name backup
+  symbolon backup run --dir folder --once
+  symbolon group add later signer
+  symbolon backup run --dir folder --once
+  symbolon backup create --out keys.backup
+  for backup in keys.backup folder; do
+    for name in alice bob; do symbolon backup verify $backup --key $name.key --out $name.$backup.receipt; done
+    symbolon backup confirm ./*.$backup.receipt
+  done
+  symbolon cluster settings --recommended
+  if symbolon key rotate staged --timeout 10; then fail "a version was used before its backup"; fi
+  symbolon backup status -o json | grep '"staged_version":2' >/dev/null
+}
+
 create_degraded() { symbolon key create degraded --allow-degraded; }
 
 make_work_directory
@@ -164,28 +362,38 @@ cd "$CLUSTER/files"
 echo message >message
 access
 signing_keys
+symbolon audit archive create --node node1 --out usage.archive --trim
 data_keys
 secrets
-start_agent
+imported_keys
+key_versions
+ceremony
+tenant_and_login_roles
+start_agent --config agent.toml
 agent_keys
-symbolon backup create --out keys.backup
-for name in alice bob; do symbolon backup verify keys.backup --key $name.key --out $name.receipt; done
-symbolon backup confirm ./*.receipt
+sessions
+mounts
+authorities
+database
+for key in ecdsa-p256 ecdsa-secp256k1; do symbolon sign $key message --out $key.sig; done
+backups
+symbolon audit follow --cursor uses.cursor --once >uses
+symbolon monitor --state monitor.state --once
 
 # Node 3 misses the last entries, and its share of one key.
 kill_node 3 TERM
 wait_for "a degraded key" 60 create_degraded
-for key in ecdsa-p256 ecdsa-secp256k1; do symbolon sign $key message --out $key.sig; done
 for key in ed25519 bip340 ed25519-mldsa65 ecdsa-p256 ecdsa-secp256k1 rotated degraded sshsig; do
   symbolon key export-public $key --out $key.pem
 done
 propose key suspend ed25519 >proposal
-# shellcheck source=tests/fixtures/released/read-state-v2.sh
-. "$ROOT/tests/fixtures/released/read-state-v2.sh" >expected
+# shellcheck source=tests/fixtures/released/read-state-v3.sh
+. "$ROOT/tests/fixtures/released/read-state-v3.sh"
+read_store >expected
 symbolon audit export --out history
 stop_agent
 stop_nodes
 date +%s >frozen-at
 
-rm -f "$CLUSTER"/{env,node*/{log,pid,store/{LOG*,LOCK}}} error.json new.sig kms/tls.* kms/agent.toml
+rm -f "$CLUSTER"/{env,node*/{log,pid,store/{LOG*,LOCK}}} error.json new.* kms/tls.* kms/agent.toml
 pack "$CLUSTER" "$fixture"

@@ -154,6 +154,7 @@ install_for_tests() {
   local service
   ((${#faketime[@]})) || wanted+=(libfaketime)
   have curl || wanted+=(curl)
+  have xz || wanted+=(xz-utils)
   have age || wanted+=(age)
   have softhsm2-util || wanted+=(softhsm2)
   have swtpm || wanted+=(swtpm)

@@ -2,12 +2,15 @@
 //!
 //! The fixtures are never remade; see `tests/fixtures/README.md`.
 
+mod answers;
+mod dated;
 mod state_v2;
+mod state_v3;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -16,6 +19,7 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::{Domain, PublicKey};
+use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::wire::encode;
 use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, eventually, lock, run, wait_until, workspace};
@@ -25,6 +29,12 @@ const NODES: usize = 3;
 
 fn fixture(name: &str) -> PathBuf {
     workspace().join("tests/fixtures").join(name)
+}
+
+fn extract(name: &str, directory: &Path) {
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--same-permissions", "--no-same-owner", "--file"]).arg(fixture(name));
+    run(tar.arg("--directory").arg(directory), b"", PATIENCE).exits(0);
 }
 
 /// The cluster of a fixture.
@@ -41,9 +51,7 @@ impl Thawed {
         let root = cluster.root();
         fs::remove_dir_all(&root).unwrap();
         fs::create_dir(&root).unwrap();
-        let mut tar = Command::new("tar");
-        tar.args(["--extract", "--gzip", "--same-permissions", "--no-same-owner", "--file"]).arg(fixture(name));
-        run(tar.arg("--directory").arg(&root), b"", PATIENCE).exits(0);
+        extract(name, &root);
 
         let genesis = Genesis::parse_file(&fs::read_to_string(root.join("admin/genesis")).unwrap()).unwrap();
         for address in genesis.members.values().flat_map(|member| [&member.peer_address, &member.client_address]) {
@@ -67,6 +75,14 @@ impl Thawed {
             status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|one| one["reachable"] == true))
         };
         output.code == 0 && all(&output.json()) && (1..=NODES).all(|number| self.cluster.is_healthy(number))
+    }
+    /// Raises the state version from that of the fixture to the newest.
+    fn upgrade_from(&self, frozen: u32) {
+        assert_eq!(self.cli.json(&["status"])["state_version"], frozen, "only an administrator raises it");
+        for version in (frozen..=STATE_VERSION).skip(1) {
+            let upgrade = self.cli.json(&["cluster", "upgrade", "--to", &version.to_string(), "--wait", "30s"]);
+            assert_eq!(upgrade["changed"], true);
+        }
     }
     fn endpoint(&self, number: usize) -> String {
         let name = format!("node{number}");
@@ -207,7 +223,8 @@ fn it_goes_on(thawed: &Thawed) {
         (version.certificate.as_ref()?.heads.len() == NODES).then_some(version)
     });
     let certificate = certificate_of(&version);
-    let (cluster, head) = (thawed.genesis.cluster_id(), encode(&certificate.activation.head));
+    let cluster = thawed.genesis.cluster_id();
+    let head = encode(&certificate.activation.head);
     for (id, member) in &thawed.genesis.members {
         let signature = &certificate.heads[id];
         assert!(member.key.verifies(Domain::Head, &cluster, &head, signature), "{} has another history", member.name);

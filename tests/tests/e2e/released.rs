@@ -7,6 +7,8 @@ mod log;
 mod program;
 #[path = "../../fixtures/released/program-0.2.0.rs"]
 mod program_0_2_0;
+#[path = "../../fixtures/released/program-0.3.0.rs"]
+mod program_0_3_0;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -82,7 +84,8 @@ fn flags(section: &str) -> Vec<String> {
 
 #[test]
 fn commands_and_flags_only_grow() {
-    let (sh, mut found) = (Shell::offline(), Lines::new());
+    let sh = Shell::offline();
+    let mut found = Lines::new();
     for program in ["symbolon", "symbolond", "symbolon-agent", "age-plugin-symbolon"] {
         crawl(&sh, program, &mut found);
     }
@@ -184,6 +187,7 @@ fn programs_written_for_the_released_libraries_run() {
     let [genesis, identity] = ["SYMBOLON_GENESIS", "SYMBOLON_IDENTITY"].map(|name| cluster.cli().path(name));
     program::run(&genesis, &identity).unwrap();
     program_0_2_0::run(&genesis, &identity).unwrap();
+    program_0_3_0::run(&genesis, &identity).unwrap();
 }
 
 #[test]

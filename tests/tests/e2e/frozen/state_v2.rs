@@ -1,51 +1,19 @@
 //! The store of release 0.2.0, which has one of everything in state version 2.
-//!
-//! Proposals, shares of secrets and deletions have deadlines, so every process runs with its clock set to just after the freeze.
 
-use std::collections::BTreeMap;
-use std::fs;
+use serde_json::json;
+use symbolon_tests::{PATIENCE, Shell, lock, wait_until};
 
-use serde_json::{Value, json};
-use symbolon_protocol::state::records::STATE_VERSION;
-use symbolon_tests::{Background, Cli, Cluster, PATIENCE, Shell, clock, lock, now_ms, skip, wait_until, workspace};
-
-use super::{NODES, Thawed};
+use super::NODES;
+use super::answers::{answers, assert_all_kept, source};
+use super::dated::{Dated, start_agent, wait_for_signatures};
 use crate::degraded::wait_healed;
 
-/// Fields that differ from call to call, or are prose.
-const VARYING: [&str; 5] = ["request_id", "index", "last_used", "message", "hint"];
-
-/// Asserts that every value in `frozen` is in `now` too. Objects may have gained fields.
-fn assert_kept(place: &str, frozen: &Value, now: &Value) {
-    match (frozen, now) {
-        (Value::Object(frozen), Value::Object(now)) => {
-            for (name, value) in frozen.iter().filter(|(name, _)| !VARYING.contains(&name.as_str())) {
-                let place = format!("{place}.{name}");
-                assert_kept(&place, value, now.get(name).unwrap_or_else(|| panic!("{place} is gone")));
-            }
-        }
-        (Value::Array(frozen), Value::Array(now)) if frozen.len() == now.len() => {
-            for (position, (frozen, now)) in frozen.iter().zip(now).enumerate() {
-                assert_kept(&format!("{place}[{position}]"), frozen, now);
-            }
-        }
-        _ => assert_eq!(now, frozen, "{place}"),
-    }
-}
-
-fn answers(lines: &str) -> BTreeMap<&str, Value> {
-    let pairs = lines.lines().map(|line| line.split_once('\t').unwrap());
-    pairs.map(|(name, json)| (name, serde_json::from_str(json).unwrap())).collect()
-}
-
-fn source(script: &str) -> String {
-    format!(". '{}'", workspace().join("tests/fixtures/released").join(script).display())
-}
+const FIXTURE: &str = "state-v2.tar.gz";
 
 /// Reads, decrypts, derives and signs with everything, and compares the answers with those of the release.
 fn assert_all_is_there(sh: &Shell, is_upgraded: bool) {
-    let (frozen, now) = (sh.read("expected"), sh.ok(&source("read-state-v2.sh")).text());
-    let (frozen, mut now) = (answers(&frozen), answers(&now));
+    let frozen = answers(&sh.read("expected"));
+    let mut now = answers(&sh.ok(&source("read-state-v2.sh")).text());
     if is_upgraded {
         // State version 3 also backs up a version that awaits destruction.
         let unsaved = &mut now.get_mut("key show doomed").unwrap()["backup"]["versions_without_backup"];
@@ -53,53 +21,22 @@ fn assert_all_is_there(sh: &Shell, is_upgraded: bool) {
         now.get_mut("backup status").unwrap()["keys"].as_array_mut().unwrap().retain(|key| key["name"] != "doomed");
     }
     assert!(frozen.keys().eq(now.keys()) && frozen.len() > 90, "{:#?}", now.keys());
-    frozen.iter().for_each(|(name, answer)| assert_kept(name, answer, &now[name]));
+    assert_all_kept(&frozen, &now);
     assert_eq!(now["secret get shop/db --identity secret-reader"]["text"], "four");
-}
-
-/// A shell among the fixture's files, and an agent that has its credentials.
-fn shell_with_agent(cluster: &Cluster, cli: &Cli) -> (Shell, Background) {
-    let cli = ["VAULT", "AWS", "GCP"].iter().fold(cli.clone(), |cli, api| cli.with(api, cluster.free_address()));
-    let sh = Shell::new(&cli);
-    sh.ok(&format!("cp -a '{}/files/.' .", cluster.root().display()));
-    let agent = sh.spawn(
-        "exec symbolon-agent --vault $VAULT --aws $AWS --gcp $GCP --token-file kms/token \
-           --aws-credentials kms/aws-credentials 2>agent.log",
-    );
-    let is_healthy = format!("{}; vault GET sys/health", source("agent.sh"));
-    wait_until("the agent", PATIENCE, || sh.run(&is_healthy).code == 0);
-    (sh, agent)
-}
-
-fn wait_for_signatures(sh: &Shell) {
-    let everywhere = "for node in ${SYMBOLON_ENDPOINTS//,/ }; do symbolon --endpoints $node sign ed25519 message; done";
-    wait_until("a signature", PATIENCE, || sh.run(everywhere).code == 0);
-}
-
-/// The unpacked store, and the environment that sets a process's clock.
-fn thaw() -> Option<(Thawed, Vec<(&'static str, String)>)> {
-    let mut thawed = Thawed::unpack("state-v2.tar.gz");
-    let frozen_at: i64 =
-        fs::read_to_string(thawed.cluster.root().join("files/frozen-at")).unwrap().trim().parse().unwrap();
-    let Some(environment) = clock(&format!("{:+}", frozen_at + 10 - (now_ms() / 1000).cast_signed())) else {
-        skip("clock", "the store of state version 2", "libfaketime is not installed");
-        return None;
-    };
-    thawed.cli = environment.iter().fold(thawed.cli.clone(), |cli, (name, value)| cli.with(name, value));
-    Some((thawed, environment.to_vec()))
 }
 
 #[test]
 fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
     let _ports = lock("state-v2-ports");
-    let Some((mut thawed, environment)) = thaw() else { return };
+    let Some(mut store) = Dated::unpack(FIXTURE) else { return };
     // A Paillier signature takes seconds of CPU time, and must be done within 40 s.
-    thawed.cluster.raise_priority(-17);
-    let cli = thawed.cli.clone();
+    store.thawed.cluster.raise_priority(-17);
+    let cli = store.thawed.cli.clone();
 
     // As it was frozen: without node 3.
-    (1..NODES).for_each(|node| thawed.cluster.start_node_with(node, &environment));
-    let (sh, agent) = shell_with_agent(&thawed.cluster, &cli.endpoints(&[1, 2].map(|node| thawed.endpoint(node))));
+    store.start(1..NODES);
+    let sh = store.shell(1..NODES);
+    let agent = start_agent(&sh, "");
     wait_for_signatures(&sh);
     assert_all_is_there(&sh, false);
     sh.ok("symbolon key show degraded").says("no spare holder");
@@ -113,15 +50,13 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
     drop(agent);
 
     // Node 3 applies the entries that it missed, and then stands in for node 1.
-    thawed.cluster.start_node_with(3, &environment);
-    thawed.wait_ready();
+    store.start([3]);
+    store.thawed.wait_ready();
     wait_healed(&cli, "degraded");
-    assert_eq!(cli.json(&["status"])["state_version"], 2, "only an administrator raises it");
-    for version in 3..=STATE_VERSION {
-        assert_eq!(cli.json(&["cluster", "upgrade", "--to", &version.to_string(), "--wait", "30s"])["changed"], true);
-    }
-    thawed.cluster.stop(1);
-    let (sh, agent) = shell_with_agent(&thawed.cluster, &cli.endpoints(&[2, 3].map(|node| thawed.endpoint(node))));
+    store.thawed.upgrade_from(2);
+    store.thawed.cluster.stop(1);
+    let sh = store.shell([2, 3]);
+    let agent = start_agent(&sh, "");
     wait_for_signatures(&sh);
     assert_all_is_there(&sh, true);
     sh.ok("for key in ecdsa-p256 ecdsa-secp256k1; do
@@ -129,13 +64,16 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
              openssl dgst -sha256 -verify $key.pem -signature upgraded.der message
            done");
     for node in [2, 3] {
-        wait_until("the erasure of the primes", PATIENCE, || thawed.cluster.log(node).contains("erased the Paillier"));
+        wait_until("the erasure of the primes", PATIENCE, || {
+            store.thawed.cluster.log(node).contains("erased the Paillier")
+        });
     }
 
-    thawed.cluster.start_node_with(1, &environment);
-    thawed.wait_ready();
+    store.start([1]);
+    store.thawed.wait_ready();
     what_was_pending_goes_on(&sh);
-    drop((agent, thawed));
+    drop(agent);
+    drop(store);
     its_backup_restores(&sh);
 }
 
@@ -143,12 +81,13 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
 #[test]
 fn a_deletion_at_state_version_2_is_whole_or_harmless() {
     let _ports = lock("state-v2-ports");
-    let Some((mut thawed, environment)) = thaw() else { return };
-    (1..=NODES).for_each(|node| thawed.cluster.start_node_with(node, &environment));
-    thawed.wait_ready();
-    let (sh, _agent) = shell_with_agent(&thawed.cluster, &thawed.cli);
+    let Some(mut store) = Dated::unpack(FIXTURE) else { return };
+    store.start(1..=NODES);
+    store.thawed.wait_ready();
+    let sh = store.shell(1..=NODES);
+    let _agent = start_agent(&sh, "");
     let agent = |script: &str| sh.run(&format!("{}\n{script}", source("agent.sh")));
-    let scheduled = |key: &str| thawed.cli.json(&["key", "show", key])["scheduled"].as_array().unwrap().len();
+    let scheduled = |key: &str| store.thawed.cli.json(&["key", "show", key])["scheduled"].as_array().unwrap().len();
 
     sh.fails(2, "cluster upgrade --to 3", "symbolon key delete orders --confirm orders");
     agent(r#"vault POST transit/keys/orders/config '{"deletion_allowed":true}'"#).exits(0);
@@ -187,7 +126,8 @@ fn a_deletion_at_state_version_2_is_whole_or_harmless() {
     assert_eq!([scheduled("orders"), scheduled("orders/hmac")], [2, 0]);
 }
 
-fn what_was_pending_goes_on(sh: &Shell) {
+/// The store of state version 3 has the same.
+pub(super) fn what_was_pending_goes_on(sh: &Shell) {
     sh.ok("symbolon approval approve $(<proposal) --identity auditor");
     sh.fails(5, "suspended", "symbolon sign ed25519 message");
     let saved = sh.ok(&format!(

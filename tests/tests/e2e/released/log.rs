@@ -84,7 +84,8 @@ fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
 /// Applies a log to the tables of its genesis. Returns its records and the digest of the tables after it.
 fn replay(directory: &Path) -> (Vec<Record>, String) {
     let genesis = symbolon_client::load_genesis(&directory.join("genesis")).unwrap();
-    let (mut tables, mut replayed) = (records::initial(&genesis), Vec::new());
+    let mut tables = records::initial(&genesis);
+    let mut replayed = Vec::new();
     for line in fs::read_to_string(directory.join("log")).unwrap().lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let record: Record = decode(&hex::decode(words[1]).unwrap()).unwrap();
@@ -108,12 +109,13 @@ fn replay(directory: &Path) -> (Vec<Record>, String) {
     (replayed, digest.finish().to_string())
 }
 
-/// Replays every log of a fixture, and compares the tables with `NAME.txt`. Roots do not cover the initial rows, or where an
+/// Replays every log of the fixture `NAME.tar.*`, and compares the tables with `NAME.txt`. Roots do not cover the initial rows, or where an
 /// activation stands in the history.
 fn replay_all(name: &str) -> Vec<Record> {
     let sh = Shell::offline();
-    sh.ok(&format!("tar --extract --file '{}.tar.gz'", fixture("..").join(name).display()));
-    let (mut all, mut digests) = (Vec::new(), Lines::new());
+    sh.ok(&format!("tar --extract --file '{}'.tar.*", fixture("..").join(name).display()));
+    let mut all = Vec::new();
+    let mut digests = Lines::new();
     for directory in fs::read_dir(sh.path(name)).unwrap().map(Result::unwrap) {
         let (records, digest) = replay(&directory.path());
         digests.insert(format!("{} {digest}", directory.file_name().display()));
@@ -157,4 +159,12 @@ fn version_2_logs_replay_to_their_frozen_roots_and_have_every_command() {
 fn version_3_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
     let found: BTreeSet<_> = replay_all("log-v3").iter().flat_map(tags).collect();
     assert_eq!(&found - &each(VERSION_2), each(VERSION_3));
+}
+
+/// Unlike `log-v3`, these also have the earlier commands under the rules of state version 3.
+#[test]
+fn the_logs_of_release_0_3_0_replay_to_their_frozen_roots_and_have_every_command() {
+    let found: BTreeSet<_> = replay_all("log-0.3.0").iter().flat_map(tags).collect();
+    let all = &each(VERSION_2) | &each(VERSION_3);
+    assert_eq!(&found ^ &all, BTreeSet::new(), "in the logs or in the tables, but not in both");
 }
