@@ -94,14 +94,55 @@ use_agent() {
   stop_agent
 }
 
+# For `use_version_3`: a tenant with a login role, an RSA key as a CA, a post-quantum key, and custodians.
+set_up_version_3() {
+  local name
+  for name in alice bob; do symbolon custodian new $name; done
+  symbolon custodian set --threshold 2 ./*.custodian
+  symbolon cluster settings --enable key-import
+  symbolon key create quantum --purpose encrypt --threshold 3 --post-quantum --backup
+  openssl genrsa 2048 | symbolon key import pki/ca - --threshold 3 --backup
+  symbolon tenant add acme
+  symbolon key create acme/transit/orders --purpose encrypt
+  symbolon identity new --file broker
+  symbolon client add broker --public-key broker.pub --role broker
+  symbolon login-role add hosts --method approle --broker broker --tenant acme --grant 'encrypter=*'
+  symbolon login-role secret-id hosts web1 --out secret-id
+  printf '[login]\nidentity = "broker"\n' >broker.toml
+  start_agent
+  vault POST sys/mounts/pki '{"type":"pki"}'
+  vault POST pki/root/generate/existing '{"key_ref":"pki/ca","common_name":"Root"}' | pem certificate >root.crt
+  vault POST pki/roles/web '{"allowed_domains":"example.org","allow_subdomains":true,"key_type":"ec","ttl":"1h"}'
+  stop_agent
+}
+
+# Each release reads what the other wrote: files, tokens, revocations, and the backup service's folder.
+use_version_3() {
+  local file
+  symbolon key rotate quantum
+  printf %s "$round" | symbolon encrypt quantum --out "$round.quantum"
+  for file in *.quantum; do same "a post-quantum file" "${file%.quantum}" "$(symbolon decrypt "$file")"; done
+  symbolon backup run --dir folder --once
+  symbolon backup verify folder --key alice.key
+
+  start_agent --config broker.toml
+  vault POST auth/approle/login "{\"role_id\":\"hosts\",\"secret_id\":\"$(<secret-id)\"}" | value client_token >"$round.token"
+  for file in *.token; do vault_as "$file" POST transit/encrypt/orders '{"plaintext":"aGk="}'; done
+  vault POST pki/issue/web '{"common_name":"www.example.org"}' >issued.json
+  pem certificate <issued.json | openssl verify -CAfile root.crt
+  vault POST pki/revoke "{\"serial_number\":\"$(value serial_number <issued.json)\"}"
+  same "the revocations" "$round" "$(vault GET pki/cert/crl | pem certificate | openssl crl -noout -text | grep -c 'Serial Number')"
+  stop_agent
+}
+
 # Both nodes of its roster sign, whichever releases they run. A restarted node first needs new set-ups at state version 3.
 use_ecdsa_key() {
   symbolon sign ecdsa "$SYMBOLON_GENESIS" --format raw --out "$round.der"
   openssl dgst -sha256 -verify ecdsa.pem -signature "$round.der" "$SYMBOLON_GENESIS"
 }
 
-# Below state version 3, nodes would search for their primes for minutes.
-create_ecdsa_key() {
+# At state version 2, nodes would search for their primes for minutes.
+seed_primes() {
   local node
   for node in 1 2; do
     kill_node "$node" TERM
@@ -109,6 +150,9 @@ create_ecdsa_key() {
     start_node "$node"
     wait_for "all nodes to sign" 60 all_nodes_sign
   done
+}
+
+create_ecdsa_key() {
   symbolon key create ecdsa --suite ecdsa-p256 --roster node1,node2 --threshold 2
   symbolon key export-public ecdsa --out ecdsa.pem
 }
@@ -127,6 +171,7 @@ exercise() {
       use_data_keys
       use_agent
     fi
+    ((released < 3)) || use_version_3
   done >"$WORK/exercise.out"
 }
 
@@ -156,7 +201,7 @@ degraded_key() {
   sign_and_verify degraded
 }
 
-# The released client still shows a key with a post-quantum version and opens its earlier ones, but cannot use the new one.
+# A client of state version 2 still shows a key with a post-quantum version and opens its earlier ones, but cannot use the new one.
 post_quantum_version() {
   local command
   "$NEW/symbolon" key rotate secrets --post-quantum
@@ -188,7 +233,9 @@ rolling_upgrade() (
   symbolon audit init
   symbolon key create all-nodes --threshold 3
   symbolon key export-public all-nodes --out "$WORK/all-nodes.pem"
+  ((released != 2)) || seed_primes
   ((released < 2)) || create_ecdsa_key
+  ((released < 3)) || set_up_version_3 >/dev/null
   exercise "the released nodes"
   for node in 1 2 3; do
     if symbolon cluster upgrade --to $((released + 1)) 2>refusal; then fail "the state version rose while node$node lacks it"; fi
@@ -204,7 +251,7 @@ rolling_upgrade() (
     exercise "state version $version"
     same "the state version" "$version" "$(state_version)"
   done
-  [[ ! -x $OLD/symbolon-agent ]] || post_quantum_version
+  ((released != 2)) || post_quantum_version
   imported_key
   degraded_key
 )
@@ -237,7 +284,8 @@ restore_into_released() (
   symbolon restore apply "$WORK"/*.handover
 )
 
-# Today's backups restore at state version 2, unless they have a client that it would not confine, or a post-quantum version.
+# backups_into_released VERSION : today's backups restore into a cluster of the release. That of 0.2.0 refuses a client that it would
+# not confine, and a post-quantum version.
 backups_into_released() (
   BIN=$NEW
   start_cluster 3
@@ -252,6 +300,10 @@ backups_into_released() (
   symbolon identity new --file app
   symbolon client add app --public-key app.pub --tenant acme --role decrypter --key '*'
   symbolon backup create --out tenants.backup
+  if [[ $1 != 0.2.0 ]]; then
+    restore_into_released tenants.backup
+    return
+  fi
   restore_into_released plain.backup
   if restore_into_released tenants.backup 2>refusal; then fail "a tenant's client was restored without its confinement"; fi
   grep -q 'the backup has tenants' refusal || fail "$(<refusal)"
@@ -276,10 +328,8 @@ for release in "${RELEASES[@]}"; do
   "$OLD/symbolond" --version &>/dev/null || in_release "$release" build_programs "$OLD"
   rolling_upgrade
   released_client "${release%-*}"
-  if [[ $release == 0.2.0-* ]]; then
-    backups_into_released >/dev/null
-    model_finds_losses
-  fi
+  [[ $release == 0.1.0-* ]] || backups_into_released "${release%-*}" >/dev/null
+  [[ $release != 0.2.0-* ]] || model_finds_losses
 done
 (($#)) || scripts/api.sh
 printf '\ncompatible with %s, up to state version %d\n' "${*:-${RELEASES[*]%-*}}" "$NEWEST"
