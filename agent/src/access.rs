@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use symbolon_client::Error;
 use symbolon_client::connection::Connection;
-use symbolon_files::secret::show_path;
+use symbolon_files::secret::SecretFile;
 
 use crate::Args;
 use crate::backend::Backend;
@@ -32,9 +32,12 @@ impl Access {
         let (mut credentials, settings) = (Credentials::default(), Arc::clone(&identities.settings));
         for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
             credentials.add(client, &identities.of(client).await?)?;
-            let identity = client.identity.clone().map_or_else(|| identities.connection.identity_path(), Ok)?;
+            let identity = match client.identity.clone() {
+                Some(identity) => identity,
+                None => SecretFile::new("--identity", identities.connection.identity_path()?),
+            };
             for file in client.token_file.iter().chain(&client.aws_credentials) {
-                tracing::info!("{} has the rights of the identity {}", show_path(file), show_path(&identity));
+                tracing::info!("{file} has the rights of the identity {identity}");
             }
         }
         if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
@@ -76,11 +79,10 @@ impl<'a> Identities<'a> {
     }
 
     async fn of(&mut self, client: &ClientSettings) -> Result<Arc<Backend>, Error> {
-        if client.identity.is_none() {
-            return self.own().await;
-        }
+        let Some(identity) = &client.identity else { return self.own().await };
         let mut connection = self.connection.clone();
-        (connection.identity, connection.second_factor) = (client.identity.clone(), client.second_factor.clone());
+        connection.identity = Some(identity.existing()?.to_owned());
+        connection.second_factor = client.second_factor.as_ref().map(SecretFile::existing).transpose()?.map(Into::into);
         Backend::connect(&connection, &self.settings).await
     }
 }

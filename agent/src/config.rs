@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use symbolon_client::{Error, Name};
 use symbolon_files::config::read_toml;
-use symbolon_files::secret::show_path;
+use symbolon_files::secret::{SecretFile, show_path};
 
 use crate::misconfigured;
 
@@ -44,7 +44,7 @@ impl Default for Settings {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Tls {
     pub(crate) certificate: PathBuf,
-    pub(crate) key: PathBuf,
+    pub(crate) key: SecretFile,
 }
 
 /// How keys are created, since no other protocol can say.
@@ -70,7 +70,7 @@ impl Default for NewKeys {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct EngineSettings {
     /// The identity that signs for roles and manages leases: by default the agent's own.
-    pub(crate) identity: Option<PathBuf>,
+    pub(crate) identity: Option<SecretFile>,
     /// Patterns of the hosts that connections may name. Without them any host is allowed, but none to a tenant.
     pub(crate) database_hosts: Option<Vec<String>>,
 }
@@ -80,7 +80,7 @@ pub(crate) struct EngineSettings {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct LoginSettings {
     /// The broker's identity: by default the agent's own.
-    pub(crate) identity: Option<PathBuf>,
+    pub(crate) identity: Option<SecretFile>,
     #[serde(rename = "issuer")]
     pub(crate) issuers: Vec<IssuerSettings>,
     pub(crate) console: Option<ConsoleSettings>,
@@ -96,9 +96,9 @@ pub(crate) struct IssuerSettings {
     pub(crate) keys_url: Option<String>,
     pub(crate) ca_file: Option<PathBuf>,
     /// A bearer token for fetching the keys.
-    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<SecretFile>,
     /// The application's secret for `vault login -method=oidc`, if the issuer requires one.
-    pub(crate) client_secret_file: Option<PathBuf>,
+    pub(crate) client_secret_file: Option<SecretFile>,
 }
 
 /// How people sign in to the console.
@@ -109,19 +109,10 @@ pub(crate) struct ConsoleSettings {
     /// Where browsers reach the console.
     pub(crate) url: String,
     pub(crate) scope: Option<String>,
-    pub(crate) client_secret_file: Option<PathBuf>,
+    pub(crate) client_secret_file: Option<SecretFile>,
 }
 
 impl LoginSettings {
-    fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let issuers = self
-            .issuers
-            .iter_mut()
-            .flat_map(|one| [&mut one.keys_file, &mut one.ca_file, &mut one.token_file, &mut one.client_secret_file]);
-        let console = self.console.iter_mut().map(|console| &mut console.client_secret_file);
-        issuers.chain(console).chain([&mut self.identity]).flatten()
-    }
-
     fn problem(&self) -> Option<String> {
         let of_issuer = self.issuers.iter().zip(1..).find_map(|(issuer, number): (_, usize)| {
             if issuer.keys_file.is_some() && issuer.keys_url.is_some() {
@@ -144,10 +135,10 @@ impl LoginSettings {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClientSettings {
-    pub(crate) identity: Option<PathBuf>,
-    pub(crate) second_factor: Option<PathBuf>,
-    pub(crate) token_file: Option<PathBuf>,
-    pub(crate) aws_credentials: Option<PathBuf>,
+    pub(crate) identity: Option<SecretFile>,
+    pub(crate) second_factor: Option<SecretFile>,
+    pub(crate) token_file: Option<SecretFile>,
+    pub(crate) aws_credentials: Option<SecretFile>,
 }
 
 impl ClientSettings {
@@ -172,18 +163,54 @@ impl Settings {
             );
         }
         let directory = path.parent().unwrap_or(Path::new(""));
-        let tls = settings.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
-        let clients = settings.clients.iter_mut().flat_map(|client| {
-            [&mut client.identity, &mut client.second_factor, &mut client.token_file, &mut client.aws_credentials]
-        });
-        let login = settings.login.iter_mut().flat_map(LoginSettings::files);
-        for file in tls.chain(clients.flatten()).chain(login).chain(&mut settings.engines.identity) {
-            if file.as_os_str().is_empty() {
+        for path in settings.public_files() {
+            if path.as_os_str().is_empty() {
                 return Err(invalid("a path is empty"));
             }
-            *file = directory.join(&*file);
+            *path = directory.join(&*path);
+        }
+        for (setting, file) in settings.secret_files() {
+            if file.expose().as_os_str().is_empty() {
+                return Err(invalid("a path is empty"));
+            }
+            file.locate(setting, directory);
         }
         Ok(settings)
+    }
+
+    fn public_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let issuers = self.login.iter_mut().flat_map(|login| &mut login.issuers);
+        let of_issuers = issuers.flat_map(|issuer| [&mut issuer.keys_file, &mut issuer.ca_file]).flatten();
+        self.tls.iter_mut().map(|tls| &mut tls.certificate).chain(of_issuers)
+    }
+
+    /// Each with the name that an error gives it, since the error cannot show its value.
+    fn secret_files(&mut self) -> Vec<(String, &mut SecretFile)> {
+        let mut files = Vec::new();
+        let mut add = |table: &str, field: &str, file| {
+            if let Some(file) = file {
+                files.push((format!("`{field}` of {table}"), file));
+            }
+        };
+        add("[tls]", "key", self.tls.as_mut().map(|tls| &mut tls.key));
+        add("[engines]", "identity", self.engines.identity.as_mut());
+        for (number, client) in (1_usize..).zip(&mut self.clients) {
+            let table = format!("client {number}");
+            add(&table, "identity", client.identity.as_mut());
+            add(&table, "second_factor", client.second_factor.as_mut());
+            add(&table, "token_file", client.token_file.as_mut());
+            add(&table, "aws_credentials", client.aws_credentials.as_mut());
+        }
+        if let Some(LoginSettings { identity, issuers, console, .. }) = &mut self.login {
+            add("[login]", "identity", identity.as_mut());
+            add("the console", "client_secret_file", console.as_mut().and_then(|one| one.client_secret_file.as_mut()));
+            for (number, issuer) in (1_usize..).zip(issuers) {
+                let table = format!("issuer {number}");
+                add(&table, "token_file", issuer.token_file.as_mut());
+                add(&table, "client_secret_file", issuer.client_secret_file.as_mut());
+            }
+        }
+        files
     }
 
     fn problem(&self) -> Option<String> {
@@ -219,11 +246,12 @@ mod tests {
         let path = directory.path().join("agent.toml");
         let load = |text: &str| std::fs::write(&path, text).map(|()| Settings::load(&path)).unwrap();
         let client = &load("[[client]]\nidentity = '/keys/app'\ntoken_file = 'token'").unwrap().clients[0];
-        assert_eq!(client.identity.as_deref(), Some(Path::new("/keys/app")));
-        assert_eq!(client.token_file, Some(directory.path().join("token")));
+        assert_eq!(client.identity.as_ref().unwrap().expose(), Path::new("/keys/app"));
+        assert_eq!(client.token_file.as_ref().unwrap().expose(), directory.path().join("token"));
         for (text, cause) in [
             ("[[client]]\nidentity = 'app'", "client 1 has no"),
             ("[[client]]\ntoken = 'hunter2'", "unknown field `token`"),
+            ("[[client]]\ntoken_file = ['hunter2']", "line 2, key `token_file`: the path of a file is expected"),
             ("timeout_seconds = 0", "1 to 60"),
         ] {
             let error = load(text).unwrap_err();

@@ -50,10 +50,12 @@ pub(crate) struct Bearer {
 
 impl Credentials {
     pub(crate) fn add(&mut self, client: &ClientSettings, backend: &Arc<Backend>) -> Result<(), Error> {
-        if let Some(path) = &client.token_file {
+        if let Some(file) = &client.token_file {
+            let path = file.existing()?;
             self.add_tokens(path, &read_secret(path)?, backend).map_err(|problem| unusable(path, &problem))?;
         }
-        if let Some(path) = &client.aws_credentials {
+        if let Some(file) = &client.aws_credentials {
+            let path = file.existing()?;
             self.add_access_keys(&read_secret(path)?, backend).map_err(|problem| unusable(path, &problem))?;
         }
         Ok(())

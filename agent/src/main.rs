@@ -34,7 +34,8 @@ use clap::{ArgGroup, CommandFactory as _, FromArgMatches as _, Parser};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::{Error, Name};
-use symbolon_files::{escape, secret};
+use symbolon_files::secret::{self, SecretFile};
+use symbolon_files::{escape, usage};
 use symbolon_protocol::error::ErrorCode;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
@@ -95,10 +96,10 @@ struct Args {
     keys: Vec<Name>,
     /// Tokens that --vault, --gcp and --console accept, one on each line
     #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    token_file: Option<SecretFile>,
     /// Access keys that --aws accepts, in the format of ~/.aws/credentials
     #[arg(long, value_name = "FILE")]
-    aws_credentials: Option<PathBuf>,
+    aws_credentials: Option<SecretFile>,
     /// Serve logins, for the login roles that name the agent's identity as their broker
     #[arg(long)]
     broker: bool,
@@ -127,7 +128,8 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), Error> {
     secret::check_arguments().map_err(|message| Error::new(ErrorCode::LocalFile, message))?;
-    let matches = Args::command().try_get_matches().unwrap_or_else(|error| escape::usage_error(error).exit());
+    let matches =
+        Args::command().try_get_matches().unwrap_or_else(|error| usage::safe_error(error, &Args::command()).exit());
     let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     tracing_subscriber::fmt()
         // rustls warns of what any TLS client may send, such as an address for a host name. A database chooses the

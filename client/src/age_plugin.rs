@@ -7,7 +7,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::file::plugin;
 use symbolon_client::{Config, Error};
-use symbolon_files::{escape, secret};
+use symbolon_files::{escape, secret, usage};
+use symbolon_protocol::error::ErrorCode;
 
 /// Lets age use keys of a Symbolon cluster. age starts this program itself when it is on PATH.
 ///
@@ -35,16 +36,24 @@ fn main() -> ExitCode {
 fn run() -> io::Result<()> {
     secret::check_arguments().map_err(io::Error::other)?;
     let parsed = Args::command().try_get_matches().and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
-    let (args, matches) = parsed.unwrap_or_else(|error| escape::usage_error(error).exit());
+    let (args, matches) = parsed.unwrap_or_else(|error| usage::safe_error(error, &Args::command()).exit());
     plugin::serve(&args.age_plugin, args.connection.resolve(&matches).and_then(|connection| load(&connection)))
 }
 
 /// age starts plugins in the temporary directory, where anybody could have put a file of a relative name.
 fn load(connection: &Connection) -> Result<Config, Error> {
-    let paths = [&connection.genesis, &connection.identity, &connection.second_factor];
-    match paths.into_iter().flatten().find(|path| path.is_relative()) {
-        Some(path) => Err(Error::file("use", path, &io::Error::other("age starts plugins in another directory"))
-            .with_hint("put absolute paths in the SYMBOLON_* variables, or use a profile")),
+    let paths = [
+        ("genesis file", &connection.genesis),
+        ("identity", &connection.identity),
+        ("second factor", &connection.second_factor),
+    ];
+    match paths.into_iter().find(|(_, path)| path.as_ref().is_some_and(|path| path.is_relative())) {
+        Some((what, _)) => {
+            let message =
+                format!("the {what} has no absolute path (value hidden), and age starts plugins in another directory");
+            Err(Error::new(ErrorCode::LocalFile, message)
+                .with_hint("put absolute paths in the SYMBOLON_* variables, or use a profile"))
+        }
         None => connection.load(),
     }
 }

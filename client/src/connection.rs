@@ -3,10 +3,12 @@
 #[cfg(feature = "clap")]
 mod args;
 
+use std::fmt;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use symbolon_files::config::address;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 
 #[cfg(feature = "clap")]
@@ -14,7 +16,7 @@ pub use self::args::ConnectionArgs;
 use crate::{Config, Error, SecondFactor};
 
 /// The files and addresses of one connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "clap", derive(clap::Args))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -30,17 +32,36 @@ pub struct Connection {
         feature = "clap",
         arg(long, global = true, env = "SYMBOLON_IDENTITY", hide_env_values = true, value_name = "FILE")
     )]
+    #[serde(deserialize_with = "secret_path")]
     pub identity: Option<PathBuf>,
     /// Second credential that co-signs changes and signing requests: a key file or an OpenSSH security key
     #[cfg_attr(
         feature = "clap",
         arg(long, global = true, env = "SYMBOLON_SECOND_FACTOR", hide_env_values = true, value_name = "FILE")
     )]
+    #[serde(deserialize_with = "secret_path")]
     pub second_factor: Option<PathBuf>,
     /// Nodes to try first, in order; the other members are the fallback
     #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_ENDPOINTS", hide_env_values = true))]
     #[cfg_attr(feature = "clap", arg(value_name = "HOST:PORT,...", value_delimiter = ','))]
     pub endpoints: Vec<String>,
+}
+
+/// Reads a field that was released as a plain path, with the errors of a [`SecretFile`].
+fn secret_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PathBuf>, D::Error> {
+    Ok(Option::<SecretFile>::deserialize(deserializer)?.map(|file| file.expose().to_owned()))
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { genesis, identity, second_factor, endpoints } = self;
+        f.debug_struct("Connection")
+            .field("genesis", genesis)
+            .field("identity", &identity.as_ref().map(|path| SecretFile::new("identity", path)))
+            .field("second_factor", &second_factor.as_ref().map(|path| SecretFile::new("second_factor", path)))
+            .field("endpoints", endpoints)
+            .finish()
+    }
 }
 
 impl Connection {

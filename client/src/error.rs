@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use symbolon_files::secret::show_path;
+use symbolon_files::secret::{Missing, show_path};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, Name, RequestId};
@@ -156,6 +156,12 @@ impl From<Refusal> for Error {
             )),
             None => error,
         }
+    }
+}
+
+impl From<Missing> for Error {
+    fn from(missing: Missing) -> Self {
+        Self::new(ErrorCode::LocalFile, missing).with_hint("save the secret in a file with mode 600, and give its path")
     }
 }
 

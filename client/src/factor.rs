@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use symbolon_files::input;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
 use symbolon_protocol::identity::{Identity, PublicKey, Signature};
@@ -51,7 +52,7 @@ impl SecondFactor {
     /// # Errors
     /// `local_file` when the file cannot be read or holds something else.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        let start = read_key(path)?;
+        let start = read_key(SecretFile::new("cannot read the second factor", path).existing()?)?;
         if SecurityKey::is_line(&start) {
             let private = path.with_extension("");
             let is_there = path.extension().is_some_and(|extension| extension == "pub") && private.is_file();

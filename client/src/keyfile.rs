@@ -19,6 +19,7 @@ use symbolon_files::{identity, is_stdio, output};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
 
+use crate::connection::config_file;
 use crate::error::Error;
 
 /// The first line.
@@ -68,6 +69,12 @@ fn not_created(path: &Path, error: &io::Error) -> Error {
 pub fn load(path: &Path) -> Result<Identity, Error> {
     const HINT: &str =
         "name your identity with --identity, SYMBOLON_IDENTITY or a profile, or create one: `symbolon identity new`";
+    // Nobody typed the default path, so it is no secret.
+    if config_file("identity").is_ok_and(|default| default == path)
+        && let Err(error) = path.metadata()
+    {
+        return Err(Error::file("read the identity", path, &error).with_hint(HINT));
+    }
     identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
         Error::new(ErrorCode::LocalFile, error.message).with_hint(error.hint.as_deref().unwrap_or(HINT))
     })

@@ -27,11 +27,15 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
         return excerpt(&problem);
     };
     let line = before.matches('\n').count() + 1;
-    let mut unquoted = text.lines().nth(line - 1).unwrap_or_default().chars().take_while(|c| !"\"'#".contains(*c));
+    let whole_line = text.lines().nth(line - 1).unwrap_or_default();
+    let mut unquoted = whole_line.chars().take_while(|c| !"\"'#".contains(*c));
     if let Some(blank) = unquoted.find(|c| c.is_whitespace() && !c.is_ascii()) {
         return format!("line {line} has the invisible character U+{:04X}: replace it with a space", u32::from(blank));
     }
-    let Some((key, _)) = before.rsplit('\n').next().and_then(|start| start.split_once('=')) else {
+    // The padded end of a pasted secret would pass for a key.
+    let has_value = !whole_line.trim_end_matches([' ', '\t', '"', '\'']).ends_with('=');
+    let Some((key, _)) = before.rsplit('\n').next().and_then(|start| start.split_once('=')).filter(|_| has_value)
+    else {
         return format!("line {line}: {}", excerpt(&problem));
     };
     // The parser takes `info` for a misspelt `inf`, and an address for a malformed number.

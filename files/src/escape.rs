@@ -55,22 +55,6 @@ pub fn excerpt(text: &str) -> String {
     line(&start) + if start.len() < text.len() { "..." } else { "" }
 }
 
-/// An argument parser's error, with the arguments that it repeats escaped and cut.
-#[cfg(feature = "clap")]
-#[must_use]
-pub fn usage_error(mut error: clap::Error) -> clap::Error {
-    use clap::error::{ContextKind, ContextValue};
-    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
-        if let Some(ContextValue::String(given)) = error.get(kind)
-            && excerpt(given) != *given
-        {
-            error.insert(kind, ContextValue::String(excerpt(given)));
-            error.remove(ContextKind::Suggested);
-        }
-    }
-    error
-}
-
 /// One word of a POSIX shell command, quoted if it needs to be.
 #[must_use]
 pub fn shell(word: impl AsRef<OsStr>) -> String {

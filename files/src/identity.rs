@@ -11,7 +11,7 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use ssh_key::Algorithm;
 use zeroize::Zeroizing;
 
-use crate::secret::{IDENTITY_HEADER, is_private, show_path};
+use crate::secret::{IDENTITY_HEADER, SecretFile, is_private, show_path};
 use crate::{escape, input, output, public_key, text};
 
 /// The private key of RFC 8032.
@@ -47,6 +47,9 @@ pub fn create(path: &Path, seed: &[u8; 32]) -> io::Result<()> {
 /// # Errors
 /// When the file cannot be read, holds something else, or is open to other users.
 pub fn read(path: &Path) -> Result<Seed, Error> {
+    if let Err(missing) = SecretFile::new("cannot read the identity", path).existing() {
+        return Err(Error { message: missing.to_string(), hint: None, is_exposed: false });
+    }
     let shown = show_path(path);
     let unreadable =
         |error| Error { message: format!("cannot read the identity {shown}: {error}"), hint: None, is_exposed: false };
@@ -87,7 +90,7 @@ fn parse(bytes: &[u8], passphrase: impl FnOnce() -> io::Result<String>) -> Resul
     if let Ok(key) = SigningKey::from_pkcs8_der(bytes) {
         return Ok(key.to_bytes().into());
     }
-    let decoded = Zeroizing::new(text::decode(bytes).unwrap_or_default());
+    let decoded = Zeroizing::new(text::decode_pem(bytes));
     let text = Zeroizing::new(text::tidy(&decoded));
     if let Some(digits) = text.strip_prefix(IDENTITY_HEADER) {
         let mut seed = Seed::default();

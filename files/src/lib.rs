@@ -13,6 +13,8 @@ pub mod output;
 pub mod public_key;
 pub mod secret;
 pub mod text;
+#[cfg(feature = "clap")]
+pub mod usage;
 
 use std::path::Path;
 

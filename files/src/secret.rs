@@ -1,13 +1,16 @@
-//! Recognises secrets that were passed in place of a path, so that no message repeats them.
+//! Keeps secrets that were passed in place of a path out of messages.
+//!
+//! Whatever names a secret's file is a [`SecretFile`]. For other paths, such as a genesis file's, [`show_path`] recognises the usual
+//! forms of keys.
+
+mod file;
 
 use std::path::Path;
 
+pub use self::file::{Missing, SecretFile};
+
 /// What a message shows in place of a secret.
 pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of a file is expected)";
-
-/// For a missing file whose content, such as a passphrase, could not be told from a path.
-pub const NO_SUCH_SECRET_FILE: &str =
-    "no such file (value hidden in case it is the secret: the path of a file is expected)";
 
 /// First line of an identity file.
 pub const IDENTITY_HEADER: &str = "symbolon-identity-v1";

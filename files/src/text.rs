@@ -24,6 +24,20 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     collect(characters.chain(odd.first().map(|_| None)), pairs.len() * 3)
 }
 
+/// As [`decode`], for a file with PEM blocks. What stands around them may be in any encoding, as OpenSSL's PKCS#12 attributes are.
+///
+/// A file that is neither text nor has such a block gives an empty text.
+#[must_use]
+pub fn decode_pem(bytes: &[u8]) -> String {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    let ascii = || {
+        let characters = bytes.iter().map(|byte| if (1..=0x7f).contains(byte) { char::from(*byte) } else { '?' });
+        let has_block = bytes.windows(BEGIN.len()).any(|window| window == BEGIN);
+        has_block.then(|| collect(characters.map(Some), bytes.len()).ok())?
+    };
+    decode(bytes).ok().or_else(ascii).unwrap_or_default()
+}
+
 /// `None` stands for bytes that encode no character.
 fn collect(characters: impl Iterator<Item = Option<char>>, capacity: usize) -> io::Result<String> {
     let (mut text, mut after_cr) = (String::with_capacity(capacity), false);
@@ -75,6 +89,12 @@ mod tests {
             }
         }
         assert_eq!(tidy("\n \n  a \n\t\nb"), "a\n\nb\n");
+    }
+
+    #[test]
+    fn any_encoding_may_stand_around_a_pem_block() {
+        assert_eq!(decode_pem(b"M\xfcller\r\n-----BEGIN A-----\n"), "M?ller\n-----BEGIN A-----\n");
+        assert_eq!(decode_pem(b"M\xfcller"), "");
     }
 
     #[test]

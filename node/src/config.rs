@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use symbolon_files::config::{address, read_toml};
 use symbolon_files::escape::excerpt;
-use symbolon_files::secret::{contains_secret, show_path};
+use symbolon_files::secret::{SecretFile, contains_secret, show_path};
 use symbolon_protocol::id::Name;
 use symbolon_protocol::limits;
 use symbolon_protocol::sign::arithmetic::Backend;
@@ -116,7 +116,7 @@ pub struct Config {
     /// The founding document, the same on all nodes.
     pub genesis: PathBuf,
     /// This node's identity.
-    pub identity: PathBuf,
+    pub identity: SecretFile,
     /// Directory of the store and the key slots.
     pub data: PathBuf,
     /// Where peers are listened to, `address:port`; the address that is advertised stands in genesis.
@@ -128,10 +128,10 @@ pub struct Config {
     pub seal: SealMethod,
     /// File with the seal key (method `key-file`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seal_key: Option<PathBuf>,
+    pub seal_key: Option<SecretFile>,
     /// File with the passphrase (method `passphrase`); without it the passphrase is asked for at the terminal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub passphrase_file: Option<PathBuf>,
+    pub passphrase_file: Option<SecretFile>,
     /// Join ticket of a node that was not a member from the beginning; without it the one that an earlier start kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket: Option<PathBuf>,
@@ -234,7 +234,7 @@ impl Config {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let fail = |what: String| ConfigError(format!("{}: {what}", show_path(path)));
         let mut config: Self = read_toml(path).map_err(|e| fail(e.to_string()))?;
-        if config.paths().any(|path| contains_secret(&path.to_string_lossy())) {
+        if config.public_files().any(|path| contains_secret(&path.to_string_lossy())) {
             return Err(fail(
                 "a value is a private key or secret (not shown), but the path of a file is expected".to_owned(),
             ));
@@ -280,7 +280,8 @@ impl Config {
         config.seal().map_err(fail)?;
         let absolute = std::path::absolute(path).map_err(|e| fail(e.to_string()))?;
         let base = absolute.parent().unwrap_or(Path::new("/"));
-        config.paths().for_each(|path| *path = base.join(&path));
+        config.public_files().for_each(|path| *path = base.join(&path));
+        config.secret_files().for_each(|(setting, file)| file.locate(setting, base));
         Ok(config)
     }
 
@@ -318,7 +319,7 @@ impl Config {
         match seal.clone() {
             Seal::KeyFile => {
                 let file = self.data.join(self.seal.file_name());
-                self.seal_key = Some(file.strip_prefix(".").unwrap_or(&file).to_owned());
+                self.seal_key = Some(SecretFile::new("seal_key", file.strip_prefix(".").unwrap_or(&file)));
             }
             Seal::Passphrase(PassphraseSource::File(file)) => self.passphrase_file = Some(file),
             Seal::Passphrase(PassphraseSource::Terminal) => {}
@@ -332,13 +333,20 @@ impl Config {
         (self.seal == SealMethod::Tpm).then(|| self.tpm.clone().unwrap_or_default())
     }
 
-    /// The file of the sealing method.
+    /// The file of the sealing method. No message may repeat it before the seal was opened.
     pub(crate) fn seal_file(&self) -> PathBuf {
-        self.seal_key.clone().unwrap_or_else(|| self.data.join(self.seal.file_name()))
+        self.seal_key.as_ref().map_or_else(|| self.data.join(self.seal.file_name()), |file| file.expose().to_owned())
     }
 
     /// Recovers the seal key, which may take a device or a prompt.
     pub(crate) fn open_seal(&self) -> Result<SealKey, String> {
+        if let Some(Err(missing)) = self.seal_key.as_ref().map(SecretFile::existing) {
+            return Err(format!("{missing}; a node that has stored anything needs the same file again"));
+        }
+        // Before a device is opened, or anything else about the seal is reported.
+        let pin_file = self.pkcs11.as_ref().and_then(|token| token.pin_file.as_ref());
+        let passphrase_file = self.passphrase_file.as_ref().filter(|_| self.seal == SealMethod::Passphrase);
+        pin_file.or(passphrase_file).map(SecretFile::existing).transpose()?;
         self.seal()?.open(&self.seal_file())
     }
 
@@ -366,12 +374,27 @@ impl Config {
         Ok(())
     }
 
-    fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let required = [&mut self.genesis, &mut self.identity, &mut self.data, &mut self.health_socket];
-        let optional = [&mut self.seal_key, &mut self.passphrase_file, &mut self.ticket].into_iter().flatten();
-        let token =
-            self.pkcs11.iter_mut().flat_map(|token| [Some(&mut token.module), token.pin_file.as_mut()]).flatten();
-        required.into_iter().chain(optional).chain(token).chain(self.webhook.iter_mut().flat_map(WebhookConfig::paths))
+    fn public_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        [&mut self.genesis, &mut self.data, &mut self.health_socket]
+            .into_iter()
+            .chain(&mut self.ticket)
+            .chain(self.pkcs11.iter_mut().map(|token| &mut token.module))
+            .chain(self.webhook.iter_mut().filter_map(|hook| hook.ca_file.as_mut()))
+    }
+
+    /// Each with the name of its field.
+    fn secret_files(&mut self) -> impl Iterator<Item = (&'static str, &mut SecretFile)> {
+        let own = [
+            ("identity", Some(&mut self.identity)),
+            ("seal_key", self.seal_key.as_mut()),
+            ("passphrase_file", self.passphrase_file.as_mut()),
+            ("pin_file", self.pkcs11.as_mut().and_then(|token| token.pin_file.as_mut())),
+        ];
+        let of_webhooks = self
+            .webhook
+            .iter_mut()
+            .flat_map(|hook| [("url_file", hook.url_file.as_mut()), ("secret_file", hook.secret_file.as_mut())]);
+        own.into_iter().chain(of_webhooks).filter_map(|(setting, file)| Some((setting, file?)))
     }
 
     /// The number of worker threads. The default leaves a core to the control thread and the disk's threads.

@@ -72,7 +72,7 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
     }
     as_owner(join.directory, || {
         let (config, _lock) = load_config(&path)?;
-        let me = member_with(&followed.newest().members, &IdentityFile::read(&config.identity)?.public()).ok_or(
+        let me = member_with(&followed.newest().members, &IdentityFile::read(config.identity.existing()?)?.public()).ok_or(
             "this node is not a member of that cluster: create the genesis file with its enrolment line, or pass the ticket \
              from `symbolon member add` with --ticket",
         )?;

@@ -76,7 +76,7 @@ fn read_ticket(config: &Config, given: Option<&Path>) -> Result<Option<JoinTicke
 /// What the operator should know, with the file.
 pub(crate) fn load(path: &Path, ticket: Option<&Path>) -> Result<Loaded, String> {
     let (config, lock) = load_config(path)?;
-    let file = IdentityFile::read(&config.identity)?;
+    let file = IdentityFile::read(config.identity.existing()?)?;
     let (genesis, me, followed) = read_membership(&config, &file.public(), ticket)?;
     let (identity, seal_key) = match file {
         IdentityFile::Plain(identity) => (identity, None),
@@ -107,8 +107,7 @@ pub(crate) fn open_identity(config: &Config, file: IdentityFile, seal: &SealKey)
     match file {
         IdentityFile::Plain(identity) => Ok(identity),
         IdentityFile::Sealed(sealed) => sealed.open(seal).ok_or_else(|| {
-            let (identity, seal) = (config.identity.display(), config.seal_file());
-            format!("{identity} is damaged, or was not sealed with {}", seal.display())
+            format!("{} is damaged, or was not sealed with {}", config.identity, config.seal_file().display())
         }),
     }
 }
@@ -129,7 +128,7 @@ pub(crate) fn read_membership(
         format!(
             "{}: this identity is not in the genesis file and has no join ticket: to join an existing cluster, get a \
              ticket from `symbolon member add` and start with `symbolond run --ticket FILE`",
-            config.identity.display()
+            config.identity
         )
     })?;
     Ok((genesis, me, followed))

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
-use symbolon_files::{escape, input, is_stdio, output, public_key, secret};
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use symbolon_files::{escape, input, is_stdio, output, public_key, secret, usage};
 use symbolon_node::config::Config;
 use symbolon_node::seal::{self, Seal, SealArgs};
 use symbolon_node::{account, daemon, join, setup, split};
@@ -242,7 +242,7 @@ enum DevStep {
 
 fn main() -> ExitCode {
     let checked = secret::check_arguments().map_err(str::to_owned);
-    let parse = || Cli::try_parse().unwrap_or_else(|error| escape::usage_error(error).exit());
+    let parse = || Cli::try_parse().unwrap_or_else(|error| usage::safe_error(error, &Cli::command()).exit());
     match checked.and_then(|()| work(parse().command)).and_then(|text| print(&text)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {

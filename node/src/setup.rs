@@ -143,7 +143,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
     IdentityFile::create(&directory.join("identity"), &identity, init.seal.covers_identity().then_some(&seal_key))?;
     let mut config = Config {
         genesis: "genesis".into(),
-        identity: "identity".into(),
+        identity: secret::SecretFile::new("identity", "identity"),
         data: ".".into(),
         peer_bind: init.peer_bind.clone(),
         client_bind: init.client_bind.clone(),
@@ -398,7 +398,7 @@ mod tests {
         assert_eq!((genesis.members.len(), genesis.voters().len()), (3, 3));
         assert_eq!(read("node1"), read("node3"));
         let config = Config::load(&dev.directory.join("node2/symbolond.toml")).unwrap();
-        let identity = read_identity(&config.identity).unwrap();
+        let identity = read_identity(config.identity.expose()).unwrap();
         assert_eq!(genesis.members.get(&NodeId::new(2).unwrap()).unwrap().key, identity.public());
         dev_init(&dev).unwrap();
         assert_eq!(read("node1"), genesis.to_file());

@@ -30,12 +30,14 @@ impl Stopped {
     pub(crate) fn open(config: &Path) -> Self {
         let config = Config::load(config).expect("a node's configuration");
         let genesis = read_genesis(&config.genesis).expect("a genesis file");
-        let identity = read_identity(&config.identity).expect("an identity that is not sealed");
+        let identity = read_identity(config.identity.expose()).expect("an identity that is not sealed");
         let node = member_with(&genesis.members, &identity.public()).expect("a founding member");
         let position = genesis.members.keys().take_while(|other| **other != node).count();
         // Opened first: its lock fails if the node runs.
         let store = RocksStore::open(&rocks::directory(&config.data)).expect("the store of a stopped node");
-        let key_file = config.seal_key.unwrap_or_else(|| config.data.join(SealMethod::KeyFile.file_name()));
+        let key_file = config
+            .seal_key
+            .map_or_else(|| config.data.join(SealMethod::KeyFile.file_name()), |file| file.expose().into());
         let root = SealKey::from_key_file(&KeyFile::at(key_file)).expect("a node that is sealed with a key file");
         let slots = SlotFile::open(&config.data.join("slots"), &root, *genesis.cluster_id().as_bytes(), node.get())
             .expect("the key slots of a node that has run");

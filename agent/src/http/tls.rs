@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use symbolon_client::Error;
 use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::secret::show_path;
-use symbolon_files::text::{decode, tidy};
+use symbolon_files::text::{decode_pem, tidy};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
@@ -19,7 +19,7 @@ use crate::credentials::read_secret;
 
 pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let bytes = input::read(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
-    let text = tidy(&decode(&bytes).unwrap_or_default());
+    let text = tidy(&decode_pem(&bytes));
     let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
     chain.filter(|chain| !chain.is_empty()).ok_or_else(|| {
         Error::new(ErrorCode::LocalFile, format!("{} holds no certificate", show_path(path)))
@@ -33,6 +33,7 @@ pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConf
             .with_hint("[tls] takes a PEM certificate chain and its unencrypted PEM key")
     };
     let chain = read_chain(certificate)?;
+    let key = key.existing()?;
     let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
         .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
     ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

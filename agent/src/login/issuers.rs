@@ -119,7 +119,8 @@ impl Issuer {
             return self.read_keys();
         }
         let mut web = self.web();
-        if let Some(path) = token_file {
+        if let Some(file) = token_file {
+            let path = file.existing()?;
             let token =
                 Zeroizing::new(read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
             web.authorization = Some(Zeroizing::new(format!("Bearer {}", token.trim())));

@@ -109,8 +109,10 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn new(backend: Arc<Backend>, settings: LoginSettings) -> Result<Self, Error> {
-        let read = |file: &Option<std::path::PathBuf>| {
-            file.as_deref().map(|file| read_secret(file).map(|text| Zeroizing::new(text.trim().to_owned()))).transpose()
+        let read = |file: &Option<symbolon_files::secret::SecretFile>| {
+            file.as_ref()
+                .map(|file| read_secret(file.existing()?).map(|text| Zeroizing::new(text.trim().to_owned())))
+                .transpose()
         };
         let console = settings.console.map(|settings| {
             Ok::<_, Error>(ConsoleLogin { client_secret: read(&settings.client_secret_file)?, settings })

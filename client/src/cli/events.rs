@@ -1,10 +1,11 @@
 //! `symbolon events`: what operators are told, and whether a webhook is from whom it says.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, Name};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::question::{EventPage, Filter};
@@ -79,7 +80,7 @@ struct Verify {
     signature: Option<String>,
     /// File of webhook secrets, one per line; the event must also be signed with one of them
     #[arg(long, value_name = "FILE", requires = "signature")]
-    secret_file: Option<PathBuf>,
+    secret_file: Option<SecretFile>,
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
@@ -225,7 +226,7 @@ async fn verify(context: &Context, args: Verify) -> Done {
     let (mut node, mut sent) = (None, None);
     if let (Some(time_s), Some(header)) = (args.timestamp, &args.signature) {
         let message = Message { id: &claim.id, time_s, body: &body };
-        check_secret(&message, header, args.secret_file.as_deref())?;
+        check_secret(&message, header, args.secret_file.as_ref())?;
         node = Some(sender(context, &claim, &message, header).await?);
         sent = Some(parse::rfc3339(time_s.saturating_mul(1000)));
     } else if word.is_none() {
@@ -251,7 +252,8 @@ fn signed_line(line: &[u8]) -> Option<(Vec<u8>, String)> {
 }
 
 /// A file of webhook secrets, one on each line.
-pub(super) fn read_secrets(path: &Path) -> Done<Vec<Secret>> {
+pub(super) fn read_secrets(file: &SecretFile) -> Done<Vec<Secret>> {
+    let path = file.existing()?;
     let text = zeroize::Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?);
     let secrets = text.lines().filter(|line| !line.trim().is_empty()).map(Secret::parse);
     secrets.collect::<Result<_, _>>().map_err(|error| {
@@ -260,9 +262,9 @@ pub(super) fn read_secrets(path: &Path) -> Done<Vec<Secret>> {
 }
 
 /// Checks that whoever sent a webhook has one of the secrets in a file, if there is one.
-fn check_secret(message: &Message<'_>, header: &str, file: Option<&Path>) -> Done {
-    let Some(path) = file else { return Ok(()) };
-    if read_secrets(path)?.iter().any(|secret| message.is_signed_with(secret, header)) {
+fn check_secret(message: &Message<'_>, header: &str, file: Option<&SecretFile>) -> Done {
+    let Some(file) = file else { return Ok(()) };
+    if read_secrets(file)?.iter().any(|secret| message.is_signed_with(secret, header)) {
         return Ok(());
     }
     fail(ErrorCode::VerificationFailed, "the event is not signed with any of the given secrets")

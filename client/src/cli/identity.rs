@@ -1,10 +1,9 @@
 //! `symbolon identity`.
 
-use std::path::PathBuf;
-
 use clap::Subcommand;
 use rand_core::OsRng;
 use symbolon_client::keyfile;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::identity::Identity;
 
 use super::context::Context;
@@ -24,7 +23,7 @@ pub(crate) struct File {
     /// Identity file [default: from --identity, SYMBOLON_IDENTITY or the profile, otherwise
     /// ~/.config/symbolon/identity]
     #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    file: Option<SecretFile>,
 }
 
 pub(crate) fn run(context: &Context, command: Command) -> Done {
@@ -32,7 +31,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
         Command::New(args) => (args.file, true),
         Command::Show(args) => (args.file, false),
     };
-    let file = file.map_or_else(|| context.identity_path(), Ok)?;
+    let file = file.map_or_else(|| context.identity_path(), |file| Ok(file.expose().to_owned()))?;
     let public = if is_new {
         let identity = Identity::generate(&mut OsRng);
         keyfile::create(&file, &identity)?;

@@ -72,7 +72,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use symbolon_client::Error;
 use symbolon_client::connection::ConnectionArgs;
-use symbolon_files::{escape, secret};
+use symbolon_files::secret;
+use symbolon_files::usage::safe_error;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 
 use context::Context;
@@ -253,7 +254,7 @@ pub(crate) fn main() -> ExitCode {
     let parsed = matches.and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
     let (args, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return refused(&escape::usage_error(without_common(error))),
+        Err(error) => return refused(&safe_error(without_common(error), &Args::command())),
     };
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
     lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));

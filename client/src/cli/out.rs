@@ -11,7 +11,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use symbolon_client::Error;
 use symbolon_files::escape;
-use symbolon_files::secret::redact;
+use symbolon_files::secret::{Missing, redact};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::json;
@@ -73,6 +73,12 @@ pub(crate) type Done<T = ()> = Result<T, Stop>;
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         Self::Error(Box::new(error))
+    }
+}
+
+impl From<Missing> for Stop {
+    fn from(missing: Missing) -> Self {
+        Error::from(missing).into()
     }
 }
 

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use symbolon_client::connection::Connection;
 use symbolon_client::profiles::Profiles;
 use symbolon_client::{Error, Name};
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 
 use super::context::Context;
@@ -62,7 +63,7 @@ pub(crate) fn run(context: &Context, command: Command) -> Done {
             Ok(())
         })?,
     };
-    list(context, &profiles)
+    list(context, &without_secrets(&profiles)?)
 }
 
 /// The connection with absolute paths, once its files are known to load.
@@ -88,6 +89,22 @@ fn add(name: String, connection: Connection, force: bool) -> Result<Profiles, Er
         all.profiles.insert(name, connection);
         Ok(())
     })
+}
+
+/// The profiles, without any value that names no file and so may be the secret itself.
+fn without_secrets(all: &Profiles) -> Result<Profiles, Error> {
+    let mut shown = all.clone();
+    for (name, profile) in &mut shown.profiles {
+        let resolved = all.connection(Some(name))?;
+        let paths = [(&mut profile.identity, resolved.identity), (&mut profile.second_factor, resolved.second_factor)];
+        for (path, resolved) in paths {
+            if let Some(file) = resolved.map(|path| SecretFile::new(name, path)).filter(|file| file.existing().is_err())
+            {
+                *path = Some(file.to_string().into());
+            }
+        }
+    }
+    Ok(shown)
 }
 
 fn list(context: &Context, all: &Profiles) -> Done {

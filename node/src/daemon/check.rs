@@ -109,7 +109,8 @@ fn check_store(loaded: &Loaded) -> Result<String, String> {
 /// When the configuration or the TPM cannot be read.
 pub fn show_seal(path: &Path) -> Result<String, String> {
     let (config, _lock) = load_config(path)?;
-    let mut lines = vec![format!("method {}", config.seal.name()), format!("file {}", config.seal_file().display())];
+    let file = config.seal_key.as_ref().map_or_else(|| config.seal_file().display().to_string(), ToString::to_string);
+    let mut lines = vec![format!("method {}", config.seal.name()), format!("file {file}")];
     if let Some(tpm) = config.tpm() {
         lines.push(format!("tpm-key {}", Quote::fingerprint(&tpm.attestation_key()?)));
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use symbolon_files::secret::{NO_SUCH_SECRET_FILE, is_anchored};
+use symbolon_files::secret::SecretFile;
 
 use super::pkcs11::DEFAULT_KEY_LABEL;
 use super::tpm::DEFAULT_TCTI;
@@ -22,7 +22,7 @@ pub struct SealArgs {
     key_file: bool,
     /// Seal with the passphrase in this file
     #[arg(long, value_name = "FILE", group = "method", help_heading = HEADING)]
-    passphrase_file: Option<PathBuf>,
+    passphrase_file: Option<SecretFile>,
     /// Seal with a passphrase entered at the terminal, now and at every start
     #[arg(long, group = "method", help_heading = HEADING)]
     passphrase: bool,
@@ -37,7 +37,7 @@ pub struct SealArgs {
     pkcs11_key: Option<String>,
     /// File with the token's user PIN [default: ask at the terminal, now and at every start]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
-    pin_file: Option<PathBuf>,
+    pin_file: Option<SecretFile>,
     /// Seal with this machine's TPM 2.0; needs tpm2-tools
     #[arg(long, group = "method", help_heading = HEADING)]
     tpm: bool,
@@ -101,8 +101,8 @@ impl SealArgs {
     }
 }
 
-fn secret_file(flag: &str, path: &Path) -> Result<PathBuf, String> {
-    if is_anchored(path) { Ok(absolute(path)) } else { Err(format!("{flag}: {NO_SUCH_SECRET_FILE}")) }
+fn secret_file(flag: &str, file: &SecretFile) -> Result<SecretFile, String> {
+    Ok(SecretFile::new(flag, absolute(file.existing()?)))
 }
 
 fn absolute(path: &Path) -> PathBuf {

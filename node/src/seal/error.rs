@@ -4,6 +4,8 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
+use symbolon_files::secret;
+
 /// What went wrong while sealing, unsealing or keeping the key slots.
 #[derive(Debug)]
 pub enum SealError {
@@ -43,6 +45,8 @@ pub enum SealError {
         /// What it is, as in "the {what}".
         what: &'static str,
     },
+    /// The path of a passphrase names no file, and may be the passphrase itself.
+    NoSecretFile(secret::Missing),
     /// A secret is not in a regular file.
     NotAFile {
         /// The path.
@@ -182,6 +186,7 @@ impl fmt::Display for SealError {
                  a node that has stored anything needs the same file again",
                 path.display()
             ),
+            Self::NoSecretFile(missing) => write!(f, "{missing}"),
             Self::NotAFile { path } => {
                 write!(f, "{} is not a regular file: put the secret into an ordinary file", path.display())
             }

@@ -6,7 +6,6 @@ use rand_core::OsRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use symbolon_files::input::SMALL_BYTES;
-use symbolon_files::secret::NO_SUCH_SECRET_FILE;
 
 use super::files::{read_public, write_new};
 use super::secret::Secret32;
@@ -130,9 +129,6 @@ impl Seal {
     pub fn open(&self, file: &Path) -> Result<SealKey, String> {
         match self {
             Self::KeyFile => SealKey::from_key_file(&KeyFile::at(file)).map_err(|error| error.to_string()),
-            Self::Passphrase(PassphraseSource::File(path)) if matches!(path.try_exists(), Ok(false)) => {
-                Err(format!("passphrase_file: {NO_SUCH_SECRET_FILE}"))
-            }
             Self::Passphrase(source) => SealKey::from_passphrase(file, source).map_err(|error| {
                 source.stray_bytes().map_or_else(|| error.to_string(), |stray| format!("{error}. {stray}"))
             }),

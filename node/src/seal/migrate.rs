@@ -66,8 +66,9 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
     if new_file.exists() && !is_replaceable {
         return Err(format!("{} is in the way, and may be needed elsewhere: move it", new_file.display()));
     }
+    let identity_file = config.identity.existing()?;
     let own_seal = Some(config.seal_file()).filter(|file| staging.owns(file));
-    for path in [config.slots(), config.identity.clone()].into_iter().chain(own_seal) {
+    for path in [config.slots(), identity_file.to_owned()].into_iter().chain(own_seal) {
         if path.metadata().is_ok_and(|found| found.nlink() > 1) {
             return Err(format!(
                 "{} has other hard links, which would be overwritten too: replace it by a copy",
@@ -76,7 +77,7 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
         }
     }
     let old_key = config.open_seal()?;
-    let identity = open_identity(config, IdentityFile::read(&config.identity)?, &old_key)?;
+    let identity = open_identity(config, IdentityFile::read(identity_file)?, &old_key)?;
     let mut slots = Vec::new();
     if config.slots().exists() {
         let (genesis, me, _) = read_membership(config, &identity.public(), None)?;
@@ -87,9 +88,9 @@ fn stage(staging: &Staging<'_>, target: &Seal) -> Result<(String, Vec<SlotFile>)
     }
 
     let new_key = target.create(&staged(&new_file))?;
-    if target.covers_identity() || matches!(IdentityFile::read(&config.identity)?, IdentityFile::Sealed(_)) {
-        IdentityFile::create(&staged(&config.identity), &identity, target.covers_identity().then_some(&new_key))?;
-        open_identity(config, IdentityFile::read(&staged(&config.identity))?, &new_key)?;
+    if target.covers_identity() || matches!(IdentityFile::read(identity_file)?, IdentityFile::Sealed(_)) {
+        IdentityFile::create(&staged(identity_file), &identity, target.covers_identity().then_some(&new_key))?;
+        open_identity(config, IdentityFile::read(&staged(identity_file))?, &new_key)?;
     }
     let resealed = slots.first().map(|old| old.resealed(&staged(&config.slots()), &new_key));
     slots.extend(resealed.transpose().map_err(|error| error.to_string())?);

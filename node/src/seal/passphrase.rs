@@ -6,11 +6,12 @@
 //! against it, at 64 MiB and three passes a guess: the passphrase must be long.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use rand_core::{CryptoRng, RngCore};
 use subtle::ConstantTimeEq;
+use symbolon_files::secret::SecretFile;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::error::SealError;
@@ -53,7 +54,7 @@ const FILE_LEN: usize = HEADER_LEN + CHECK_TEXT.len() + RECORD_OVERHEAD;
 pub enum PassphraseSource {
     /// A file with mode 0600 or stricter, of at most 1024 bytes; one newline at its end is not part of the
     /// passphrase.
-    File(PathBuf),
+    File(SecretFile),
     /// Typed on the controlling terminal, without echo.
     Terminal,
 }
@@ -79,7 +80,8 @@ impl PassphraseSource {
     /// Reads the passphrase; with `confirm` a terminal is asked twice.
     fn read(&self, confirm: bool) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let passphrase = match self {
-            Self::File(path) => {
+            Self::File(file) => {
+                let path = file.existing().map_err(SealError::NoSecretFile)?;
                 // One byte or two more than the passphrase itself: the newline.
                 let text = read_private(path, "passphrase file", MAX_PASSPHRASE_LEN + 2)?;
                 text.map(without_newline)
@@ -104,7 +106,7 @@ impl PassphraseSource {
 impl fmt::Display for PassphraseSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(path) => write!(f, "{}", path.display()),
+            Self::File(file) => write!(f, "{file}"),
             Self::Terminal => f.write_str("the terminal"),
         }
     }
@@ -247,7 +249,7 @@ mod tests {
     fn passphrase_file(directory: &Path, name: &str, text: &[u8]) -> PassphraseSource {
         let path = directory.join(name);
         write_new(&path, text).unwrap();
-        PassphraseSource::File(path)
+        PassphraseSource::File(SecretFile::new("passphrase_file", path))
     }
 
     #[test]

@@ -14,6 +14,7 @@ use cryptoki::session::Session;
 use cryptoki::slot::{Slot, TokenInfo};
 use serde::{Deserialize, Serialize};
 use symbolon_files::escape::excerpt;
+use symbolon_files::secret::SecretFile;
 use symbolon_files::secret::show_path;
 
 use self::cipher::{Cipher, Wrapped};
@@ -37,7 +38,7 @@ pub struct Pkcs11 {
     pub key: String,
     /// File with the user PIN. Without it, the terminal is asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pin_file: Option<PathBuf>,
+    pub pin_file: Option<SecretFile>,
 }
 
 fn default_key_label() -> String {

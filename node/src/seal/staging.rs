@@ -73,7 +73,7 @@ impl Staging<'_> {
     /// By role.
     fn replaceable(&self) -> BTreeMap<&'static str, PathBuf> {
         let seal_files = SealMethod::ALL.map(|method| (method.file_name(), self.config.data.join(method.file_name())));
-        [("slots", self.config.slots()), ("identity", self.config.identity.clone())]
+        [("slots", self.config.slots()), ("identity", self.config.identity.expose().to_owned())]
             .into_iter()
             .chain(seal_files)
             .collect()

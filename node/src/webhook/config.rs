@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use symbolon_files::secret::NO_SUCH_SECRET_FILE;
+use symbolon_files::secret::SecretFile;
 use symbolon_files::text;
 use symbolon_protocol::events::Severity;
 use symbolon_protocol::events::question::Filter;
@@ -30,10 +30,10 @@ pub struct WebhookConfig {
     pub url: Option<String>,
     /// A file with the URL, in its place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub url_file: Option<PathBuf>,
+    pub url_file: Option<SecretFile>,
     /// File with the secrets that the receiver knows, one on each line: `whsec_` and Base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret_file: Option<PathBuf>,
+    pub secret_file: Option<SecretFile>,
     /// Only these kinds; all without any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kinds: Vec<String>,
@@ -77,11 +77,6 @@ pub struct Webhook {
 }
 
 impl WebhookConfig {
-    /// The paths in it.
-    pub(crate) fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        [&mut self.url_file, &mut self.secret_file, &mut self.ca_file].into_iter().flatten()
-    }
-
     /// Reads what it names.
     ///
     /// # Errors
@@ -107,21 +102,19 @@ impl WebhookConfig {
     }
 }
 
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    if matches!(path.try_exists(), Ok(false)) {
-        return Err(format!("url_file or secret_file: {NO_SUCH_SECRET_FILE}"));
-    }
+fn read_secret(file: &SecretFile) -> Result<Zeroizing<String>, String> {
+    let path = file.existing()?;
     let bytes = read_private(path, "file of a webhook", FILE_BYTES).map_err(|error| error.to_string())?;
     let text = bytes.and_then(|bytes| text::decode(&bytes).ok().map(Zeroizing::new));
     text.ok_or_else(|| format!("{}: a text of at most {FILE_BYTES} bytes is expected", path.display()))
 }
 
-fn read_secrets(path: &Path) -> Result<Vec<Secret>, String> {
-    let text = read_secret(path)?;
+fn read_secrets(file: &SecretFile) -> Result<Vec<Secret>, String> {
+    let text = read_secret(file)?;
     let secrets = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(Secret::parse);
     let secrets: Vec<Secret> =
-        secrets.collect::<Result<_, _>>().map_err(|error| format!("{}: {error} is expected", path.display()))?;
-    if secrets.is_empty() { Err(format!("{}: there is no secret in it", path.display())) } else { Ok(secrets) }
+        secrets.collect::<Result<_, _>>().map_err(|error| format!("{file}: {error} is expected"))?;
+    if secrets.is_empty() { Err(format!("{file}: there is no secret in it")) } else { Ok(secrets) }
 }
 
 /// Makes all webhooks of a configuration ready.

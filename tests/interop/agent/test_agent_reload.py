@@ -49,7 +49,7 @@ def test_one_unusable_file_leaves_everything_as_it_was(cluster, start_agent, sha
     agent = start_agent(cluster, args=["--config", config])
     new = replace_credentials(agent)
     tls = f"[tls]\ncertificate = '{agent.ca}'\nkey = '{agent.directory}/tls.key'"
-    for text, cause in ("[[client]]\ntoken_file = 'absent'", "absent"), ("[[", "agent.toml"), (tls, "restart"):
+    for text, cause in ("[[client]]\ntoken_file = 'absent'", "no such file"), ("[[", "agent.toml"), (tls, "restart"):
         config.write_text(text)
         result = agent.reload()
         assert result.startswith("not reloaded") and cause in result

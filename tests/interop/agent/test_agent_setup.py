@@ -117,7 +117,7 @@ TWO_IDENTITIES = "[[client]]\ntoken_file = 'token'\n[[client]]\nidentity = 'othe
         ("--aws 127.0.0.1:0", "[[client]]\ntoken_file = 'token'", "needs an access key"),
         ("--aws 127.0.0.1:0", "[[client]]\naws_credentials = 'token'", "token: line 1 is neither"),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'aws-credentials'", "aws-credentials: line 1 is not a token"),
-        ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'absent'", "absent"),
+        ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = 'absent'", "`token_file` of client 1: no such file"),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken_file = ''", "a path is empty"),
         ("--vault 127.0.0.1:0", "[[client]]\ntoken = 'TOKEN'", "unknown field `token`"),
         ("--vault 127.0.0.1:0", TWO_IDENTITIES, "another identity has one of its tokens"),

@@ -319,11 +319,11 @@ fn configuration_is_checked_before_it_is_used() {
     fs::write(&config, &sound).unwrap();
 
     // What would fail is said: a genesis of nobody, a seal key that is not there.
-    for file in ["genesis", "seal.key", "identity"] {
+    for (file, setting) in [("genesis", "genesis"), ("seal.key", "seal_key"), ("identity", "identity")] {
         let (there, away) = (cluster.node_directory(1).join(file), cluster.scratch("away"));
         fs::rename(&there, &away).unwrap();
         let output = symbolond(&["check", "--config", path(&config)]);
-        assert!(output.code != 0 && output.stderr.contains(file), "{output}");
+        assert!(output.code != 0 && output.stderr.contains(setting), "{output}");
         fs::rename(&away, &there).unwrap();
     }
     // The identity of somebody who is no member.

@@ -1,5 +1,7 @@
 //! Files and arguments as people save and type them.
 
+mod secret_files;
+
 use symbolon_tests::{Cluster, Shell};
 
 const INIT: &str = "symbolond init --name n --peer 127.0.0.1:1 --client 127.0.0.1:2";

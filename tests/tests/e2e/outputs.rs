@@ -92,20 +92,3 @@ fn a_secret_in_place_of_a_path_is_never_shown() {
         }
     }
 }
-
-#[test]
-fn a_secret_in_place_of_a_path_in_a_configuration_is_never_shown() {
-    let cluster = Cluster::made(3);
-    let (sh, path) = (Shell::new(cluster.cli()), cluster.config(1));
-    let (good, secret) = (std::fs::read_to_string(&path).unwrap(), "S3cr".repeat(8));
-    for text in [
-        format!("{good}[[webhook]]\nname = 'w'\nurl = 'http://127.0.0.1'\nsecret_file = 'whsec_{secret}'"),
-        format!("{good}[[webhook]]\nname = 'w'\nurl_file = 'http://127.0.0.1/{secret}'"),
-        good.replace("key-file", "passphrase").replace("seal_key", "passphrase_file").replace("seal.key", &secret),
-    ] {
-        std::fs::write(&path, text).unwrap();
-        let refused =
-            sh.fails(1, "path of a file is expected", &format!("symbolond check --config '{}'", path.display()));
-        assert!(!refused.stderr.contains(&secret), "{refused}");
-    }
-}

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use rand_core::OsRng;
 use symbolon_client::{Client, Error, Name};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::{identity, output};
 use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::File as _;
@@ -55,7 +56,7 @@ pub(crate) struct New {
     name: Name,
     /// Private key to create; keep it offline [default: NAME.key]
     #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    key: Option<SecretFile>,
     /// Use the existing --key, such as an OpenSSH Ed25519 key with a passphrase, instead of creating one
     #[arg(long, requires = "key")]
     existing: bool,
@@ -92,7 +93,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
     let named = |extension: &str| PathBuf::from(format!("{}.{extension}", name.as_str().replace('/', "-")));
-    let (key_path, public_path) = (key.unwrap_or_else(|| named("key")), out.unwrap_or_else(|| named("custodian")));
+    let key_path = key.map_or_else(|| named("key"), |file| file.expose().to_owned());
+    let public_path = out.unwrap_or_else(|| named("custodian"));
     let created = [Some(&public_path), (!existing).then_some(&key_path)];
     if let Some(taken) = created.into_iter().flatten().find(|path| path.symlink_metadata().is_ok()) {
         return usage(

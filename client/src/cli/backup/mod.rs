@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use symbolon_client::backup::BackupOptions;
 use symbolon_client::{Error, Name};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::{identity, input};
 use symbolon_protocol::backup::archive::{Archive, VerifiedArchive};
 use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
@@ -109,7 +110,7 @@ pub(crate) struct Verify {
     as_of: Option<u64>,
     /// A custodian's private key
     #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    key: Option<SecretFile>,
     /// Receipt file to write, for `backup confirm`
     #[arg(long, value_name = "FILE", requires = "key")]
     out: Option<PathBuf>,
@@ -268,8 +269,9 @@ fn warn_unreadable(context: &Context, there: &str, secrets: &[impl ToString]) {
 }
 
 fn verify(context: &Context, args: &Verify) -> Done {
-    let out = context.outputs().reading([&args.file]).reading(&args.key).optional(args.out.as_deref())?;
-    let key = args.key.as_deref().map(custodian_key).transpose()?;
+    let key_path = args.key.as_ref().map(SecretFile::existing).transpose()?;
+    let out = context.outputs().reading([&args.file]).reading(key_path).optional(args.out.as_deref())?;
+    let key = key_path.map(custodian_key).transpose()?;
     let check_cluster = |cluster: ClusterId| match args.cluster {
         Some(expected) if expected != cluster => {
             fail(ErrorCode::VerificationFailed, format!("{} is a backup of cluster {cluster}", args.file.display()))

@@ -9,6 +9,7 @@ use symbolon_client::backup::folder::Folder;
 use symbolon_client::backup::{Confirmation, Evidence, HandoverFile};
 use symbolon_client::{Client, Error, Name, load_genesis};
 use symbolon_files::input::read_text;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::backup::archive::Archive;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::backup::handover::{Handover, Invitation, Terms};
@@ -71,7 +72,7 @@ pub(crate) struct Deal {
     backup: PathBuf,
     /// The custodian's private key
     #[arg(long, value_name = "FILE")]
-    key: PathBuf,
+    key: SecretFile,
     /// File written by `restore begin`
     #[arg(long, value_name = "FILE")]
     invitation: PathBuf,
@@ -207,8 +208,9 @@ async fn begin(context: &Context, args: Begin) -> Done {
 }
 
 fn deal(context: &Context, args: &Deal) -> Done {
-    let out = context.outputs().reading([&args.backup, &args.key, &args.invitation]).claim(&args.out)?;
-    let (key, invitation) = (custodian_key(&args.key)?, load::<Invitation>(&args.invitation)?);
+    let key_path = args.key.existing()?;
+    let out = context.outputs().reading([&args.backup, key_path, &args.invitation]).claim(&args.out)?;
+    let (key, invitation) = (custodian_key(key_path)?, load::<Invitation>(&args.invitation)?);
     if is_folder(&args.backup, args.as_of.is_some() || !args.without.is_empty())? {
         let mut files = Vec::new();
         let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;

@@ -11,6 +11,7 @@ use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
 use symbolon_client::file::Encoding;
 use symbolon_client::format::kem::PublicKey;
 use symbolon_client::wrapped::{PREFIX, WrappedKey};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::{is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
@@ -88,7 +89,7 @@ struct WrappingArgs {
     recipient: Option<PathBuf>,
     /// Output the data key wrapped with AES-KW (RFC 3394) under the key in this file
     #[arg(long, value_name = "FILE")]
-    kek: Option<PathBuf>,
+    kek: Option<SecretFile>,
 }
 
 /// The form in which the data key is given.
@@ -100,7 +101,7 @@ enum Wrapping {
 
 impl WrappingArgs {
     fn outputs<'a>(&self, context: &'a Context) -> Outputs<'a> {
-        context.outputs().reading(self.recipient.iter().chain(&self.kek))
+        context.outputs().reading(&self.recipient).reading(self.kek.as_ref().map(SecretFile::expose))
     }
 
     fn load(&self) -> Done<Wrapping> {
@@ -114,7 +115,7 @@ impl WrappingArgs {
                 }
                 Wrapping::Hpke(PublicKey::parse(&bytes).map_err(about(path))?)
             }
-            (_, Some(path)) => Wrapping::AesKw(recipient::load_secret(path, Kek::parse)?),
+            (_, Some(file)) => Wrapping::AesKw(recipient::load_secret(file, Kek::parse)?),
             (None, None) => Wrapping::None,
         })
     }

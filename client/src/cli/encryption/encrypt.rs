@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use symbolon_client::Name;
 use symbolon_client::file::Encoding;
+use symbolon_files::secret::SecretFile;
 
 use super::transfer::{self, Failed};
 use super::{TimeLock, encrypt_options};
@@ -19,7 +20,7 @@ pub(crate) struct Args {
     key: Name,
     /// File to encrypt; - for standard input
     #[arg(default_value = "-")]
-    file: PathBuf,
+    file: SecretFile,
     /// Write to a file [default: standard output]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -31,8 +32,10 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    let (options, input) = (encrypt_options(context, &args.lock)?, files::open(&args.file)?);
-    let out = context.outputs().reading([&args.file]).or_stdout(args.out.as_deref())?;
+    let options = encrypt_options(context, &args.lock)?;
+    let path = args.file.existing()?;
+    let input = files::open(path)?;
+    let out = context.outputs().reading([path]).or_stdout(args.out.as_deref())?;
     if out.is_terminal() && !args.armor {
         return usage(
             "refusing to write binary output to a terminal",
@@ -50,7 +53,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     };
     let filled = transfer::fill(out.open()?, encrypt).await?;
     let bytes = filled.map_err(|failed| match failed {
-        Failed::Input(error) => files::unreadable(&args.file, &error),
+        Failed::Input(error) => files::unreadable(path, &error),
         Failed::Output(error) => out.failed(&error),
     })?;
 

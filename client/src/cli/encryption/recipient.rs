@@ -9,6 +9,7 @@ use symbolon_client::datakey::{self, Kek};
 use symbolon_client::format::kem::{Kem, PrivateKey};
 use symbolon_client::{Error, keyfile};
 use symbolon_files::output::{PRIVATE, create_new};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::{is_stdio, text};
 use zeroize::Zeroizing;
 
@@ -37,10 +38,10 @@ pub(crate) struct OpenArgs {
     file: PathBuf,
     /// Private key that matches the --recipient of `datakey new` or `datakey unwrap`
     #[arg(long, value_name = "FILE", group = "with")]
-    private_key: Option<PathBuf>,
+    private_key: Option<SecretFile>,
     /// AES key that the data key was wrapped with
     #[arg(long, value_name = "FILE", group = "with")]
-    kek: Option<PathBuf>,
+    kek: Option<SecretFile>,
     /// Write the data key to a file, as raw bytes with mode 600 [default: print it in base64]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -52,7 +53,8 @@ pub(super) fn is_public(path: &Path) -> bool {
 }
 
 /// Reads a file that holds a secret key.
-pub(super) fn load_secret<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Error>) -> Done<T> {
+pub(super) fn load_secret<T>(file: &SecretFile, parse: fn(&[u8]) -> Result<T, Error>) -> Done<T> {
+    let path = file.existing()?;
     if is_public(path) {
         return usage(format!("{} is named like a public key", path.display()), "name the file with the secret key");
     }
@@ -84,15 +86,15 @@ pub(super) fn keygen(context: &Context, args: &KeygenArgs) -> Done {
 }
 
 pub(super) fn open(context: &Context, args: &OpenArgs) -> Done {
-    let inputs = args.private_key.iter().chain(&args.kek).chain([&args.file]);
+    let inputs = args.private_key.iter().chain(&args.kek).map(SecretFile::expose).chain([args.file.as_path()]);
     let out = claim_raw(&mut context.outputs().reading(inputs), args.out.as_deref())?;
     let bytes = files::read_small(&args.file)?;
     let decoded =
         text::decode(&bytes).ok().and_then(|text| STANDARD.decode(text.split_whitespace().collect::<String>()).ok());
     let wrapped = decoded.unwrap_or(bytes);
     let key = match (&args.private_key, &args.kek) {
-        (Some(path), _) => datakey::open(&wrapped, &load_secret(path, PrivateKey::parse)?),
-        (_, Some(path)) => load_secret(path, Kek::parse)?.unwrap(&wrapped),
+        (Some(file), _) => datakey::open(&wrapped, &load_secret(file, PrivateKey::parse)?),
+        (_, Some(file)) => load_secret(file, Kek::parse)?.unwrap(&wrapped),
         (None, None) => return usage("the key to open it with is missing", "give --private-key or --kek"),
     };
     let key = key.map_err(about(&args.file))?;

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::io::{IsTerminal as _, stderr};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
@@ -11,6 +10,7 @@ use symbolon_client::{
     Client, CreateOptions, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey,
     PlanOptions, RotateOptions, VerifiedKey, now_ms,
 };
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
@@ -91,10 +91,10 @@ pub(crate) struct Rotate {
     post_quantum: bool,
     /// For an RSA key: the private key of the new version, as for `key import`
     #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum"])]
-    import: Option<PathBuf>,
+    import: Option<SecretFile>,
     /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE", requires = "import")]
-    passphrase_file: Option<PathBuf>,
+    passphrase_file: Option<SecretFile>,
     #[command(flatten)]
     degraded: Degraded,
     #[command(flatten)]
@@ -172,8 +172,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         return rotation::run(context, args.many, rotation).await;
     }
     let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
-    let read = |file| Ok::<_, Stop>((file, import::read_key(file, args.passphrase_file.as_deref(), None)?));
-    let imported = args.import.as_deref().map(read).transpose()?;
+    let read = |file| Ok::<_, Stop>((file, import::read_key(file, args.passphrase_file.as_ref(), None)?));
+    let imported = args.import.as_ref().map(SecretFile::existing).transpose()?.map(read).transpose()?;
     let client = context.client(KEY_DEADLINE).await?;
     let key = client.peek_key(&name).await?;
     if args.post_quantum {

@@ -1,6 +1,6 @@
 //! `symbolon key import`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,8 +9,8 @@ use ssh_key::HashAlg;
 use symbolon_client::format::any::{to_spki_der, to_ssh};
 use symbolon_client::import::{Imported, Passphrase, PrivateKey};
 use symbolon_client::{Client, CreateOptions, Error, KeyPurpose, KeySuite};
-use symbolon_files::secret::{NO_SUCH_SECRET_FILE, is_anchored, show_path};
-use symbolon_files::{identity, input, is_stdio, text};
+use symbolon_files::secret::{SecretFile, show_path};
+use symbolon_files::{identity, is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::suite::VerifyingKey;
@@ -27,12 +27,12 @@ use crate::cli::{files, json, parse};
 pub(crate) struct Import {
     #[command(flatten)]
     key: Create,
-    /// The private key: PKCS#8, PKCS#1, SEC1 or OpenSSH, in PEM or DER; - reads standard input
+    /// The private key: PKCS#8, PKCS#1, SEC1 or OpenSSH, in PEM or DER, or a JWK; - reads standard input
     #[arg(required_unless_present = "cancel")]
-    file: Option<PathBuf>,
+    file: Option<SecretFile>,
     /// File whose first line is the key's passphrase [default: ask at the terminal]
     #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
+    passphrase_file: Option<SecretFile>,
     /// Suite of the key; a secp256k1 key can be ecdsa-secp256k1 or bip340 [default: ed25519, ECDSA or rsa, by the file]
     #[arg(long, value_parser = parse::any_suite)]
     suite: Option<KeySuite>,
@@ -50,7 +50,8 @@ pub(crate) struct Import {
 
 pub(super) async fn import(context: &Context, args: Import) -> Done {
     let Some(file) = &args.file else { return cancel(context, &args.key).await };
-    let private = read_key(file, args.passphrase_file.as_deref(), args.suite)?;
+    let file = file.existing()?;
+    let private = read_key(file, args.passphrase_file.as_ref(), args.suite)?;
     let mut options = CreateOptions::default();
     (options.no_backup, options.allow_degraded) = (args.no_backup, args.degraded.allow_degraded);
     options.deletion = args.deletion.rules();
@@ -105,10 +106,11 @@ async fn cancel(context: &Context, Create { name, .. }: &Create) -> Done {
     context.out.line(&format!("the import of key {name} is cancelled"))
 }
 
-pub(super) fn read_key(file: &Path, passphrase_file: Option<&Path>, suite: Option<KeySuite>) -> Done<PrivateKey> {
+pub(super) fn read_key(file: &Path, passphrase_file: Option<&SecretFile>, suite: Option<KeySuite>) -> Done<PrivateKey> {
     // No core dump, and no debugger of the same user, gets the key.
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_dumpable(false);
+    let passphrase_file = passphrase_file.map(SecretFile::existing).transpose()?;
     if is_stdio(file) && passphrase_file.is_some_and(is_stdio) {
         return usage("the key and its passphrase cannot both come from standard input", "put one of them into a file");
     }
@@ -129,10 +131,7 @@ pub(super) fn read_key(file: &Path, passphrase_file: Option<&Path>, suite: Optio
 
 /// The first line, without its ending. Blanks count.
 fn read_passphrase(path: &Path) -> Done<Passphrase> {
-    let bytes = Zeroizing::new(input::read(path, input::SMALL_BYTES).map_err(|error| match is_anchored(path) {
-        true => Error::file("read", path, &error),
-        false => Error::new(ErrorCode::LocalFile, format!("--passphrase-file: {NO_SUCH_SECRET_FILE}")),
-    })?);
+    let bytes = Zeroizing::new(files::read_small(path)?);
     let bytes = text::decode(&bytes).map_or(bytes, |text| Zeroizing::new(text.into_bytes()));
     Ok(Passphrase::new(bytes.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default().to_vec()))
 }

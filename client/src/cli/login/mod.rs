@@ -17,6 +17,7 @@ use symbolon_client::profiles::Profiles;
 use symbolon_client::{Client, Error, Name, keyfile, load_genesis};
 use symbolon_files::escape::excerpt;
 use symbolon_files::output::Output;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::ClusterId;
@@ -41,7 +42,7 @@ pub(crate) struct Args {
     role: Name,
     /// Log in with the token or secret id in this file, or - for standard input [default: sign in with a browser]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["device", "no_browser", "port", "scope", "client_secret_file"])]
-    token_file: Option<PathBuf>,
+    token_file: Option<SecretFile>,
     /// Sign in on another device, by entering a code
     #[arg(long, conflicts_with_all = ["no_browser", "port"])]
     device: bool,
@@ -56,7 +57,7 @@ pub(crate) struct Args {
     scope: String,
     /// File with the OIDC client secret, for issuers that require one
     #[arg(long, value_name = "FILE")]
-    client_secret_file: Option<PathBuf>,
+    client_secret_file: Option<SecretFile>,
     /// CA certificates of the agent, in place of the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
@@ -85,7 +86,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let connection = connection_for(context, &profile)?;
     let (expected, identity) = (expected_cluster(context, &connection)?, Identity::generate(&mut OsRng));
     let credential = match &args.token_file {
-        Some(path) => read_secret(path)?,
+        Some(file) => read_secret(file)?,
         None => sign_in(context, &args, &nonce_for(&identity.public())).await?,
     };
     let key = hex::encode(encode(&SessionKey::of(&identity)));
@@ -163,21 +164,19 @@ pub(super) fn is_login(identity: &Path) -> bool {
     Profiles::path().is_ok_and(|profiles| identity.starts_with(profiles.with_file_name(LOGINS)))
 }
 
-fn read_secret(path: &Path) -> Done<Zeroizing<String>> {
-    match Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?).trim() {
+fn read_secret(file: &SecretFile) -> Done<Zeroizing<String>> {
+    match Zeroizing::new(files::read_lines(file.existing()?, ErrorCode::LocalFile)?).trim() {
         secret if secret.is_empty() || secret.contains('\n') => {
-            usage(format!("{} does not hold exactly one line", path.display()), "give a file with only the credential")
+            usage(format!("{file} does not hold exactly one line"), "give a file with only the credential")
         }
         secret => Ok(Zeroizing::new(secret.to_owned())),
     }
 }
 
 async fn sign_in(context: &Context, args: &Args, nonce: &str) -> Done<Zeroizing<String>> {
+    let secret = args.client_secret_file.as_ref().map(read_secret).transpose()?;
     let SignInDetails { issuer, client_id } = ask_agent(args, &format!("role/{}", args.role), None).await?;
-    let (web, secret) = (
-        Web::trusting(args.issuer_ca_file.as_deref()),
-        args.client_secret_file.as_deref().map(read_secret).transpose()?,
-    );
+    let web = Web::trusting(args.issuer_ca_file.as_deref());
     let discovery = Discovery::fetch(&web, &issuer).await?;
     let issuer = SignIn::new(web, discovery, (&client_id, secret.as_ref().map(|secret| secret.as_str())), &args.scope);
     if !args.device {

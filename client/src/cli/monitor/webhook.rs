@@ -1,12 +1,13 @@
 //! Sends anomalies to a webhook in the background, signed as Standard Webhooks.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use symbolon_client::{Error, now_ms};
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::events::webhook::{ID, Message, SIGNATURE, Secret, TIMESTAMP};
 use symbolon_rpc::http::post::{Receiver, ReceiverError};
@@ -28,10 +29,10 @@ const PAUSES_S: [u64; 5] = [0, 1, 5, 15, 60];
 pub(super) struct Args {
     /// POST each anomaly to the URL in this file: https, or http on loopback
     #[arg(long, value_name = "FILE")]
-    webhook_url_file: Option<PathBuf>,
+    webhook_url_file: Option<SecretFile>,
     /// Sign webhook requests with the secrets in this file, one `whsec_...` per line
     #[arg(long, value_name = "FILE", requires = "webhook_url_file")]
-    webhook_secret_file: Option<PathBuf>,
+    webhook_secret_file: Option<SecretFile>,
     /// Trust the CA certificates in this file instead of the system's
     #[arg(long, value_name = "FILE", requires = "webhook_url_file")]
     webhook_ca_file: Option<PathBuf>,
@@ -50,22 +51,23 @@ pub(super) struct Webhook {
 }
 
 impl Args {
-    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        [&self.webhook_url_file, &self.webhook_secret_file, &self.webhook_ca_file].into_iter().flatten()
+    pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
+        let secrets = self.webhook_url_file.iter().chain(&self.webhook_secret_file);
+        secrets.map(SecretFile::expose).chain(self.webhook_ca_file.as_deref())
     }
 
     pub(super) fn start(&self, out: &Arc<Out>, metrics: &Metrics, undelivered: &[Queued]) -> Done<Option<Webhook>> {
-        let Some(path) = &self.webhook_url_file else { return Ok(None) };
-        let url = Zeroizing::new(files::read_lines(path, ErrorCode::LocalFile)?);
+        let Some(file) = &self.webhook_url_file else { return Ok(None) };
+        let url = Zeroizing::new(files::read_lines(file.existing()?, ErrorCode::LocalFile)?);
         let receiver = Receiver::parse(url.trim(), self.webhook_ca_file.as_deref(), false).map_err(|error| {
             let why = match error {
                 ReceiverError::Unencrypted => "http is for loopback only".to_owned(),
                 other => other.to_string(),
             };
-            Error::new(ErrorCode::InvalidArgument, format!("the webhook of {}: {why}", path.display()))
+            Error::new(ErrorCode::InvalidArgument, format!("the webhook of {file}: {why}"))
                 .with_hint("the file holds one https URL")
         })?;
-        let secrets = self.webhook_secret_file.as_deref().map(events::read_secrets).transpose()?;
+        let secrets = self.webhook_secret_file.as_ref().map(events::read_secrets).transpose()?;
         if secrets.as_ref().is_some_and(Vec::is_empty) {
             return fail(ErrorCode::LocalFile, "the file of --webhook-secret-file has no secret");
         }

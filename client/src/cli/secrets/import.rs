@@ -1,12 +1,12 @@
 //! `symbolon secret import`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use symbolon_client::secrets::{PutOptions, SecretPath};
 use symbolon_client::{Client, Error, Name};
 use symbolon_files::input;
-use symbolon_files::secret::show_path;
+use symbolon_files::secret::{SecretFile, show_path};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
@@ -27,7 +27,7 @@ pub(crate) struct Args {
     prefix: String,
     /// The .env file, or - for standard input
     #[arg(long, value_name = "FILE")]
-    from: PathBuf,
+    from: SecretFile,
     /// Key that protects the values [default: that of a secret's current version, or `secrets`]
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
@@ -39,7 +39,7 @@ pub(crate) struct Args {
 type Values = Vec<(SecretPath, Zeroizing<String>)>;
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    let mut values = read(context, &args.from, &args.prefix)?;
+    let mut values = read(context, args.from.existing()?, &args.prefix)?;
     let mut client = context.client(DEADLINE).await?;
     let mut imported = Imported::default();
     if !args.overwrite {

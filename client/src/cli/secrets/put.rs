@@ -2,11 +2,12 @@
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use symbolon_client::secrets::{DEFAULT_GRACE, DEFAULT_KEY, PutOptions, SecretChange, SecretPath};
 use symbolon_client::{Client, Error, Name};
+use symbolon_files::secret::SecretFile;
 use symbolon_files::{input, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
@@ -28,7 +29,7 @@ pub(crate) struct Args {
     misplaced: Vec<OsString>,
     /// Read the value from a file [default: standard input]
     #[arg(long, value_name = "FILE")]
-    from: Option<PathBuf>,
+    from: Option<SecretFile>,
     /// Key that protects this version [default: that of the current version, or `secrets`]
     #[arg(long, value_parser = parse::name)]
     key: Option<Name>,
@@ -41,6 +42,7 @@ pub(crate) struct Args {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
+    let from = args.from.as_ref().map_or(Ok(Path::new("-")), SecretFile::existing)?;
     if !args.misplaced.is_empty() {
         return usage(
             "a secret's value does not belong on the command line, where other users and the shell's history see it",
@@ -53,7 +55,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let (path, deadline) = (&args.path, change::deadline(grace));
     // Connect first, so that nobody types a secret in vain.
     let mut client = context.client(deadline).await?;
-    let value = read(context, args.from.as_deref().unwrap_or(Path::new("-")))?;
+    let value = read(context, from)?;
 
     let (written, created_key) = write(context, &mut client, path, &value, &options).await?;
     if value.is_empty() {

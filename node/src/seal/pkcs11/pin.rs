@@ -9,7 +9,6 @@ use cryptoki::slot::TokenInfo;
 use cryptoki::types::RawAuthPin;
 use symbolon_files::escape::excerpt;
 use symbolon_files::output;
-use symbolon_files::secret::NO_SUCH_SECRET_FILE;
 use symbolon_protocol::identity::tagged_hash;
 use zeroize::Zeroizing;
 
@@ -94,10 +93,9 @@ impl Pkcs11 {
 
     fn pin(&self, purpose: &str) -> Result<Zeroizing<Vec<u8>>, String> {
         let pin = match &self.pin_file {
-            Some(path) if matches!(path.try_exists(), Ok(false)) => {
-                return Err(format!("pin_file: {NO_SUCH_SECRET_FILE}"));
+            Some(file) => {
+                read_private(file.existing()?, "PIN file", MAX_PIN_BYTES).map_err(|e| e.to_string())?.map(trimmed)
             }
-            Some(path) => read_private(path, "PIN file", MAX_PIN_BYTES).map_err(|e| e.to_string())?.map(trimmed),
             None => {
                 let typed =
                     rpassword::prompt_password(format!("PIN of token `{}`, to {purpose}: ", excerpt(&self.token)));
