@@ -60,6 +60,7 @@ pub(crate) enum Command {
         #[arg(value_parser = parse::name)]
         name: Name,
         /// All its subjects, such as alice@example.com [default: show them]
+        #[arg(value_parser = super::login::exact::subject)]
         subjects: Vec<String>,
         /// Remove all its subjects
         #[arg(long, conflicts_with = "subjects")]
@@ -304,6 +305,10 @@ fn described(assignments: &[Assignment]) -> String {
 
 /// A subject that was copied from a record, with its role, matches no login and so protects no approval.
 async fn warn_if_copied(context: &Context, client: &Client, subjects: &[String]) {
+    subjects
+        .iter()
+        .filter_map(|subject| super::login::exact::doubt(subject))
+        .for_each(|doubt| context.out.warn(&doubt));
     let roles = client.login_roles().await.unwrap_or_default();
     let prefixes: Vec<String> =
         roles.iter().map(|record| format!("{}:", record.role.name)).chain(["login/".to_owned()]).collect();

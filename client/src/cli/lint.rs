@@ -12,7 +12,8 @@ pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
     while let Some((_, inner)) = matches.subcommand() {
         matches = inner;
     }
-    let (mut values, mut warnings) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut warnings = Vec::new();
     for id in matches.ids().map(clap::Id::as_str) {
         let mut names = BTreeSet::new();
         for (name, value) in of_type::<(String, String)>(matches, id) {
@@ -24,7 +25,13 @@ pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
                 warnings.push(format!("--context {name} is given twice: only the last value is sent"));
             }
         }
-        values.extend(of_type::<Pattern>(matches, id).map(Pattern::to_string));
+        let claims = of_type::<(String, Pattern)>(matches, id).map(|(_, pattern)| pattern);
+        for pattern in of_type::<Pattern>(matches, id).chain(claims).map(Pattern::to_string) {
+            if pattern.trim() != pattern {
+                warnings.push(format!("the blanks in {pattern:?} are part of the pattern"));
+            }
+            values.push(pattern);
+        }
     }
     let lists = values.iter().filter(|value| looks_like_a_list(value));
     warnings

@@ -1,5 +1,6 @@
 //! `symbolon policy`.
 
+mod comparisons;
 mod expect;
 mod paths;
 
@@ -19,7 +20,7 @@ use symbolon_protocol::request::Action;
 
 use super::change::{BARRIER_DEADLINE, enforced};
 use super::context::{Context, DEADLINE};
-use super::out::{Done, Stop, fail};
+use super::out::{Done, Stop, fail, usage};
 use super::{approvers, clients, files, json, parse, side_effects};
 
 /// Clients that are asked about at the same time.
@@ -81,6 +82,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Put { name, file } => {
             let (text, approvals) = read_policy(&file)?;
+            check_comparisons(context, &text)?;
             let client = context.client(BARRIER_DEADLINE).await?;
             let command = Action::PutPolicy { name: name.clone(), text: text.clone() };
             let change = side_effects::reported(context, &client, command, client.put_policy(&name, &text)).await?;
@@ -99,6 +101,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Check(args) => check(context, args).await,
         Command::Test { file } => expect::run(context, &file).await,
     }
+}
+
+/// Refuses a comparison that can never hold if the policy then allows more than it says. Warns of any other.
+fn check_comparisons(context: &Context, text: &str) -> Done {
+    for comparison in comparisons::impossible(text) {
+        if comparison.drops_restriction {
+            return usage(comparison.message, "nothing was stored, because this restriction would never apply");
+        }
+        context.out.warn(&comparison.message);
+    }
+    Ok(())
 }
 
 /// Warns where a policy is about somebody or something that there is not: a misspelt name forbids nothing.

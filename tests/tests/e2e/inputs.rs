@@ -1,5 +1,6 @@
 //! Files and arguments as people save and type them.
 
+mod guards;
 mod secret_files;
 
 use symbolon_tests::{Cluster, Shell};

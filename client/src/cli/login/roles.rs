@@ -1,5 +1,6 @@
 //! `symbolon login-role`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,17 +8,23 @@ use clap::{Subcommand, ValueEnum};
 use symbolon_client::logins::{LoginMethod, LoginRole, TokenRule};
 use symbolon_client::oidc::random_text;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{DataGrant, Name, millis};
+use symbolon_client::{DataGrant, Error, Name, millis};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits;
 use symbolon_protocol::payload::Pattern;
 use symbolon_protocol::request::{Command as Request, Grant, LoginCommand};
+use symbolon_protocol::wire::encode;
 
+use super::exact;
 use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::logins as json;
 use crate::cli::out::{Done, usage};
 use crate::cli::parse::AnyRole;
 use crate::cli::{approvers, parse, policies, side_effects, tenants};
+
+/// What a request leaves for a role, beside its header.
+const ROLE_BYTES: usize = limits::REQUEST_BODY_BYTES - 196;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -72,10 +79,10 @@ pub(crate) struct Add {
     #[arg(long = "broker", value_name = "CLIENT", required = true, value_parser = parse::name)]
     brokers: Vec<Name>,
     /// The token's `iss`
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = exact::issuer)]
     issuer: Option<String>,
     /// The token's `aud`; for OIDC, the client id
-    #[arg(long)]
+    #[arg(long, value_parser = exact::text)]
     audience: Option<String>,
     /// Claim that must match, by name or JSON pointer; * is a wildcard. Repeating a name allows either value
     #[arg(long = "claim", value_name = "NAME=PATTERN", value_parser = claim)]
@@ -84,7 +91,7 @@ pub(crate) struct Add {
     #[arg(long = "service-account", value_name = "NAMESPACE/NAME", value_parser = service_account)]
     service_accounts: Vec<Pattern>,
     /// Claim that names the subject in records [default: sub]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = exact::text)]
     subject_claim: Option<String>,
     /// Role of its sessions, and the keys or secrets that it covers, such as 'encrypter=orders'. May be repeated
     #[arg(long = "grant", value_name = "ROLE=PATTERN", value_parser = grant)]
@@ -123,18 +130,18 @@ pub(crate) struct SecretId {
 }
 
 fn pattern(text: &str) -> Result<Pattern, String> {
-    Pattern::new(text).map_err(|error| error.to_string())
+    Pattern::new(&exact::text(text)?).map_err(|error| error.to_string())
 }
 
 fn claim(text: &str) -> Result<(String, Pattern), String> {
     let (name, value) = text.split_once('=').ok_or("write NAME=PATTERN")?;
-    Ok((name.to_owned(), pattern(value)?))
+    Ok((exact::text(name)?, pattern(value)?))
 }
 
 fn service_account(text: &str) -> Result<Pattern, String> {
     let parts = text.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty());
     let (namespace, name) = parts.ok_or("write NAMESPACE/NAME")?;
-    pattern(&format!("system:serviceaccount:{namespace}:{name}"))
+    pattern(&format!("system:serviceaccount:{}:{}", exact::text(namespace)?, exact::text(name)?))
 }
 
 fn grant(text: &str) -> Result<(AnyRole, String), String> {
@@ -174,6 +181,11 @@ impl Add {
 
     fn role(&self, context: &Context) -> Done<LoginRole> {
         let mut role = LoginRole::new(self.name.clone(), self.method()?);
+        self.issuer
+            .iter()
+            .chain(&self.audience)
+            .filter_map(|value| exact::doubt(value))
+            .for_each(|doubt| context.out.warn(&doubt));
         for (granted, pattern) in self.grants.iter().cloned() {
             self.tenant.iter().for_each(|tenant| tenants::warn_if_outside(context, tenant, &pattern));
             match granted {
@@ -196,10 +208,12 @@ impl Add {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => {
-            let (role, client) = (args.role(context)?, context.client(BARRIER_DEADLINE).await?);
+            let role = args.role(context)?;
+            let client = context.client(BARRIER_DEADLINE).await?;
             let command = LoginCommand::PutRole { role: role.clone(), replace: args.replace };
-            let change =
-                side_effects::reported(context, &client, command, client.put_login_role(role, args.replace)).await?;
+            let put = client.put_login_role(role.clone(), args.replace);
+            let stored = side_effects::reported(context, &client, command, put).await;
+            let change = stored.map_err(|error| explain_size(error, &role))?;
             policies::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
         }
         Command::Remove(Named { name }) => {
@@ -252,6 +266,39 @@ async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done
     context.out.line(&format!("client {broker} is a broker of {}", joined(roles)))
 }
 
+/// Names the role as what is too large, where it is that and not a quota.
+fn explain_size(error: Error, role: &LoginRole) -> Error {
+    let bytes = encode(role).len();
+    if error.code() != ErrorCode::TooLarge || bytes <= ROLE_BYTES {
+        return error;
+    }
+    let values: usize = role.method.token_rule().iter().flat_map(|rule| rule.claims.values()).map(BTreeSet::len).sum();
+    let grants = role.grants.len() + role.data_grants.len();
+    let message = format!(
+        "login role `{}` has {bytes} bytes, with {values} claim values and {grants} grants; the limit is about {ROLE_BYTES} bytes",
+        role.name
+    );
+    Error::new(ErrorCode::TooLarge, message).with_hint("match several values with one * pattern, or split the role")
+}
+
+/// Refuses a new subject that only looks like the one whose secret id was to be replaced. One that is stored may keep its form.
+fn check_subject(context: &Context, subject: &str, stored: &[String]) -> Done {
+    if stored.iter().any(|other| other == subject) {
+        return Ok(());
+    }
+    if let Err(problem) = exact::text(subject) {
+        return usage(
+            format!("subject {subject:?}: {problem}"),
+            "`symbolon login-role show` lists the role's subjects",
+        );
+    }
+    exact::doubt(subject).iter().for_each(|doubt| context.out.warn(doubt));
+    for other in stored.iter().filter(|other| other.trim().eq_ignore_ascii_case(subject)) {
+        context.out.warn(&format!("{other:?} is another subject, and its secret id stays valid"));
+    }
+    Ok(())
+}
+
 /// The file comes first: a secret id that the cluster accepts, and nobody has, would lock the subject out.
 async fn secret_id(context: &Context, SecretId { role, subject, out, .. }: SecretId) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
@@ -269,9 +316,15 @@ async fn secret_id(context: &Context, SecretId { role, subject, out, .. }: Secre
     if !out.is_stdout() && path.exists() {
         return usage(format!("{} exists", path.display()), "name a new file: the old secret id may still be in use");
     }
-    if client.login_role(&role).await.is_ok_and(|record| record.role.method != LoginMethod::AppRole) {
+    let record = client.login_role(&role).await.ok();
+    if record.as_ref().is_some_and(|record| record.role.method != LoginMethod::AppRole) {
         return usage(format!("login role `{role}` takes tokens, not secret ids"), "name a role with --method approle");
     }
+    check_subject(
+        context,
+        &subject,
+        &record.map(|record| json::LoginRole::new(&record).secret_ids).unwrap_or_default(),
+    )?;
     out.write_private(zeroize::Zeroizing::new(format!("{}\n", *secret)).as_bytes())?;
     let change = client.set_secret_id(&role, &subject, Some(&secret)).await.inspect_err(|error| {
         if !out.is_stdout() && !error.may_take_effect() && error.proposal().is_none() {

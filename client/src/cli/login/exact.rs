@@ -1,0 +1,70 @@
+//! Values that a login must match exactly. One that no token has would be stored, and then guard nothing or admit nobody.
+
+use symbolon_files::escape;
+
+const SEVERAL: &str = "give each subject as an argument of its own, without commas";
+
+/// Text without the blanks and invisible characters that copying adds.
+pub(super) fn text(given: &str) -> Result<String, &'static str> {
+    if given.trim() != given {
+        return Err("it starts or ends with a blank, which would have to match too");
+    }
+    if escape::line(given) != given {
+        return Err("it has an invisible character, which would have to match too");
+    }
+    Ok(given.to_owned())
+}
+
+/// A token's `iss`.
+pub(super) fn issuer(given: &str) -> Result<String, &'static str> {
+    if given.contains("/.well-known/") {
+        return Err("give the `issuer` that the discovery document names, usually the part before /.well-known/");
+    }
+    text(given)
+}
+
+/// One of the subjects that a client logs in as.
+pub(in crate::cli) fn subject(given: &str) -> Result<String, &'static str> {
+    if given.contains('*') {
+        return Err("a subject is matched exactly, without wildcards");
+    }
+    let addresses = given.split([',', ';', ' ']).filter(|part| part.contains('@')).count();
+    let is_distinguished_name = given.split(',').all(|part| part.contains('='));
+    // A person's name, such as `Doe, Jane`, has a blank after its comma.
+    let has_bare_comma = given.split(',').skip(1).any(|part| !part.starts_with(' '));
+    if !is_distinguished_name && (addresses > 1 || has_bare_comma) {
+        return Err(SEVERAL);
+    }
+    text(given)
+}
+
+/// What is probably a mistake in a value that may also be meant.
+pub(in crate::cli) fn doubt(value: &str) -> Option<String> {
+    if value.contains('*') {
+        return Some(format!("`{value}` is matched exactly: * is no wildcard here"));
+    }
+    let is_list = value.contains(',') && !value.split(',').all(|part| part.contains('='));
+    is_list.then(|| format!("`{value}` is one value, comma included"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_is_one_exact_value() {
+        for good in
+            ["alice@example.com", "CN=Alice,OU=Ops", "Doe, Jane", "repo:acme/shop:ref:refs/heads/main", "Müller"]
+        {
+            assert_eq!(subject(good).as_deref(), Ok(good));
+        }
+        for several in
+            ["a@example.com,a@corp.example", "a@example.com, a@corp.example", "a@x;a@y", "a@x a@y", "a,b", "a,"]
+        {
+            assert_eq!(subject(several), Err(SEVERAL), "{several}");
+        }
+        for unmatchable in ["alice ", " alice", "alice\u{a0}", "\u{feff}alice", "ali\u{200b}ce", "*@example.com"] {
+            assert!(subject(unmatchable).is_err(), "{unmatchable}");
+        }
+    }
+}
