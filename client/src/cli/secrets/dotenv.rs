@@ -3,14 +3,22 @@
 //! Errors name a line and never show it.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
+use symbolon_files::escape;
 use zeroize::Zeroizing;
 
 use super::run::is_name;
 
 const BLANKS: [char; 2] = [' ', '\t'];
 const EXPANSION: &str = "has a `$` that some programs would expand: put the value in single quotes";
+const WRAPPED: &str =
+    "seems to be the end of a base64 value: join it to the line before, or put its own value in quotes";
+/// What word processors and keyboard layouts put in place of a quote.
+const OTHER_QUOTES: [char; 14] = ['`', '´', '‘', '’', '‚', '“', '”', '„', '«', '»', '‹', '›', '「', '＂'];
+/// The fewest base64 digits on a line that was wrapped.
+const WRAPPED_CHARS: usize = 20;
+/// The base64 of a 128-bit key.
+const KEY_CHARS: usize = 24;
 
 pub(super) struct Variable {
     pub(super) line: usize,
@@ -19,17 +27,31 @@ pub(super) struct Variable {
 
 /// `text` has Unix line endings.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<&str, Variable>, String> {
-    let (mut variables, mut rest, mut line) = (BTreeMap::new(), text, 1);
+    let mut variables = BTreeMap::new();
+    let mut rest = text;
+    let mut line = 1;
+    let mut previous_line = "";
     while !rest.is_empty() {
-        let (assignment, after) = statement(rest).map_err(|problem| format!("line {line} {problem}"))?;
-        match assignment.map(|(name, value)| (variables.entry(name), value)) {
-            Some((Entry::Vacant(new), value)) => drop(new.insert(Variable { line, value })),
-            Some((Entry::Occupied(first), _)) => {
-                return Err(format!("lines {} and {line} set the same variable: remove one", first.get().line));
+        let (first_line, next_line) = split_line(rest);
+        let mut after = next_line;
+        if !is_blank_or_comment(first_line) {
+            let refused = |problem| format!("line {line} {problem}");
+            if ends_base64(previous_line, first_line) {
+                return Err(refused(WRAPPED));
             }
-            None => {}
+            let ((name, value), remainder) = assignment(rest).map_err(refused)?;
+            if is_encrypted(name, &value) {
+                return Err(refused(
+                    "is still encrypted: import what `dotenvx decrypt --stdout` or `sops decrypt` prints",
+                ));
+            }
+            if let Some(first) = variables.insert(name, Variable { line, value }) {
+                return Err(format!("lines {} and {line} set the same variable: remove one", first.line));
+            }
+            after = remainder;
+            previous_line = first_line;
         }
-        line += rest.strip_suffix(after).unwrap_or_default().matches('\n').count();
+        line += rest.bytes().take(rest.len() - after.len()).filter(|byte| *byte == b'\n').count();
         rest = after;
     }
     Ok(variables)
@@ -46,40 +68,60 @@ fn is_blank_or_comment(line: &str) -> bool {
     line.trim_start().chars().next().is_none_or(|first| first == '#')
 }
 
-/// An assignment, a comment or a blank line.
-fn statement(text: &str) -> Parsed<'_, Option<(&str, Zeroizing<String>)>> {
-    let (line, next_line) = split_line(text);
-    if is_blank_or_comment(line) {
-        return Ok((None, next_line));
-    }
-    let (name, after) = text.split_once('=').filter(|_| line.contains('=')).ok_or("is not NAME=VALUE")?;
-    let name = name.trim();
-    let name = name.split_once(BLANKS).filter(|(word, _)| *word == "export").map_or(name, |(_, name)| name.trim());
+/// A name and its value.
+fn assignment(text: &str) -> Parsed<'_, (&str, Zeroizing<String>)> {
+    let (name, after) = text.split_once('=').filter(|(name, _)| !name.contains('\n')).ok_or("is not NAME=VALUE")?;
+    let exported = name.trim().split_once(BLANKS).filter(|(word, _)| *word == "export").map(|(_, name)| name);
+    let name = exported.unwrap_or(name).trim();
     if !is_name(name) {
         return Err("has an invalid name: use letters, digits and _, and no digit at the start");
     }
     let mut start = after.trim_start_matches(BLANKS).chars();
     let (value, rest) = match start.next() {
         Some(quote @ ('\'' | '"')) => quoted(start.as_str(), quote)?,
-        _ => unquoted(after)?,
+        _ => unquoted(after, exported.is_some())?,
     };
-    Ok((Some((name, value)), rest))
+    Ok(((name, value), rest))
+}
+
+/// The marks of dotenvx, sops and dotenv-vault.
+fn is_encrypted(name: &str, value: &str) -> bool {
+    value.starts_with("encrypted:") || value.starts_with("ENC[AES256_GCM,") || name.starts_with("DOTENV_VAULT_")
 }
 
 fn starts_expansion(after_dollar: &str) -> bool {
     after_dollar.starts_with(|next: char| next.is_ascii_alphanumeric() || "_{($".contains(next))
 }
 
-/// The last line of wrapped base64 could pass for `NAME=`, and would then become a path, which is not secret.
-fn is_wrapped_base64(value: &str, next_line: &str) -> bool {
-    let is_base64 = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
-    let end = next_line.trim_end();
-    let is_end = end.ends_with('=') && end.len().is_multiple_of(4) && is_base64(end.trim_end_matches('='));
-    matches!(value.len(), 64 | 76) && is_base64(value) && is_end
+/// Whether a line that reads as `NAME=` is rather the padded end of a value. It would become a path, which is not secret.
+fn ends_base64(previous_line: &str, line: &str) -> bool {
+    let is_digit = |c: char| c.is_ascii_alphanumeric() || "+/-_".contains(c);
+    let line = line.trim();
+    let name = line.trim_end_matches('=');
+    let padding = line.len() - name.len();
+    if padding == 0 || !is_name(name) {
+        return false;
+    }
+    let has = |class: fn(&u8) -> bool| name.as_bytes().iter().any(class);
+    let has_both_cases = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
+    let is_one_word = !name.contains('_');
+
+    let before = previous_line.trim_end().trim_end_matches('\\');
+    // Frameworks mark such values with a prefix, as in `base64:`.
+    let start = before.rsplit(['=', ':']).next().filter(|start| start.chars().all(is_digit));
+    let digits_before = start.map_or(0, str::len);
+    let completes_value = (digits_before + line.len()).is_multiple_of(4)
+        && (digits_before >= WRAPPED_CHARS || before.ends_with('=') && line.len() >= KEY_CHARS / 2)
+        && (has_both_cases || (is_one_word || line.len() <= 4) && digits_before > 0);
+    let is_whole_value = line.len() >= KEY_CHARS
+        && line.len().is_multiple_of(4)
+        && is_one_word
+        && (has_both_cases || has(u8::is_ascii_digit));
+    padding > 1 || completes_value || is_whole_value
 }
 
 /// A `#` after a blank starts a comment.
-fn unquoted(text: &str) -> Parsed<'_, Zeroizing<String>> {
+fn unquoted(text: &str, is_exported: bool) -> Parsed<'_, Zeroizing<String>> {
     let (line, next_line) = split_line(text);
     let before_comment =
         line.match_indices('#').filter_map(|(at, _)| line.get(..at)).find(|before| before.ends_with(BLANKS));
@@ -87,11 +129,18 @@ fn unquoted(text: &str) -> Parsed<'_, Zeroizing<String>> {
     if value.split('$').skip(1).any(starts_expansion) || value.contains("$$") {
         return Err(EXPANSION);
     }
-    if is_wrapped_base64(value, split_line(next_line).0) {
-        return Err("seems to be base64 that continues on the next line: join the lines, or put the value in quotes");
+    let is_invisible = |c: char| c.is_whitespace() || escape::line(&c.to_string()) != c.to_string();
+    if value.starts_with(is_invisible) || value.split('#').any(|part| part.ends_with(is_invisible)) {
+        return Err("has a no-break space or an invisible character beside its value: remove it, or quote the value");
     }
-    if value.starts_with(['`', '\u{2018}', '\u{201c}']) {
+    if value.starts_with(OTHER_QUOTES) {
         return Err("starts its value with a backtick or a typographic quote: use single quotes");
+    }
+    // Without `export`, a value that starts with a pair is a connection string, such as `host=db user=shop`.
+    let mut words = value.split(BLANKS);
+    let is_pairs = words.next().is_some_and(|first| first.trim_end_matches('=').contains('=')) && !is_exported;
+    if !is_pairs && words.any(|word| word.split_once('=').is_some_and(|(name, _)| is_name(name))) {
+        return Err("seems to set several variables: give each its own line, or put the value in quotes");
     }
     Ok((Zeroizing::new(value.to_owned()), next_line))
 }
@@ -121,6 +170,13 @@ fn quoted(text: &str, quote: char) -> Parsed<'_, Zeroizing<String>> {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use std::time::{Duration, Instant};
+
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+    use rand_chacha::ChaCha20Rng;
+    use rand_core::{RngCore as _, SeedableRng as _};
+
     use super::*;
 
     #[test]
@@ -135,12 +191,47 @@ mod tests {
             (r#"A={"b": "c"}"#, r#"{"b": "c"}"#),
             (r#"A=' $b \n # " ' # note"#, r#" $b \n # " "#),
             (r#"A="\n\\ \" \$b 5$""#, "\n\\ \" $b 5$"),
+            ("A=host=db user=shop", "host=db user=shop"),
+            ("A=a\u{a0}b", "a\u{a0}b"),
             ("A='one\n# two\nB=c'\n", "one\n# two\nB=c"),
         ] {
             let read: Vec<_> =
                 parse(text).unwrap().into_iter().map(|(name, one)| (name, one.value.to_string())).collect();
             assert_eq!(read, [("A", expected.to_owned())], "{text}");
         }
+    }
+
+    #[test]
+    fn no_part_of_a_wrapped_value_becomes_a_name() {
+        let mut random = ChaCha20Rng::seed_from_u64(1);
+        for length in (16..=100).filter(|length| length % 3 != 0) {
+            let mut bytes = vec![0; length];
+            random.fill_bytes(&mut bytes);
+            for (start, engine) in [("SESSION_KEY=", STANDARD), ("export APP_KEY=base64:", STANDARD), ("K=", URL_SAFE)]
+            {
+                let line = format!("{start}{}", engine.encode(&bytes));
+                for column in [start.len(), 60, 64, 72, 76, 78, 80, start.len() + 64] {
+                    let Some((first, second)) = line.split_at_checked(column) else { continue };
+                    let names = parse(&format!("{first}\n{second}\n")).map(|variables| variables.len());
+                    assert!(second.is_empty() || names.is_err(), "{first}\n{second}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn empty_variables_are_not_taken_for_base64() {
+        let text =
+            format!("USER=root\nPASSWORD=\nFOO=\nSMTP_PASSWORD_2=\napiKeys=\nTOKEN={}\nAPI_KEY=", "a".repeat(64));
+        assert_eq!(parse(&text).unwrap().len(), 7);
+    }
+
+    #[test]
+    fn blank_lines_are_counted_in_linear_time() {
+        let text = format!("{}A=b\n", "\n".repeat(1_000_000));
+        let start = Instant::now();
+        assert_eq!(parse(&text).unwrap().remove("A").unwrap().line, 1_000_001);
+        assert!(start.elapsed() < Duration::from_secs(5));
     }
 
     #[test]
@@ -155,7 +246,16 @@ mod tests {
             ("B='hunter2", "never closed"),
             ("B='a'hunter2", "after its closing quote"),
             ("B=`hunter2`", "backtick"),
-            (&format!("B={}\nhunter2=", "x".repeat(64)), "base64"),
+            ("B=„hunter2“", "typographic quote"),
+            ("B=\u{a0}\"hunter2\"", "no-break space"),
+            ("B=hunter2\u{200b}", "invisible character"),
+            ("B=hunter2\u{a0}# note", "no-break space"),
+            ("export B=1 D=hunter2", "several variables"),
+            ("export B=a=1 D=hunter2", "several variables"),
+            ("B=1; D=hunter2", "several variables"),
+            ("B=\"encrypted:BDqhunter2\"", "still encrypted"),
+            ("B=ENC[AES256_GCM,data:hunter2,type:str]", "still encrypted"),
+            ("hunter2==", "base64"),
             ("A=hunter2", "lines 1 and 3"),
         ] {
             let error = parse(&format!("A='\n'\n{line}\nC=d\n")).err().unwrap();

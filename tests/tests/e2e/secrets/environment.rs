@@ -29,6 +29,22 @@ fn an_import_writes_nothing_unless_it_can_write_all_and_is_safe_to_repeat() {
     let refused = sh.fails(2, "line 2", &format!("printf 'A=1\\nB=$hunter2\\n' >.env; {IMPORT}"));
     assert!(!refused.stderr.contains("hunter2"), "{refused}");
 
+    for (text, cause) in [
+        (
+            format!("SESSION_KEY={}\n{}hunter2=", "Ab3d".repeat(15), "Ab3d".repeat(4)),
+            "line 2 seems to be the end of a base64",
+        ),
+        (format!("KEY=\n{}hunter2=", "Ab3d".repeat(9)), "line 2 seems to be the end of a base64"),
+        ("A=\"encrypted:BDqhunter2\"".to_owned(), "line 1 is still encrypted"),
+        ("export A=1 B=hunter2".to_owned(), "line 1 seems to set several variables"),
+        ("A=\u{a0}\"hunter2\"".to_owned(), "line 1 has a no-break space"),
+        ("A=„hunter2“".to_owned(), "line 1 starts its value with a backtick or a typographic quote"),
+    ] {
+        std::fs::write(sh.path(".env"), text).unwrap();
+        let refused = sh.fails(2, cause, IMPORT);
+        assert!(!refused.stderr.contains("hunter2"), "{refused}");
+    }
+
     let first = json(&sh, &format!(r#"printf 'export B="x\\ny"\r\n' >.env; {IMPORT}"#));
     assert_eq!((&first["written"], &first["created_key"]["key"]), (&json!(["shop/B"]), &json!("secrets")));
     let second = json(&sh, &format!("echo C=3 >>.env; {IMPORT}"));
