@@ -30,6 +30,8 @@ use crate::{Client, Config, Error, KeyPurpose, VerifiedKey};
 const RECIPIENT: Hrp = Hrp::parse_unchecked("age1symbolon");
 const IDENTITY: Hrp = Hrp::parse_unchecked("age-plugin-symbolon-");
 const FORMAT: u8 = 1;
+/// age combines a recipient that has this label only with others that have it.
+const POST_QUANTUM_LABEL: &str = "postquantum";
 
 /// The data of a recipient or identity.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,6 +42,12 @@ struct Binding {
     not_before_ms: Option<u64>,
 }
 wire_struct!(Binding { key, context, not_before_ms });
+
+/// A file key, wrapped for one recipient.
+struct Wrapped {
+    stanza: Stanza,
+    is_post_quantum: bool,
+}
 
 impl Binding {
     fn new(key: Option<&VerifiedKey>, options: &EncryptOptions) -> Result<Self, Error> {
@@ -66,14 +74,21 @@ impl Binding {
         }
     }
 
-    async fn wrap(&self, client: &Client, file_key: &FileKey) -> Result<Stanza, Error> {
+    async fn wrap(&self, client: &Client, file_key: &FileKey) -> Result<Wrapped, Error> {
         let (name, id) = self.key.as_ref().ok_or_else(|| invalid("encrypting takes a recipient that names a key"))?;
-        if client.look_up(name).await?.view.id != *id {
+        let key = client.look_up(name).await?;
+        if key.view.id != *id {
             let message = format!("key `{name}` of this cluster is not the key that the recipient was made for");
             return Err(Error::new(ErrorCode::WrongCluster, message));
         }
         let options = EncryptOptions { context: self.context.clone(), not_before_ms: self.not_before_ms };
-        Ok(client.make_stanza(name, file_key, &options).await?.0)
+        let (stanza, version) = client.make_stanza(name, file_key, &options).await?;
+        let is_post_quantum = match key.any_certified(version) {
+            Some(_) => key.is_post_quantum(version),
+            // The key was rotated since it was looked up.
+            None => client.show_version(name, version).await?.is_post_quantum(version),
+        };
+        Ok(Wrapped { stanza, is_post_quantum })
     }
 
     fn is_for_agreement(&self) -> bool {
@@ -88,6 +103,14 @@ impl Binding {
 fn invalid(message: &str) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
         .with_hint("make one with `symbolon age recipient KEY` or `symbolon age identity KEY`")
+}
+
+fn mixed_recipients() -> Error {
+    Error::new(
+        ErrorCode::InvalidArgument,
+        "a classical key beside a post-quantum one would let a quantum computer open the file",
+    )
+    .with_hint("leave the classical key out, or run `symbolon key rotate KEY --post-quantum`")
 }
 
 /// The age recipient of a key: `age1symbolon1...`, or for an `agree` key a native one, which needs no plugin.
@@ -138,7 +161,8 @@ type Replies<'a> = BidirSend<'a, Stdin, Stdout>;
 
 impl Plugin {
     fn encrypt(&self, age: &mut Age) -> io::Result<()> {
-        let [recipients, identities, file_keys] = receive(age, ["add-recipient", "add-identity", "wrap-file-key"])?;
+        let [recipients, identities, file_keys, extensions] =
+            receive(age, ["add-recipient", "add-identity", "wrap-file-key", "extension-labels"])?;
         let file_keys: Vec<_> = file_keys.into_iter().map(|command| Zeroizing::new(command.body)).collect();
         let file_keys = file_keys.iter().map(|bytes| stanza::file_key(bytes)).collect::<Option<Vec<_>>>();
         let file_keys = file_keys.ok_or_else(|| super::invalid("age sent a malformed file key"))?;
@@ -153,19 +177,27 @@ impl Plugin {
                     }
                 }
             }
-            stanzas.iter().try_for_each(|(file, stanza)| {
+            let takes_labels = !extensions.is_empty();
+            if takes_labels && stanzas.iter().any(|(_, wrapped)| wrapped.is_post_quantum) {
+                if stanzas.iter().any(|(_, wrapped)| !wrapped.is_post_quantum) {
+                    return tell(&mut age, "error", &["internal"], &mixed_recipients());
+                }
+                age.send("labels", &[POST_QUANTUM_LABEL], &[]).map(drop)?;
+            }
+            stanzas.iter().try_for_each(|(file, Wrapped { stanza, .. })| {
                 age.send_stanza("recipient-stanza", &[&file.to_string()], stanza).map(drop)
             })
         })
     }
 
-    async fn wrap(&self, binding: Result<Binding, Error>, file_keys: &[FileKey]) -> Result<Vec<Stanza>, Error> {
-        let (binding, client) = (binding?, self.client.as_ref().map_err(Error::clone)?);
+    async fn wrap(&self, binding: Result<Binding, Error>, file_keys: &[FileKey]) -> Result<Vec<Wrapped>, Error> {
+        let binding = binding?;
+        let client = self.client.as_ref().map_err(Error::clone)?;
         futures::future::try_join_all(file_keys.iter().map(|file_key| binding.wrap(client, file_key))).await
     }
 
     fn decrypt(&self, age: &mut Age) -> io::Result<()> {
-        let [identities, stanzas, _] = receive(age, ["add-identity", "recipient-stanza", ""])?;
+        let [identities, stanzas, ..] = receive(age, ["add-identity", "recipient-stanza", "", ""])?;
         let mut files: BTreeMap<String, Vec<Stanza>> = BTreeMap::new();
         for Stanza { args, body, .. } in stanzas {
             let [file, tag, args @ ..] = args.as_slice() else { return Err(super::invalid("a stanza has no type")) };
@@ -221,11 +253,11 @@ async fn unlock(client: &Client, stanzas: &[Stanza], expected: &DecryptOptions) 
     Ok(client.unlock(stanzas, expected).await?.file_key)
 }
 
-/// The first phase: every command of up to three kinds.
-fn receive(age: &mut Age, [a, b, c]: [&str; 3]) -> io::Result<[Vec<Stanza>; 3]> {
+/// The first phase: every command of up to four kinds.
+fn receive(age: &mut Age, [a, b, c, d]: [&str; 4]) -> io::Result<[Vec<Stanza>; 4]> {
     let keep = Ok::<Stanza, Infallible>;
-    let (a, b, c, _) = age.unidir_receive((a, keep), (b, keep), (Some(c), keep), (None, keep))?;
-    Ok([a.ok(), b.ok(), c.and_then(Result::ok)].map(Option::unwrap_or_default))
+    let (a, b, c, d) = age.unidir_receive((a, keep), (b, keep), (Some(c), keep), (Some(d), keep))?;
+    Ok([a.ok(), b.ok(), c.and_then(Result::ok), d.and_then(Result::ok)].map(Option::unwrap_or_default))
 }
 
 fn tell(age: &mut Replies<'_>, command: &str, metadata: &[&str], error: &Error) -> io::Result<()> {

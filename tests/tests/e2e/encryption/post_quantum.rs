@@ -49,6 +49,25 @@ async fn current_core(cluster: &Cluster) -> CertificateCore {
     key.any_current().unwrap().core.clone()
 }
 
+/// What the plugin sends to a version of age that knows labels, when it encrypts to these keys.
+fn plugin_commands(sh: &Shell, keys: &str) -> String {
+    let script = format!(
+        r"{{ for key in {keys}; do printf -- '-> add-recipient %s\n\n' $(symbolon age recipient $key); done
+            printf -- '-> wrap-file-key\n%021dA\n-> extension-labels\n\n-> done\n\n' 0; printf -- '-> ok\n\n%.0s' {{1..60}}; }} >commands
+        age-plugin-symbolon --age-plugin recipient-v1 <commands | grep -E '^-> (labels|recipient-stanza|error) ' | cut -c4-"
+    );
+    sh.ok(&script).text()
+}
+
+#[test]
+fn age_is_told_which_recipients_are_post_quantum() {
+    let (_cluster, sh) = start();
+    sh.ok("symbolon key create safe --purpose encrypt --post-quantum");
+    assert_eq!(plugin_commands(&sh, "data"), "recipient-stanza 0 symbolon data");
+    assert_eq!(plugin_commands(&sh, "safe"), "labels postquantum\nrecipient-stanza 0 symbolon safe");
+    assert_eq!(plugin_commands(&sh, "safe data"), "error internal");
+}
+
 #[test]
 fn a_version_that_a_lost_node_ever_held_is_flagged_until_it_is_deleted() {
     let cluster = Cluster::start(4);
