@@ -1,5 +1,6 @@
-//! Private keys as other tools store them: PKCS#8, PKCS#1, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase.
+//! Private keys as other tools store them: PKCS#8, PKCS#1, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase; and JWK.
 
+mod jwk;
 mod openssh;
 mod rsa;
 mod traditional;
@@ -9,6 +10,7 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use pkcs8::der::Decode as _;
 use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier as Oid, PrivateKeyInfoRef};
 use sec1::EcPrivateKey;
+use serde_json::Value;
 use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::import::WholeKey;
@@ -23,6 +25,13 @@ const WEAK_REPEATS: usize = 12;
 
 /// The most memory that a file may ask for to derive its key from the passphrase.
 const SCRYPT_BYTES: u128 = 1 << 31;
+
+/// The DER that starts the object identifiers of PKCS#12's ciphers, such as `PBE-SHA1-3DES`.
+const PKCS12_PBE: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
+
+/// Puts the DER of SEC1 around the digits.
+const FROM_HEX: &str = "for a private secp256k1 key: (echo 302E0201010420; grep -oiE '[0-9a-f]{64}' FILE; echo A00706052B8104000A) | \
+                        tr a-f A-F | basenc -d --base16 | symbolon key import NAME -";
 
 /// Algorithms and curves that are refused by name.
 const UNSUPPORTED: [(&str, &str); 10] = [
@@ -56,8 +65,21 @@ impl PrivateKey {
     /// # Errors
     /// `unsupported` naming the algorithm or the form; `invalid_argument` if the key is damaged or weak, or the passphrase is wrong.
     pub fn parse(file: &[u8], passphrase: impl FnOnce() -> Result<Passphrase, Error>) -> Result<Self, Error> {
-        let decoded = Zeroizing::new(text::decode(file).unwrap_or_default());
-        let text = Zeroizing::new(text::tidy(&decoded));
+        let decoded = Zeroizing::new(text::decode_pem(file));
+        let document: Value = match serde_json::from_str(&decoded) {
+            Err(error) if decoded.contains(r#""kty""#) && !decoded.contains("-----BEGIN ") => {
+                return Err(invalid(&format!("its JWK is not valid JSON: {error}"), "correct the file"));
+            }
+            parsed => parsed.unwrap_or_default(),
+        };
+        if let Some(key) = jwk::parse(&document) {
+            return key;
+        }
+        // A Google service account's file has its PEM in this field.
+        let pem = document.get("private_key").and_then(Value::as_str).unwrap_or(&decoded);
+        // Variables and JSON strings hold PEM with its line breaks written out.
+        let unescaped = Zeroizing::new(pem.replace(r"\r\n", "\n").replace(r"\n", "\n"));
+        let text = Zeroizing::new(text::tidy(&unescaped));
         if !text.contains("-----BEGIN ") {
             return from_der(file, passphrase).unwrap_or_else(|| Err(no_key(file, &text)));
         }
@@ -67,7 +89,7 @@ impl PrivateKey {
             [block] => block,
             [] if text.contains("PRIVATE KEY-----") => return Err(damaged("its PEM block has no end")),
             [] => return Err(no_key(file, &text)),
-            _ => return Err(invalid("it holds several private keys", "put the one to import into a file of its own")),
+            _ => return Err(several_keys()),
         };
         match block.tag() {
             "OPENSSH PRIVATE KEY" => openssh::parse(block.contents(), passphrase),
@@ -76,6 +98,7 @@ impl PrivateKey {
                 let der = traditional::decrypt(cipher, block.contents(), passphrase)?;
                 from_plain_der(&der).unwrap_or_else(|| Err(wrong_passphrase()))
             }
+            "EC PRIVATE KEY" => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unnamed_curve())),
             _ => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unreadable())),
         }
     }
@@ -156,7 +179,7 @@ fn from_plain_der(der: &[u8]) -> Option<Result<PrivateKey, Error>> {
     Some(if is_algorithm_of(KeySuite::Ed25519) {
         SigningKey::from_pkcs8_der(der).map_err(|_| mismatch()).and_then(|key| PrivateKey::ed25519(&key))
     } else if is_algorithm_of(KeySuite::EcdsaP256) {
-        let key = EcPrivateKey::from_der(info.private_key.as_bytes()).map_err(|_| unreadable());
+        let key = EcPrivateKey::from_der(info.private_key.as_bytes()).map_err(|_| unnamed_curve());
         key.and_then(|key| from_sec1(&key, info.algorithm.parameters_oid().ok()))
     } else if is_algorithm_of(KeySuite::Rsa) {
         rsa::from_pkcs1(info.private_key.as_bytes()).unwrap_or_else(|| Err(unreadable()))
@@ -166,7 +189,7 @@ fn from_plain_der(der: &[u8]) -> Option<Result<PrivateKey, Error>> {
 }
 
 fn from_sec1(key: &EcPrivateKey<'_>, curve: Option<Oid>) -> Result<PrivateKey, Error> {
-    let curve = curve.or_else(|| key.parameters?.named_curve()).ok_or_else(unreadable)?;
+    let curve = curve.or_else(|| key.parameters?.named_curve()).ok_or_else(unnamed_curve)?;
     let has_curve = |suite: &KeySuite| suite.spec().x509.is_some_and(|names| names.curve == Some(curve));
     let suite = KeySuite::ALL.into_iter().find(has_curve).ok_or_else(|| unsupported(&name_of(curve)))?;
     PrivateKey::ecdsa(suite, key.private_key)?.matching(key.public_key)
@@ -191,25 +214,38 @@ fn no_key(file: &[u8], text: &str) -> Error {
         Error::new(ErrorCode::Unsupported, format!("it is a {form} file"))
             .with_hint(format!("convert a copy: {command}"))
     };
-    if matches!(file, [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..]) {
+    let digits = text.trim().trim_start_matches("0x");
+    if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        invalid("it is 64 hexadecimal digits, which name no curve and may be a private or a public key", FROM_HEX)
+    } else if matches!(file, [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..]) {
         convert("PKCS#12", "openssl pkcs12 -in FILE -nocerts -out COPY")
+    } else if file.windows(PKCS12_PBE.len()).take(32).any(|window| window == PKCS12_PBE) {
+        unreadable()
     } else if text.starts_with("PuTTY-User-Key-File") {
         convert("PuTTY", "puttygen FILE -O private-openssh -o COPY")
     } else if text.contains("CERTIFICATE-----") {
         invalid("it is a certificate", "name the file with its private key")
     } else if text.contains("PUBLIC KEY-----") || (file.len() > 64 && parse_any_public(file, KeySuite::Ed25519).is_ok())
     {
-        invalid("it is a public key", "name the private half, usually the same file name without .pub")
+        public_key()
     } else {
         invalid(
             "it holds no private key in a known form",
-            "PKCS#8, PKCS#1, SEC1 and OpenSSH keys are read, in PEM or DER",
+            "PKCS#8, PKCS#1, SEC1 and OpenSSH keys are read, in PEM or DER, and so are JWKs",
         )
     }
 }
 
 fn invalid(message: &str, hint: &str) -> Error {
     Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
+}
+
+fn public_key() -> Error {
+    invalid("it is a public key", "name the private half, usually the same file name without .pub")
+}
+
+fn several_keys() -> Error {
+    invalid("it holds several private keys", "put the one to import into a file of its own")
 }
 
 fn unsupported(algorithm: &str) -> Error {
@@ -235,7 +271,15 @@ fn mismatch() -> Error {
 
 fn unreadable() -> Error {
     invalid(
-        "the key is damaged, spells out its curve, or is encrypted in an unsupported way",
+        "the key is damaged, or is encrypted in an unsupported way",
+        "rewrite a copy: openssl pkey -in FILE -aes256 -out COPY",
+    )
+}
+
+/// OpenSSL fails with this option for any other kind of key.
+fn unnamed_curve() -> Error {
+    invalid(
+        "the key spells out its curve, or is damaged",
         "rewrite a copy: openssl pkey -in FILE -ec_param_enc named_curve -aes256 -out COPY",
     )
 }

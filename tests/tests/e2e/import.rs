@@ -15,6 +15,13 @@ pub(crate) const ALLOW: &str = "symbolon cluster settings --enable key-import; u
     openssl genpkey -algorithm ed25519 -out ed.pem; openssl pkey -in ed.pem -pubout -out ed.pub";
 const P256: &str = "openssl ecparam -name prime256v1 -genkey -out ec.pem; openssl pkey -in ec.pem -pubout -out ec.pub";
 
+/// Writes `ed.jwk` and `ec.jwk`, from the bytes at their places in the DER files.
+const JWKS: &str = r#"part() { tail -c $2 $1 | head -c 32 | basenc --base64url | tr -d =; }
+    openssl pkey -in ed.pem -pubout -outform DER -out ed.spki
+    printf '{"kty": "OKP", "crv": "Ed25519", "d": "%s", "x": "%s"}' $(part ed.der 32; part ed.spki 32) >ed.jwk
+    printf '{"keys": [{"kty": "EC", "crv": "P-256", "d": "%s", "x": "%s", "y": "%s"}]}' \
+      $(part ec.der +8; part ec.der 64; part ec.der 32) >ec.jwk"#;
+
 const NEEDS_APPROVAL: &str = r#"echo '@approval("1 of custodians")
     forbid (principal, action == Action::"create key", resource);' | symbolon policy put p -"#;
 
@@ -45,6 +52,13 @@ fn with_scrypt_parameters(hex: &str) -> String {
     )
 }
 
+/// The command that the refusal of a file advises.
+fn hinted_command(sh: &Shell, file: &str, cause: &str) -> String {
+    let error = sh.run(&format!("symbolon key import new {file} -o json")).exits(2).error();
+    assert!(error["message"].as_str().unwrap().contains(cause), "{error}");
+    error["hint"].as_str().unwrap().split_once(": ").unwrap().1.replace("FILE", file)
+}
+
 #[test]
 fn every_form_of_a_key_gives_its_public_key() {
     let cluster = Cluster::start_for_ecdsa(3);
@@ -59,14 +73,19 @@ fn every_form_of_a_key_gives_its_public_key() {
          openssl pkcs8 -topk8 -in ec.pem $out -outform DER -out ec.pbkdf2; openssl pkcs8 -topk8 -in ec.pem $out -scrypt -out ec.scrypt
          openssl pkcs8 -topk8 -in ec.pem $out -v2 des3 -v2prf hmacWithSHA1 -out ec.sha1
          openssl req -x509 -key ec.pem -subj /CN=a | cat - ec.pkcs8 >ec.bundle
+         openssl req -x509 -key ec.pem -subj /CN=a | openssl pkcs12 -export -inkey ec.pem -name Müller -passout pass:a |
+           openssl pkcs12 -passin pass:a -nocerts $out -out ec.pkcs12; LC_ALL=C grep -q $'M\\xfcller' ec.pkcs12
+         sed 's/$/\\\\n/' ec.pkcs8 | tr -d '\\n' >ec.escaped; {JWKS}
+         printf '{{\"type\": \"service_account\", \"private_key\": \"%s\"}}' \"$(<ec.escaped)\" >ec.account
          for cipher in aes256-ctr aes256-gcm@openssh.com chacha20-poly1305@openssh.com; do
            cp ec.pem ec.${{cipher%@*}}; ssh-keygen -q -p -a1 -Z $cipher -N ' open sesame ' -f ec.${{cipher%@*}}
          done"
     ));
     let encrypted = "aes128 aes192 aes256 des3 pbkdf2 scrypt sha1 aes256-ctr aes256-gcm chacha20-poly1305";
-    for (key, forms) in
-        [("ed", "pem der aes text".to_owned()), ("ec", format!("pem der compressed bare pkcs8 bundle {encrypted}"))]
-    {
+    for (key, forms) in [
+        ("ed", "pem der aes text jwk".to_owned()),
+        ("ec", format!("pem der compressed bare pkcs8 bundle pkcs12 escaped account jwk {encrypted}")),
+    ] {
         let fingerprint =
             sh.ok(&format!("openssl pkey -pubin -in {key}.pub -outform DER | sha256sum | cut -c-64")).text();
         for form in forms.split(' ') {
@@ -118,6 +137,9 @@ fn a_secp256k1_key_signs_with_ecdsa_or_bip340() {
     sh.ok("echo 302E0201010420B7E151628AED2A6ABF7158809CF4F3C762E7160F38B4DA56A784D9045190CFEFA00706052B8104000A |
         basenc -d --base16 | symbolon key import schnorr - --suite bip340")
         .prints("public key dff1d77f2a671c5f36183726db2341be58feae1da2deced843240f7b502ba659");
+    sh.ok("echo 0xb7e151628aed2a6abf7158809cf4f3c762e7160f38b4da56a784d9045190cfef >hex");
+    let convert = hinted_command(&sh, "hex", "64 hexadecimal digits");
+    sh.ok(&format!("{} --suite bip340", convert.replace("NAME", "schnorr"))).says("imported before");
 }
 
 #[test]
@@ -148,6 +170,14 @@ fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
         ("cat ec.pem ed.pem >f", "several private keys"),
         ("head -n -1 ed.pem >f", "damaged"),
         (": >f", "no private key"),
+        (r#"echo '{"kty": "OKP",}' >f"#, "not valid JSON: trailing comma at line 1"),
+        ("echo dff1d77f2a671c5f36183726db2341be58feae1da2deced843240f7b502ba659 >f", "64 hexadecimal digits"),
+        (r#"echo '{"kty": "OKP", "crv": "Ed25519", "x": "AA"}' >f"#, "it is a public key"),
+        (r#"echo '{"kty": "EC", "crv": "P-384", "d": "AA"}' >f"#, "P-384"),
+        (
+            r#"printf '{"kty": "OKP", "crv": "Ed25519", "d": "%s", "x": "AA"}' $(openssl rand 32 | basenc --base64url) >f"#,
+            "public key does not belong",
+        ),
         (other_public_key, "public key does not belong"),
         (&p256_with_secret("f", "1"), "weak"),
         (&p256_with_secret("f", "FFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632550"), "weak"),
@@ -159,6 +189,13 @@ fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
     ] {
         sh.ok(&format!("umask 077; rm -f f f.pub; {make}"));
         sh.fails(2, cause, "symbolon key import new f");
+    }
+    for form in ["PEM", "DER"] {
+        sh.ok(&format!(
+            "openssl genrsa 1024 | openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -passout pass:a -outform {form} -out old"
+        ));
+        let convert = hinted_command(&sh, "old", "encrypted in an unsupported way");
+        sh.ok(&format!("{convert} -passin pass:a -passout pass:sesame; grep -q 'ENCRYPTED PRIVATE KEY' COPY; rm COPY"));
     }
     sh.fails(2, "cannot become one of suite bip340", "symbolon key import new ec.pem --suite bip340");
     sh.fails(2, "cannot become", "symbolon key import new ed.pem --suite ed25519-mldsa65");

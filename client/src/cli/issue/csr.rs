@@ -32,7 +32,10 @@ pub(super) fn read_certificates(path: &Path) -> Done<Vec<Certificate>> {
 /// The PEM blocks with a label, or the whole file if it is DER.
 pub(super) fn read_der(path: &Path, label: &str, limit: usize) -> Done<Vec<Vec<u8>>> {
     let bytes = input::read(path, limit).map_err(files::refused(ErrorCode::LocalFile, path))?;
-    let Ok(text) = text::decode(&bytes) else { return Ok(vec![bytes]) };
+    let text = text::decode_pem(&bytes);
+    if text.is_empty() && !bytes.is_empty() {
+        return Ok(vec![bytes]);
+    }
     let blocks = pem::parse_many(text::tidy(&text)).map_err(|_| invalid(path, "its PEM is damaged"))?;
     // Windows and Java write NEW CERTIFICATE REQUEST.
     let (wanted, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|block| block.tag().ends_with(label));
