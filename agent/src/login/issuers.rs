@@ -134,13 +134,14 @@ impl Issuer {
 
     /// The bearer token goes only to the issuer's own origin, since whoever gets it can use it.
     async fn fetch_discovered(&self, web: &Web, jwks_uri: &str) -> Result<Value, Error> {
-        let own_origin = origin(&self.settings.url);
-        if web.authorization.is_none() || origin(jwks_uri) == own_origin {
+        let url = &self.settings.url;
+        if web.authorization.is_none() || origin(jwks_uri) == origin(url) {
             return web.get(jwks_uri).await;
         }
-        // By default an API server names its keys under its IP address. It has them under the issuer's name too.
-        if let Some(own_origin) = own_origin.filter(|_| jwks_uri.ends_with(KUBERNETES_KEYS))
-            && let Ok(document) = web.get(&format!("{own_origin}{KUBERNETES_KEYS}")).await
+        // By default an API server names its keys under its IP address. It has them under the issuer's URL too. Another
+        // path of that host may belong to another issuer.
+        if jwks_uri.ends_with(KUBERNETES_KEYS)
+            && let Ok(document) = web.get(&format!("{}{KUBERNETES_KEYS}", url.trim_end_matches('/'))).await
         {
             return Ok(document);
         }

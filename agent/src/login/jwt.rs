@@ -134,7 +134,9 @@ fn check_party(rule: &TokenRule, claims: &Value) -> Result<(), Failure> {
     let audiences = claims.get("aud").and_then(Value::as_array);
     let is_foreign = party.zip(audiences).is_some_and(|(party, audiences)| audiences.contains(party));
     if is_foreign && !requires(rule, "azp") {
-        return refused("the token was issued to another application, which its `azp` names");
+        return refused(
+            "the token was issued to another application, which its `azp` names; a role accepts that with `--claim azp=`",
+        );
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::{Call, Error, Reply, Result, bad, data};
-use crate::fields::{Fields, extend, is_set};
+use crate::fields::{Fields, extend};
 
 const MAX_ITEMS: usize = 10_000;
 /// Enough to fill two requests to the cluster.
@@ -26,8 +26,8 @@ pub(super) fn is_batch(call: &Call<'_>) -> bool {
 pub(super) fn check_contexts(call: &Call<'_>) -> Result<()> {
     let Some(items) = call.fields.get("batch_input").and_then(Value::as_array) else { return Ok(()) };
     for name in ["context", "associated_data"].into_iter().filter(|name| call.fields.is_set(name)) {
-        if !items.iter().all(|item| item.get(name).is_some_and(is_set)) {
-            return bad(format!("`{name}` beside `batch_input` would be ignored: give it in each item"));
+        if !items.iter().all(|item| item.get(name) == call.fields.get(name)) {
+            return bad(format!("`{name}` beside `batch_input` would be ignored: give it in each item instead"));
         }
     }
     let contexts = items.iter().filter_map(|item| item.get("context")?.as_str()).filter(|text| !text.is_empty());

@@ -53,7 +53,9 @@ impl Serial {
         if matches!(self.number.as_bytes(), [1, random @ ..] if random.len() == SERIAL_BYTES - 1) {
             return Ok(None);
         }
-        if !is_imported && digits.starts_with("01") && digits.len() > SERIAL_BYTES {
+        // Some tools print ours without the leading zero, so with an odd number of digits.
+        let starts_like_ours = digits.starts_with("01") || (digits.starts_with('1') && digits.len() % 2 == 1);
+        if !is_imported && starts_like_ours && digits.len() > SERIAL_BYTES {
             return Err(format!(
                 "the serial number {digits} has digits missing or added: {OWN_FORM}. Correct it, or give the certificate"
             ));
@@ -119,6 +121,7 @@ mod tests {
             assert!(warns(&damaged, false).unwrap_err().contains("digits missing or added"));
             assert_eq!(warns(&damaged, true), Ok(true));
         }
+        assert!(warns(&format!("1{}", "a7".repeat(15)), false).is_err());
         for foreign in ["01:02", "1000", &random] {
             assert_eq!(warns(foreign, false), Ok(true), "{foreign}");
         }

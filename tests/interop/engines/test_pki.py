@@ -516,8 +516,11 @@ def test_an_intermediate_keeps_the_limits_of_its_request(ca, verify, tmp_path):
 
 
 def test_sign_verbatim_refuses_the_request_of_a_ca(ca):
-    for extension in (AS_CA, key_usage("key_cert_sign"), TEAM):
+    responder = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.OCSP_SIGNING])
+    for extension in (AS_CA, key_usage("key_cert_sign"), key_usage("crl_sign"), responder, TEAM):
         ca.refuses(400, "root/sign-intermediate", "sign-verbatim", csr=request(extensions=[extension]))
+    leafs = request("Team", extensions=[key_usage("digital_signature")], critical=True)
+    assert "lacks keyCertSign" in ca.warnings("root/sign-intermediate", csr=leafs, use_csr_values=True)
     stapling = x509.TLSFeature([x509.TLSFeatureType.status_request])
     leaf = ca.write("sign-verbatim", csr=request(extensions=[stapling]))["certificate"]
     assert extensions_of(parse(leaf))[x509.TLSFeature] == stapling
@@ -586,14 +589,15 @@ def test_a_renewed_root_undoes_no_revocation(own_ca, verify):
         return own_ca.warnings("root/generate/existing", key_ref=own_ca.key, common_name=common_name, **more)
 
     lasting = own_ca.write("issue/web", common_name=WWW)
-    assert "no longer covers" not in renew(ttl=2)
+    assert "no longer covers" not in renew(ttl=2, max_path_length=1)
     own_ca.write("revoke", serial_number=lasting["serial_number"])
-    renew()
+    assert "has the path length 1, and the new one allows more" in renew()
     # When this has expired, so has the brief root.
     brief = own_ca.write("issue/web", common_name=WWW, ttl=2)["certificate"]
-    own_ca.write("revoke", certificate=brief)
-    tidy = {"tidy_revoked_certs": True, "safety_buffer": 1}
     number = parse(brief).serial_number
+    own_ca.write("revoke", certificate=brief)
+    own_ca.write("revoke", serial_number=f"{number:#x}")
+    tidy = {"tidy_revoked_certs": True, "safety_buffer": 1}
     wait_for("the expiry", lambda: own_ca.write("tidy", **tidy) and number not in serials(own_ca), 0.3)
     assert verify(own_ca.root, lasting["certificate"], crl=own_ca.ok("GET", "crl/pem").text) == "certificate revoked"
 

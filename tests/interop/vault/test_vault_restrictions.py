@@ -98,8 +98,9 @@ def test_a_binding_beside_a_batch_is_not_dropped(agent, name, binding):
     def encrypt(item):
         return client_of(agent).write(f"transit/encrypt/{name}", batch_input=[item], **{binding: TEXT})
 
-    with pytest.raises(InvalidRequest, match="give it in each item"):
-        encrypt({"plaintext": TEXT})
+    for own in ({}, {binding: "b3RoZXI="}):
+        with pytest.raises(InvalidRequest, match="give it in each item"):
+            encrypt({"plaintext": TEXT} | own)
     assert encrypt({"plaintext": TEXT, binding: TEXT})["data"]["batch_results"][0]["key_version"] == 1
 
 

@@ -260,6 +260,8 @@ pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Repl
     }
     mounted.store(&path, &settings, stored.map(|secret| secret.version)).await?;
     if settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT {
+        // Terraform does not show the warnings of an answer.
+        tracing::warn!("database connection `{path}`: {PLAIN_TEXT_WARNING}");
         return warned(PLAIN_TEXT_WARNING.to_owned());
     }
     no_content()

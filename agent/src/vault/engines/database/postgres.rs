@@ -233,9 +233,9 @@ impl Session {
     }
 
     /// The same for a query of which roles exist. A standby's answer may be out of date, and a pooler may choose one
-    /// for any transaction.
+    /// for any transaction, and forget the session's search path.
     async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
-        match self.query(&format!("SELECT pg_catalog.pg_is_in_recovery(); {sql}")).await?.split_first() {
+        match self.query(&format!("{OWN_PATH}; SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
             Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
             _ => Err(Error::new(503, "the database is a standby: `connection_url` must lead to the primary")),
         }

@@ -135,7 +135,11 @@ impl Engines {
         for stray in strays {
             match self.role(mount, &stray.role, Age::Recent).await {
                 Ok(Some(role)) if role.db_name == stray.connection.as_str() => {
-                    result = self.drop_stray(mount, stray, &role.revocation_statements).await.and(result);
+                    match self.drop_stray(mount, stray, &role.revocation_statements).await {
+                        // A user's name does not tell `a.b` from `a-b`, so these may be another role's statements.
+                        Err(_) if stray.standing == Standing::Expired => others.push(stray),
+                        dropped => result = dropped.and(result),
+                    }
                 }
                 _ => others.push(stray),
             }

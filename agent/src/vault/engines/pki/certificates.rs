@@ -5,6 +5,7 @@ use symbolon_client::x509::names::{self, check_name};
 use symbolon_client::x509::request::{CA_LIMITS, Request};
 use symbolon_client::x509::{Subject, check_issuer};
 use symbolon_protocol::payload::ContentRule;
+use x509_cert::der::oid::db::rfc5280::ID_KP_OCSP_SIGNING;
 use x509_cert::der::oid::{AssociatedOid as _, ObjectIdentifier};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
@@ -142,9 +143,11 @@ pub(super) async fn sign_verbatim(mounted: &Mounted<'_>, role: Option<&str>) -> 
     issuance.certify(Signer::Caller, &role, Content { subject: request.subject, constraints: LEAF, extensions }).await
 }
 
+/// An OCSP responder counts too: it can vouch for revoked certificates.
 fn is_of_a_ca(request: &Request) -> std::result::Result<bool, String> {
     Ok(request.extension::<BasicConstraints>()?.is_some_and(|constraints| constraints.ca)
-        || request.extension::<KeyUsage>()?.is_some_and(|usage| usage.key_cert_sign())
+        || request.extension::<KeyUsage>()?.is_some_and(|usage| usage.key_cert_sign() || usage.crl_sign())
+        || request.extension::<ExtendedKeyUsage>()?.is_some_and(|usage| usage.0.contains(&ID_KP_OCSP_SIGNING))
         || request.extensions.iter().any(|one| CA_LIMITS.contains(&one.extn_id)))
 }
 
@@ -166,7 +169,11 @@ pub(super) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Reply> {
     let name = if mounted.call.fields.flag("use_csr_values")? == Some(true) {
         // Under other usages, the new CA could issue nothing.
         let usage = request.extension::<KeyUsage>().map_err(Error::bad)?;
-        limits.extend(usage.filter(KeyUsage::key_cert_sign).map(|_| KeyUsage::OID));
+        match usage {
+            Some(usage) if usage.key_cert_sign() => limits.push(KeyUsage::OID),
+            Some(_) => issuance.warnings.push("the CSR's key usage lacks keyCertSign, and was not copied".to_owned()),
+            None => {}
+        }
         let copied = Copied::of(&request, &limits, &[KeyUsage::OID])?;
         issuance.warnings.extend(copied.warning);
         extensions = copied.extensions;

@@ -40,15 +40,19 @@ struct Revocation {
 }
 
 impl Revocation {
+    /// Follows an expiry that was read from the certificate. Release 0.3.0 ignores it, and also writes guesses.
+    const EXACT: &str = " exact";
+
     /// A label that cannot be read still revokes.
     fn parse(value: &str) -> Self {
         let mut times = value.split(' ').map(|number| number.parse().ok().filter(|seconds| time(*seconds).is_ok()));
-        Self { revoked_s: times.next().flatten().unwrap_or(0), expiry_s: times.next().flatten() }
+        let revoked_s = times.next().flatten().unwrap_or(0);
+        Self { revoked_s, expiry_s: times.next().flatten().filter(|_| value.ends_with(Self::EXACT)) }
     }
 
     fn encode(self) -> String {
         let Self { revoked_s, expiry_s } = self;
-        expiry_s.map_or_else(|| revoked_s.to_string(), |expiry_s| format!("{revoked_s} {expiry_s}"))
+        expiry_s.map_or_else(|| revoked_s.to_string(), |expiry_s| format!("{revoked_s} {expiry_s}{}", Self::EXACT))
     }
 }
 
@@ -204,11 +208,14 @@ pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
     let label = hex::encode(serial.as_bytes());
     let stored = mounted.call.backend.client().by_majority().catalog_entry(&entry).await?;
     let stored = stored.map(|entry| entry.labels).unwrap_or_default();
-    let revoked_s = match stored.get(&label) {
-        Some(earlier) => Revocation::parse(earlier).revoked_s,
-        None if stored.len() < LABELS => now_s(),
-        None => return bad(format!("`{entry}` has its limit of {LABELS} revocations: `tidy` removes expired ones")),
-    };
+    let earlier = stored.get(&label).map(|value| Revocation::parse(value));
+    if earlier.is_none() && stored.len() >= LABELS {
+        return bad(format!(
+            "`{entry}` has its limit of {LABELS} revocations: `tidy` removes the expired ones that were made with `certificate`"
+        ));
+    }
+    let revoked_s = earlier.map_or_else(now_s, |earlier| earlier.revoked_s);
+    let expiry_s = expiry_s.or(earlier.and_then(|earlier| earlier.expiry_s));
     mounted.label(&entry, [(label, Some(Revocation { revoked_s, expiry_s }.encode()))]).await?;
     if let Err(error) = mounted.engines.pki.lists.current(mounted.engines, &mounted.mount, &issuer, Age::Fresh).await {
         return Err(Error::new(
@@ -251,4 +258,20 @@ pub(super) async fn tidy(mounted: &Mounted<'_>) -> Result<Reply> {
         }
     }
     data(json!({"revoked_cert_deleted_count": removed}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For a serial number, release 0.3.0 stored the expiry of the CA's certificate, which a renewal may have shortened.
+    #[test]
+    fn only_an_expiry_that_is_marked_as_exact_is_known() {
+        let exact = Revocation { revoked_s: 5, expiry_s: Some(9) }.encode();
+        assert_eq!(exact, "5 9 exact");
+        for (label, expiry_s) in [(exact.as_str(), Some(9)), ("5 9", None), ("5", None), ("5 exact", None)] {
+            let revocation = Revocation::parse(label);
+            assert_eq!((revocation.revoked_s, revocation.expiry_s), (5, expiry_s), "{label}");
+        }
+    }
 }

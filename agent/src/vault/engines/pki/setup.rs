@@ -8,7 +8,8 @@ use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
 use x509_cert::TbsCertificate;
 use x509_cert::der::Encode as _;
-use x509_cert::ext::pkix::BasicConstraints;
+use x509_cert::der::oid::AssociatedOid as _;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 use x509_cert::time::Validity;
 
 use super::issuance::{Format, serial_text};
@@ -80,7 +81,12 @@ async fn store(mounted: &Mounted<'_>, key: &Key, chain: String) -> Result<()> {
 fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<String> {
     let limits = |certificate: &TbsCertificate| {
         let extensions = certificate.extensions().into_iter().flatten();
-        Vec::from_iter(extensions.filter(|one| CA_LIMITS.contains(&one.extn_id)).map(|one| one.extn_id))
+        let limits = extensions.filter(|one| CA_LIMITS.contains(&one.extn_id) || one.extn_id == ExtendedKeyUsage::OID);
+        Vec::from_iter(limits.map(|one| (one.extn_id, one.extn_value.clone())))
+    };
+    let levels = |certificate: &TbsCertificate| {
+        let constraints = certificate.get_extension::<BasicConstraints>().ok().flatten();
+        constraints.and_then(|(_, constraints)| constraints.path_len_constraint)
     };
     let mut warnings = Vec::new();
     if earlier.subject_public_key_info() != new.subject_public_key_info() {
@@ -95,7 +101,13 @@ fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<Strin
         ));
     }
     if !limits(earlier).iter().all(|limit| limits(new).contains(limit)) {
-        warnings.push("the CA's earlier certificate has name or policy constraints that the new one lacks".to_owned());
+        warnings.push(
+            "the CA's earlier certificate has constraints or usages that the new one lacks or changes".to_owned(),
+        );
+    }
+    if let Some(before) = levels(earlier).filter(|before| levels(new).is_none_or(|now| now > *before)) {
+        warnings
+            .push(format!("the CA's earlier certificate has the path length {before}, and the new one allows more"));
     }
     warnings
 }
