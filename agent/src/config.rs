@@ -99,6 +99,17 @@ pub(crate) struct IssuerSettings {
     pub(crate) token_file: Option<SecretFile>,
     /// The application's secret for `vault login -method=oidc`, if the issuer requires one.
     pub(crate) client_secret_file: Option<SecretFile>,
+    pub(crate) token_review: Option<TokenReviewSettings>,
+}
+
+/// The Kubernetes API server that confirms each of an issuer's tokens. In managed clusters it is not the issuer's host.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TokenReviewSettings {
+    pub(crate) url: String,
+    pub(crate) ca_file: Option<PathBuf>,
+    /// A bearer token that may create reviews.
+    pub(crate) token_file: SecretFile,
 }
 
 /// How people sign in to the console.
@@ -180,7 +191,10 @@ impl Settings {
 
     fn public_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let issuers = self.login.iter_mut().flat_map(|login| &mut login.issuers);
-        let of_issuers = issuers.flat_map(|issuer| [&mut issuer.keys_file, &mut issuer.ca_file]).flatten();
+        let of_issuers = issuers.flat_map(|issuer| {
+            let of_review = issuer.token_review.as_mut().and_then(|review| review.ca_file.as_mut());
+            [issuer.keys_file.as_mut(), issuer.ca_file.as_mut(), of_review].into_iter().flatten()
+        });
         self.tls.iter_mut().map(|tls| &mut tls.certificate).chain(of_issuers)
     }
 
@@ -208,6 +222,7 @@ impl Settings {
                 let table = format!("issuer {number}");
                 add(&table, "token_file", issuer.token_file.as_mut());
                 add(&table, "client_secret_file", issuer.client_secret_file.as_mut());
+                add(&table, "token_review.token_file", issuer.token_review.as_mut().map(|one| &mut one.token_file));
             }
         }
         files

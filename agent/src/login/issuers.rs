@@ -10,6 +10,7 @@ use symbolon_client::Error;
 use symbolon_client::oidc::{Discovery, Web};
 use symbolon_files::escape::{self, excerpt};
 use symbolon_files::input::{SMALL_BYTES, read_text};
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -119,12 +120,7 @@ impl Issuer {
             return self.read_keys();
         }
         let mut web = self.web();
-        if let Some(file) = token_file {
-            let path = file.existing()?;
-            let token =
-                Zeroizing::new(read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
-            web.authorization = Some(Zeroizing::new(format!("Bearer {}", token.trim())));
-        }
+        web.authorization = token_file.as_ref().map(bearer).transpose()?;
         let document = match keys_url {
             Some(keys_url) => web.get(keys_url).await?,
             None => self.fetch_discovered(&web, &Discovery::fetch(&web, url).await?.jwks_uri).await?,
@@ -171,6 +167,13 @@ impl Issuer {
         }
         Ok(Arc::new(keys))
     }
+}
+
+/// An `Authorization` header. The file is read each time, because Kubernetes replaces it.
+pub(super) fn bearer(file: &SecretFile) -> Result<Zeroizing<String>, Error> {
+    let path = file.existing()?;
+    let token = Zeroizing::new(read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
+    Ok(Zeroizing::new(format!("Bearer {}", token.trim())))
 }
 
 /// A URL's scheme, host and port, in one spelling.

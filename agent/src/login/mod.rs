@@ -6,6 +6,7 @@ mod jwt;
 mod key_set;
 mod limiter;
 mod token;
+mod token_review;
 mod web_identity;
 
 use std::collections::{HashMap, HashSet};
@@ -286,6 +287,9 @@ impl Broker {
         };
         let claims = jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?;
         let subject = jwt::subject(rule, &claims, login.nonce)?;
+        if let Some(review) = self.issuers.entry(&rule.issuer).and_then(|entry| entry.token_review.as_ref()) {
+            token_review::check(review, login.credential.trim(), &rule.audience).await?;
+        }
         // Some providers never send that claim, so its absence cannot be refused.
         if jwt::is_email_verified(rule, &claims).is_none() {
             self.warn_once(format!(

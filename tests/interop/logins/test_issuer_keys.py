@@ -129,3 +129,23 @@ def test_the_token_for_fetching_keys_stays_with_the_issuer(add_role, configured,
         assert accepts(configured('token_file = "token"', issuer.url), role, issuer.token())
     assert issuer.authorizations == {"Bearer of-the-agent"}
     assert elsewhere.authorizations <= {None} and elsewhere.key_fetches == fetches_elsewhere
+
+
+def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, configured, tmp_path):
+    (tmp_path / "token").touch(0o600)
+    (tmp_path / "token").write_text("of-the-agent\n")
+    role = add_role()
+    with Issuer() as api_server:
+        broker = configured(f'token_review = {{ url = "{api_server.url}", token_file = "token" }}', issuer.url)
+        assert try_login(broker, role, issuer.token(aud="other")).status_code == 400
+        assert not api_server.authorizations
+        for review, status in (
+            ((201, {"status": {"authenticated": True}}), 200),
+            ((201, {"status": {"error": "the pod is gone"}}), 400),
+            ((200, b"<html>"), 503),
+            ((403, {"status": "Failure"}), 503),
+        ):
+            api_server.answer = lambda *_, review=review: review
+            assert try_login(broker, role, issuer.token()).status_code == status
+    assert api_server.authorizations == {"Bearer of-the-agent"}
+    assert "system:auth-delegator" in broker.log()

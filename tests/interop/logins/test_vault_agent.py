@@ -4,9 +4,10 @@ import json
 
 import hvac
 import pytest
+import requests
 
 from control_plane import ApiServer, Etcd
-from harness import Process
+from harness import Process, wait_for
 from issuer import AUDIENCE
 from login_support import KEY, encrypt
 
@@ -64,7 +65,8 @@ def test_with_the_token_of_a_service_account(cluster, broker_identity, add_role,
         method = ["kubernetes", "--issuer", server.url, "--audience", AUDIENCE, "--service-account", "default/web"]
         role, config = add_role(method=method, grants=grants), tmp_path / "broker.toml"
         (tmp_path / "api-token").write_text(server.token)
-        config.write_text(f'[[login.issuer]]\nurl = "{server.url}"\nca_file = "tls.crt"\ntoken_file = "api-token"\n')
+        access = f'url = "{server.url}"\nca_file = "tls.crt"\ntoken_file = "api-token"\n'
+        config.write_text(f"[[login.issuer]]\n{access}[login.issuer.token_review]\n{access}")
         broker = start_agent(cluster, broker_identity, ["--config", config])
         with pytest.raises(hvac.exceptions.VaultError, match="claim `sub`"):
             hvac.Client(broker.vault).auth.kubernetes.login(role, token_of("other"))
@@ -73,6 +75,15 @@ def test_with_the_token_of_a_service_account(cluster, broker_identity, add_role,
         method = {"type": "kubernetes", "config": {"role": role, "token_path": f"{tmp_path}/pod-token"}}
         with vault_agent(tool, tmp_path, broker, method, role) as running:
             assert running.wait_for("the secret", lambda: content(tmp_path / "rendered")) == "hunter2"
+        (session,) = cluster.json("session", "list", "--role", role)["sessions"]
+        assert session["subject"] == "system:serviceaccount:default:web"
+
+        def is_refused():
+            body = {"role": role, "jwt": content(tmp_path / "pod-token")}
+            return "no longer accepts" in requests.post(f"{broker.vault}/v1/auth/kubernetes/login", json=body).text
+
+        assert not is_refused()
+        server.request("DELETE", f"{ACCOUNTS}/web").raise_for_status()
+        # The API server remembers a good token for ten seconds.
+        wait_for("the refusal", is_refused, interval=1)
         server.kill()
-    (session,) = cluster.json("session", "list", "--role", role)["sessions"]
-    assert session["subject"] == "system:serviceaccount:default:web"

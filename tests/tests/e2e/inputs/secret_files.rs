@@ -134,6 +134,7 @@ fn agent_fields_are_hidden(sh: &Shell) {
         "[login]\nidentity = VALUE",
         "[login.console]\nrole = 'r'\nurl = 'http://localhost'\nclient_secret_file = VALUE",
         "[[login.issuer]]\nurl = 'http://127.0.0.1:1'\nclient_secret_file = VALUE",
+        "[[login.issuer]]\nurl = 'http://127.0.0.1:1'\n[login.issuer.token_review]\nurl = 'http://127.0.0.1:1'\ntoken_file = VALUE",
         "[[login.issuer]]\nurl = 'http://127.0.0.1:1'\ntoken_file = [VALUE]",
         "[[client]]\ntoken_file = VALUE",
         "[[client]]\naws_credentials = VALUE",
