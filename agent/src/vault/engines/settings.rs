@@ -10,31 +10,7 @@ use symbolon_files::escape::excerpt;
 use crate::fields::{Fields, PADDED, decode};
 use crate::vault::{Error, Result, bad};
 
-/// The parameters of a call beyond those of its record, separated by spaces.
-pub(super) struct Parameters {
-    /// Those that the call reads itself, or that make no difference here.
-    pub(super) accepted: &'static str,
-    /// Those of Vault that are refused if they are set.
-    pub(super) unsupported: &'static str,
-}
-
-impl Parameters {
-    /// Refuses unsupported parameters, and returns the warning about unknown ones.
-    fn check_beside(&self, fields: &Fields, record: &Map<String, Value>) -> Result<Vec<String>> {
-        if let Some(name) = self.unsupported.split_whitespace().find(|name| fields.is_set(name)) {
-            return bad(format!("`{name}` is not supported"));
-        }
-        let listed = || self.accepted.split_whitespace().chain(self.unsupported.split_whitespace());
-        let is_unknown = |name: &&str| !record.contains_key(*name) && listed().all(|known| known != *name);
-        let unknown = Vec::from_iter(fields.names().filter(is_unknown)).join(" ");
-        let warning = || format!("Endpoint ignored these unrecognized parameters: [{}]", excerpt(&unknown));
-        Ok(Vec::from_iter((!unknown.is_empty()).then(warning)))
-    }
-}
-
 pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
-    const PARAMETERS: Parameters = Parameters { accepted: "", unsupported: "" };
-
     /// Refuses values that would not work, and fills in those that depend on others.
     fn validate(&mut self) -> Result<()>;
 
@@ -46,13 +22,6 @@ pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
     /// The record as Vault shows it.
     fn shown(&self) -> Value {
         json!(self)
-    }
-
-    /// Like [`Self::updated`], for an endpoint without a parameter table. Also returns warnings.
-    fn with(&self, fields: &Fields) -> Result<(Self, Vec<String>)> {
-        let Value::Object(record) = json!(self) else { return Err(damaged()) };
-        let warnings = Self::PARAMETERS.check_beside(fields, &record)?;
-        Ok((self.updated(fields)?, warnings))
     }
 
     /// The record with a request's parameters applied. A parameter is read as the type that its field has.
