@@ -20,7 +20,11 @@ const RELEASED_AS_PATHS: [&str; 2] = ["identity", "second-factor"];
 pub fn safe_error(mut error: clap::Error, program: &Command) -> clap::Error {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     if let Some(reason) = reason_to_hide(&error, program, &words) {
-        let message = format!("{} (value hidden in case it is a secret: {reason})\n", error.kind());
+        // In these errors that is the option as the program defines it, and not what was typed.
+        let names_option = matches!(error.kind(), ErrorKind::InvalidValue | ErrorKind::ValueValidation);
+        let option = error.get(ContextKind::InvalidArg).filter(|_| names_option).map(|option| format!(": {option}"));
+        let message =
+            format!("{}{} (value hidden in case it is a secret: {reason})\n", error.kind(), option.unwrap_or_default());
         return clap::Error::raw(error.kind(), message);
     }
     for kind in REPEATED {

@@ -205,6 +205,11 @@ impl Issuers {
         self.entries.iter().find(|entry| entry.url == url).or_else(|| self.entries.iter().find(is_similar))
     }
 
+    /// Whether an issuer has no entry although others have their tokens reviewed. Its entry's `url` may then be misspelt.
+    pub(super) fn may_miss_review(&self, url: &str) -> bool {
+        self.entry(url).is_none() && self.entries.iter().any(|entry| entry.token_review.is_some())
+    }
+
     /// The URLs of the entries that none of these issuers uses.
     pub(super) fn unused_entries<'a>(&self, issuers: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &String> {
         let used = BTreeSet::from_iter(issuers.filter_map(|url| self.entry(url)).map(|entry| &entry.url));

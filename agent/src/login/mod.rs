@@ -287,6 +287,10 @@ impl Broker {
         };
         let claims = jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?;
         let subject = jwt::subject(rule, &claims, login.nonce)?;
+        if claims.get("kubernetes.io").is_some() && self.issuers.may_miss_review(&rule.issuer) {
+            let message = "the agent has a `token_review`, but no [[login.issuer]] whose `url` is this role's issuer";
+            return Err(Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message)));
+        }
         if let Some(review) = self.issuers.entry(&rule.issuer).and_then(|entry| entry.token_review.as_ref()) {
             token_review::check(review, login.credential.trim(), &rule.audience).await?;
         }

@@ -24,6 +24,9 @@ pub(super) async fn check(settings: &TokenReviewSettings, token: &str, audience:
     if status.get("authenticated") == Some(&Value::Bool(true)) {
         return Ok(());
     }
+    if let Some(reason) = status.get("error").and_then(Value::as_str) {
+        tracing::warn!("{} has refused a token: {}", excerpt(&settings.url), excerpt(&reason.replace(token, "")));
+    }
     Err(Failure::Refused(
         "Kubernetes no longer accepts the token: its pod or service account may be deleted".to_owned(),
     ))

@@ -107,7 +107,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 fn check_comparisons(context: &Context, text: &str) -> Done {
     for comparison in comparisons::impossible(text) {
         if comparison.drops_restriction {
-            return usage(comparison.message, "nothing was stored, because this restriction would never apply");
+            return usage(
+                comparison.message,
+                "nothing was stored, because the restriction that depends on this would never apply",
+            );
         }
         context.out.warn(&comparison.message);
     }

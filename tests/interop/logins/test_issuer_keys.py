@@ -148,4 +148,7 @@ def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, config
             api_server.answer = lambda *_, review=review: review
             assert try_login(broker, role, issuer.token()).status_code == status
     assert api_server.authorizations == {"Bearer of-the-agent"}
-    assert "system:auth-delegator" in broker.log()
+    assert "system:auth-delegator" in broker.log() and "the pod is gone" in broker.log()
+    with Issuer() as unlisted:
+        refused = try_login(broker, add_role(issuer=unlisted), unlisted.token(**{"kubernetes.io": {}}))
+    assert refused.status_code == 503 and "no [[login.issuer]] whose `url`" in refused.text

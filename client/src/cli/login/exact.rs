@@ -29,13 +29,17 @@ pub(in crate::cli) fn subject(given: &str) -> Result<String, &'static str> {
         return Err("a subject is matched exactly, without wildcards");
     }
     let addresses = given.split([',', ';', ' ']).filter(|part| part.contains('@')).count();
-    let is_distinguished_name = given.split(',').all(|part| part.contains('='));
     // A person's name, such as `Doe, Jane`, has a blank after its comma.
     let has_bare_comma = given.split(',').skip(1).any(|part| !part.starts_with(' '));
-    if !is_distinguished_name && (addresses > 1 || has_bare_comma) {
+    if !is_distinguished_name(given) && (addresses > 1 || has_bare_comma) {
         return Err(SEVERAL);
     }
     text(given)
+}
+
+/// It starts with an attribute, as in `CN=Doe\, Jane,OU=Ops`.
+fn is_distinguished_name(text: &str) -> bool {
+    text.split_once('=').is_some_and(|(attribute, _)| attribute.chars().all(|c| c.is_ascii_alphanumeric() || c == '.'))
 }
 
 /// What is probably a mistake in a value that may also be meant.
@@ -43,7 +47,7 @@ pub(in crate::cli) fn doubt(value: &str) -> Option<String> {
     if value.contains('*') {
         return Some(format!("`{value}` is matched exactly: * is no wildcard here"));
     }
-    let is_list = value.contains(',') && !value.split(',').all(|part| part.contains('='));
+    let is_list = value.contains(',') && (!is_distinguished_name(value) || value.matches('@').count() > 1);
     is_list.then(|| format!("`{value}` is one value, comma included"))
 }
 
@@ -58,6 +62,10 @@ mod tests {
         {
             assert_eq!(subject(good).as_deref(), Ok(good));
         }
+        for name in [r"CN=Doe\, Jane,OU=Ops", "CN=a,O=Acme,Inc"] {
+            assert_eq!((subject(name).as_deref(), doubt(name)), (Ok(name), None));
+        }
+        assert!(doubt("uid=a@x,uid=b@y").is_some());
         for several in
             ["a@example.com,a@corp.example", "a@example.com, a@corp.example", "a@x;a@y", "a@x a@y", "a,b", "a,"]
         {

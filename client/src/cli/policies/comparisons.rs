@@ -38,7 +38,8 @@ pub(super) fn impossible(text: &str) -> Vec<Impossible> {
     let mut found = Vec::new();
     let statements: PolicySet = text.parse().unwrap_or_default();
     for statement in statements.policies().filter_map(|statement| statement.to_json().ok()) {
-        let mut search = Search { is_about_secrets: is_about_secrets(&statement), found: &mut found };
+        let mut search =
+            Search { is_about_secrets: is_about_secrets(&statement), is_alternative: false, found: &mut found };
         let effect = if text_at(&statement, "/effect") == Some("forbid") { Effect::Restricts } else { Effect::Allows };
         for condition in statement.get("conditions").and_then(Value::as_array).into_iter().flatten() {
             let effect = if text_at(condition, "/kind") == Some("unless") { effect.negated() } else { effect };
@@ -80,6 +81,8 @@ impl Effect {
 /// Walks one statement in Cedar's JSON format, where an expression is `{OPERATOR: OPERANDS}`.
 struct Search<'a> {
     is_about_secrets: bool,
+    /// Whether the expression at hand is within `||` or a set.
+    is_alternative: bool,
     found: &'a mut Vec<Impossible>,
 }
 
@@ -91,7 +94,8 @@ impl Search<'_> {
         let right = operand("right");
         match operator.as_str() {
             "!" => return self.expression(operand("arg"), effect.negated()),
-            "&&" | "||" => return [left, right].into_iter().for_each(|side| self.expression(side, effect)),
+            "&&" => return [left, right].into_iter().for_each(|side| self.expression(side, effect)),
+            "||" => return self.alternatives([left, right], |search, side| search.expression(side, effect)),
             "if-then-else" => {
                 self.expression(operand("if"), Effect::Either);
                 return ["then", "else"].into_iter().for_each(|branch| self.expression(operand(branch), effect));
@@ -100,12 +104,18 @@ impl Search<'_> {
             "==" | "<" | "<=" | ">" | ">=" => self.comparison(left, operator, right, effect),
             "contains" => {
                 let members = left.get("Set").and_then(Value::as_array).into_iter().flatten();
-                members.for_each(|member| self.comparison(right, "==", member, effect));
+                self.alternatives(members, |search, member| search.comparison(right, "==", member, effect));
             }
             "like" => self.like(left, operand("pattern"), effect),
             _ => {}
         }
         [left, right].into_iter().for_each(|side| self.expression(side, Effect::Either));
+    }
+
+    fn alternatives<'v>(&mut self, each: impl IntoIterator<Item = &'v Value>, visit: impl Fn(&mut Self, &Value)) {
+        let outer = std::mem::replace(&mut self.is_alternative, true);
+        each.into_iter().for_each(|alternative| visit(self, alternative));
+        self.is_alternative = outer;
     }
 
     fn comparison(&mut self, left: &Value, operator: &str, right: &Value, effect: Effect) {
@@ -117,6 +127,9 @@ impl Search<'_> {
             {
                 let has_wildcard = literal.as_str().is_some_and(|text| text.contains('*'));
                 let why = if has_wildcard { WILDCARD.to_owned() } else { values.describe() };
+                // People cover both conventions, as with the weekdays `[0, 6, 7]`. A misspelt name has no such excuse.
+                let may_be_spare = self.is_alternative && matches!(values, Values::Range(..));
+                let effect = if may_be_spare { Effect::Allows } else { effect };
                 self.report(&format!("{attribute} {operator} {literal}"), &why, effect);
             }
         }
@@ -279,6 +292,9 @@ mod tests {
         for (effect, condition, drops_restriction) in [
             ("forbid", r#"unless { resource.origin == "x" }"#, false),
             ("forbid", r#"when { resource.origin != "x" }"#, false),
+            ("forbid", "when { context.clock < 600 || context.clock >= 2400 }", false),
+            ("forbid", "when { [0, 6, 7].contains(context.weekday) }", false),
+            ("forbid", "when { (true || false) && context.weekday == 0 }", true),
             ("forbid", r#"unless { !(resource.origin == "x") }"#, true),
             ("permit", r#"when { resource.origin == "x" }"#, false),
             ("permit", r#"when { resource.origin != "x" }"#, true),

@@ -96,7 +96,7 @@ fn starts_expansion(after_dollar: &str) -> bool {
 /// Whether a line that reads as `NAME=` is rather the padded end of a value. It would become a path, which is not secret.
 fn ends_base64(previous_line: &str, line: &str) -> bool {
     let is_digit = |c: char| c.is_ascii_alphanumeric() || "+/-_".contains(c);
-    let line = line.trim();
+    let line = without_comment(line).trim();
     let name = line.trim_end_matches('=');
     let padding = line.len() - name.len();
     if padding == 0 || !is_name(name) {
@@ -109,7 +109,8 @@ fn ends_base64(previous_line: &str, line: &str) -> bool {
     let before = previous_line.trim_end().trim_end_matches('\\');
     // Frameworks mark such values with a prefix, as in `base64:`.
     let start = before.rsplit(['=', ':']).next().filter(|start| start.chars().all(is_digit));
-    let digits_before = start.map_or(0, str::len);
+    let is_hexadecimal = |text: &&str| text.len() >= KEY_CHARS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let digits_before = start.filter(|start| !is_hexadecimal(start)).map_or(0, str::len);
     let completes_value = (digits_before + line.len()).is_multiple_of(4)
         && (digits_before >= WRAPPED_CHARS || before.ends_with('=') && line.len() >= KEY_CHARS / 2)
         && (has_both_cases || (is_one_word || line.len() <= 4) && digits_before > 0);
@@ -121,11 +122,14 @@ fn ends_base64(previous_line: &str, line: &str) -> bool {
 }
 
 /// A `#` after a blank starts a comment.
+fn without_comment(line: &str) -> &str {
+    let mut starts = line.match_indices('#').filter_map(|(at, _)| line.get(..at));
+    starts.find(|before| before.ends_with(BLANKS)).unwrap_or(line)
+}
+
 fn unquoted(text: &str, is_exported: bool) -> Parsed<'_, Zeroizing<String>> {
     let (line, next_line) = split_line(text);
-    let before_comment =
-        line.match_indices('#').filter_map(|(at, _)| line.get(..at)).find(|before| before.ends_with(BLANKS));
-    let value = before_comment.unwrap_or(line).trim_matches(BLANKS);
+    let value = without_comment(line).trim_matches(BLANKS);
     if value.split('$').skip(1).any(starts_expansion) || value.contains("$$") {
         return Err(EXPANSION);
     }
@@ -139,7 +143,9 @@ fn unquoted(text: &str, is_exported: bool) -> Parsed<'_, Zeroizing<String>> {
     // Without `export`, a value that starts with a pair is a connection string, such as `host=db user=shop`.
     let mut words = value.split(BLANKS);
     let is_pairs = words.next().is_some_and(|first| first.trim_end_matches('=').contains('=')) && !is_exported;
-    if !is_pairs && words.any(|word| word.split_once('=').is_some_and(|(name, _)| is_name(name))) {
+    // Nor is `level` in `OPTS=--opt level=3` a variable.
+    let is_variable = |name: &str| is_name(name) && (is_exported || !name.contains(char::is_lowercase));
+    if !is_pairs && words.any(|word| word.split_once('=').is_some_and(|(name, _)| is_variable(name))) {
         return Err("seems to set several variables: give each its own line, or put the value in quotes");
     }
     Ok((Zeroizing::new(value.to_owned()), next_line))
@@ -192,6 +198,7 @@ mod tests {
             (r#"A=' $b \n # " ' # note"#, r#" $b \n # " "#),
             (r#"A="\n\\ \" \$b 5$""#, "\n\\ \" $b 5$"),
             ("A=host=db user=shop", "host=db user=shop"),
+            ("A=--opt level=3", "--opt level=3"),
             ("A=a\u{a0}b", "a\u{a0}b"),
             ("A='one\n# two\nB=c'\n", "one\n# two\nB=c"),
         ] {
@@ -224,6 +231,8 @@ mod tests {
         let text =
             format!("USER=root\nPASSWORD=\nFOO=\nSMTP_PASSWORD_2=\napiKeys=\nTOKEN={}\nAPI_KEY=", "a".repeat(64));
         assert_eq!(parse(&text).unwrap().len(), 7);
+        assert_eq!(parse(&format!("TOKEN={}\nDSN=", "5f".repeat(16))).unwrap().len(), 2);
+        assert!(parse("KEY=\nabcdEFGHijklMNOPqrstUVW1xyz= # session").is_err());
     }
 
     #[test]
