@@ -37,11 +37,12 @@ async fn review(settings: &TokenReviewSettings, token: &str, audience: &str) -> 
     web.authorization = Some(bearer(&settings.token_file)?);
     let url = format!("{}/apis/{API}/tokenreviews", settings.url.trim_end_matches('/'));
     let request = json!({"apiVersion": API, "kind": "TokenReview", "spec": {"token": token, "audiences": [audience]}});
-    let problem = match web.call(&url, Some(("application/json", request.to_string()))).await? {
-        (200 | 201, answer) if let Some(status) = answer.get("status") => return Ok(status.clone()),
-        (200 | 201, _) => "the answer is no TokenReview".to_owned(),
-        (code @ (401 | 403), _) => format!("status {code}: `token_file` needs the cluster role system:auth-delegator"),
-        (code, _) => format!("status {code}"),
+    let (code, answer) = web.call(&url, Some(("application/json", request.to_string()))).await?;
+    let problem = match (code, answer.get("status")) {
+        (200 | 201, Some(status)) => return Ok(status.clone()),
+        (200 | 201, None) => "the answer is no TokenReview".to_owned(),
+        (401 | 403, _) => format!("status {code}: `token_file` needs the cluster role system:auth-delegator"),
+        _ => format!("status {code}"),
     };
     Err(Error::new(ErrorCode::Unreachable, problem))
 }

@@ -27,7 +27,7 @@ pub(super) use self::rights::need;
 use self::setback::Setback;
 use super::admission::Admission;
 use super::namespace::Namespace;
-use super::{Call, Error, Reply, Result, bad, mounts, no_content};
+use super::{Call, Error, Reply, Result, bad, mounts};
 use crate::backend::{Age, Backend, Cache, Failure};
 use crate::config::EngineSettings;
 
@@ -184,11 +184,6 @@ fn named(prefix: &str, own: &str) -> Result<Name> {
 
 fn now_s() -> u64 {
     now_ms() / 1000
-}
-
-/// The reply to a write, which has a body only for warnings.
-fn written(warnings: Vec<String>) -> Result<Reply> {
-    if warnings.is_empty() { no_content() } else { Ok(Reply { warnings, ..Reply::new(serde_json::Value::Null) }) }
 }
 
 fn unsupported_path<T>() -> Result<T> {
