@@ -2,7 +2,7 @@
 # Freezes logs that together have every ordered command, written by the programs in SYMBOLON_BIN. The first is the log of a fixture
 # from freeze-store.sh. A released fixture is never made again. Needs libfaketime and PostgreSQL.
 #
-#   scripts/freeze-log.sh LOGS.tar.xz STORE.tar.xz
+#   scripts/freeze-log.sh LOGS.tar.xz STORE.tar.xz [SCENARIO...]    with scenarios, only their logs
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
@@ -383,10 +383,44 @@ engines() {
   save 13-engines
 }
 
-mkdir -p "$logs/01-store"
-tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
-tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
-for scenario in commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines; do
+# The rules of state version 4: brokers, exits from a tenant, proposals that expire, and the former holders of a PRF key.
+guards() {
+  start_cluster 4
+  symbolon audit init
+  symbolon tenant add acme
+  for identity in app broker; do symbolon identity new --file $identity; done
+  symbolon client add app --public-key app.pub --tenant acme --role signer --key '*'
+  symbolon client add broker --public-key broker.pub --role broker
+  symbolon login-role add hosts --method approle --broker admin --max-ttl 1h
+  symbolon login-role add hosts --method approle --broker admin --replace
+  symbolon login-role assign-broker broker hosts
+  fails login-role assign-broker app hosts
+  fails group remove symbolon/tenant/acme app
+
+  symbolon key create data --purpose encrypt --post-quantum --roster node1,node2,node4
+  symbolon key reshare data --roster node1,node2,node3
+  has_erased() { [[ $(symbolon key show data) != *node4* ]]; }
+  wait_for 'the proof of erasure' 60 has_erased
+  symbolon member remove node4 --lost --confirm node4
+  shows prf_key_exposed_to key show data
+
+  symbolon group add leads broker
+  echo '@approval("1 of leads") forbid (principal, action == Action::"add client", resource);' | symbolon policy put dual -
+  fails client add app --public-key app.pub --role auditor --key '*'
+  symbolon client remove-role app --role signer --key '*'
+  symbolon group remove symbolon/tenant/acme app
+  save 14-guards
+}
+
+frozen_store() {
+  mkdir -p "$logs/01-store"
+  tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
+  tar --extract --file "$store" --to-stdout ./files/history | "$ROOT/scripts/export-to-log.py" >"$logs/01-store/log"
+}
+
+scenarios=("${@:3}")
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards)
+for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done
 pack "$files" "$fixture" "${logs##*/}"

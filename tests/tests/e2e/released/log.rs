@@ -77,6 +77,9 @@ const VERSION_3: Tags = &[
     ("LeaseCommand", &[1..=5]),
 ];
 
+/// The ordered commands that state version 4 adds.
+const VERSION_4: Tags = &[("LoginCommand", &[9..=9])];
+
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()
 }
@@ -167,4 +170,10 @@ fn the_logs_of_release_0_3_0_replay_to_their_frozen_roots_and_have_every_command
     let found: BTreeSet<_> = replay_all("log-0.3.0").iter().flat_map(tags).collect();
     let all = &each(VERSION_2) | &each(VERSION_3);
     assert_eq!(&found ^ &all, BTreeSet::new(), "in the logs or in the tables, but not in both");
+}
+
+#[test]
+fn version_4_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
+    let found: BTreeSet<_> = replay_all("log-v4").iter().flat_map(tags).collect();
+    assert_eq!(&(&found - &each(VERSION_2)) - &each(VERSION_3), each(VERSION_4));
 }
