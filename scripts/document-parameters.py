@@ -18,7 +18,7 @@ differences. `symbolon-agent --parameters` prints the same as JSON, and `scripts
 | Treatment | Meaning |
 |---|---|
 | Applied | It takes effect. A value that the agent cannot honour is refused. |
-| Refused | The call fails, unless the value asks for nothing: it is empty, an exception listed here, or usually false or zero. |
+| Refused | The call fails unless the value is empty or a listed exception. False and zero usually pass too. |
 | Inert | It is ignored, which cannot widen a right or weaken a protection. |
 
 `a.b` is the field `b` of the object `a`, or of each item in the list `a`. Vault's engines are shown at their usual mounts, and

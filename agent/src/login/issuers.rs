@@ -192,8 +192,11 @@ pub(super) struct Issuers {
 }
 
 impl Issuers {
-    /// Checks the files of keys.
+    /// Checks the files of keys, and those of the tokens for reviews.
     pub(super) fn new(entries: Vec<IssuerSettings>) -> Result<Self, Error> {
+        for review in entries.iter().filter_map(|entry| entry.token_review.as_ref()) {
+            bearer(&review.token_file)?;
+        }
         let known: HashMap<_, _> = entries.iter().map(|one| (one.url.clone(), Issuer::new(one.clone()))).collect();
         known.values().try_for_each(|issuer| issuer.read_keys().map(drop))?;
         Ok(Self { entries, known: Mutex::new(known) })

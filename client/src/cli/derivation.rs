@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 use symbolon_client::derivation::{DeriveOptions, Mac};
 use symbolon_client::{Error, Name};
 use symbolon_files::is_stdio;
+use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use zeroize::Zeroizing;
@@ -69,7 +70,7 @@ pub(crate) struct Authenticate {
     key: Name,
     /// File of any size; - for standard input
     #[arg(default_value = "-")]
-    file: PathBuf,
+    file: SecretFile,
     /// Check this MAC instead of printing one; exit 6 if it does not match
     #[arg(long, value_name = "MAC", allow_hyphen_values = true)]
     verify: Option<String>,
@@ -144,8 +145,10 @@ async fn mac(context: &Context, args: Authenticate) -> Done {
             .with_hint("pass the MAC as `symbolon mac` printed it")
     };
     let given: Option<Mac> = args.verify.map(|text| text.trim().parse()).transpose().map_err(malformed)?;
-    let (key, client) = (&args.key, context.client(DEADLINE).await?);
-    let digest = digest(context, &args.file)?;
+    let path = args.file.existing()?;
+    let key = &args.key;
+    let client = context.client(DEADLINE).await?;
+    let digest = digest(context, path)?;
     let result = match given {
         Some(mac) => client.verify_mac_digest(key, &digest, &mac).await.map(|()| mac),
         None => client.mac_digest(key, args.version, &digest).await,

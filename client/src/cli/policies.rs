@@ -88,7 +88,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let change = side_effects::reported(context, &client, command, client.put_policy(&name, &text)).await?;
             approvers::warn_of_small_groups(context, &client, &approvals, "this policy").await;
             warn_of_strangers(context, &client, &text).await;
-            changed(context, &client, &name, &change, &format!("policy {name} holds"))
+            changed(context, &client, &name, &change, &format!("policy {name} is stored"))
         }
         Command::Remove { name } => {
             let client = context.client(BARRIER_DEADLINE).await?;

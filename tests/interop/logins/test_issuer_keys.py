@@ -150,5 +150,5 @@ def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, config
     assert api_server.authorizations == {"Bearer of-the-agent"}
     assert "system:auth-delegator" in broker.log() and "the pod is gone" in broker.log()
     with Issuer() as unlisted:
-        refused = try_login(broker, add_role(issuer=unlisted), unlisted.token(**{"kubernetes.io": {}}))
+        refused = try_login(broker, add_role("--replace", issuer=unlisted), unlisted.token(**{"kubernetes.io": {}}))
     assert refused.status_code == 503 and "no [[login.issuer]] whose `url`" in refused.text

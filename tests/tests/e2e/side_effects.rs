@@ -86,6 +86,8 @@ fn login_roles_without_a_broker_are_named_until_they_have_one() {
     let reports = || ["doctor", "status"].map(|command| sh.run(&format!("symbolon {command} 2>&1 || true")).text());
     sh.ok(add_agent);
     wait_until("the problem", PATIENCE, || reports().iter().all(|text| text.contains("2 login roles have no broker")));
+    sh.run("symbolon login-role assign-broker agent ci misspelt").says("no login role `misspelt`");
+    assert_eq!(shown().matches("none: admits nobody").count(), 2);
     for _ in 0..2 {
         sh.ok(&format!("{} spare", remedy.replace("CLIENT", "agent")));
     }

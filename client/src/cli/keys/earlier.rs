@@ -97,7 +97,7 @@ impl Authority {
         if self.is_known {
             context.out.warn(text);
         } else {
-            context.out.note(&format!("if this is the key of an X.509 CA: {text}"));
+            context.out.note(&format!("if this is an X.509 CA: {text}"));
         }
     }
 }
@@ -122,13 +122,15 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
     let Some((authority, before)) = Authority::of(client, key).await.zip(key.view.current) else { return };
     if let Some(rule) = authority.earlier.rule.filter(|_| authority.earlier.covers(before, now_ms())) {
         warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
-    } else {
-        authority.warn(context, &format!(
+    } else if authority.is_known {
+        context.out.warn(&format!(
             "version {before} of `{}` can no longer sign CRLs, so its certificates cannot be revoked, and verifiers that \
              check CRLs will reject them: reissue them. Before the next rotation, run {}",
             key.view.name,
             advice(key)
         ));
+    } else {
+        authority.warn(context, &format!("version {before} can no longer sign CRLs, so reissue its certificates"));
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) enum Command {
     Remove(Named),
     /// Create or remove the secret id with which a subject logs in to an approle role
     SecretId(SecretId),
-    /// Make a client a broker of login roles, which otherwise stay as they are
+    /// Add a client to the brokers of login roles, which otherwise stay as they are
     AssignBroker {
         /// Name of the client; it can act as any subject of these roles
         #[arg(value_parser = parse::name)]
@@ -242,6 +242,14 @@ async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done
         let hint = "run `symbolon cluster upgrade`, or define each role anew with `symbolon login-role add --replace`";
         return usage("assigning a broker needs state version 4", hint);
     }
+    // A misspelt name should leave nothing half done.
+    for role in roles {
+        if let Err(error) = client.login_role(role).await
+            && error.code() == ErrorCode::NotFound
+        {
+            return Err(error.into());
+        }
+    }
     let proposed = approvers::own_waiting(&client).await;
     let mut waiting = Vec::new();
     for role in roles {
@@ -253,7 +261,7 @@ async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done
         match client.assign_broker(role, broker).await {
             Err(error) if let Some(proposal) = error.proposal() => waiting.push(proposal),
             Err(error) if error.code() != ErrorCode::AlreadyExists => return Err(error.into()),
-            Ok(_) | Err(_) => context.out.note(&format!("login role {role} has the broker {broker}")),
+            Ok(_) | Err(_) => context.out.note(&format!("{broker} is among the brokers of login role {role}")),
         }
     }
     if !waiting.is_empty() {
@@ -263,7 +271,7 @@ async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done
         let login_roles = roles.iter().map(Name::to_string).collect();
         return context.out.json(&json::BrokerAssigned { client: broker.to_string(), login_roles });
     }
-    context.out.line(&format!("client {broker} is a broker of {}", joined(roles)))
+    context.out.line(&format!("client {broker} is a broker of {}, beside any others", joined(roles)))
 }
 
 /// Names the role as what is too large, where it is that and not a quota.
@@ -342,6 +350,10 @@ fn joined<T: ToString>(items: &[T]) -> String {
     items.iter().map(T::to_string).collect::<Vec<_>>().join(", ")
 }
 
+fn brokers(names: &[String]) -> String {
+    if names.is_empty() { "none: admits nobody".to_owned() } else { joined(names) }
+}
+
 async fn list(context: &Context) -> Done {
     let records = context.client(DEADLINE).await?.login_roles().await?;
     let login_roles: Vec<_> = records.iter().map(json::LoginRole::new).collect();
@@ -353,7 +365,7 @@ async fn list(context: &Context) -> Done {
             role.name,
             role.method.to_owned(),
             role.tenant.unwrap_or_default(),
-            joined(&role.brokers),
+            brokers(&role.brokers),
             joined(&role.grants),
         ]
     };
@@ -377,7 +389,7 @@ async fn show(context: &Context, name: &Name) -> Done {
             ("claims", joined(&claims)),
             ("subject", role.subject_claim.unwrap_or_default()),
             ("secret ids", joined(&role.secret_ids)),
-            ("brokers", joined(&role.brokers)),
+            ("brokers", brokers(&role.brokers)),
             ("roles", joined(&role.grants)),
             ("groups", joined(&role.groups)),
             ("tenant", role.tenant.unwrap_or_default()),

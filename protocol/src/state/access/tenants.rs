@@ -92,7 +92,7 @@ fn right_beyond(tables: &impl Tables, client: &ClientRecord, tenant: &Tenant) ->
         return Ok(Some(format!("the role `{role}` on {pattern:?}")));
     }
     if let Some(policy) = widening::permitting_policy(tables, &rights)? {
-        return Ok(Some(format!("whatever policy `{policy}`, whose `principal` includes it, may permit")));
+        return Ok(Some(format!("the permissions of policy `{policy}`")));
     }
     let mut roles = login_roles::all(tables)?.into_iter().map(|record| record.role);
     let brokered = roles.find(|role| role.brokers.contains(&client.name) && role.tenant.as_ref() != Some(tenant));

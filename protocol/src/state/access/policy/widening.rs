@@ -95,7 +95,10 @@ impl fmt::Display for Gain {
             Self::MoreLogins => write!(f, "it may accept logins that it refused"),
             Self::LongerSessions => write!(f, "its sessions last longer"),
             Self::ApprovesSubject(subject) => write!(f, "it can approve the requests of the subject {subject:?}"),
-            Self::ApprovesRole(role) => write!(f, "it can approve the requests of login role `{role}`"),
+            Self::ApprovesRole(role) => write!(
+                f,
+                "as it no longer brokers login role `{role}`, its groups may let it approve that role's requests"
+            ),
         }
     }
 }
