@@ -47,7 +47,9 @@ pub(in crate::cli) fn doubt(value: &str) -> Option<String> {
     if value.contains('*') {
         return Some(format!("`{value}` is matched exactly: * is no wildcard here"));
     }
-    let is_list = value.contains(',') && (!is_distinguished_name(value) || value.matches('@').count() > 1);
+    let unescaped = value.replace(r"\,", "");
+    let has_only_attributes = unescaped.split(',').all(|part| part.contains('='));
+    let is_list = unescaped.contains(',') && (!has_only_attributes || value.matches('@').count() > 1);
     is_list.then(|| format!("`{value}` is one value, comma included"))
 }
 
@@ -62,10 +64,14 @@ mod tests {
         {
             assert_eq!(subject(good).as_deref(), Ok(good));
         }
-        for name in [r"CN=Doe\, Jane,OU=Ops", "CN=a,O=Acme,Inc"] {
-            assert_eq!((subject(name).as_deref(), doubt(name)), (Ok(name), None));
+        for (name, is_doubtful) in [
+            (r"CN=Doe\, Jane,OU=Ops", false),
+            ("CN=a,O=Acme,Inc", true),
+            ("CN=Alice,alice@example.com", true),
+            ("uid=a@x,uid=b@y", true),
+        ] {
+            assert_eq!((subject(name).as_deref(), doubt(name).is_some()), (Ok(name), is_doubtful));
         }
-        assert!(doubt("uid=a@x,uid=b@y").is_some());
         for several in
             ["a@example.com,a@corp.example", "a@example.com, a@corp.example", "a@x;a@y", "a@x a@y", "a,b", "a,"]
         {

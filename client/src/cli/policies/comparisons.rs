@@ -39,7 +39,7 @@ pub(super) fn impossible(text: &str) -> Vec<Impossible> {
     let statements: PolicySet = text.parse().unwrap_or_default();
     for statement in statements.policies().filter_map(|statement| statement.to_json().ok()) {
         let mut search =
-            Search { is_about_secrets: is_about_secrets(&statement), is_alternative: false, found: &mut found };
+            Search { is_about_secrets: is_about_secrets(&statement), alternatives: Vec::new(), found: &mut found };
         let effect = if text_at(&statement, "/effect") == Some("forbid") { Effect::Restricts } else { Effect::Allows };
         for condition in statement.get("conditions").and_then(Value::as_array).into_iter().flatten() {
             let effect = if text_at(condition, "/kind") == Some("unless") { effect.negated() } else { effect };
@@ -81,8 +81,8 @@ impl Effect {
 /// Walks one statement in Cedar's JSON format, where an expression is `{OPERATOR: OPERANDS}`.
 struct Search<'a> {
     is_about_secrets: bool,
-    /// Whether the expression at hand is within `||` or a set.
-    is_alternative: bool,
+    /// The numbers in the `||` or the set around the expression at hand.
+    alternatives: Vec<i64>,
     found: &'a mut Vec<Impossible>,
 }
 
@@ -95,7 +95,7 @@ impl Search<'_> {
         match operator.as_str() {
             "!" => return self.expression(operand("arg"), effect.negated()),
             "&&" => return [left, right].into_iter().for_each(|side| self.expression(side, effect)),
-            "||" => return self.alternatives([left, right], |search, side| search.expression(side, effect)),
+            "||" => return self.either(&[left, right], |search, side| search.expression(side, effect)),
             "if-then-else" => {
                 self.expression(operand("if"), Effect::Either);
                 return ["then", "else"].into_iter().for_each(|branch| self.expression(operand(branch), effect));
@@ -104,7 +104,7 @@ impl Search<'_> {
             "==" | "<" | "<=" | ">" | ">=" => self.comparison(left, operator, right, effect),
             "contains" => {
                 let members = left.get("Set").and_then(Value::as_array).into_iter().flatten();
-                self.alternatives(members, |search, member| search.comparison(right, "==", member, effect));
+                self.either(&Vec::from_iter(members), |search, member| search.comparison(right, "==", member, effect));
             }
             "like" => self.like(left, operand("pattern"), effect),
             _ => {}
@@ -112,10 +112,22 @@ impl Search<'_> {
         [left, right].into_iter().for_each(|side| self.expression(side, Effect::Either));
     }
 
-    fn alternatives<'v>(&mut self, each: impl IntoIterator<Item = &'v Value>, visit: impl Fn(&mut Self, &Value)) {
-        let outer = std::mem::replace(&mut self.is_alternative, true);
-        each.into_iter().for_each(|alternative| visit(self, alternative));
-        self.is_alternative = outer;
+    fn either(&mut self, alternatives: &[&Value], visit: impl Fn(&mut Self, &Value)) {
+        let outer = self.alternatives.len();
+        self.alternatives.extend(alternatives.iter().copied().flat_map(numbers));
+        for alternative in alternatives {
+            visit(self, alternative);
+        }
+        self.alternatives.truncate(outer);
+    }
+
+    /// Whether a comparison only repeats another in a second convention: Sunday as 0 beside 7, or midnight as 2400.
+    fn is_spare(&self, attribute: &str, literal: &Value) -> bool {
+        match (attribute, literal.as_i64()) {
+            ("context.weekday", Some(0)) => self.alternatives.contains(&7),
+            ("context.clock", Some(2359 | 2400)) => self.alternatives.iter().any(|other| (0..2359).contains(other)),
+            _ => false,
+        }
     }
 
     fn comparison(&mut self, left: &Value, operator: &str, right: &Value, effect: Effect) {
@@ -127,9 +139,7 @@ impl Search<'_> {
             {
                 let has_wildcard = literal.as_str().is_some_and(|text| text.contains('*'));
                 let why = if has_wildcard { WILDCARD.to_owned() } else { values.describe() };
-                // People cover both conventions, as with the weekdays `[0, 6, 7]`. A misspelt name has no such excuse.
-                let may_be_spare = self.is_alternative && matches!(values, Values::Range(..));
-                let effect = if may_be_spare { Effect::Allows } else { effect };
+                let effect = if self.is_spare(&attribute, literal) { Effect::Allows } else { effect };
                 self.report(&format!("{attribute} {operator} {literal}"), &why, effect);
             }
         }
@@ -180,6 +190,13 @@ impl Search<'_> {
             _ => return None,
         };
         Some((name, values))
+    }
+}
+
+fn numbers(expression: &Value) -> Vec<i64> {
+    match expression {
+        Value::Object(fields) => fields.values().flat_map(numbers).collect(),
+        other => other.as_i64().into_iter().collect(),
     }
 }
 
@@ -294,6 +311,9 @@ mod tests {
             ("forbid", r#"when { resource.origin != "x" }"#, false),
             ("forbid", "when { context.clock < 600 || context.clock >= 2400 }", false),
             ("forbid", "when { [0, 6, 7].contains(context.weekday) }", false),
+            ("forbid", "when { [0, 6].contains(context.weekday) }", true),
+            ("forbid", "when { context.weekday == 6 || context.weekday == 0 }", true),
+            ("forbid", "when { context.clock < 600 || context.clock > 180000 }", true),
             ("forbid", "when { (true || false) && context.weekday == 0 }", true),
             ("forbid", r#"unless { !(resource.origin == "x") }"#, true),
             ("permit", r#"when { resource.origin == "x" }"#, false),

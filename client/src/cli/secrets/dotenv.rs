@@ -79,7 +79,7 @@ fn assignment(text: &str) -> Parsed<'_, (&str, Zeroizing<String>)> {
     let mut start = after.trim_start_matches(BLANKS).chars();
     let (value, rest) = match start.next() {
         Some(quote @ ('\'' | '"')) => quoted(start.as_str(), quote)?,
-        _ => unquoted(after, exported.is_some())?,
+        _ => unquoted(name, after, exported.is_some())?,
     };
     Ok(((name, value), rest))
 }
@@ -127,7 +127,7 @@ fn without_comment(line: &str) -> &str {
     starts.find(|before| before.ends_with(BLANKS)).unwrap_or(line)
 }
 
-fn unquoted(text: &str, is_exported: bool) -> Parsed<'_, Zeroizing<String>> {
+fn unquoted<'a>(name: &str, text: &'a str, is_exported: bool) -> Parsed<'a, Zeroizing<String>> {
     let (line, next_line) = split_line(text);
     let value = without_comment(line).trim_matches(BLANKS);
     if value.split('$').skip(1).any(starts_expansion) || value.contains("$$") {
@@ -144,7 +144,9 @@ fn unquoted(text: &str, is_exported: bool) -> Parsed<'_, Zeroizing<String>> {
     let mut words = value.split(BLANKS);
     let is_pairs = words.next().is_some_and(|first| first.trim_end_matches('=').contains('=')) && !is_exported;
     // Nor is `level` in `OPTS=--opt level=3` a variable.
-    let is_variable = |name: &str| is_name(name) && (is_exported || !name.contains(char::is_lowercase));
+    let is_variable = |other: &str| {
+        is_name(other) && (is_exported || name.contains(char::is_lowercase) || !other.contains(char::is_lowercase))
+    };
     if !is_pairs && words.any(|word| word.split_once('=').is_some_and(|(name, _)| is_variable(name))) {
         return Err("seems to set several variables: give each its own line, or put the value in quotes");
     }
@@ -262,6 +264,7 @@ mod tests {
             ("export B=1 D=hunter2", "several variables"),
             ("export B=a=1 D=hunter2", "several variables"),
             ("B=1; D=hunter2", "several variables"),
+            ("b=1 d=hunter2", "several variables"),
             ("B=\"encrypted:BDqhunter2\"", "still encrypted"),
             ("B=ENC[AES256_GCM,data:hunter2,type:str]", "still encrypted"),
             ("hunter2==", "base64"),
