@@ -107,6 +107,7 @@ fn not_counted(node: &impl std::fmt::Display) -> Cell {
 
 pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
     let name = &key.view.name;
+    let awaited = client.awaited_approval(key.view.id).await;
     Section::of("Backup", client.backup_status_of(name).await, |heading, mut status| {
         let Some(exposure) = status.exposures.remove(name) else {
             return Section::new(heading).with([text("Not available to this identity.")]);
@@ -116,7 +117,10 @@ pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
         let missing = (!unwritten.is_empty()).then(|| match (exposure.is_excluded, is_included) {
             (true, _) => text("Excluded from backups: it would be lost with the cluster."),
             (_, true) => {
-                let advice = "Run `symbolon backup run`; if it runs, see whether it waits for an approval.";
+                let advice = awaited.map_or_else(
+                    || "Run `symbolon backup run`; if it runs, see whether it waits for an approval.".to_owned(),
+                    |awaited| format!("The backup waits for {awaited}."),
+                );
                 text(format!("Versions without a backup: {unwritten}. {advice}")).toned(Tone::Bad)
             }
             (_, false) => {

@@ -97,7 +97,8 @@ impl Client {
     }
 
     /// The approval that a key's backup waits for. `None` also if this client cannot tell, as below state version 4.
-    async fn awaited_approval(&self, key: KeyId) -> Option<AwaitedApproval> {
+    #[doc(hidden)]
+    pub async fn awaited_approval(&self, key: KeyId) -> Option<AwaitedApproval> {
         let request = self.prepare_for(ServiceCommand::ShowApproval, key, VersionSelector::All).ok()?;
         self.with_deadline(LOOKUP_DEADLINE).query_any("approval of a backup", request).await.ok()?
     }

@@ -263,7 +263,7 @@ def test_after_a_restore_users_without_a_lease_expire_or_are_revoked(postgres, n
         shop.vault.write_data(f"db/rotate-root/{name}")
         expired, valid, foreign = shop.lease(), shop.lease(), f"v-{name}-{'0' * 32}"
         world.back_up()
-        world.lose_every_node()
+        assert "sys/leases/revoke-prefix/db include_unknown=true" in world.lose_every_node()
         world.agent.stop()
         shop.sql(f"""CREATE ROLE "{foreign}" VALID UNTIL '2001-01-01';
                      ALTER ROLE "{expired["username"]}" VALID UNTIL '2001-01-01'""")

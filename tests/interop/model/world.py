@@ -146,7 +146,7 @@ class World(ExitStack):
         return is_current and all(key["written"] for key in status["keys"])
 
     def lose_every_node(self):
-        """Restores the newest backup into a new cluster."""
+        """Restores the newest backup into a new cluster. Returns the warnings of its confirmation."""
         self.cluster.kill(*Cluster.NODES)
         self.close()
         self._found()
@@ -157,9 +157,10 @@ class World(ExitStack):
         for name, handover in zip(CUSTODIANS, handovers, strict=True):
             self.cli("restore", "deal", self._backup, "--key", self.path(name, "key"), *terms, "--out", handover)
         self.cli("restore", "apply", *handovers)
-        self.cli("restore", "confirm", "--all")
+        confirmed = run(BIN / "symbolon", "restore", "confirm", "--all", env=self.cluster.env())
         wait_for("the refresh after the restore", self._is_idle)
         self._serve()
+        return confirmed.stderr
 
     def _is_idle(self):
         """Release 0.2.0 refuses to rotate a key during its refresh."""

@@ -170,6 +170,12 @@ fn a_staged_master_key_names_the_approval_that_its_backup_needs() {
     let listed = sh.ok("symbolon approval list -o json").json();
     assert_eq!((&listed["proposals"][0]["digest"], &listed["proposals"][0]["key"]), (&json!(proposal), &json!("root")));
 
+    let _console = sh.spawn(
+        "symbolon-agent --init console; exec symbolon-agent --console 127.0.0.1:0 --token-file console/token 2>console.log",
+    );
+    let page = r#"curl --silent --noproxy '*' --oauth2-bearer "$(<console/token)" "$(grep -o 'http://[0-9.:]*' console.log)/key?name=root""#;
+    wait_until("the console", PATIENCE, || sh.run(page).text().contains(&format!("waits for proposal {proposal}")));
+
     let approve = format!("approval approve {proposal}");
     wait_until("doctor", PATIENCE, || sh.run("symbolon doctor 2>&1 || true").text().contains(&approve));
     sh.ok(&format!(

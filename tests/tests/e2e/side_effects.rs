@@ -1,5 +1,6 @@
 //! A change of access says what else it does: whose access it widens, which roles it disables, and what a tenant takes over.
 
+use symbolon_client::mounts::{Engine, Mount};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 
 const WIDENS: &str = "this widens the access of";
@@ -48,13 +49,16 @@ fn a_removal_names_those_whose_access_it_widens() {
     }
 }
 
-#[test]
-fn a_tenant_says_what_it_takes_over_and_keeps_its_clients_confined() {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_says_what_it_takes_over_and_keeps_its_clients_confined() {
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("for key in secrets payments/cards payments2/cards; do symbolon key create $key --purpose encrypt; done
            for path in payments/stripe @payments/prod/db other/db; do echo value | symbolon secret put $path; done");
+    let mount = Mount::new("payments/ssh".parse().unwrap(), Engine::Ssh);
+    cluster.cli().library().await.put_mount(mount, None).await.unwrap();
     sh.ok("symbolon tenant add payments")
+        .says("takes over these mounts, which its clients can be given: payments/ssh\n")
         .says("takes over these keys, which its clients can be given: payments/cards\n")
         .says("takes over these secrets, which its clients can be given: payments/stripe, @payments/prod/db\n");
     silent(&sh, "symbolon tenant add acme");

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use rand_core::OsRng;
 use symbolon_client::backup::folder::Folder;
 use symbolon_client::backup::{Confirmation, Evidence, HandoverFile};
+use symbolon_client::mounts::Engine;
 use symbolon_client::{Client, Error, Name, load_genesis};
 use symbolon_files::input::read_text;
 use symbolon_files::secret::SecretFile;
@@ -210,7 +211,8 @@ async fn begin(context: &Context, args: Begin) -> Done {
 fn deal(context: &Context, args: &Deal) -> Done {
     let key_path = args.key.existing()?;
     let out = context.outputs().reading([&args.backup, key_path, &args.invitation]).claim(&args.out)?;
-    let (key, invitation) = (custodian_key(key_path)?, load::<Invitation>(&args.invitation)?);
+    let key = custodian_key(key_path)?;
+    let invitation = load::<Invitation>(&args.invitation)?;
     if is_folder(&args.backup, args.as_of.is_some() || !args.without.is_empty())? {
         let mut files = Vec::new();
         let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;
@@ -376,6 +378,18 @@ fn selection(args: &Confirm, view: &RestoreView) -> Done<Confirmation> {
     Ok(confirmation)
 }
 
+/// No backup has the leases of database users.
+async fn warn_of_lost_leases(context: &Context, client: &Client) {
+    let mounts = client.mounts("").await.map(|page| page.mounts).unwrap_or_default();
+    for mount in mounts.iter().filter(|mount| mount.engine == Engine::Database) {
+        context.out.warn(&format!(
+            "the leases of mount `{0}` are not restored, and their users can log in until they expire. Unless this is a drill, drop \
+             them: `vault write sys/leases/revoke-prefix/{0} include_unknown=true`",
+            mount.path
+        ));
+    }
+}
+
 async fn confirm(context: &Context, args: Confirm) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let view = client.restore_status().await?;
@@ -398,6 +412,7 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
         }
         _ => error,
     })?;
+    warn_of_lost_leases(context, &client).await;
     let names = |confirmed: bool| {
         let keys =
             view.keys.iter().filter(|key| key.awaits_confirmation && confirmation.keys.contains(&key.id) == confirmed);

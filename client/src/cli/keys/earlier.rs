@@ -130,7 +130,11 @@ pub(crate) async fn warn_of_rotated_authority(context: &Context, client: &Client
             advice(key)
         ));
     } else {
-        authority.warn(context, &format!("version {before} can no longer sign CRLs, so reissue its certificates"));
+        let rule = "`key policy --earlier-versions-sign`";
+        authority.warn(
+            context,
+            &format!("version {before} can no longer sign CRLs; reissue its certificates, and see {rule}"),
+        );
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) const BROKER: u16 = 120;
 const ALICE: u16 = 121;
 pub(super) const SESSION: u16 = 130;
 const CHILD: u16 = 131;
-const OTHER: u16 = 132;
+pub(super) const OTHER: u16 = 132;
 
 pub(super) fn role() -> LoginRole {
     let mut rule = TokenRule::new("https://issuer.test".to_owned(), "symbolon".to_owned());

@@ -1,6 +1,6 @@
 //! Whatever is removed or replaced, nobody gains a right without being named.
 
-use super::sessions::role;
+use super::sessions::{BROKER, OTHER, SESSION, role};
 use super::*;
 use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginMethod, LoginRole, Role, TenantCommand};
 use crate::model::payload::Pattern;
@@ -9,7 +9,7 @@ use crate::state::access::data_grants::DataGrants;
 use crate::state::access::policy::widening::{AccessRules, ClientAccess, Gain, Grantee};
 use crate::state::access::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject};
 use crate::state::records::ClientRecord;
-use crate::state::{login_roles, policies, principals, view};
+use crate::state::{login_roles, policies, principals, sessions, view};
 
 const SEEDS: u64 = 16;
 const STEPS: usize = 40;
@@ -243,6 +243,50 @@ fn whoever_gains_a_right_by_a_removal_or_replacement_is_named() {
     let expected = ["put login role", "put policy", "remove from group", "remove policy", "remove roles"];
     assert_eq!(widening_commands, expected.into(), "each of these has widened something");
     assert!(silent_commands > 50, "only {silent_commands} commands named nobody");
+}
+
+#[test]
+fn whoever_can_newly_approve_the_requests_of_a_subject_is_named() {
+    const SUBJECTS: [(&str, u16); 2] = [("job", SESSION), ("other", OTHER)];
+    let mut dice = Dice(ChaCha20Rng::seed_from_u64(1));
+    let mut cluster = Cluster::new(3);
+    cluster.add_broker();
+    cluster.ask(LoginCommand::PutRole { role: role(), replace: false }).unwrap();
+    let approvers = Vec::from_iter(CLIENTS.into_iter().zip(160..));
+    approvers.iter().for_each(|(client, number)| cluster.add_approver(client, *number));
+    let requesters = SUBJECTS.map(|(subject, session)| {
+        cluster.log_in(BROKER, subject, session).unwrap();
+        sessions::requester(&cluster.world.tables, &identity(session).public(), cluster.time_ms)
+            .unwrap()
+            .unwrap()
+            .client
+            .key
+    });
+    // Nobody approves a request that counts as their own.
+    let may_approve = |cluster: &Cluster| {
+        let pairs = approvers.iter().flat_map(|approver| requesters.map(|requester| (approver, requester)));
+        BTreeSet::from_iter(pairs.filter(|((_, number), requester)| {
+            !principals::acts_for(&cluster.world.tables, requester, &identity(*number).public()).unwrap()
+        }))
+    };
+    let mut widening_commands = BTreeSet::new();
+    for _ in 0..4 * STEPS {
+        let command = Command::from(if dice.below(2) == 0 {
+            let subjects = SUBJECTS.into_iter().filter(|_| dice.below(2) == 0).map(|(subject, _)| subject.to_owned());
+            LoginCommand::SetSubjects { subjects: subjects.collect(), client: name(dice.pick(&CLIENTS)) }
+        } else {
+            let brokers = CLIENTS.into_iter().filter(|_| dice.below(3) == 0).chain(["broker"]).map(name).collect();
+            LoginCommand::PutRole { role: LoginRole { brokers, ..role() }, replace: true }
+        });
+        let named = BTreeSet::from_iter(cluster.access_rules().widened_by(&command).unwrap().into_values().flatten());
+        let before = may_approve(&cluster);
+        cluster.ask(command.clone()).unwrap();
+        for ((client, _), _) in may_approve(&cluster).difference(&before) {
+            assert!(named.contains(&Grantee::Client(name(client))), "{command:?} lets {client} approve");
+            widening_commands.insert(command.name());
+        }
+    }
+    assert_eq!(widening_commands.len(), 2, "{widening_commands:?}");
 }
 
 #[test]
