@@ -39,7 +39,7 @@ pub(super) fn impossible(text: &str) -> Vec<Impossible> {
     let statements: PolicySet = text.parse().unwrap_or_default();
     for statement in statements.policies().filter_map(|statement| statement.to_json().ok()) {
         let mut search =
-            Search { is_about_secrets: is_about_secrets(&statement), alternatives: Vec::new(), found: &mut found };
+            Search { is_about_secrets: is_about_secrets(&statement), choices: Vec::new(), found: &mut found };
         let effect = if text_at(&statement, "/effect") == Some("forbid") { Effect::Restricts } else { Effect::Allows };
         for condition in statement.get("conditions").and_then(Value::as_array).into_iter().flatten() {
             let effect = if text_at(condition, "/kind") == Some("unless") { effect.negated() } else { effect };
@@ -81,8 +81,8 @@ impl Effect {
 /// Walks one statement in Cedar's JSON format, where an expression is `{OPERATOR: OPERANDS}`.
 struct Search<'a> {
     is_about_secrets: bool,
-    /// The numbers in the `||` or the set around the expression at hand.
-    alternatives: Vec<i64>,
+    /// Each `||` or `contains` around the expression at hand.
+    choices: Vec<Value>,
     found: &'a mut Vec<Impossible>,
 }
 
@@ -95,37 +95,61 @@ impl Search<'_> {
         match operator.as_str() {
             "!" => return self.expression(operand("arg"), effect.negated()),
             "&&" => return [left, right].into_iter().for_each(|side| self.expression(side, effect)),
-            "||" => return self.either(&[left, right], |search, side| search.expression(side, effect)),
+            "||" => {
+                return self.within(expression, |search| {
+                    search.expression(left, effect);
+                    search.expression(right, effect);
+                });
+            }
             "if-then-else" => {
                 self.expression(operand("if"), Effect::Either);
                 return ["then", "else"].into_iter().for_each(|branch| self.expression(operand(branch), effect));
             }
             "!=" => self.comparison(left, "==", right, effect.negated()),
             "==" | "<" | "<=" | ">" | ">=" => self.comparison(left, operator, right, effect),
-            "contains" => {
-                let members = left.get("Set").and_then(Value::as_array).into_iter().flatten();
-                self.either(&Vec::from_iter(members), |search, member| search.comparison(right, "==", member, effect));
-            }
+            "contains" => self.within(expression, |search| {
+                members(left).for_each(|member| search.comparison(right, "==", member, effect));
+            }),
             "like" => self.like(left, operand("pattern"), effect),
             _ => {}
         }
         [left, right].into_iter().for_each(|side| self.expression(side, Effect::Either));
     }
 
-    fn either(&mut self, alternatives: &[&Value], visit: impl Fn(&mut Self, &Value)) {
-        let outer = self.alternatives.len();
-        self.alternatives.extend(alternatives.iter().copied().flat_map(numbers));
-        for alternative in alternatives {
-            visit(self, alternative);
-        }
-        self.alternatives.truncate(outer);
+    /// Visits the operands of a `||`, or the members of a set.
+    fn within(&mut self, choice: &Value, visit: impl FnOnce(&mut Self)) {
+        self.choices.push(choice.clone());
+        visit(self);
+        self.choices.pop();
     }
 
-    /// Whether a comparison only repeats another in a second convention: Sunday as 0 beside 7, or midnight as 2400.
+    /// Whether an impossible comparison only repeats an alternative in a second convention: Sunday as 0, or midnight as 2400.
     fn is_spare(&self, attribute: &str, literal: &Value) -> bool {
-        match (attribute, literal.as_i64()) {
-            ("context.weekday", Some(0)) => self.alternatives.contains(&7),
-            ("context.clock", Some(2359 | 2400)) => self.alternatives.iter().any(|other| (0..2359).contains(other)),
+        let meant = match (attribute, literal.as_i64()) {
+            ("context.weekday", Some(0 | 1)) => 7,
+            ("context.clock", Some(2359 | 2400)) => 0,
+            _ => return false,
+        };
+        self.choices.iter().any(|choice| self.holds_for(choice, attribute, meant))
+    }
+
+    /// Whether an expression certainly holds when an attribute has this value.
+    fn holds_for(&self, expression: &Value, attribute: &str, value: i64) -> bool {
+        let Some((operator, operands)) = expression.as_object().and_then(|node| node.iter().next()) else {
+            return false;
+        };
+        let [left, right] = ["left", "right"].map(|name| operands.get(name).unwrap_or(&Value::Null));
+        let holds = |side: &Value, operator: &str, other: &Value| {
+            let literal = other.get("Value").filter(|literal| literal.is_i64());
+            self.attribute(side).is_some_and(|(name, _)| name == attribute)
+                && literal.is_some_and(|literal| Values::Range(value..=value, "").can_hold(operator, literal))
+        };
+        match operator.as_str() {
+            "||" => [left, right].into_iter().any(|side| self.holds_for(side, attribute, value)),
+            "contains" => members(left).any(|member| holds(right, "==", member)),
+            "==" | "<" | "<=" | ">" | ">=" => {
+                holds(left, operator, right) || holds(right, &String::from_iter(operator.chars().map(mirror)), left)
+            }
             _ => false,
         }
     }
@@ -193,11 +217,8 @@ impl Search<'_> {
     }
 }
 
-fn numbers(expression: &Value) -> Vec<i64> {
-    match expression {
-        Value::Object(fields) => fields.values().flat_map(numbers).collect(),
-        other => other.as_i64().into_iter().collect(),
-    }
+fn members(set: &Value) -> impl Iterator<Item = &Value> {
+    set.get("Set").and_then(Value::as_array).into_iter().flatten()
 }
 
 const fn mirror(sign: char) -> char {
@@ -311,6 +332,12 @@ mod tests {
             ("forbid", r#"when { resource.origin != "x" }"#, false),
             ("forbid", "when { context.clock < 600 || context.clock >= 2400 }", false),
             ("forbid", "when { [0, 6, 7].contains(context.weekday) }", false),
+            ("forbid", "when { context.weekday == 0 || context.weekday >= 6 }", false),
+            ("forbid", "when { context.weekday < 1 || 5 < context.weekday }", false),
+            ("forbid", "when { [1200, 2400].contains(context.clock) }", true),
+            ("forbid", "when { context.weekday == 0 || context.weekday < 7 }", true),
+            ("forbid", "when { context.weekday == 0 || context.messages == 7 }", true),
+            ("forbid", "when { context.clock >= 2400 || context.weekday == 6 }", true),
             ("forbid", "when { [0, 6].contains(context.weekday) }", true),
             ("forbid", "when { context.weekday == 6 || context.weekday == 0 }", true),
             ("forbid", "when { context.clock < 600 || context.clock > 180000 }", true),

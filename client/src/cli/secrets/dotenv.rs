@@ -144,9 +144,9 @@ fn unquoted<'a>(name: &str, text: &'a str, is_exported: bool) -> Parsed<'a, Zero
     let mut words = value.split(BLANKS);
     let is_pairs = words.next().is_some_and(|first| first.trim_end_matches('=').contains('=')) && !is_exported;
     // Nor is `level` in `OPTS=--opt level=3` a variable.
-    let is_variable = |other: &str| {
-        is_name(other) && (is_exported || name.contains(char::is_lowercase) || !other.contains(char::is_lowercase))
-    };
+    let expects_lower_case = name.contains(char::is_lowercase) && !value.starts_with('-');
+    let is_variable =
+        |other: &str| is_name(other) && (is_exported || expects_lower_case || !other.contains(char::is_lowercase));
     if !is_pairs && words.any(|word| word.split_once('=').is_some_and(|(name, _)| is_variable(name))) {
         return Err("seems to set several variables: give each its own line, or put the value in quotes");
     }
@@ -233,6 +233,7 @@ mod tests {
         let text =
             format!("USER=root\nPASSWORD=\nFOO=\nSMTP_PASSWORD_2=\napiKeys=\nTOKEN={}\nAPI_KEY=", "a".repeat(64));
         assert_eq!(parse(&text).unwrap().len(), 7);
+        assert_eq!(parse("javaOpts=-Xmx1g mode=fast").unwrap().len(), 1);
         assert_eq!(parse(&format!("TOKEN={}\nDSN=", "5f".repeat(16))).unwrap().len(), 2);
         assert!(parse("KEY=\nabcdEFGHijklMNOPqrstUVW1xyz= # session").is_err());
     }
