@@ -30,9 +30,6 @@ mod format;
 mod holder;
 #[doc(hidden)]
 pub mod internal;
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod layers;
 mod model;
 mod schemes;
 mod sharing;

@@ -1,0 +1,4 @@
+//! Checks of the workspace's source text.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod layers;
