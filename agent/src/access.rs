@@ -29,7 +29,8 @@ impl Access {
             aws_credentials: args.aws_credentials.clone(),
             ..ClientSettings::default()
         };
-        let (mut credentials, settings) = (Credentials::default(), Arc::clone(&identities.settings));
+        let mut credentials = Credentials::default();
+        let settings = Arc::clone(&identities.settings);
         for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
             credentials.add(client, &identities.of(client).await?)?;
             let identity = match client.identity.clone() {

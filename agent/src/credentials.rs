@@ -63,8 +63,8 @@ impl Credentials {
 
     fn add_tokens(&mut self, path: &Path, text: &str, backend: &Arc<Backend>) -> Result<(), String> {
         // A public key has the form of a token from `--init`, so only its file's name or its value can give it away.
-        let (is_public, public_key) =
-            (path.extension() == Some("pub".as_ref()), backend.client().identity().to_string());
+        let is_public = path.extension() == Some("pub".as_ref());
+        let public_key = backend.client().identity().to_string();
         for Token { line: number, text: token, resembles } in tokens::parse(text)? {
             if is_public || token == public_key {
                 return Err(format!("line {number} is not a token: it looks like a public key"));

@@ -200,7 +200,8 @@ pub(crate) fn seconds(value: &Value) -> Option<u64> {
     if let Some(number) = integer(value) {
         return number.try_into().ok();
     }
-    let (mut rest, mut sum) = (value.as_str()?, Duration::ZERO);
+    let mut rest = value.as_str()?;
+    let mut sum = Duration::ZERO;
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let (tail, unit) = UNITS.into_iter().find_map(|(suffix, unit)| Some((tail.strip_prefix(suffix)?, unit)))?;

@@ -55,7 +55,8 @@ pub(crate) fn write(directory: &Path, hosts: &[String]) -> Result<(), Error> {
         Ok(())
     };
     create("token", PRIVATE, format!("{}\n", hex::encode(random(32))))?;
-    let (id, secret) = (hex::encode_upper(random(10)), hex::encode(random(20)));
+    let id = hex::encode_upper(random(10));
+    let secret = hex::encode(random(20));
     create(
         "aws-credentials",
         PRIVATE,

@@ -82,7 +82,8 @@ impl Proxy {
             Err(error) => tracing::warn!("cannot check the certificate yet: {}", escape::line(error.message())),
             Ok(()) => {}
         }
-        let (credential, signing) = (watch::Sender::new(credential), Semaphore::new(MAX_HANDSHAKES / 2));
+        let credential = watch::Sender::new(credential);
+        let signing = Semaphore::new(MAX_HANDSHAKES / 2);
         Ok(Arc::new(Self { source, credential, upstream, handshake_timeout: TIMEOUT + client.deadline(), signing }))
     }
 
@@ -111,8 +112,8 @@ impl Proxy {
             connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
         upstream.set_nodelay(true)?;
 
-        let ((from_client, mut to_client), (from_upstream, mut to_upstream)) =
-            (tokio::io::split(client), upstream.split());
+        let (from_client, mut to_client) = tokio::io::split(client);
+        let (from_upstream, mut to_upstream) = upstream.split();
         let is_half_closed = AtomicBool::new(false);
         // The response may still come when the request has failed. A failed response ends without `close_notify`.
         let requests = async {

@@ -63,7 +63,8 @@ impl Leaf {
     /// Renews whenever half of the lifetime has passed, until it is dropped. It polls, since timers stand still while the
     /// machine is suspended.
     pub(crate) fn keep_renewed(self: &Arc<Self>) {
-        let (mut renewed, pause) = (self.current().map(|_| SystemTime::now()), RETRY.min(self.lifetime / 8));
+        let mut renewed = self.current().map(|_| SystemTime::now());
+        let pause = RETRY.min(self.lifetime / 8);
         let leaf = Arc::downgrade(self);
         tokio::spawn(async move {
             loop {

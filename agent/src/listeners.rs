@@ -24,13 +24,15 @@ type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listeners, Reloader), Error> {
     let mut identities = Identities::new(&args, &connection)?;
     let access = watch::Sender::new(Arc::new(Access::load(&args, &mut identities).await?));
-    let (mut listeners, mut proxy) = (bind_http(&args, &access).await?, None);
+    let mut listeners = bind_http(&args, &access).await?;
+    let mut proxy = None;
     if let Some(path) = &args.kubernetes {
         let key = only_key(&args, "--kubernetes")?;
         let plugin = kubernetes::Plugin::new(identities.own().await?, key.clone());
         listeners.push(plugin.serve(socket(path, Users::Owner)?).boxed_local());
     } else if let (Some(address), Some(upstream), Some(certificate)) = (&args.tls, &args.upstream, &args.cert) {
-        let (key, address) = (only_key(&args, "--tls")?, socket::resolve("tls", address).await?);
+        let key = only_key(&args, "--tls")?;
+        let address = socket::resolve("tls", address).await?;
         if socket::resolve("upstream", upstream).await.is_ok_and(|upstream| upstream == address) {
             return Err(misconfigured("--upstream is the address of --tls", "give the address of the application"));
         }
@@ -50,12 +52,14 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
 }
 
 fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
-    let (mut listeners, keys) = (Vec::new(), || SigningKeys::new(client, args.keys.clone()));
+    let mut listeners = Vec::new();
+    let keys = || SigningKeys::new(client, args.keys.clone());
     let log = |variable: &str, socket: &Socket| {
         tracing::info!("listening: export {variable}={}", escape::line(&escape::shell(socket.path())));
     };
     if let Some(path) = &args.ssh {
-        let (keys, socket) = (Arc::new(ssh::Keys(keys())), socket(path, Users::Owner)?);
+        let keys = Arc::new(ssh::Keys(keys()));
+        let socket = socket(path, Users::Owner)?;
         let serve = async move {
             log("SSH_AUTH_SOCK", &socket);
             tokio::join!(keys.announce(), socket.serve(|stream| ssh::session(stream, Arc::clone(&keys))));
@@ -64,7 +68,8 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
     }
     if let Some(path) = &args.pkcs11 {
         let users = if args.pkcs11_group { Users::Group } else { Users::Owner };
-        let (tokens, socket) = (pkcs11::Tokens::new(keys(), args.cert.clone())?, socket(path, users)?);
+        let tokens = pkcs11::Tokens::new(keys(), args.cert.clone())?;
+        let socket = socket(path, users)?;
         let serve = async move {
             log("SYMBOLON_PKCS11_SOCKET", &socket);
             tokio::join!(tokens.announce(), socket.serve(|stream| Arc::clone(&tokens).answer(stream)));
@@ -75,7 +80,8 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
 }
 
 async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<Listeners, Error> {
-    let (initial, mut listeners) = (Arc::clone(&access.borrow()), Vec::new());
+    let initial = Arc::clone(&access.borrow());
+    let mut listeners = Vec::new();
     let bind = |name, address| Listener::bind(name, address, access.subscribe());
     if let Some(address) = &args.vault {
         initial.credentials.require_token("--vault")?;

@@ -51,7 +51,8 @@ impl SigningKeys {
     }
 
     async fn list_all<T>(&self, describe: Describe<T>) -> Result<Vec<T>, Error> {
-        let (mut offered, mut next) = (Vec::new(), Some(String::new()));
+        let mut offered = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next {
             let page = self.client.list_signing_keys(&after, PAGE).await?;
             offered.extend(page.keys.iter().filter_map(|key| offer(key, describe).ok()));

@@ -48,7 +48,9 @@ impl Backlog {
             let has_grown = self.waiting + self.shed_in_window > self.waiting_at_start + NOISE;
             // A much longer window had a time without calls.
             self.growing = if has_grown && elapsed < 2 * WINDOW { self.growing + elapsed } else { Duration::ZERO };
-            (self.window_start, self.waiting_at_start, self.shed_in_window) = (now, self.waiting, 0);
+            self.window_start = now;
+            self.waiting_at_start = self.waiting;
+            self.shed_in_window = 0;
         }
         self.growing >= patience.max(3 * WINDOW)
     }
@@ -72,7 +74,8 @@ impl Drop for Waiting<'_> {
 
 impl Admission {
     pub(crate) fn new(permits: usize) -> Self {
-        let (window_start, growing) = (Instant::now(), Duration::ZERO);
+        let window_start = Instant::now();
+        let growing = Duration::ZERO;
         let backlog = Backlog { waiting: 0, window_start, waiting_at_start: 0, shed_in_window: 0, growing };
         Self { permits: Semaphore::new(permits), backlog: Mutex::new(backlog) }
     }

@@ -165,7 +165,8 @@ fn open(exchange: &Exchange<'_>, ciphertext: &[u8], options: &HpkeOptions) -> Op
     let shared = expand::<32>(KEM_SUITE, &prk, b"shared_secret", &[*exchange.sender, *exchange.recipient].concat())?;
 
     let suite = &[b"HPKE\x00\x20\x00\x01".as_slice(), &(options.aead as u16).to_be_bytes()].concat();
-    let (psk_id, info) = (extract(suite, &[], b"psk_id_hash", &[]), extract(suite, &[], b"info_hash", &options.info));
+    let psk_id = extract(suite, &[], b"psk_id_hash", &[]);
+    let info = extract(suite, &[], b"info_hash", &options.info);
     let context = &[&[MODE_BASE], psk_id.as_slice(), info.as_slice()].concat();
     let secret = &extract(suite, shared.as_slice(), b"secret", &[]);
     let nonce = *expand::<12>(suite, secret, b"base_nonce", context)?;
@@ -193,7 +194,8 @@ fn extract(suite: &[u8], salt: &[u8], label: &[u8], input: &[u8]) -> Zeroizing<[
 }
 
 fn expand<const N: usize>(suite: &[u8], prk: &[u8; 32], label: &[u8], info: &[u8]) -> Option<Zeroizing<[u8; N]>> {
-    let (length, mut output) = (u16::try_from(N).ok()?.to_be_bytes(), Zeroizing::new([0; N]));
+    let length = u16::try_from(N).ok()?.to_be_bytes();
+    let mut output = Zeroizing::new([0; N]);
     let info = [length.as_slice(), b"HPKE-v1", suite, label, info];
     Hkdf::<Sha256>::from_prk(prk).ok()?.expand_multi_info(&info, output.as_mut_slice()).ok()?;
     Some(output)

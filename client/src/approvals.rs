@@ -198,7 +198,8 @@ impl Client {
     /// the table has for ordered requests.
     pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
         let key = self.look_up(key).await?;
-        let (id, signs) = (Trust::certified_id(&key)?, key.view.policy.content.name());
+        let id = Trust::certified_id(&key)?;
+        let signs = key.view.policy.content.name();
         self.propose_use(signs, Action::AllowSignatures.into(), (id, self.signing_version()), (messages, true)).await
     }
 

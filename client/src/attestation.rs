@@ -100,7 +100,8 @@ pub fn verify(attestation: &Attestation, genesis: &Genesis, challenge: &str) -> 
 fn check_quote(signed: &HolderQuote, core: &CertificateCore, holder: &Member, challenge: &str) -> Result<(), Error> {
     let invalid = |why: &str| failed(format!("the quote of {} is invalid: {why}", holder.name));
     signed.check(core, &holder.key, challenge).map_err(invalid)?;
-    let (quote, algorithm) = (&signed.quote, webpki::aws_lc_rs::ECDSA_P256_SHA256);
+    let quote = &signed.quote;
+    let algorithm = webpki::aws_lc_rs::ECDSA_P256_SHA256;
     webpki::RawPublicKeyEntity::try_from(&SubjectPublicKeyInfoDer::from(quote.key.0.as_slice()))
         .and_then(|key| key.verify_signature(algorithm, &quote.statement.0, &quote.signature.0))
         .map_err(|_| invalid("its attestation key did not sign it"))

@@ -135,13 +135,14 @@ mod tests {
         enforced: Enforced,
         nodes: &[u16],
     ) -> Report {
-        let (entry, writes) =
-            (Entry { time_ms: 0, payload: Payload::Request(request.clone()) }, Digest::from_bytes([0; 32]));
+        let entry = Entry { time_ms: 0, payload: Payload::Request(request.clone()) };
+        let writes = Digest::from_bytes([0; 32]);
         let entry = LogEntry::Normal(&encode(&entry)).digest();
         let second = Leaf { index: 1, entry, outcome: outcome.digest(), writes }.hash();
         let head = node_hash(&first.root, &second);
         let sign = |number: &u16| -> SignedPosition {
-            let (boot, node) = (BootId { counter: 1, random: [1; 16] }, NodeId::new(*number).unwrap());
+            let boot = BootId { counter: 1, random: [1; 16] };
+            let node = NodeId::new(*number).unwrap();
             let position = Position { node, boot, nonce: [0; 16], applied: 1, head, membership: 0 };
             position.sign(&Identity::from_seed(&[u8::try_from(*number).unwrap(); 32]), &trust.cluster())
         };

@@ -72,7 +72,9 @@ impl Client {
 
     /// Sends a call to one node, once. Marks a failure after which a change may take effect.
     pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
-        let (open, responder, mut sent) = (link.begin(), link.responder(), false);
+        let open = link.begin();
+        let responder = link.responder();
+        let mut sent = false;
         let exchange = async {
             link.handshake(&self.trust().cluster()).await?;
             sent = true;
@@ -133,7 +135,8 @@ impl<'a> Failover<'a> {
 
     /// Tries `nodes` first, because the others could only forward the work. Handles that prefer another node spread over them.
     pub(crate) fn preferring(client: &'a Client, nodes: &[NodeId]) -> Self {
-        let (failover, links) = (Self::new(client), client.links());
+        let failover = Self::new(client);
+        let links = client.links();
         if nodes.is_empty() || nodes.len() >= links.len() {
             return failover;
         }

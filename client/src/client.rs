@@ -66,7 +66,8 @@ impl Config {
     /// A configuration with defaults for the rest.
     #[must_use]
     pub fn new(genesis: Genesis, identity: Identity) -> Self {
-        let (endpoints, context) = (Vec::new(), BTreeMap::new());
+        let endpoints = Vec::new();
+        let context = BTreeMap::new();
         let second_factor = None;
         Self { genesis, identity, second_factor, endpoints, deadline: DEADLINE, state: None, context, report: None }
     }
@@ -296,7 +297,8 @@ impl Client {
     }
 
     fn handle(&self, first: usize) -> Self {
-        let (shared, preferred) = (Arc::clone(&self.shared), Arc::new(AtomicUsize::new(first)));
+        let shared = Arc::clone(&self.shared);
+        let preferred = Arc::new(AtomicUsize::new(first));
         Self {
             shared,
             preferred,
@@ -363,7 +365,8 @@ impl Client {
 
     /// The indexes of all links, starting with the preferred one.
     pub(crate) fn link_order(&self) -> Vec<usize> {
-        let (count, first) = (self.links().len(), self.preferred.load(Ordering::Relaxed));
+        let count = self.links().len();
+        let first = self.preferred.load(Ordering::Relaxed);
         (first..count).chain(0..first.min(count)).collect()
     }
     pub(crate) fn prefer(&self, node: usize) {
@@ -371,7 +374,8 @@ impl Client {
     }
     /// The name of the node that answered well last.
     pub(crate) fn answered_by(&self) -> String {
-        let (links, preferred) = (self.links(), self.preferred.load(Ordering::Relaxed));
+        let links = self.links();
+        let preferred = self.preferred.load(Ordering::Relaxed);
         links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
     }
 
@@ -401,7 +405,8 @@ mod tests {
     async fn a_request_that_finds_no_place_is_told_to_come_later() {
         let client = client(&["127.0.0.1:1"]).await.unwrap().with_deadline(Duration::from_millis(100));
         let mut taken = futures::future::try_join_all((0..SIGNING).map(|_| client.signing_permit())).await.unwrap();
-        let (other, key) = (client.starting_at(0), Name::new("release").unwrap());
+        let other = client.starting_at(0);
+        let key = Name::new("release").unwrap();
         assert_eq!(other.sign(&key, b"").await.unwrap_err().code(), ErrorCode::Overloaded);
         taken.pop();
         assert_ne!(
@@ -454,7 +459,8 @@ mod tests {
     async fn only_the_first_search_for_a_member_waits_for_a_silent_endpoint() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let client = client(&[&silent.local_addr().unwrap().to_string()]).await.unwrap();
-        let (client, node) = (client.with_deadline(crate::load::SLOW), "node1".parse().unwrap());
+        let client = client.with_deadline(crate::load::SLOW);
+        let node = "node1".parse().unwrap();
         assert_eq!(client.link_to(&node).await.unwrap().address(), "127.0.0.1:7201");
         assert!(futures::FutureExt::now_or_never(client.link_to(&node)).is_some());
         let (_, member) = client.find_member(&node).await.unwrap();

@@ -23,7 +23,8 @@ impl Client {
         let id = Trust::certified_id(&*self.look_up(name).await?)?;
         let request = || self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All);
         let mut view = self.peek_key_controls(name).await?;
-        let (nodes, quick) = (self.current_node_names().await, &self.with_deadline(self.deadline() / 4));
+        let nodes = self.current_node_names().await;
+        let quick = &self.with_deadline(self.deadline() / 4);
         let ask = async |node: &Name| {
             quick.query_node::<ControlsView>(node, "view of a key's controls", request()?, Vec::new()).await
         };

@@ -27,7 +27,8 @@ impl Client {
     /// # Errors
     /// What the table has for reads; `invalid_argument` from a cluster at state version 1, which has no such roles.
     pub async fn list_data_grants(&self) -> Result<BTreeMap<Name, BTreeSet<DataGrant>>, Error> {
-        let (mut all, mut after) = (BTreeMap::new(), String::new());
+        let mut all = BTreeMap::new();
+        let mut after = String::new();
         loop {
             let page: GrantPage =
                 self.query_any("list of grants", self.prepare(GrantCommand::List { after: after.clone() })?).await?;

@@ -101,7 +101,8 @@ impl Client {
         confirm: &Name,
         wait: Duration,
     ) -> Result<KeyChange, Error> {
-        let (confirm, wait_ms) = (confirm.clone(), millis(wait));
+        let confirm = confirm.clone();
+        let wait_ms = millis(wait);
         self.change_with_companion(name, version, |companion| DeletionCommand::Delete { confirm, wait_ms, companion })
             .await
     }

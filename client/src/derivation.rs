@@ -146,7 +146,8 @@ impl Client {
     pub async fn mac_digest(&self, key: &Name, version: Option<KeyVersion>, digest: &[u8; 32]) -> Result<Mac, Error> {
         let id = self.key_for(key, &Operation::Mac).await?;
         let hiding = self.evaluate((id, version), Operation::MacKey, vec![Item::Empty]).await?;
-        let (item, version) = (derive::mac_item(hiding.only()?, digest), hiding.key_version().1);
+        let item = derive::mac_item(hiding.only()?, digest);
+        let version = hiding.key_version().1;
         let evaluated = self.evaluate((id, Some(version)), Operation::Mac, vec![item]).await?;
         Ok(Mac { version, tag: *evaluated.only()?.expose() })
     }

@@ -109,12 +109,14 @@ impl Client {
             let message = format!("a plaintext has at most {} MiB", PLAINTEXT_BYTES >> 20);
             return Err(Error::new(ErrorCode::TooLarge, message).with_hint("encrypt it as a file, or under a data key"));
         }
-        let (id, mut ciphertexts) = (self.key_for(key, &Operation::Encrypt).await?, Vec::with_capacity(inputs.len()));
+        let id = self.key_for(key, &Operation::Encrypt).await?;
+        let mut ciphertexts = Vec::with_capacity(inputs.len());
         for chunk in inputs.chunks(MESSAGES_PER_REQUEST) {
-            let (mut bodies, mut items) = (Vec::new(), Vec::new());
+            let mut bodies = Vec::new();
+            let mut items = Vec::new();
             for (plaintext, options) in chunk {
-                let (body, lock_ms) =
-                    (Seed::generate(&mut OsRng).encrypt(plaintext)?, options.not_before_ms.unwrap_or(0));
+                let body = Seed::generate(&mut OsRng).encrypt(plaintext)?;
+                let lock_ms = options.not_before_ms.unwrap_or(0);
                 items.push(body.item(options.context.clone(), lock_ms));
                 bodies.push((body, lock_ms));
             }
@@ -170,7 +172,8 @@ impl Client {
         let Header { key: key_id, version, .. } = inputs.first().ok_or_else(no_result)?.0.header;
         let items = inputs.iter().map(|(ciphertext, context)| ciphertext.header.item((*context).clone())).collect();
         let evaluated = self.evaluate((key_id, Some(version)), Operation::Decrypt, items).await?;
-        let (key, request_id) = (&evaluated.certified.core.name, evaluated.request_id);
+        let key = &evaluated.certified.core.name;
+        let request_id = evaluated.request_id;
         let open = |((ciphertext, _), output): (&(&Ciphertext, _), &Output)| {
             let plaintext = (*ciphertext).clone().unwrap_seed(output).and_then(|body| body.plaintext());
             let hint = "give exactly the context that it was encrypted with, and check that it is complete";

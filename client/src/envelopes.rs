@@ -130,7 +130,8 @@ impl Link {
 impl Client {
     /// Counts an evaluation, and returns the keys for its replies if it can go in an envelope.
     pub(crate) fn recipient(&self) -> Option<Arc<Recipient>> {
-        let (shared, now) = (&self.outbox().period, Instant::now());
+        let shared = &self.outbox().period;
+        let now = Instant::now();
         let mut period = lock(shared);
         period.take_if(|period| period.ends <= now);
         let ends = now + Duration::from_millis(REPLY_KEY_MS);
@@ -143,7 +144,8 @@ impl Client {
             let recipient = Recipient::generate(self.credentials().0, &self.trust().cluster(), &mut OsRng);
             period.recipient = Some(Arc::new(recipient));
             // An idle client wipes its keys too.
-            let (shared, ends) = (Arc::downgrade(shared), period.ends);
+            let shared = Arc::downgrade(shared);
+            let ends = period.ends;
             tokio::spawn(async move {
                 sleep_until(ends).await;
                 shared.upgrade().and_then(|period| lock(&period).take_if(|period| period.ends <= ends));
@@ -166,7 +168,9 @@ impl Client {
             let mut queues = lock(&self.outbox().queues);
             Arc::clone(queues.entry(link.address().to_owned()).or_insert_with(|| Arc::new(Mutex::new(Queue::new()))))
         };
-        let ((answer, answered), now, items) = (oneshot::channel(), Instant::now(), letter.enclosed.items.len());
+        let (answer, answered) = oneshot::channel();
+        let now = Instant::now();
+        let items = letter.enclosed.items.len();
         let waiting = Waiting { letter: letter.clone(), pipeline: link.pipeline(), deadline: now + budget, answer };
         self.dispatch(&queue, |queue| queue.waiting.push_back((waiting, items, now)));
         if let Some(delivered) = answered.await.map_err(|_| Status::unavailable("the envelope was not sent"))?? {
@@ -194,7 +198,8 @@ impl Client {
     }
 
     fn spawn_timer(&self, queue: &Arc<Mutex<Queue<Waiting>>>, due: Instant) {
-        let (client, queue) = (self.twin(), Arc::clone(queue));
+        let client = self.twin();
+        let queue = Arc::clone(queue);
         tokio::spawn(async move {
             sleep_until(due).await;
             client.dispatch(&queue, |queue| queue.has_timer = false);
@@ -203,9 +208,11 @@ impl Client {
 
     /// In a task of its own, so that one caller who gives up does not cancel the others.
     fn spawn_send(&self, queue: &Arc<Mutex<Queue<Waiting>>>, envelope: Vec<Waiting>, items: usize) {
-        let (client, queue) = (self.twin(), Arc::clone(queue));
+        let client = self.twin();
+        let queue = Arc::clone(queue);
         let Some(last) = envelope.iter().max_by_key(|waiting| waiting.deadline) else { return };
-        let (pipeline, deadline) = (Arc::clone(&last.pipeline), last.deadline);
+        let pipeline = Arc::clone(&last.pipeline);
+        let deadline = last.deadline;
         let (letters, mut callers): (Vec<_>, Vec<_>) = envelope.into_iter().map(|one| (one.letter, one.answer)).unzip();
         tokio::spawn(async move {
             let answers = tokio::select! {
@@ -302,7 +309,8 @@ mod tests {
 
     #[test]
     fn few_callers_never_wait_and_many_share_envelopes() {
-        let (mut queue, now) = (Queue::new(), Instant::now());
+        let mut queue = Queue::new();
+        let now = Instant::now();
         let sizes = Vec::from_iter(add(&mut queue, now, &[1; 20]).iter().map(Vec::len));
         assert_eq!(sizes, [1, 1, 1, 2, 3, 4, 6]);
         // The last two go when their time is up, however long the others take.
@@ -313,7 +321,8 @@ mod tests {
 
     #[test]
     fn an_envelope_holds_only_what_fits_and_belongs_together() {
-        let (mut queue, now) = (Queue::new(), Instant::now());
+        let mut queue = Queue::new();
+        let now = Instant::now();
         queue.under_way = 1_000;
         assert_eq!(add(&mut queue, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
         assert!(add(&mut queue, now, &[2, 2, 3]).is_empty());

@@ -80,7 +80,8 @@ impl Client {
         // One approval covers both steps of a MAC.
         let operation =
             if *session.operation() == Operation::MacKey { Operation::Mac } else { session.operation().clone() };
-        let (approved, target) = ((digests, operation.approves_items()), (key, VersionSelector::Number(version)));
+        let approved = (digests, operation.approves_items());
+        let target = (key, VersionSelector::Number(version));
         let proposal =
             Box::pin(client.propose_use(payload::RAW, EvaluateCommand::Allow(operation).into(), target, approved));
         Err(waits(proposal.await?).into())
@@ -96,7 +97,8 @@ impl Client {
         let _permit = self.signing_permit().await?;
         let target = (Some(key), selector(version, VersionSelector::Active));
         let (body, signed) = self.sign_request(payload::RAW, session.command().into(), target, digests)?;
-        let (request, known) = ((body.request_id, signed.digest()), self.key_cache().certified(key, version));
+        let request = (body.request_id, signed.digest());
+        let known = self.key_cache().certified(key, version);
         let exchange =
             Exchange { client: self, session, recipient, signed, items, request, key, version, known: known.clone() };
         let holders = known.as_ref().map(|known| known.core.holders.as_slice());
@@ -188,7 +190,9 @@ impl Rpc for Exchange<'_> {
 impl Exchange<'_> {
     async fn ask(&self, link: &Link, budget: Duration, terms: &Terms) -> Result<Received, Status> {
         let &Terms { ref recipient, ref excluded, asks_everyone } = terms;
-        let (request, items, known) = (self.signed.clone(), self.items.clone(), self.known.as_ref());
+        let request = self.signed.clone();
+        let items = self.items.clone();
+        let known = self.known.as_ref();
         let known_certificate = known.map(|known| known.digest);
         if let Some(recipient) = recipient.clone() {
             let excluded = excluded.iter().copied().collect();

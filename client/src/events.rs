@@ -87,7 +87,8 @@ impl EventStream<'_> {
         self.more = false;
         let mut page = self.client.events(self.after, limits::PAGE_ITEMS, &self.filter).await?;
         page.events.retain(|event| self.is_new(event));
-        (self.after, self.more) = (Some(page.next), page.more);
+        self.after = Some(page.next);
+        self.more = page.more;
         Ok(page.events)
     }
 

@@ -123,7 +123,8 @@ fn signature_of(key: &SecurityKey, armored: &[u8]) -> Result<RequestSignature, S
         return Err("it is by another key or for something else".to_owned());
     }
     let signer = PublicKey::from_bytes(&key.public).map_err(|error| error.to_string())?;
-    let (flags, counter) = (touched.flags, touched.counter);
+    let flags = touched.flags;
+    let counter = touched.counter;
     let touch = Touch { application: application_digest(&key.application), flags, counter };
     Ok(RequestSignature::touched(signer, touch, Signature::from_bytes(touched.signature)))
 }

@@ -141,7 +141,8 @@ impl Client {
     ) -> Result<Imported, Error> {
         let key = self.show_key(name).await?;
         if post_quantum || key.suite().is_generated() || key.suite() != private.public_key().suite() {
-            let (has, given) = (key.suite(), private.public_key().suite());
+            let has = key.suite();
+            let given = private.public_key().suite();
             let message = format!("key `{name}` has suite {has}, and the file {given}: only RSA keys rotate by import");
             let first = if has.is_generated() { "rotate it without a file" } else { "give an RSA key" };
             let hint = format!("{first}, or import the file under another name");
@@ -149,7 +150,8 @@ impl Client {
         }
         let client = if allow_degraded { self.for_generation(&plan, None).await? } else { self.twin() };
         let terms = Terms::new(&client, private, &plan, &[encode(&expires_ms.is_some())])?;
-        let (public_key, action) = (private.public_key().clone(), Action::RotateKey { plan, expires_ms });
+        let public_key = private.public_key().clone();
+        let action = Action::RotateKey { plan, expires_ms };
         let command = ImportCommand::Rotate { public_key, token: terms.token, action };
         self.run_import(name, &terms, (&client, command, Some(Trust::certified_id(&key)?))).await
     }
@@ -198,7 +200,8 @@ impl Client {
     /// `wrong_state` if none waits, and what the table has for ordered requests.
     pub async fn cancel_import(&self, name: &Name) -> Result<(), Error> {
         let view = self.peek_key(name).await?.view;
-        let (id, version) = (view.id, view.latest().map_or(KeyVersion::FIRST, |latest| latest.number));
+        let id = view.id;
+        let version = view.latest().map_or(KeyVersion::FIRST, |latest| latest.number);
         let request = self.prepare_for(ImportCommand::Cancel(version), id, VersionSelector::All)?;
         self.order(request, Some(id), None).await.map(drop)
     }
@@ -218,7 +221,8 @@ impl Client {
         }
         let options = [encode(&expires_ms.is_some()), encode(&tags), encode(&policy), encode(&(rules, no_backup))];
         let terms = Terms::new(self, private, &plan, &options)?;
-        let (public_key, token) = (private.public_key().clone(), terms.token);
+        let public_key = private.public_key().clone();
+        let token = terms.token;
         let action =
             Action::CreateKey { name: name.clone(), suite: Suite::Ed25519, plan, tags, expires_ms, policy, ceremony };
         Ok((terms, ImportCommand::Begin { public_key, token, rules, no_backup, action }))
@@ -402,7 +406,9 @@ mod tests {
         let [private, other] =
             [5, 6].map(|filler| PrivateKey(WholeKey::new(KeySuite::Ed25519, &[filler; 32]).unwrap()));
         let nodes = |numbers: &[u16]| Vec::from_iter(numbers.iter().filter_map(|number| NodeId::new(*number)));
-        let (name, key, token) = (Name::new("ca").unwrap(), KeyId::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+        let name = Name::new("ca").unwrap();
+        let key = KeyId::from_bytes([1; 32]);
+        let token = Digest::from_bytes([2; 32]);
         let [two, three] = [2, 3].map(|threshold| Threshold::new(threshold, 3).unwrap());
         let terms =
             Terms { private: &private, token, holders: nodes(&[1, 2, 3]).into_iter().collect(), threshold: three };

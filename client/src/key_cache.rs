@@ -128,8 +128,8 @@ impl KeyCache {
         let is_followed = is_settled && keys.feed.as_ref().is_some_and(covers);
         keys.by_name.insert(name.clone(), Entry { key: Arc::clone(key), asked: miss.at, is_followed });
         if keys.feed.is_none() && keys.by_name.len() > FEW_KEYS {
-            let (attributes, cursor) =
-                (attributes.clone(), Cursor { place: Place::of_entry(key.index), began: miss.at });
+            let attributes = attributes.clone();
+            let cursor = Cursor { place: Place::of_entry(key.index), began: miss.at };
             keys.feed = Some(Feed { attributes, cursor, confirmed: miss.at, polled: miss.at });
         }
     }
@@ -156,7 +156,8 @@ impl KeyCache {
         sent: Instant,
         page_after: impl Fn(Place) -> F,
     ) {
-        let (mut after, mut changed) = (from.place, Vec::new());
+        let mut after = from.place;
+        let mut changed = Vec::new();
         for _ in 0..PAGES {
             let page = match page_after(after).await {
                 Ok(page) => page,
@@ -179,7 +180,8 @@ impl KeyCache {
         let Keys { by_name, feed } = &mut *lock(&self.keys);
         if let Some(feed) = feed.as_mut().filter(|feed| feed.cursor == from) {
             changed.iter().for_each(|name| drop(by_name.remove(name)));
-            (feed.cursor.place, feed.confirmed) = (to, sent);
+            feed.cursor.place = to;
+            feed.confirmed = sent;
         }
     }
 

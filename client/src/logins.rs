@@ -54,7 +54,8 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn login_roles(&self) -> Result<Vec<LoginRoleRecord>, Error> {
-        let (mut all, mut after) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut after = String::new();
         loop {
             let request = self.prepare(LoginCommand::ListRoles { after: after.clone() })?;
             let page: Vec<LoginRoleRecord> = self.query_any("list of login roles", request).await?;
@@ -76,7 +77,8 @@ impl Client {
         subject: &str,
         secret_id: Option<&str>,
     ) -> Result<AccessChange, Error> {
-        let (subject, hash) = (subject.to_owned(), secret_id.map(secret_id_hash));
+        let subject = subject.to_owned();
+        let hash = secret_id.map(secret_id_hash);
         self.change_access(role, LoginCommand::SetSecretId { role: role.clone(), subject, hash }).await
     }
 

@@ -21,7 +21,8 @@ impl Client {
 
     /// The key with a name, from the cache if a node has confirmed it in the last ten seconds.
     pub(crate) async fn look_up_for(&self, name: &Name, need: Need) -> Result<Arc<VerifiedKey>, Error> {
-        let (cache, now) = (self.key_cache(), Instant::now());
+        let cache = self.key_cache();
+        let now = Instant::now();
         if let Some((cursor, attributes)) = cache.begin_poll(now) {
             tokio::spawn(self.twin_with(attributes).with_deadline(DEADLINE).poll_events(cursor));
         }

@@ -49,7 +49,8 @@ impl Client {
             messages.ready_chunks(limits::MESSAGES_PER_REQUEST).flat_map(|waiting| stream::iter(in_requests(waiting)));
         let begin = move |batch: Vec<Vec<u8>>| {
             // A task of its own, which ends with the stream: it gives its place to other calls also while nobody takes results.
-            let (client, key) = (self.twin(), key.clone());
+            let client = self.twin();
+            let key = key.clone();
             let (task, results) = async move { client.sign_one_of_many(&key, batch).await }.remote_handle();
             tokio::spawn(task);
             results
@@ -61,7 +62,8 @@ impl Client {
         let count = batch.len();
         match self.sign_batch(key, batch).await {
             Ok(signed) => {
-                let (version, public_key) = (signed.version, signed.public_key);
+                let version = signed.version;
+                let public_key = signed.public_key;
                 let one = |signature| Ok(ManySigned { signature, version, public_key });
                 signed.signatures.into_iter().map(one).collect()
             }
@@ -121,7 +123,8 @@ pub fn verify_many<'a>(
 ) -> impl Stream<Item = Option<Signer>> + Send + 'a {
     let key = Arc::new(key.clone());
     let verify = move |some: Vec<(Vec<u8>, Signature)>| {
-        let (key, count) = (Arc::clone(&key), some.len());
+        let key = Arc::clone(&key);
+        let count = some.len();
         async move {
             let check = move || some.iter().map(|(message, signature)| signer(&key, message, signature)).collect();
             // A task that was not run has verified nothing.

@@ -23,7 +23,8 @@ impl Client {
 
     /// A link to each member. Waits for every endpoint, also one that hung before, because a member may be behind it.
     pub(crate) async fn links_to_all(&self) -> Result<Vec<Link>, Error> {
-        let (links, cluster) = (self.links(), self.trust().cluster());
+        let links = self.links();
+        let cluster = self.trust().cluster();
         join_all(links.iter().map(|link| link.identify(&cluster, self.deadline()))).await;
         let link_to = |(id, member): (&NodeId, &Member)| {
             self.known_endpoint(*id, member).map_or_else(|| Link::to_member(member), Ok)
@@ -37,7 +38,8 @@ impl Client {
         if let Some(link) = working() {
             return Some(link);
         }
-        let (links, cluster) = (self.links(), self.trust().cluster());
+        let links = self.links();
+        let cluster = self.trust().cluster();
         let may_reach = |link: &&Arc<Link>| link.node(self.trust()).is_none_or(|node| node == id);
         let candidates = Vec::from_iter(links.iter().filter(may_reach).filter(|link| !link.hung_recently()));
         if candidates.iter().any(|link| link.node(self.trust()).is_none()) {
@@ -55,7 +57,8 @@ impl Client {
 
     /// The error for a member that [`Client::find_endpoint`] did not find.
     pub(crate) fn no_endpoint(&self, member: &Member) -> Error {
-        let (links, node) = (self.links(), &member.name);
+        let links = self.links();
+        let node = &member.name;
         let error = match links.iter().find(|link| link.node(self.trust()).is_none()) {
             Some(silent) => {
                 let message = format!(

@@ -69,11 +69,13 @@ impl Client {
 
         let mut attributes = self.context().clone();
         attributes.insert(migration::ATTRIBUTE.to_owned(), successor.to_string());
-        let (client, message) = (self.with_context(attributes), statement.to_message());
+        let client = self.with_context(attributes);
+        let message = statement.to_message();
         let sign =
             async |key| Ok::<_, Error>(client.sign_any_approved(key, vec![message.clone()]).await?.signatures.concat());
         // The successor first: the old key vouches only for a key that works.
-        let (by_successor, by_old) = (sign(successor).await?, sign(name).await?);
+        let by_successor = sign(successor).await?;
+        let by_old = sign(name).await?;
 
         self.change_catalog_entry(name, EntryChange::default().with_label(SUCCESSOR, successor.as_str())).await?;
         let at_ms = overlap_ends_ms.max(crate::now_ms().saturating_add(SOON_MS));
@@ -108,7 +110,8 @@ impl Client {
             Err(error) => return Err(error),
         }
         let mut key = NewKey::new(self.plan_rotation(old, &PlanOptions::default()).await?);
-        (key.tags, key.policy) = (old.view.tags.clone(), old.view.policy.clone());
+        key.tags = old.view.tags.clone();
+        key.policy = old.view.policy.clone();
         key.tags.insert(PREDECESSOR.to_owned(), predecessor);
         let is_backed_up =
             self.backups_of(&old.view.name).await?.keys.iter().any(|key| key.inclusion.is_effective(old.time_ms));

@@ -14,7 +14,8 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn mounts(&self, prefix: &str) -> Result<MountPage, Error> {
-        let (mut earlier, mut after) = (Vec::new(), String::new());
+        let mut earlier = Vec::new();
+        let mut after = String::new();
         loop {
             let command = MountCommand::List { prefix: prefix.to_owned(), after: after.clone() };
             let mut page: MountPage = self.query_any("list of mounts", self.prepare(command)?).await?;

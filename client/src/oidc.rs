@@ -294,7 +294,8 @@ impl SignIn {
     /// # Errors
     /// As [`Self::finish`], also when the code expires.
     pub async fn await_device(&self, code: &DeviceCode) -> Result<Zeroizing<String>, Error> {
-        let (started, lifetime) = (Instant::now(), Duration::from_secs(code.expires_in).min(LONGEST_SIGN_IN));
+        let started = Instant::now();
+        let lifetime = Duration::from_secs(code.expires_in).min(LONGEST_SIGN_IN);
         let mut pause = code.interval.map_or(POLL, |seconds| Duration::from_secs(seconds.clamp(1, 60)));
         while started.elapsed() < lifetime {
             sleep(pause).await;

@@ -60,7 +60,8 @@ impl Pipeline {
     pub(crate) async fn sign(&self, call: SignCall, budget: Duration) -> Result<SignReply, Status> {
         let begun = Instant::now();
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| ended())?;
-        let (number, (tell, told)) = (self.next.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let (tell, told) = oneshot::channel();
         lock(&self.waiting).as_mut().map_err(|why| why.clone())?.insert(number, (tell, permit));
         let timeout_ms = budget.saturating_sub(begun.elapsed()).as_millis().try_into().unwrap_or(u32::MAX).max(1);
         // The queue has room for every permit. Where the stream has ended, the reader knows why.

@@ -43,7 +43,8 @@ impl Client {
                     reply.map(|reply| reply.answer)
                 }
             };
-            let (question, started) = (format!("the {what}"), Instant::now());
+            let question = format!("the {what}");
+            let started = Instant::now();
             let (mut pause, longest) = MAJORITY_RETRY;
             loop {
                 match Box::pin(self.ask_majority(&question, &ask)).await {
@@ -98,11 +99,13 @@ impl Client {
         &self,
         ask: &impl Fn(Self, Name) -> F,
     ) -> Option<Result<A, Error>> {
-        let (membership, mut replies) = (self.trust().membership(), FuturesUnordered::new());
+        let membership = self.trust().membership();
+        let mut replies = FuturesUnordered::new();
         for member in membership.members.values().filter(|member| member.role == MemberRole::Voter) {
             replies.push(ask(self.with_deadline(self.deadline() / 3), member.name.clone()));
         }
-        let (majority, mut votes) = (majority(replies.len()), Vec::new());
+        let majority = majority(replies.len());
+        let mut votes = Vec::new();
         while let Some(reply) = replies.next().await {
             let vote = reply.clone().map_err(|error| error.code());
             if vote.as_ref().is_err_and(|code| code.row().fault != Fault::Caller) {

@@ -47,7 +47,8 @@ impl Client {
     pub async fn ready_node(&self) -> Result<Option<NodeId>, Error> {
         let mut prepared = self.prepare(Action::Status)?;
         prepared.call.without_keys = true;
-        let (rpc, links) = (ShowStatus(prepared.call), self.links());
+        let rpc = ShowStatus(prepared.call);
+        let links = self.links();
         let budget = TIMEOUT.min(self.deadline());
         let mut replies: FuturesUnordered<_> = links.iter().map(|link| self.attempt(link, &rpc, budget)).collect();
         while let Some(reply) = replies.next().await {
@@ -110,7 +111,9 @@ impl Client {
     pub async fn full_nodes(&self, status: &StatusView) -> Result<Vec<(NodeId, Cause)>, Error> {
         let mut prepared = self.prepare(Action::Status)?;
         prepared.call.without_keys = true;
-        let (rpc, links, budget) = (ShowStatus(prepared.call), self.links(), PEER_TIMEOUT.min(self.deadline()));
+        let rpc = ShowStatus(prepared.call);
+        let links = self.links();
+        let budget = PEER_TIMEOUT.min(self.deadline());
         let is_skipped = |id| id == status.asked || status.nodes.iter().any(|node| node.id == id && !node.reachable);
         let is_asked = |link: &Link| !link.node(self.trust()).is_some_and(is_skipped);
         let asked = Vec::from_iter(links.iter().filter(|link| is_asked(link)));

@@ -67,7 +67,8 @@ pub(crate) fn to_call(request: SignedRequest) -> v1::Call {
             touch: touch.into(),
         }
     });
-    let (signatures, body) = (signatures.collect(), request.body.0.into());
+    let signatures = signatures.collect();
+    let body = request.body.0.into();
     v1::Call { signatures, body, all_suites: true, state_version: STATE_VERSION, ..v1::Call::default() }
 }
 

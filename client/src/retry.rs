@@ -369,8 +369,8 @@ mod tests {
 
     #[test]
     fn a_change_in_doubt_is_not_refused_by_admission() {
-        let (lost, refused) =
-            (Certainty::Unknown.mark(refusal(ErrorCode::Unreachable)), refusal(ErrorCode::RosterUnreachable));
+        let lost = Certainty::Unknown.mark(refusal(ErrorCode::Unreachable));
+        let refused = refusal(ErrorCode::RosterUnreachable);
         for failures in [[&lost, &refused, &refused], [&refused, &lost, &refused]] {
             let start = Instant::now();
             let mut attempts = change(start);

@@ -110,7 +110,9 @@ impl Client {
         if options.to.is_some() && selected.iter().any(|(_, wrapped)| wrapped.key != first.key) {
             return Err(several_keys());
         }
-        let (mut moves, mut replacement, mut retained) = (Vec::new(), None, Vec::new());
+        let mut moves = Vec::new();
+        let mut replacement = None;
+        let mut retained = Vec::new();
         for (index, wrapped) in &selected {
             let (mut planned, target) = self.plan_move(wrapped, options).await?;
             retained.push(check_retained(&planned, &target));
@@ -143,14 +145,17 @@ impl Client {
             return Err(Error::new(ErrorCode::InvalidArgument, message)
                 .with_hint("decrypt it, and encrypt it anew to all of them"));
         }
-        let (file_key, mut stanzas, mut replacement) = (Encryptor::random_key(), Vec::new(), None);
+        let file_key = Encryptor::random_key();
+        let mut stanzas = Vec::new();
+        let mut replacement = None;
         if let Some(old) = old.filter(|_| !options.dry_run) {
             header.verify(&old.file_key)?;
             let mut version = old.version;
             for (planned, bound) in &mut moves {
                 let to = planned.to.get_or_insert_with(|| planned.from.clone());
                 let (stanza, used) = self.make_stanza(&to.key, &file_key, bound).await?;
-                (to.version, version) = (used, used);
+                to.version = used;
+                version = used;
                 stanzas.push(stanza);
             }
             replacement = Some(Reencryption { old, new: Encryptor::new(stanzas, file_key, version)? });
@@ -173,7 +178,8 @@ impl Client {
         if all.len() > STANZAS_TRIED {
             return Err(too_many());
         }
-        let (mut moves, own_key) = (Vec::new(), RewrapOptions { dry_run: options.dry_run, ..RewrapOptions::default() });
+        let mut moves = Vec::new();
+        let own_key = RewrapOptions { dry_run: options.dry_run, ..RewrapOptions::default() };
         let mut old = None;
         for (index, wrapped) in &all {
             if options.to.is_some() && options.selects(wrapped) && wrapped.key != first.key {
@@ -226,8 +232,8 @@ impl Client {
         if let Some(context) = &options.context {
             wrapped.check(&DecryptOptions::default().with_context(context.clone()))?;
         }
-        let (target, id) =
-            (self.look_up(options.to.as_ref().unwrap_or(&wrapped.key)).await?, wrapped.ciphertext.header.key);
+        let target = self.look_up(options.to.as_ref().unwrap_or(&wrapped.key)).await?;
+        let id = wrapped.ciphertext.header.key;
         if target.view.name == wrapped.key && (target.view.id != id || target.view.version(wrapped.version()).is_none())
         {
             // The cached view may be older than the ciphertext.
@@ -248,7 +254,8 @@ impl Client {
 
     /// What a dry run can tell without decrypting.
     async fn check_opens(&self, wrapped: &WrappedKey) -> Result<(), Error> {
-        let (key, lock_ms) = (self.look_up(&wrapped.key).await?, wrapped.ciphertext.header.not_before_ms);
+        let key = self.look_up(&wrapped.key).await?;
+        let lock_ms = wrapped.ciphertext.header.not_before_ms;
         if lock_ms > now_ms() {
             return Err(Error::new(ErrorCode::WrongState, format!("it is locked until {}", rfc3339(lock_ms))));
         }
@@ -296,7 +303,8 @@ fn plan(from: Place, id: KeyId, target: &VerifiedKey, options: &EncryptOptions) 
 /// Refuses to leave data under a latest version that is withdrawn or awaits destruction: "up to date" would suggest that it
 /// is safe.
 fn check_retained(planned: &Move, target: &VerifiedKey) -> Result<(), Error> {
-    let (key, name) = (&target.view, &target.view.name);
+    let key = &target.view;
+    let name = &target.view.name;
     let Some(version) = key.version(planned.from.version).filter(|_| planned.to.is_none()) else { return Ok(()) };
     let VersionView { number, state, .. } = *version;
     match state {
@@ -318,7 +326,9 @@ fn check_retained(planned: &Move, target: &VerifiedKey) -> Result<(), Error> {
 }
 
 fn unusable(key: &VerifiedKey, version: &VersionView) -> Error {
-    let (name, number, state) = (&key.view.name, version.number, version.state);
+    let name = &key.view.name;
+    let number = version.number;
+    let state = version.state;
     let hint = match state {
         KeyState::Suspended => format!("resume the key first with `symbolon key resume {name}`"),
         KeyState::Revoked => format!(

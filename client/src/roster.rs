@@ -249,7 +249,8 @@ mod tests {
 
     #[test]
     fn default_and_named_rosters() {
-        let (members, none) = (genesis().members, BTreeSet::new());
+        let members = genesis().members;
+        let none = BTreeSet::new();
         let default = plan(&name("release"), &members, &PlanOptions::default(), &none).unwrap();
         assert_eq!((default.roster.len(), default.spares.len(), default.threshold.get()), (3, 0, 2));
         let options =
@@ -298,7 +299,8 @@ mod tests {
     #[test]
     fn a_new_version_keeps_roster_and_threshold() {
         let before = Holders { roster: nodes(&[2, 3]), threshold: Threshold::new(2, 2).unwrap() };
-        let (members, none) = (genesis().members, BTreeSet::new());
+        let members = genesis().members;
+        let none = BTreeSet::new();
         let plan = plan_like(&before, &name("release"), &members, &PlanOptions::default(), &none).unwrap();
         assert_eq!((plan.roster, plan.spares, plan.threshold.get()), (nodes(&[2, 3]), nodes(&[1]), 2));
         let with_departed = Holders { roster: nodes(&[9, 3]), ..before.clone() };

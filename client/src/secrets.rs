@@ -170,7 +170,8 @@ impl Client {
                 format!("the highest version of secret `{path}` is {latest}"),
             ));
         }
-        let (key, version) = (Trust::certified_id(&key)?, secret.version);
+        let key = Trust::certified_id(&key)?;
+        let version = secret.version;
         let ciphertext = self.seal(key, &secret, &Seed::generate(&mut OsRng).encrypt(value)?).await?;
         let command = SecretCommand::Put {
             secret,
@@ -379,8 +380,9 @@ impl Client {
         version: Option<u32>,
         fetch: SecretCommand,
     ) -> Result<(SecretId, Unwrapped, M), Error> {
-        let (mut retries, mut asked, mut others) =
-            (Retries::default(), self.twin(), self.link_order().into_iter().skip(1));
+        let mut retries = Retries::default();
+        let mut asked = self.twin();
+        let mut others = self.link_order().into_iter().skip(1);
         let question = (encode(&Command::from(fetch.clone())), self.context().clone());
         let parse = |answer: &[u8]| {
             let (sealed, more): (SealedSecret, M) = read("secret", answer)?;
@@ -415,8 +417,8 @@ impl Client {
     }
 
     async fn unwrap_secret(&self, sealed: SealedSecret, as_current: bool) -> Result<(SecretId, Unwrapped), Error> {
-        let (header, operation) =
-            (sealed.ciphertext.header, Operation::ReadSecret { secret: sealed.id.clone(), as_current });
+        let header = sealed.ciphertext.header;
+        let operation = Operation::ReadSecret { secret: sealed.id.clone(), as_current };
         let item = header.item(EncryptionContext::new());
         let evaluated = self.evaluate((header.key, Some(header.version)), operation, vec![item]).await?;
         Ok((sealed.id, sealed.ciphertext.unwrap_seed(evaluated.only()?)?))

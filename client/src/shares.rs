@@ -187,7 +187,8 @@ impl Client {
         begun: &ShareMove,
         mut told: impl FnMut(Option<&OperationView>),
     ) -> Result<NewShares<VerifyingKey>, Error> {
-        let (started, mut pause) = (Instant::now(), LOOK);
+        let started = Instant::now();
+        let mut pause = LOOK;
         loop {
             let left = self.deadline().saturating_sub(started.elapsed());
             if left.is_zero() {
@@ -283,7 +284,8 @@ impl Client {
 
     /// Who holds the shares of a version, as they certified; the node's word where they did not.
     pub(crate) async fn holders_now(&self, key: &VerifiedKey, version: &VersionView) -> Result<Holders, Error> {
-        let (name, number) = (&key.view.name, version.number);
+        let name = &key.view.name;
+        let number = version.number;
         let Some(certified) = key.any_certified(number) else {
             return Ok(Holders { roster: version.roster.clone(), threshold: version.threshold });
         };
@@ -325,7 +327,8 @@ impl Client {
             let message = format!("{threshold} holders have to deal their shares and {} can", present(holders));
             return Err(self.too_few(ErrorCode::BelowThreshold, &message, (present(holders), threshold.get()), absent));
         }
-        let (n, needed) = (plan.roster.len(), plan.roster.len().min(plan.threshold.get() + 1));
+        let n = plan.roster.len();
+        let needed = plan.roster.len().min(plan.threshold.get() + 1);
         let reached = present(&plan.roster);
         if reached < needed {
             let message = format!("{needed} of the {n} nodes of the roster have to take new shares and {reached} can");
@@ -350,7 +353,8 @@ impl Client {
         action: Action,
         absent: Vec<NodeId>,
     ) -> Result<ShareMove, Error> {
-        let (key_id, name) = (Trust::certified_id(key)?, key.view.name.clone());
+        let key_id = Trust::certified_id(key)?;
+        let name = key.view.name.clone();
         let meant = selector(version, VersionSelector::Active);
         let started = Instant::now();
         let (request_id, ordered) = loop {
@@ -438,7 +442,8 @@ pub(crate) fn faults<'a>(
     attempts: impl IntoIterator<Item = &'a AttemptRecord>,
     names: impl Fn(&[NodeId]) -> Vec<String>,
 ) -> (String, Vec<String>) {
-    let (mut said, mut culprits) = (Vec::new(), BTreeSet::new());
+    let mut said = Vec::new();
+    let mut culprits = BTreeSet::new();
     for attempt in attempts {
         let Some(fault) = attempt.fault else { continue };
         said.push(match attempt.culprits.as_slice() {

@@ -171,7 +171,8 @@ impl Client {
             return Err(not_ed25519(&key.view.name, suite, "sign_any").into());
         }
         let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
-        let (id, known) = (Trust::certified_id(key)?, key.any_current());
+        let id = Trust::certified_id(key)?;
+        let known = key.any_current();
         // If the node lied about it, the holders refuse.
         let signs = if wanted == Wanted::Digest { payload::DIGEST } else { key.view.policy.content.name() };
         suite.check_signs(signs)?;
@@ -253,7 +254,8 @@ impl Client {
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
         if reply.signatures.len() != messages.len() {
-            let (given, asked) = (reply.signatures.len(), messages.len());
+            let given = reply.signatures.len();
+            let asked = messages.len();
             return Err(bad(format!("gives {given} signatures for {asked} messages")));
         }
         let public_key = TaprootTweak::apply(self.context(), certified.public_key.clone())?;
@@ -359,7 +361,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_signatures_under_the_certified_key_are_taken() {
-        let (client, key, id) = (client().await, verified(50, KeyState::Active), RequestId::from_bytes([1; 16]));
+        let client = client().await;
+        let key = verified(50, KeyState::Active);
+        let id = RequestId::from_bytes([1; 16]);
         let (message, signature) = signed(50, b"payload");
         let messages = [Bytes::from(message)];
         let check = |reply| client.check_signatures(&key, (payload::RAW, &messages), id, reply);

@@ -126,7 +126,9 @@ impl Trust {
         let seen =
             read(VERSION_FILE).and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0).max(followed.version());
         let followed = Arc::new(Mutex::new(followed));
-        let (membership, proven, public_keys) = (AtomicU64::new(seen), Mutex::default(), Mutex::default());
+        let membership = AtomicU64::new(seen);
+        let proven = Mutex::default();
+        let public_keys = Mutex::default();
         Self { cluster, genesis, followed, membership, memory, proven, public_keys }
     }
 
@@ -338,7 +340,8 @@ impl Trust {
         let digest = core.digest();
         // The digest binds everything that was voted for, so one set of votes proves every copy.
         if !lock(&self.proven).contains(&digest) {
-            let (followed, head) = (self.followed(), &certificate.activation.head);
+            let followed = self.followed();
+            let head = &certificate.activation.head;
             let members = |version| followed.at(version).map(|membership| &membership.members);
             if let Err(error) = certificate.verify_under(&self.cluster, members) {
                 if let CertificateError::Membership(version) = error {

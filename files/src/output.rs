@@ -350,7 +350,8 @@ mod tests {
     #[test]
     fn a_file_is_replaced_whole_and_keeps_its_mode_and_links() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, link) = (directory.path().join("signature"), directory.path().join("link"));
+        let path = directory.path().join("signature");
+        let link = directory.path().join("link");
         create_new(&path, PRIVATE, b"first").unwrap();
         assert_eq!(create_new(&path, PRIVATE, b"x").unwrap_err().kind(), io::ErrorKind::AlreadyExists);
         write(&path, b"second").unwrap();

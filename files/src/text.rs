@@ -40,7 +40,8 @@ pub fn decode_pem(bytes: &[u8]) -> String {
 
 /// `None` stands for bytes that encode no character.
 fn collect(characters: impl Iterator<Item = Option<char>>, capacity: usize) -> io::Result<String> {
-    let (mut text, mut after_cr) = (String::with_capacity(capacity), false);
+    let mut text = String::with_capacity(capacity);
+    let mut after_cr = false;
     for character in characters {
         match character {
             None | Some('\0') => {

@@ -32,7 +32,8 @@ pub fn create_directory(directory: &Path, user: &str) -> Result<(), String> {
 /// Those of `work`, or when the directory is missing or the user cannot be changed.
 pub fn as_owner<T>(directory: &Path, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let owner = directory.metadata().map_err(|error| format!("{}: {error}", directory.display()))?;
-    let (user, group) = (geteuid(), getegid());
+    let user = geteuid();
+    let group = getegid();
     if !user.is_root() || owner.uid() == 0 {
         return work();
     }

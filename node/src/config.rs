@@ -314,8 +314,11 @@ impl Config {
 
     /// Configures a seal whose file is in the data directory.
     pub(crate) fn set_seal(&mut self, seal: &Seal) {
-        (self.seal, self.seal_key, self.passphrase_file) = (seal.method(), None, None);
-        (self.pkcs11, self.tpm) = (None, None);
+        self.seal = seal.method();
+        self.seal_key = None;
+        self.passphrase_file = None;
+        self.pkcs11 = None;
+        self.tpm = None;
         match seal.clone() {
             Seal::KeyFile => {
                 let file = self.data.join(self.seal.file_name());

@@ -34,7 +34,8 @@ fn genesis_from(argument: &str) -> Result<Genesis, String> {
     let (source, text) = if argument.trim_start().starts_with(LINE_PREFIX) {
         ("the genesis line".to_owned(), argument.to_owned())
     } else {
-        let (path, source) = (Path::new(argument), escape::excerpt(&secret::show_path(Path::new(argument))));
+        let path = Path::new(argument);
+        let source = escape::excerpt(&secret::show_path(Path::new(argument)));
         let text = input::read_lines(path, limits::GENESIS_BYTES).map_err(|error| format!("{source}: {error}"))?;
         (source, text)
     };
@@ -81,7 +82,8 @@ pub fn join(join: &Join<'_>) -> Result<String, String> {
             confirm(&describe(&genesis, me))?;
         }
         if join.ticket.is_some() {
-            let (path, text) = (config.data.join(TICKET), JoinTicket::of(&followed).to_file());
+            let path = config.data.join(TICKET);
+            let text = JoinTicket::of(&followed).to_file();
             let written = output::Output::new(&path).and_then(|file| file.write(text.as_bytes()));
             written.map_err(|error| format!("{}: {error}", path.display()))?;
         }

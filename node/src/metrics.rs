@@ -278,7 +278,8 @@ mod tests {
     #[test]
     fn values_fall_into_the_first_bucket_that_holds_them() {
         let counters = Counters::new(0);
-        let (good, bad) = (Ok(()), Err::<(), _>(Refusal::new(ErrorCode::NoQuorum, "x")));
+        let good = Ok(());
+        let bad = Err::<(), _>(Refusal::new(ErrorCode::NoQuorum, "x"));
         for micros in [1, 1_000, 1_001, 60_000_001] {
             counters.request("sign", &good, Duration::from_micros(micros));
         }

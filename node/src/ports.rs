@@ -12,7 +12,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Connects to both of its own addresses.
 pub async fn ports(me: &Member) -> Check {
-    let (peer, client) = (&me.peer_address, &me.client_address);
+    let peer = &me.peer_address;
+    let client = &me.client_address;
     let (peers, clients) = tokio::join!(listens(peer, me.key, PATIENCE), listens(client, me.key, PATIENCE));
     let silent: Vec<String> = [("peers", peer, peers), ("clients", client, clients)]
         .into_iter()
@@ -64,14 +65,17 @@ mod tests {
     }
 
     fn member(identity: &Identity, [peer_address, client_address]: [String; 2]) -> Member {
-        let (name, key) = (Name::new("node1").unwrap(), identity.public());
+        let name = Name::new("node1").unwrap();
+        let key = identity.public();
         Member { name, key, peer_address, client_address, zone: String::new(), role: MemberRole::Voter }
     }
 
     #[tokio::test]
     async fn a_node_knows_whether_it_can_be_reached() {
-        let (me, other) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
-        let (mine, theirs) = (listening(&me).await, listening(&other).await);
+        let me = Identity::from_seed(&[1; 32]);
+        let other = Identity::from_seed(&[2; 32]);
+        let mine = listening(&me).await;
+        let theirs = listening(&other).await;
         assert_eq!(ports(&member(&me, mine.clone())).await.level, Level::Ok);
 
         // The port is free again as soon as the listener is dropped.

@@ -33,7 +33,8 @@ pub fn request_time_slice(length: Duration) {
     if read != 0 || now.sched_policy != 0 {
         return;
     }
-    (now.size, now.sched_runtime) = (size, runtime);
+    now.size = size;
+    now.sched_runtime = runtime;
     // SAFETY: the kernel only reads `now`, `size` bytes of it; 0 is the calling thread.
     let _ = unsafe { syscall(SYS_sched_setattr, 0, &raw const now, 0) };
 }

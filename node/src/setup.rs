@@ -279,8 +279,9 @@ impl Dev {
         }
         let base = self.base_port.unwrap_or(DEV_PORT);
         let port = number.checked_mul(10).and_then(|offset| base.checked_add(offset));
-        let peer = port.filter(|port| *port < u16::MAX).ok_or("the base port is too high")?;
-        let [peer, client] = [format!("127.0.0.1:{peer}"), format!("127.0.0.1:{}", peer + 1)];
+        let port = port.filter(|port| *port < u16::MAX).ok_or("the base port is too high")?;
+        let peer = format!("127.0.0.1:{port}");
+        let client = format!("127.0.0.1:{}", port + 1);
         Ok([peer.clone(), client.clone(), peer, client])
     }
 
@@ -334,7 +335,8 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
     if dev.checkpoint_entries.is_some_and(|entries| entries < 16) {
         return Err("--checkpoint-entries must be at least 16".to_owned());
     }
-    let (mut lines, mut learners) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut learners = Vec::new();
     for (number, [peer, client, peer_bind, client_bind]) in (1..=nodes).zip(addresses) {
         let name = Name::new(&format!("node{number}")).map_err(|e| e.to_string())?;
         let directory = dev.directory.join(name.as_str());
@@ -432,7 +434,9 @@ mod tests {
     #[test]
     fn a_large_cluster_has_learners_and_zones() {
         let directory = tempfile::tempdir().unwrap();
-        let (base_port, hosts, checkpoint_entries) = (None, Vec::new(), None);
+        let base_port = None;
+        let hosts = Vec::new();
+        let checkpoint_entries = None;
         let dev = Dev { directory: directory.path().join("c"), nodes: Some(9), base_port, hosts, checkpoint_entries };
         dev_init(&dev).unwrap();
         let genesis = std::fs::read_to_string(dev.directory.join("node9/genesis")).unwrap();

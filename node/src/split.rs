@@ -37,7 +37,8 @@ pub fn adopt(config: &Path, file: &Path, confirmed: bool) -> Result<String, Stri
     let loaded = load(config, None)?;
     let directory = rocks::directory(&loaded.config.data);
     let mut history = BufReader::new(File::open(file).map_err(|e| format!("{}: {e}", file.display()))?);
-    let (genesis, me) = (Arc::new(loaded.genesis), loaded.me);
+    let genesis = Arc::new(loaded.genesis);
+    let me = loaded.me;
     if !confirmed {
         let store = RocksStore::open_read_only(&directory).map_err(|e| e.to_string())?;
         let difference = adopt::compare(&store, &genesis, me, &mut history)?;

@@ -68,7 +68,8 @@ async fn a_log_that_is_cut_anywhere_is_refused_or_has_every_synced_write() {
     let store = RocksStore::open(&at).unwrap();
     let lengths = write(&store, &at, 0..WRITES).await;
     close(store);
-    let (log, whole) = (files(&at, "log").pop().unwrap(), read(&at).unwrap());
+    let log = files(&at, "log").pop().unwrap();
+    let whole = read(&at).unwrap();
     assert_eq!(whole.len(), usize::from(WRITES));
     let marked = fs::read(at.with_extension("synced")).unwrap();
 
@@ -102,7 +103,8 @@ async fn a_bit_that_is_flipped_is_noticed_or_changes_nothing() {
     let whole = read(&at).unwrap();
     assert_eq!(whole.len(), usize::from(WRITES));
     for (kind, step) in [("sst", STEP), ("log", STEP), ("MANIFEST", 1), ("CURRENT", 1)] {
-        let (mut flipped, mut noticed) = (0, 0);
+        let mut flipped = 0;
+        let mut noticed = 0;
         let found = files(&at, kind);
         assert!(!found.is_empty(), "no {kind}");
         for path in found {

@@ -113,7 +113,8 @@ impl RaftStateMachine<Types> for EmptySnapshots {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
-        (self.current, self.installed) = (Some(meta.clone()), true);
+        self.current = Some(meta.clone());
+        self.installed = true;
         Ok(())
     }
 

@@ -38,7 +38,8 @@ fn grow() -> Tables {
 fn main() {
     let tables = grow();
     let root = |size| history::root_of(&tables, size).unwrap().unwrap();
-    let (old, new) = (root(EARLIER), root(ENTRIES));
+    let old = root(EARLIER);
+    let new = root(ENTRIES);
     let path = history::path(&tables, EARLIER, ENTRIES).unwrap().unwrap();
     let proof = history::consistency(&tables, EARLIER, ENTRIES).unwrap().unwrap();
     Criterion::default()

@@ -58,7 +58,8 @@ fn rules(by_time: bool) -> Vec<(String, String)> {
 fn tables(core: &CertificateCore, rules: &[(String, String)]) -> Tables {
     let mut tables = records::initial(&genesis());
     for number in 1..=CLIENTS {
-        let (name, key) = (name(&format!("client-{number}")), client(number).public());
+        let name = name(&format!("client-{number}"));
+        let key = client(number).public();
         let grants = BTreeSet::from([Grant { role: Role::Signer, keys: "release-*".to_owned() }]);
         tables.insert(schema::client_name(&key), encode(&name));
         tables.insert(schema::groups(&name), encode(&BTreeSet::from([self::name(&format!("g{}", number % POLICIES))])));
@@ -95,7 +96,9 @@ fn tables(core: &CertificateCore, rules: &[(String, String)]) -> Tables {
 }
 
 fn version(core: &CertificateCore) -> VersionRecord {
-    let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let ready = BTreeMap::new();
+    let activated = BTreeMap::new();
+    let heads = BTreeMap::new();
     VersionRecord {
         state: KeyState::Active,
         epoch: core.epoch,

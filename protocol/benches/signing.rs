@@ -48,9 +48,11 @@ fn measure(criterion: &mut Criterion, backend: Backend, t: u16, n: u16) {
         (package, signed)
     };
     let other = commit(holder);
-    let (pair, sent): (_, SentPair) = (*other.commitment().encoded(), other.sent());
+    let pair: _ = *other.commitment().encoded();
+    let sent: SentPair = other.sent();
 
-    let ((_, commitments), (package, given)) = (all(), signed());
+    let (_, commitments) = all();
+    let (package, given) = signed();
 
     let mut steps = criterion.benchmark_group(format!("{t} of {n}, {backend:?}"));
     steps.bench_function("commit", |b| b.iter(|| commit(holder)));

@@ -69,7 +69,8 @@ pub(crate) fn create_key_with(
     policy: KeyPolicy,
     ceremony: Option<KeyCeremony>,
 ) -> Action {
-    let (name, tags) = (name(text), BTreeMap::new());
+    let name = name(text);
+    let tags = BTreeMap::new();
     Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony }
 }
 

@@ -60,7 +60,8 @@ impl Resolved {
     }
 
     fn finish(&mut self, result: io::Result<Vec<SocketAddr>>) {
-        (self.running, self.finished) = (false, Some(Instant::now()));
+        self.running = false;
+        self.finished = Some(Instant::now());
         match result {
             Ok(addresses) if addresses.is_empty() => self.error = Some("the name has no address".to_owned()),
             Ok(addresses) => self.addresses = addresses,
@@ -96,7 +97,9 @@ impl Resolver {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         let state = names.entry(address.to_owned()).or_default();
         if state.send_if_modified(Resolved::start) {
-            let (lookup, address, shared) = (Arc::clone(&self.lookup), address.to_owned(), state.clone());
+            let lookup = Arc::clone(&self.lookup);
+            let address = address.to_owned();
+            let shared = state.clone();
             // Not on the runtime's blocking pool: a lookup cannot be cancelled, and would delay the program's exit.
             let thread = std::thread::Builder::new().name("resolver".to_owned()).spawn(move || {
                 let result = lookup(&address);
@@ -133,7 +136,8 @@ where
     F: Future<Output = io::Result<T>> + Send + 'static,
 {
     let mut waiting = interleave(addresses).into_iter();
-    let (mut attempts, mut last) = (JoinSet::new(), io::Error::other("the name has no address"));
+    let mut attempts = JoinSet::new();
+    let mut last = io::Error::other("the name has no address");
     loop {
         if let Some(address) = waiting.next() {
             attempts.spawn(connect(address));
@@ -183,7 +187,9 @@ pub fn observed_channel(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (address, connector, on_connect) = (Arc::clone(&address), connector.clone(), on_connect.clone());
+            let address = Arc::clone(&address);
+            let connector = connector.clone();
+            let on_connect = on_connect.clone();
             async move {
                 let stream = connect(&address, &connector, connect_timeout).await?;
                 let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -252,7 +258,8 @@ mod tests {
         let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(server.with_no_client_auth().with_cert_resolver(Arc::new(pair))));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, (report, reports)) = (listener.local_addr().unwrap().to_string(), mpsc::channel());
+        let address = listener.local_addr().unwrap().to_string();
+        let (report, reports) = mpsc::channel();
         let config = tls::client_config(tls::only([shown.public()])).unwrap();
         let channel = observed_channel(address, config, Duration::from_secs(60), move |key| report.send(key).unwrap());
         tokio::spawn(async move { acceptor.accept(listener.accept().await.unwrap().0).await.map(drop) });
@@ -288,7 +295,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_addresses_outlive_a_silent_or_failing_resolver() {
-        let ((resolver, answer), old, new) = (scripted(), addresses("127.0.0.1:1"), addresses("127.0.0.2:1"));
+        let (resolver, answer) = scripted();
+        let old = addresses("127.0.0.1:1");
+        let new = addresses("127.0.0.2:1");
         answer.send(Err(io::Error::other("no such name"))).unwrap();
         assert_eq!(resolver.resolve("node:1").await.unwrap_err().to_string(), "no such name");
         expire(&resolver).await;

@@ -55,7 +55,8 @@ where
         if matches!(request.uri().path(), "/symbolon.v1.Symbolon/Sign" | "/symbolon.v1.Symbolon/SignStream") {
             return Box::pin(self.service.call(request));
         }
-        let (response, runtime) = (self.service.call(request), self.runtime.clone());
+        let response = self.service.call(request);
+        let runtime = self.runtime.clone();
         Box::pin(async move { run_on(&runtime, response).await })
     }
 }
@@ -89,7 +90,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_that_goes_away_cancels_the_work() {
-        let ((started, has_started), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        let (started, has_started) = oneshot::channel();
+        let (alive, ended) = oneshot::channel::<()>();
         let work = async move {
             let _alive = (alive, started.send(()));
             std::future::pending::<()>().await;

@@ -107,7 +107,8 @@ async fn work<F>(
             Err(broken) => return drop(ready.send((Err(broken), place))),
         };
         let limit = if timeout_ms == 0 { Duration::MAX } else { Duration::from_millis(timeout_ms.into()) };
-        let (signed, ready) = (tokio::time::timeout(limit, sign(call.unwrap_or_default())), ready.clone());
+        let signed = tokio::time::timeout(limit, sign(call.unwrap_or_default()));
+        let ready = ready.clone();
         working.spawn(async move {
             let result =
                 signed.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("the time of the request is over")));
@@ -161,8 +162,8 @@ mod tests {
         };
         let got: Vec<_> =
             replies(calls, Arc::clone(&places), sign).take(3).map(|reply| read(reply.unwrap())).collect().await;
-        let (later, over) =
-            ((Code::ResourceExhausted, ErrorCode::Overloaded), (Code::DeadlineExceeded, ErrorCode::DeadlineExceeded));
+        let later = (Code::ResourceExhausted, ErrorCode::Overloaded);
+        let over = (Code::DeadlineExceeded, ErrorCode::DeadlineExceeded);
         assert_eq!(got, [(1, Err(later)), (2, Ok(7)), (3, Err(over))]);
         settled().await;
         assert_eq!(places.available_permits(), 2, "the first one ends with the stream");
@@ -170,7 +171,8 @@ mod tests {
 
     #[tokio::test]
     async fn who_does_not_read_gets_no_more_work_done_by_more_streams() {
-        let (places, begun) = (Arc::new(Semaphore::new(4)), Arc::new(AtomicUsize::new(0)));
+        let places = Arc::new(Semaphore::new(4));
+        let begun = Arc::new(AtomicUsize::new(0));
         let [one, other] = [(); 2].map(|()| {
             let begun = Arc::clone(&begun);
             replies(tokio_stream::iter((0..50).map(|number| call(number, 0))), Arc::clone(&places), move |_| {

@@ -239,7 +239,8 @@ impl Clients {
     /// Asks once more: whom. A request for signatures is a new one each time, a request that is ordered stays the same.
     pub(crate) fn ask_again(&mut self, now_ms: u64, ticket: u64) -> Option<(NodeId, SignedRequest)> {
         let op = self.ops.get(&ticket).filter(|op| op.open)?;
-        let (tries, renew) = (op.tries, op.tries > 0 && op.wish.goal.signs());
+        let tries = op.tries;
+        let renew = op.tries > 0 && op.wish.goal.signs();
         let wish = op.wish.clone();
         let nodes: Vec<NodeId> = match wish.goal {
             // An evil node's refusal proves nothing.

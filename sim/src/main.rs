@@ -138,7 +138,8 @@ fn play_b(out: &mut impl Write, arguments: &Arguments) -> io::Result<u8> {
     let numbers = from..from.saturating_add(count.min(SEEDS));
     let seeds: Vec<u64> =
         numbers.flat_map(|number| scenarios.iter().map(move |scenario| scenario.seed(number))).collect();
-    let (begun, mut failed) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut failed = 0;
     level_b::many::play(&seeds, |seed, played| {
         let Err(why) = played else { return Ok(()) };
         failed += 1;

@@ -201,7 +201,10 @@ impl Options {
     /// Every share operation once, on a quiet network, with one loss of power at a chosen persist point.
     #[must_use]
     pub fn script(nodes: u16, crash_at: u64) -> Self {
-        let (operations, delay_ms, down_ms, lag_ms) = (u32::MAX, 4, 900, 8);
+        let operations = u32::MAX;
+        let delay_ms = 4;
+        let down_ms = 900;
+        let lag_ms = 8;
         let seed = u64::from(nodes);
         Self { seed, nodes, operations, delay_ms, down_ms, lag_ms, scripted: true, crash_at, ..Self::default() }
     }
@@ -209,8 +212,13 @@ impl Options {
     /// Many nodes, of which some crash now and then.
     #[must_use]
     pub fn many(seed: u64, nodes: u16) -> Self {
-        let (chaos_ms, operations, burst) = (20_000, 60, 300);
-        let (delay_ms, down_ms, lag_ms, crash_ms) = (20, 900, 200, 2_000);
+        let chaos_ms = 20_000;
+        let operations = 60;
+        let burst = 300;
+        let delay_ms = 20;
+        let down_ms = 900;
+        let lag_ms = 200;
+        let crash_ms = 2_000;
         Self { seed, nodes, chaos_ms, operations, burst, delay_ms, down_ms, lag_ms, crash_ms, ..Self::default() }
     }
 

@@ -74,7 +74,9 @@ fn smaller(options: &Options) -> Vec<Options> {
     for change in changes {
         let mut next = options.clone();
         change(&mut next);
-        (next.lag_ms, next.delay_ms, next.down_ms) = (next.lag_ms.max(2), next.delay_ms.max(2), next.down_ms.max(20));
+        next.lag_ms = next.lag_ms.max(2);
+        next.delay_ms = next.delay_ms.max(2);
+        next.down_ms = next.down_ms.max(20);
         let nodes = next.nodes;
         next.evil.retain(|node: &NodeId| node.get() <= nodes);
         // An honest majority of the voters is what every promise rests on.
@@ -99,7 +101,8 @@ pub fn shrink(options: &Options, bug: Option<Bug>) -> Option<(Options, Violation
             }
             let broken = run_with(candidate.clone(), bug, false).violation;
             if let Some(broken) = broken.filter(|broken| broken.invariant == violation.invariant) {
-                (best, violation) = (candidate, broken);
+                best = candidate;
+                violation = broken;
                 continue 'smaller;
             }
         }

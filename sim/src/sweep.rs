@@ -65,11 +65,15 @@ pub(crate) fn in_parallel<I, O: Send>(
     run: impl Fn(I) -> O + Sync,
     mut take: impl FnMut(O) -> bool,
 ) {
-    let (runs, over) = (Mutex::new(runs), AtomicBool::new(false));
+    let runs = Mutex::new(runs);
+    let over = AtomicBool::new(false);
     let (send, reports) = mpsc::channel();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            let (send, runs, run, over) = (send.clone(), &runs, &run, &over);
+            let send = send.clone();
+            let runs = &runs;
+            let run = &run;
+            let over = &over;
             scope.spawn(move || {
                 while !over.load(Ordering::Relaxed) {
                     let next = runs.lock().ok().and_then(|mut runs| runs.next());
@@ -119,7 +123,8 @@ pub fn first_failure(seeds: impl Iterator<Item = u64> + Send, bug: Option<Bug>) 
 impl fmt::Display for Sweep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults = self.count.all_faults();
-        let (hours, tenths) = (self.virtual_ms / 3_600_000, self.virtual_ms / 360_000 % 10);
+        let hours = self.virtual_ms / 3_600_000;
+        let tenths = self.virtual_ms / 360_000 % 10;
         writeln!(f, "{} runs, {hours}.{tenths} virtual hours, {faults} faults by class:", self.seeds)?;
         for &class in fault::ALL {
             writeln!(f, "  {:>9}  {class}", self.count.faults_of(class))?;

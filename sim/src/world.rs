@@ -235,7 +235,8 @@ impl World {
         let Some(node) = &mut slot.running else { return Ok(()) };
         let honest = slot.evil.is_none();
         let trouble = |per_mille: u32| if honest && !calm { per_mille } else { 0 };
-        let (crash, sync_fails) = (trouble(self.options.crash_persist), trouble(self.options.sync_fails));
+        let crash = trouble(self.options.crash_persist);
+        let sync_fails = trouble(self.options.sync_fails);
         let crash_at = self.options.crash_at;
         let mut env = Env {
             now_ms,

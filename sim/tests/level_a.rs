@@ -25,7 +25,8 @@ fn assert_clean(sweep: &Sweep) {
 fn one_seed_is_one_run() {
     let mut hashes = Vec::new();
     for seed in [1, 2, 3, 4] {
-        let (one, other) = (run(seed, None, true), run(seed, None, true));
+        let one = run(seed, None, true);
+        let other = run(seed, None, true);
         let differs = one.lines.iter().zip(&other.lines).find(|(a, b)| a != b);
         assert_eq!(differs, None, "seed {seed}");
         assert_eq!((one.hash.clone(), one.steps), (other.hash, other.steps), "seed {seed}");

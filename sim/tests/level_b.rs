@@ -51,8 +51,10 @@ impl Played {
 /// Plays some seeds of a scenario, two at a time; the first of them twice, which must give one history.
 #[track_caller]
 fn succeeds(scenario: Scenario, seeds: u64) {
-    let (one, other) = (play(scenario.seed(0)), play(scenario.seed(0)));
-    let (one, other) = (one.hash(), other.hash());
+    let one = play(scenario.seed(0));
+    let other = play(scenario.seed(0));
+    let one = one.hash();
+    let other = other.hash();
     assert_eq!(one, other, "{scenario}: {} has two histories", replay(scenario.seed(0)));
     let mut hashes = vec![one];
     for first in (1..=seeds).step_by(2) {

@@ -65,7 +65,8 @@ pub fn backup_file(bytes: &[u8]) -> bool {
 
 /// No payload of one type is also one of another. Returns whether it is one of this type.
 pub fn payload(kind: &str, bytes: &[u8]) -> bool {
-    let (now_ms, messages) = (VECTORS["now_s"].as_u64().unwrap() * 1000, [Bytes(bytes.to_vec())]);
+    let now_ms = VECTORS["now_s"].as_u64().unwrap() * 1000;
+    let messages = [Bytes(bytes.to_vec())];
     let admits = |rule: &&ContentRule| rule.admit(&KEY, now_ms, &messages).is_ok();
     let is_admitted = RULES.iter().any(|rule| rule.name() == kind && admits(&rule));
     assert!(!is_admitted || RULES.iter().filter(admits).all(|rule| rule.name() == kind));
@@ -96,7 +97,8 @@ static KEY: LazyLock<CertificateCore> = LazyLock::new(|| CertificateCore {
 /// A rule of each type that allows every name.
 static RULES: LazyLock<[ContentRule; 8]> = LazyLock::new(|| {
     let any = || [Pattern::new("*").unwrap()].into();
-    let (kind, max_validity_ms) = (CertificateKind::User, 365 * 24 * 3_600_000);
+    let kind = CertificateKind::User;
+    let max_validity_ms = 365 * 24 * 3_600_000;
     [
         ContentRule::SshUserauth(SshUserauth { users: any() }),
         ContentRule::SshCertificate(SshCertificate {

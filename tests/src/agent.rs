@@ -65,7 +65,8 @@ impl SecurityKey {
 
     fn sign(&self, data: &[u8]) -> Vec<u8> {
         let counter = self.counter.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        let (application, message) = (Sha256::digest(APPLICATION), Sha256::digest(data));
+        let application = Sha256::digest(APPLICATION);
+        let message = Sha256::digest(data);
         let signed = [application.as_slice(), &[self.flags], &counter, message.as_slice()].concat();
         let signature = self.key.sign(&signed).to_bytes();
         [string(KIND), string(&signature), vec![self.flags], counter.to_vec()].concat()

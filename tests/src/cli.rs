@@ -124,12 +124,14 @@ pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Output {
     let begin = Instant::now();
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("cannot start `{line}`: {error}"));
-    let (mut pipe, input) = (child.stdin.take().unwrap(), stdin.to_vec());
+    let mut pipe = child.stdin.take().unwrap();
+    let input = stdin.to_vec();
     // A command that does not read its input is fine.
     let feeder = spawn(move || {
         let _ = pipe.write_all(&input);
     });
-    let (stdout, stderr) = (drain(child.stdout.take().unwrap()), drain(child.stderr.take().unwrap()));
+    let stdout = drain(child.stdout.take().unwrap());
+    let stderr = drain(child.stderr.take().unwrap());
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;

@@ -189,7 +189,8 @@ impl Cluster {
     /// If the node does not listen on `advertised`.
     #[must_use]
     pub fn listen_elsewhere(&self, node: usize, advertised: &str) -> String {
-        let (path, moved) = (self.config(node), self.free_address());
+        let path = self.config(node);
+        let moved = self.free_address();
         let config = fs::read_to_string(&path).expect("a configuration");
         let [old, new] = [advertised, &moved].map(|address| format!("_bind = \"{address}\""));
         assert!(config.contains(&old), "{} does not say {old}", path.display());

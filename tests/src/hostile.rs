@@ -371,13 +371,17 @@ pub fn certify<'a>(mut core: CertificateCore, voter: impl Fn(NodeId) -> &'a Iden
     let mut rng = OsRng;
     let shares: Vec<SigningKey> = core.roster.iter().map(|_| SigningKey::generate(&mut rng)).collect();
     core.verifying_shares = shares.iter().map(|share| share.verifying_key().to_bytes()).collect();
-    let (cluster, digest) = (core.cluster, core.digest());
+    let cluster = core.cluster;
+    let digest = core.digest();
 
-    let (entry, writes) = (Digest::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+    let entry = Digest::from_bytes([1; 32]);
+    let writes = Digest::from_bytes([2; 32]);
     // The first leaf of a history is its own root.
     let root = Leaf { index: 0, entry, outcome: Outcome::activated(&core).digest(), writes }.hash();
     let head = Head { index: 0, root, membership: core.membership, state: None };
-    let (mut ready, mut activated, mut heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut ready = BTreeMap::new();
+    let mut activated = BTreeMap::new();
+    let mut heads = BTreeMap::new();
     for (node, share) in core.roster.iter().zip(&shares) {
         let voter = voter(*node);
         let secret = share.to_scalar().to_bytes();

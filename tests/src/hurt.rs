@@ -42,7 +42,9 @@ impl LogRecord {
 #[must_use]
 pub fn log_records(path: &Path) -> Vec<LogRecord> {
     let file = fs::read(path).expect("a log");
-    let (mut records, mut at, mut open) = (Vec::new(), 0, None::<LogRecord>);
+    let mut records = Vec::new();
+    let mut at = 0;
+    let mut open = None::<LogRecord>;
     while at < file.len() {
         let left = BLOCK - at % BLOCK;
         let header = &file[at..file.len().min(at + left.min(7))];
@@ -51,7 +53,8 @@ pub fn log_records(path: &Path) -> Vec<LogRecord> {
             continue;
         }
         let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
-        let (kind, begin) = (header[6], at as u64);
+        let kind = header[6];
+        let begin = at as u64;
         let skip = if matches!(kind, 5..=8 | 11) { 11 } else { 7 };
         let end = at + skip + length;
         let crc = crc32c(&file[at + 6..end]);
@@ -144,7 +147,8 @@ impl Disk {
     /// `holding`, and takes room there only as it is written). None where that is not permitted.
     #[must_use]
     pub fn under(cluster: &Cluster, node: usize, mib: u64, holding: &Path) -> Option<Self> {
-        let (at, image) = (cluster.node_directory(node), holding.join(format!("disk{node}")));
+        let at = cluster.node_directory(node);
+        let image = holding.join(format!("disk{node}"));
         File::create_new(&image).and_then(|file| file.set_len(mib << 20)).ok()?;
         let options = ["-q", "-F", "-O", "^has_journal", "-m", "0"];
         call(Command::new("mkfs.ext4").args(options).arg(&image)).then_some(())?;

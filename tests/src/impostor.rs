@@ -73,7 +73,8 @@ impl Peer for Service {
     }
 
     async fn work(&self, calls: Request<Streaming<Frame>>) -> Result<Response<Frames>, Status> {
-        let (hello, answer) = (self.hello.clone(), Arc::clone(&self.answer));
+        let hello = self.hello.clone();
+        let answer = Arc::clone(&self.answer);
         let boot = decode(&hello.boot).expect("its own start");
         let answered = move |Item { call, payload }| {
             let answer = answer(boot, decode(&payload).expect("a call of an honest node"));

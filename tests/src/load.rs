@@ -77,14 +77,17 @@ impl Load {
     pub fn start(cli: &Cli, key: &str, public: &PublicKey, clients: usize, traffic: &Traffic) -> Self {
         let seen = Arc::<Seen>::default();
         let threads = (0..clients).map(|client| {
-            let (seen, public, key) = (Arc::clone(&seen), *public, Name::new(key).expect("the name of a key"));
+            let seen = Arc::clone(&seen);
+            let public = *public;
+            let key = Name::new(key).expect("the name of a key");
             let mut config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY"))
                 .expect("the identity of a client");
             config.endpoints = cli.path("SYMBOLON_ENDPOINTS").to_string_lossy().split(',').map(str::to_owned).collect();
             let first = client % config.endpoints.len().max(1);
             config.endpoints.rotate_left(first);
             config.context.clone_from(&traffic.attributes);
-            let (heard, pause) = (Arc::clone(&seen), traffic.pause);
+            let heard = Arc::clone(&seen);
+            let pause = traffic.pause;
             config.report = Some(Arc::new(move |refusal: &Refusal| {
                 // Whoever hangs is told of too, and may: some of these tests see to it.
                 if !matches!(refusal.code, ErrorCode::Unreachable | ErrorCode::DeadlineExceeded) {
@@ -150,7 +153,8 @@ fn sign_on(config: Config, number: usize, key: &Name, public: &PublicKey, pause:
             if seen.done.load(Ordering::Relaxed) {
                 return;
             }
-            let (message, asked) = (format!("message {count} of client {number}"), Instant::now());
+            let message = format!("message {count} of client {number}");
+            let asked = Instant::now();
             match client.sign(key, message.as_bytes()).await {
                 Ok(outcome) => {
                     let good = outcome.signatures.iter().all(|one| public.verifies_raw(message.as_bytes(), one));

@@ -21,7 +21,8 @@ fn pid_of(config: &Path) -> String {
 
 /// Copies the writable pages that are not blank. A node lets only a privileged process read them.
 fn dump(pid: &str, to: &Path) -> std::io::Result<()> {
-    let (memory, mut to) = (File::open(format!("/proc/{pid}/mem"))?, File::create(to).unwrap());
+    let memory = File::open(format!("/proc/{pid}/mem"))?;
+    let mut to = File::create(to).unwrap();
     for line in fs::read_to_string(format!("/proc/{pid}/maps"))?.lines().filter(|line| line.contains(" rw")) {
         let (start, end) = line.split(' ').next().unwrap().split_once('-').unwrap();
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).unwrap());

@@ -115,7 +115,8 @@ impl Gate {
         let mut near = timeout(HANDSHAKE, TlsAcceptor::from(server).accept(near)).await.ok()?.ok()?;
         let key = tls::peer_key(near.get_ref().1.peer_certificates()?).ok()?;
         let dialler = 1 + self.identities.iter().position(|identity| identity.public() == key)?;
-        let (there, back) = (self.lines.get(&(dialler, self.node))?, self.lines.get(&(self.node, dialler))?);
+        let there = self.lines.get(&(dialler, self.node))?;
+        let back = self.lines.get(&(self.node, dialler))?;
         if [there, back].iter().any(|line| line.get().flow == Flow::Cut) {
             reset(near.get_ref().0);
             return None;

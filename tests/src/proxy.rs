@@ -122,8 +122,10 @@ where
     A: AsyncRead + AsyncWrite,
     B: AsyncRead + AsyncWrite,
 {
-    let ((near_read, near_write), (far_read, far_write)) = (split(near), split(far));
-    let (there, back) = (direction(near_read, far_write, there), direction(far_read, near_write, back));
+    let (near_read, near_write) = split(near);
+    let (far_read, far_write) = split(far);
+    let there = direction(near_read, far_write, there);
+    let back = direction(far_read, near_write, back);
     tokio::pin!(there, back);
     // An end that was closed still gets what is on the way to it.
     tokio::select! {
@@ -135,8 +137,12 @@ where
 /// Carries in one direction.
 async fn direction<R: AsyncRead, W: AsyncWrite>(mut from: ReadHalf<R>, mut to: WriteHalf<W>, switch: &Switch) -> End {
     let mut line = switch.line.subscribe();
-    let (mut chunk, mut queue, mut queued) = (vec![0; CHUNK], VecDeque::<(Instant, Vec<u8>)>::new(), 0);
-    let (mut ended, mut lost, mut last) = (false, false, Instant::now());
+    let mut chunk = vec![0; CHUNK];
+    let mut queue = VecDeque::<(Instant, Vec<u8>)>::new();
+    let mut queued = 0;
+    let mut ended = false;
+    let mut lost = false;
+    let mut last = Instant::now();
     loop {
         let now = *line.borrow_and_update();
         if now.flow == Flow::Cut {
@@ -239,10 +245,12 @@ mod tests {
 
     /// A listener that sends back what it gets, behind a proxy.
     async fn echo() -> (TcpStream, Switch, Switch, JoinSet<()>) {
-        let (server, listener) =
-            (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let (to, address) = (server.local_addr().unwrap().to_string(), listener.local_addr().unwrap());
-        let (there, back) = (Switch::new(Line::default()), Switch::new(Line::default()));
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let to = server.local_addr().unwrap().to_string();
+        let address = listener.local_addr().unwrap();
+        let there = Switch::new(Line::default());
+        let back = Switch::new(Line::default());
         let forward = Forward { to, there: there.clone(), back: back.clone() };
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { forward.run(listener).await.unwrap() });

@@ -29,7 +29,8 @@ impl Slot {
         let _queue = lock("queue");
         eventually("a free cluster slot", QUEUE_TIMEOUT, || {
             (0..SLOTS).find_map(|number| {
-                let (file, first) = (lock_file(&format!("slot{number}")), FIRST_PORT + number * PORTS_PER_SLOT);
+                let file = lock_file(&format!("slot{number}"));
+                let first = FIRST_PORT + number * PORTS_PER_SLOT;
                 file.try_lock().ok()?;
                 Some(Self { next_port: first.into(), end_port: first + PORTS_PER_SLOT, _lock: file })
             })

@@ -57,8 +57,8 @@ pub(crate) fn close(store: RocksStore) {
 /// When the node runs, or is not one of `symbolond dev init`.
 #[must_use]
 pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
-    let (Stopped { store, slots, .. }, row) =
-        (Stopped::open(config), private::share(&core.key, core.version, core.epoch));
+    let Stopped { store, slots, .. } = Stopped::open(config);
+    let row = private::share(&core.key, core.version, core.epoch);
     let record = store.get(Column::Private, &row).expect("a readable store");
     close(store);
     unseal(&FileVault::new(slots).expect("a vault"), &row, &record?).ok()
@@ -69,10 +69,10 @@ pub fn share(config: &Path, core: &CertificateCore) -> Option<ShareSecret> {
 /// # Panics
 /// As [`share`].
 pub async fn replace_share(config: &Path, core: &CertificateCore, share: &ShareSecret) {
-    let (Stopped { store, slots, .. }, row) =
-        (Stopped::open(config), private::share(&core.key, core.version, core.epoch));
-    let (vault, id) =
-        (FileVault::new(slots).expect("a vault"), *tagged_hash("symbolon/share-record/v1", &row).as_bytes());
+    let Stopped { store, slots, .. } = Stopped::open(config);
+    let row = private::share(&core.key, core.version, core.epoch);
+    let vault = FileVault::new(slots).expect("a vault");
+    let id = *tagged_hash("symbolon/share-record/v1", &row).as_bytes();
     vault.erase(id).expect("a slot to erase");
     vault.synced().await.expect("writable slots");
     let sealed = vault.seal(id, &share.to_bytes()).expect("a free slot");

@@ -139,7 +139,8 @@ functions! {
                     None => Err(CKR_ATTRIBUTE_TYPE_INVALID),
                 };
                 if copied.is_err() {
-                    (wanted.ulValueLen, result) = (CK_UNAVAILABLE_INFORMATION, copied);
+                    wanted.ulValueLen = CK_UNAVAILABLE_INFORMATION;
+                    result = copied;
                 }
             }
             result
@@ -213,13 +214,15 @@ unsafe fn sign(
     length: *mut CK_ULONG,
 ) -> Result {
     let signing = with_session(session, |session| {
-        let (signing, last) = (module::end(&mut session.signing)?, unsafe { slice(data, bytes) }?);
-        let (room, needed) =
-            (unsafe { length.as_mut() }.ok_or(CKR_ARGUMENTS_BAD)?, signing.signer.signature_bytes as CK_ULONG);
+        let signing = module::end(&mut session.signing)?;
+        let last = unsafe { slice(data, bytes) }?;
+        let room = unsafe { length.as_mut() }.ok_or(CKR_ARGUMENTS_BAD)?;
+        let needed = signing.signer.signature_bytes as CK_ULONG;
         if !signature.is_null() && *room >= needed {
             return signing.with(last).map(Some);
         }
-        (session.signing, *room) = (Some(signing), needed);
+        session.signing = Some(signing);
+        *room = needed;
         if signature.is_null() { Ok(None) } else { Err(CKR_BUFFER_TOO_SMALL) }
     })?;
     signing.map_or(Ok(()), |signing| unsafe { fill(&signing.finish()?, signature, length) })

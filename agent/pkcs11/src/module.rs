@@ -70,7 +70,8 @@ impl Signing {
         if self.data_bytes.is_some_and(|length| length != self.data.len()) {
             return Err(CKR_DATA_LEN_RANGE);
         }
-        let (Self { signer, mechanism, data, .. }, socket) = (self, with_module(|module| Ok(module.socket.clone()))?);
+        let Self { signer, mechanism, data, .. } = self;
+        let socket = with_module(|module| Ok(module.socket.clone()))?;
         let length = signer.signature_bytes;
         let signature: Vec<u8> = agent::call(&socket, &Request::Sign { signer, mechanism, data })?;
         if signature.len() == length { Ok(signature) } else { Err(CKR_GENERAL_ERROR) }

@@ -39,7 +39,8 @@ async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
 }
 
 pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
-    let (alias, key) = (given(call)?, changeable(call, "TargetKeyId").await?.key);
+    let alias = given(call)?;
+    let key = changeable(call, "TargetKeyId").await?.key;
     let name = entry_name(call, alias)?;
     let before = match call.backend.alias(&name, Age::Fresh).await? {
         Some(before) => Some(call.backend.key(&before, Age::Fresh).await?.filter(|key| !key.is_destroyed())),
@@ -83,7 +84,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     if call.fields.get("KeyId").is_some() {
         only = Some(call.managed_key("KeyId").await?.key.name().clone());
     }
-    let (prefix, mut next, mut entries) = (format!("{}{PREFIX}alias/", call.root), Some(call.marker()?), Vec::new());
+    let prefix = format!("{}{PREFIX}alias/", call.root);
+    let mut next = Some(call.marker()?);
+    let mut entries = Vec::new();
     while let Some(after) = next.filter(|_| entries.len() <= limit) {
         let page = call.backend.client().list_catalog(&prefix, &after).await?;
         entries.extend(page.entries.into_iter().filter(|entry| only.is_none() || entry.target == only));

@@ -96,7 +96,8 @@ async fn open(call: &Call<'_>, side: &str) -> Result<Output> {
         .key(&name, Age::Recent)
         .await?
         .filter(|key| key.view.id == ciphertext.header.key && !key.is_destroyed());
-    let (mut target, field) = (call.target(key.ok_or_else(altered)?), format!("{side}KeyId"));
+    let mut target = call.target(key.ok_or_else(altered)?);
+    let field = format!("{side}KeyId");
     if call.fields.get(&field).is_some() {
         let mut named = call.key(&field, Age::Recent).await?;
         if named.key.view.id != target.key.view.id {
@@ -191,7 +192,8 @@ pub(super) async fn sign(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn verify(call: &Call<'_>) -> Result<Value> {
-    let (signature, (target, message)) = (call.blob("Signature", 1..=BLOB_BYTES)?, signing(call).await?);
+    let signature = call.blob("Signature", 1..=BLOB_BYTES)?;
+    let (target, message) = signing(call).await?;
     let input = input(call, &target, &message)?;
     let is_valid =
         |Target { key, .. }: &Target| key.versions().rev().any(|one| key.verifies(one.number, input, &signature));
@@ -214,8 +216,10 @@ pub(super) async fn generate_mac(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn verify_mac(call: &Call<'_>) -> Result<Value> {
-    let (tag, (target, message)) = (call.blob("Mac", 1..=BLOB_BYTES)?, authenticating(call).await?);
-    let (client, key) = (call.backend.client(), &target.key);
+    let tag = call.blob("Mac", 1..=BLOB_BYTES)?;
+    let (target, message) = authenticating(call).await?;
+    let client = call.backend.client();
+    let key = &target.key;
     // The holders choose the first, since the cached key may lack the newest version.
     let (newest, mut expected) =
         explained(call, &target, mac::compute(client, (key, None), key.mac_hash(), &message).await).await?;

@@ -28,7 +28,8 @@ fn template(call: &Call<'_>) -> Result<Template> {
     match (spec, spec.strip_prefix("HMAC_")) {
         (SYMMETRIC, _) => {}
         _ if let Some((_, suite)) = SIGNING_SPECS.into_iter().find(|(name, _)| *name == spec) => {
-            (template.purpose, template.suite) = (KeyPurpose::Sign, suite);
+            template.purpose = KeyPurpose::Sign;
+            template.suite = suite;
         }
         (_, Some(bits)) if Hash::sha2(bits).is_some() => {
             template.purpose = KeyPurpose::Derive;
@@ -67,8 +68,10 @@ fn with_description(call: &Call<'_>, change: EntryChange) -> Result<EntryChange>
 
 /// The labels come first: if the key then fails, they are on a name that nobody knows.
 pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
-    let (template, labels) = (template(call)?, with_policy(call, with_description(call, tags::given(call)?)?)?);
-    let (name, lifecycle) = (fit(&format!("{}{PREFIX}{}", call.root, random_uuid()))?, &call.backend.lifecycle);
+    let template = template(call)?;
+    let labels = with_policy(call, with_description(call, tags::given(call)?)?)?;
+    let name = fit(&format!("{}{PREFIX}{}", call.root, random_uuid()))?;
+    let lifecycle = &call.backend.lifecycle;
     lifecycle.change_entry(&name, labels).await?;
     match call.backend.generator.create(&name, template).await {
         Ok(key) => metadata::describe(call, &call.target(key)).await,

@@ -106,7 +106,8 @@ pub(super) async fn public_key(call: &Call<'_>) -> Result<Value> {
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
-    let (after, limit) = (call.marker()?, call.number("Limit", 1..=1000)?.unwrap_or(100));
+    let after = call.marker()?;
+    let limit = call.number("Limit", 1..=1000)?.unwrap_or(100);
     if !after.is_empty() && symbolon_client::Name::new(&after).is_err() {
         return Err(Error::new("InvalidMarkerException", "the marker is not one of ListKeys"));
     }
@@ -141,7 +142,8 @@ pub(super) async fn rotations(call: &Call<'_>) -> Result<Value> {
         Some(_) => return invalid("`IncludeKeyMaterial` is ROTATIONS_ONLY or ALL_KEY_MATERIAL"),
     };
     let Target { key, arn } = call.managed_key("KeyId").await?;
-    let (mut entries, mut before_ms) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut before_ms = None;
     for version in key.versions() {
         let state = if version.number == key.current { "CURRENT" } else { "NON_CURRENT" };
         let mut entry =

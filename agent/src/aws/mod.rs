@@ -52,7 +52,8 @@ impl http::Api for Api {
         let signer = Signer::of(credentials, request, &claim.access_key).await?;
         let body = request.body(BODY_BYTES).await?;
         claim.verify(request, &body, &signer.credentials, now_ms())?;
-        let (account, backend) = (Account { id: &signer.account, region: &claim.region }, &*signer.backend);
+        let account = Account { id: &signer.account, region: &claim.region };
+        let backend = &*signer.backend;
         if service == sigv4::STS {
             return Box::pin(sts::handle(credentials, request, &body, (account, &signer))).await;
         }

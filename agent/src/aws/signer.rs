@@ -26,7 +26,8 @@ impl Signer {
     pub(super) async fn of(all: &Credentials, request: &Request, access_key: &str) -> Result<Self> {
         let unknown = || Error::new("UnrecognizedClientException", "the access key or its session token is not known");
         if let Some((key, backend)) = all.by_access_key(access_key) {
-            let (credentials, account) = (key.credentials.clone(), key.account().to_owned());
+            let credentials = key.credentials.clone();
+            let account = key.account().to_owned();
             let signer = Self { credentials, account, backend: Arc::clone(backend), session: None };
             return sigv4::has_session_token(request, &signer.credentials).then_some(signer).ok_or_else(unknown);
         }

@@ -51,7 +51,8 @@ impl Claim {
     pub(super) fn of(request: &Request, service: Service) -> Result<Self> {
         let missing = || Error::new("MissingAuthenticationTokenException", "Missing Authentication Token");
         let incomplete = || {
-            let (name, headers) = (service.name, service.required_headers.join(", "));
+            let name = service.name;
+            let headers = service.required_headers.join(", ");
             Error::new(
                 "IncompleteSignatureException",
                 format!("sign with AWS4-HMAC-SHA256 for the service `{name}`, over at least {headers}"),
@@ -103,7 +104,8 @@ impl Claim {
                 headers.push((name.as_str(), value.to_str().ok()?));
             }
         }
-        let (identity, mut settings) = (credentials.clone().into(), SigningSettings::default());
+        let identity = credentials.clone().into();
+        let mut settings = SigningSettings::default();
         settings.excluded_headers = None;
         let time = UNIX_EPOCH.checked_add(Duration::from_millis(self.time_ms))?;
         let parameters = SigningParams::builder()

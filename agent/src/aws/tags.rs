@@ -12,9 +12,11 @@ const MAX_TAGS: usize = 50;
 
 /// The change that sets a request's `Tags`.
 pub(super) fn given(call: &Call<'_>) -> Result<EntryChange> {
-    let (tags, mut change) = (call.fields.objects("Tags")?.unwrap_or_default(), EntryChange::default());
+    let tags = call.fields.objects("Tags")?.unwrap_or_default();
+    let mut change = EntryChange::default();
     for tag in &tags {
-        let (name, value) = (tag.text("TagKey")?.unwrap_or_default(), tag.text("TagValue")?.unwrap_or_default());
+        let name = tag.text("TagKey")?.unwrap_or_default();
+        let value = tag.text("TagValue")?.unwrap_or_default();
         if !(1..=128).contains(&name.chars().count()) || value.chars().count() > 256 {
             return invalid("a tag's key has 1 to 128 characters, and its value at most 256");
         }
@@ -34,7 +36,9 @@ pub(super) fn given(call: &Call<'_>) -> Result<EntryChange> {
 
 pub(super) async fn add(call: &Call<'_>) -> Result<Value> {
     call.fields.get("Tags").ok_or_else(|| Error::missing("Tags"))?;
-    let (change, key, lifecycle) = (given(call)?, changeable(call, "KeyId").await?.key, &call.backend.lifecycle);
+    let change = given(call)?;
+    let key = changeable(call, "KeyId").await?.key;
+    let lifecycle = &call.backend.lifecycle;
     let labels = lifecycle.labels(key.name()).await?;
     let kept = labels.keys().filter(|name| name.starts_with(LABEL) && !change.labels.contains_key(*name));
     if kept.count() + change.labels.len() > MAX_TAGS {

@@ -83,7 +83,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         fetch: impl Future<Output = Result<Option<V>, Error>>,
     ) -> Result<Option<V>, Error> {
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let (asked, changes) = (Instant::now(), self.changes.load(Ordering::SeqCst));
+        let asked = Instant::now();
+        let changes = self.changes.load(Ordering::SeqCst);
         let cached = lock().get_mut(key).filter(|_| age == Age::Recent).and_then(|entry| entry.serve(asked, changes));
         if cached.is_some() {
             return Ok(cached);

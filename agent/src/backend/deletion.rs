@@ -111,7 +111,8 @@ impl Lifecycle {
         disable: impl Future<Output = Result<(), Error>>,
     ) -> Result<u64, Error> {
         self.check_unused(key, |number| version.is_none_or(|version| number == version)).await?;
-        let (name, at_ms) = (key.name(), after(wait));
+        let name = key.name();
+        let at_ms = after(wait);
         // An earlier attempt's destruction could leave no time to react. Its revocation may have been approved
         // since, and is kept if it is at most a day early.
         let is_kept = |step: &ScheduledView| {

@@ -39,7 +39,9 @@ pub(crate) struct Template {
 
 impl Template {
     pub(crate) fn new(purpose: KeyPurpose) -> Self {
-        let (suite, payloads, deletion) = (KeySuite::Ed25519, ContentRule::default(), DeletionRules::default());
+        let suite = KeySuite::Ed25519;
+        let payloads = ContentRule::default();
+        let deletion = DeletionRules::default();
         Self { purpose, suite, tags: BTreeMap::new(), rotate_every_ms: None, payloads, deletion, parent: None }
     }
 
@@ -70,7 +72,8 @@ impl Generator {
         let NewKeys { threshold, holders, backup, allow_degraded } = self.settings;
         let options = PlanOptions { threshold, holders, ..PlanOptions::default() };
         let mut new = NewKey::new(self.client.plan(name, &options).await?);
-        (new.tags, new.policy.rotate_every_ms) = (template.tags, template.rotate_every_ms);
+        new.tags = template.tags;
+        new.policy.rotate_every_ms = template.rotate_every_ms;
         new.policy.content = template.payloads;
         let mut backed_up = None;
         if backup && self.client.backups(0).await?.custody.is_some() {
@@ -118,7 +121,8 @@ impl Generator {
     }
 
     pub(crate) async fn rotate(&self, key: &Key) -> Result<Key, Error> {
-        let (name, plan) = (key.name(), self.client.plan_rotation(key, &PlanOptions::default()).await?);
+        let name = key.name();
+        let plan = self.client.plan_rotation(key, &PlanOptions::default()).await?;
         let mut options = symbolon_client::RotateOptions::default();
         options.allow_degraded = self.settings.allow_degraded;
         usable(changing(self.client.rotate_key_with(name, plan, options)).await?.key)

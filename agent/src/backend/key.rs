@@ -44,7 +44,8 @@ impl<'a> Input<'a> {
     }
 
     pub(super) async fn sign(self, client: &Client, key: &Key) -> Result<(KeyVersion, Vec<u8>), Error> {
-        let (client, data) = (client.with_deadline_for(key.suite()), vec![self.data.to_vec()]);
+        let client = client.with_deadline_for(key.suite());
+        let data = vec![self.data.to_vec()];
         let client = self.scheme.map(|scheme| client.with_rsa_scheme(scheme)).unwrap_or(client);
         let signed = match self.is_digest {
             true => client.sign_digests(key.name(), data).await?,

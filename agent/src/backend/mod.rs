@@ -171,7 +171,9 @@ impl Backend {
         is_wanted: impl Fn(&Key) -> bool + Sync,
     ) -> Result<(Vec<Key>, bool), Error> {
         // A key's name may be the prefix itself, but no listener has a name for that one.
-        let (mut keys, mut next, no_tags) = (Vec::new(), Some(after.max(prefix).to_owned()), Default::default());
+        let mut keys = Vec::new();
+        let mut next = Some(after.max(prefix).to_owned());
+        let no_tags = Default::default();
         while let Some(after) =
             next.filter(|after| keys.len() <= limit && (after.as_str() <= prefix || after.starts_with(prefix)))
         {

@@ -125,7 +125,8 @@ async fn search(client: &Client, query: &Query) -> Result<Section, Error> {
         refused: query.get("refused").is_some_and(|answer| answer != "no"),
     };
     let from = query.parsed("from", "a number", |text| text.parse().ok())?.unwrap_or(u64::MAX);
-    let (cursor, empty) = (Cursor { from, down: true, limit: ROWS }, "Nothing here matches.");
+    let cursor = Cursor { from, down: true, limit: ROWS };
+    let empty = "Nothing here matches.";
     let (section, next) = if let Some(node) = query.name("node")? {
         let page = client.usage_log(&node, cursor, &filter).await?;
         let columns = &["Number", "Time", "Client", "Action", "Key", "Outcome", "Request"];

@@ -112,7 +112,8 @@ pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
         let Some(exposure) = status.exposures.remove(name) else {
             return Section::new(heading).with([text("Not available to this identity.")]);
         };
-        let (written, unwritten) = (version_ranges(exposure.written), version_ranges(exposure.unwritten.into_keys()));
+        let written = version_ranges(exposure.written);
+        let unwritten = version_ranges(exposure.unwritten.into_keys());
         let is_included = status.overview.keys.iter().any(|key| key.inclusion.from_ms.is_some());
         let missing = (!unwritten.is_empty()).then(|| match (exposure.is_excluded, is_included) {
             (true, _) => text("Excluded from backups: it would be lost with the cluster."),

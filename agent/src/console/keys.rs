@@ -112,7 +112,8 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
         Err(error) => return Page::new(client, "Key", vec![Section::of("Key", Err(error), |_, section| section)]),
     };
     let (key, health) = tokio::join!(client.peek_key(&name), health);
-    let (title, health) = (format!("Key {name}"), health.ok());
+    let title = format!("Key {name}");
+    let health = health.ok();
     let key = match key {
         Ok(key) => key,
         Err(error) => return Page::new(client, &title, vec![Section::of("Rules", Err(error), |_, section| section)]),
@@ -138,8 +139,10 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
 }
 
 fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
-    let (view, every) = (&key.view, |ms: Option<u64>| optional(ms.map(span)));
-    let (policy, name) = (&view.policy, view.name.as_str());
+    let view = &key.view;
+    let every = |ms: Option<u64>| optional(ms.map(span));
+    let policy = &view.policy;
+    let name = view.name.as_str();
     let row = [
         text(kind(key)),
         optional((!key.purpose().protects_data()).then(|| policy.content.name())),
@@ -208,7 +211,8 @@ async fn aliases(client: &Client, keys: &[VerifiedKey]) -> Aliases {
         keys.iter().filter_map(|key| Some(key.view.name.as_str().rsplit_once("aws/")?.0)).collect();
     let mut aliases = Aliases::new();
     for root in roots {
-        let (prefix, mut after) = (format!("{root}aws/alias/"), String::new());
+        let prefix = format!("{root}aws/alias/");
+        let mut after = String::new();
         for _ in 0..ALIAS_PAGES {
             let Ok(page) = client.list_catalog(&prefix, &after).await else { break };
             for entry in page.entries {

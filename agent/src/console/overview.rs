@@ -38,7 +38,8 @@ pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Hea
 
 /// The view of a ready node if there is one, since the first that answers may be cut off from the rest.
 async fn health(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Result<Health, Error> {
-    let (first, is_ready) = (first.await?, |health: &Health| health.status.causes().is_empty());
+    let first = first.await?;
+    let is_ready = |health: &Health| health.status.causes().is_empty();
     if is_ready(&first) {
         return Ok(first);
     }
@@ -69,7 +70,8 @@ fn verdict(Health { status, problems, .. }: &Health) -> (Cell, Vec<Cell>) {
         _ if !down.is_empty() || !problems.is_empty() => ("Working, with warnings", Tone::Warning),
         _ => ("Healthy", Tone::Good),
     };
-    let (all, more) = (status.nodes.len(), if status.all_counted { "" } else { "more than " });
+    let all = status.nodes.len();
+    let more = if status.all_counted { "" } else { "more than " };
     let plural = if status.key_count == 1 { "" } else { "s" };
     let summary = format!("{} of {all} nodes reachable, {more}{} key{plural}", all - down.len(), status.key_count);
     let unreachable = (!down.is_empty()).then(|| format!("Unreachable: {}", down.join(", ")));
@@ -102,7 +104,8 @@ fn margins(heading: &'static str, status: &StatusView) -> Section {
 }
 
 fn members(heading: &'static str, client: &Client, status: &StatusView) -> Section {
-    let (membership, newest) = (client.members(), status.nodes.iter().filter_map(|node| node.applied_index).max());
+    let membership = client.members();
+    let newest = status.nodes.iter().filter_map(|node| node.applied_index).max();
     let row = |node: &NodeView| {
         let state =
             if node.reachable { text("reachable").toned(Tone::Good) } else { text("unreachable").toned(Tone::Bad) };

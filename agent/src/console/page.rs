@@ -33,7 +33,8 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn new(client: &Client, title: &str, sections: Vec<Section>) -> Self {
-        let (cluster, time) = (client.trust().genesis().name.to_string(), rfc3339(now_ms()));
+        let cluster = client.trust().genesis().name.to_string();
+        let time = rfc3339(now_ms());
         Self {
             title: escape::line(title),
             cluster,

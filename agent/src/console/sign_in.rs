@@ -64,7 +64,8 @@ impl Flow<'_> {
         let ConsoleLogin { settings, client_secret } = self.console;
         let rule = self.broker.token_rule(self.request.peer(), &settings.role).await?;
         let (web, discovery) = self.broker.discover(&rule.issuer).await?;
-        let (secret, scope) = (client_secret.as_ref().map(|secret| secret.as_str()), settings.scope.as_deref());
+        let secret = client_secret.as_ref().map(|secret| secret.as_str());
+        let scope = settings.scope.as_deref();
         Ok(SignIn::new(web, discovery, (&rule.audience, secret), scope.unwrap_or(DEFAULT_SCOPE)))
     }
 
@@ -84,7 +85,8 @@ impl Flow<'_> {
     }
 
     async fn finish(&self) -> Result<Response, Failure> {
-        let (attempt, query) = (cookie(self.request, ATTEMPT), self.request.uri().query().unwrap_or_default());
+        let attempt = cookie(self.request, ATTEMPT);
+        let query = self.request.uri().query().unwrap_or_default();
         let attempt = attempt.map(|secret| Attempt(Zeroizing::new(secret.to_owned())));
         let Some(attempt) = attempt.filter(|attempt| SignIn::is_answer(attempt, query)) else {
             let message = format!(
@@ -93,10 +95,13 @@ impl Flow<'_> {
             );
             return Err(Failure::new(400, message));
         };
-        let (peer, role) = (self.request.peer(), self.console.settings.role.as_str());
-        let (issuer, redirect_uri) = (self.issuer().await?, self.redirect_uri());
+        let peer = self.request.peer();
+        let role = self.console.settings.role.as_str();
+        let issuer = self.issuer().await?;
+        let redirect_uri = self.redirect_uri();
         let id_token = self.broker.exchange(peer, role, issuer.finish(&attempt, &redirect_uri, query)).await?;
-        let ((token, identity), nonce) = (self.broker.minter().mint(Purpose::Console), nonce(&attempt));
+        let (token, identity) = self.broker.minter().mint(Purpose::Console);
+        let nonce = nonce(&attempt);
         let login = Login { peer, role, credential: &id_token, nonce: Nonce::Required(&nonce), web_identity: None };
         let opened = self.broker.open(&login, SessionKey::of(&identity)).await?;
         Ok(self.with_cookie(redirect("/")?, SESSION, &token, opened.ttl))

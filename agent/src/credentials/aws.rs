@@ -45,7 +45,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<(usize, AccessKey)>, String> {
 
 /// Line by line, because the parser keeps no line numbers, and takes a line without `=` for the start of the next name.
 fn profiles(text: &str) -> Result<Vec<Profile>, String> {
-    let (mut profiles, mut profile) = (Vec::new(), Profile::new());
+    let mut profiles = Vec::new();
+    let mut profile = Profile::new();
     for (number, line) in super::numbered_lines(text) {
         let options = ParseOption { enabled_quote: false, enabled_escape: false, ..ParseOption::default() };
         // The parser's message may quote a secret.
@@ -123,7 +124,8 @@ mod tests {
             parse(&format!("{ID} = A\n{SECRET} = {secret}\n{ACCOUNT} = {account}")).unwrap().remove(0).1
         };
         let account = |one: AccessKey, other| one.merge(other).map(|merged| merged.account().to_owned());
-        let (one, other) = ("111111111111", "222222222222");
+        let one = "111111111111";
+        let other = "222222222222";
         assert_eq!(account(key("a", ""), key("a", one)).unwrap(), one);
         assert_eq!(account(key("a", one), key("a", "")).unwrap(), one);
         assert_eq!(account(key("a", one), key("a", other)), None);

@@ -82,11 +82,12 @@ fn context(call: &Call<'_>) -> Result<(EncryptionContext, bool)> {
 
 pub(super) async fn encrypt(call: &Call<'_>, key: &CryptoKey, version: Option<KeyVersion>) -> Result<Value> {
     check_purpose(key, KeyPurpose::Encrypt)?;
-    let ((plaintext, verified), (context, verified_context)) =
-        (required(call, "plaintext", DATA_BYTES)?, context(call)?);
+    let (plaintext, verified) = required(call, "plaintext", DATA_BYTES)?;
+    let (context, verified_context) = context(call)?;
     check_newest(key, version.unwrap_or(key.key.current), key.key.current)?;
     let ciphertext = call.backend.encrypt(&key.key, plaintext, context).await?;
-    let (used, bytes) = (ciphertext.header.version, ciphertext.to_bytes());
+    let used = ciphertext.header.version;
+    let bytes = ciphertext.to_bytes();
     check_newest(key, version.unwrap_or(used), used)?;
     Ok(json!({
         "name": key.version_resource(used), "ciphertext": base64(&bytes), "ciphertextCrc32c": checksum(&bytes), "protectionLevel": PROTECTION,
@@ -144,7 +145,8 @@ pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
     if let Some(number) = query.get("publicKeyFormat").and_then(crate::fields::integer) {
         query.set("publicKeyFormat", number);
     }
-    let (pem, format) = (to_pem(public), enumerated(&query, "publicKeyFormat", &[(1, "PEM"), (2, "DER")])?);
+    let pem = to_pem(public);
+    let format = enumerated(&query, "publicKeyFormat", &[(1, "PEM"), (2, "DER")])?;
     let mut shown = json!({"name": name, "algorithm": algorithm(&key.key, version), "pem": pem, "pemCrc32c": checksum(&pem), "protectionLevel": PROTECTION});
     if let Some(format) = format {
         let data = if format == "PEM" { pem.into_bytes() } else { to_spki_der(public).unwrap_or_default() };
@@ -168,8 +170,8 @@ pub(super) async fn mac_sign(call: &Call<'_>, key: &CryptoKey, version: KeyVersi
 
 pub(super) async fn mac_verify(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) -> Result<Value> {
     check_purpose(key, KeyPurpose::Derive)?;
-    let ((data, verified), (tag, verified_tag)) =
-        (required(call, "data", DATA_BYTES)?, required(call, "mac", DATA_BYTES)?);
+    let (data, verified) = required(call, "data", DATA_BYTES)?;
+    let (tag, verified_tag) = required(call, "mac", DATA_BYTES)?;
     let success = mac::verify(call.backend.client(), (&key.key, version), key.key.mac_hash(), (&data, &tag)).await?;
     Ok(json!({
         "name": key.version_resource(version), "success": success, "verifiedSuccessIntegrity": success, "verifiedDataCrc32c": verified,

@@ -125,7 +125,8 @@ fn rotation(fields: &Fields, purpose: KeyPurpose) -> Result<(Option<u64>, Option
 
 /// The change that replaces a key's labels with those of the request.
 fn relabel(fields: &Fields, before: BTreeMap<String, String>) -> Result<EntryChange> {
-    let (labels, mut change) = (fields.strings("labels")?, EntryChange::default());
+    let labels = fields.strings("labels")?;
+    let mut change = EntryChange::default();
     let is_text = |text: &str| {
         text.chars().count() <= 63
             && text.chars().all(|c| (c.is_alphanumeric() && !c.is_uppercase()) || matches!(c, '_' | '-'))
@@ -148,11 +149,12 @@ fn template(call: &Call<'_>) -> Result<Template> {
     if matches!(enumerated(&versions, "algorithm", &RSA_ALGORITHMS), Ok(Some(_))) {
         return invalid(NO_RSA);
     }
-    let (named, algorithm) =
-        (enumerated(&call.body, "purpose", &PURPOSES)?, enumerated(&versions, "algorithm", &ALGORITHMS)?);
+    let named = enumerated(&call.body, "purpose", &PURPOSES)?;
+    let algorithm = enumerated(&versions, "algorithm", &ALGORITHMS)?;
     let mut template = Template::new(KeyPurpose::Encrypt);
     if let Some((_, suite)) = SUITES.into_iter().find(|(name, _)| algorithm == Some(name)) {
-        (template.purpose, template.suite) = (KeyPurpose::Sign, suite);
+        template.purpose = KeyPurpose::Sign;
+        template.suite = suite;
     } else if let Some(bits) = algorithm.and_then(|name| name.strip_prefix("HMAC_SHA")) {
         template.purpose = KeyPurpose::Derive;
         template.tag(BITS_TAG, bits);
@@ -171,7 +173,9 @@ fn template(call: &Call<'_>) -> Result<Template> {
 pub(super) async fn create(call: &Call<'_>, ring: &Ring) -> Result<Value> {
     let id = call.query.text("cryptoKeyId")?.unwrap_or_default();
     check_id(id)?;
-    let (name, mut template, labels) = (ring.scope.name(id)?, template(call)?, relabel(&call.body, BTreeMap::new())?);
+    let name = ring.scope.name(id)?;
+    let mut template = template(call)?;
+    let labels = relabel(&call.body, BTreeMap::new())?;
     let next_ms;
     (template.rotate_every_ms, next_ms) = rotation(&call.body, template.purpose)?;
     ring.scope.mark(id, &name, &mut template);
@@ -223,7 +227,9 @@ pub(super) async fn list(call: &Call<'_>, ring: &Ring) -> Result<Value> {
 }
 
 pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey) -> Result<Value> {
-    let (mask, key, lifecycle) = (call.update_mask()?, &crypto_key.key, &call.backend.lifecycle);
+    let mask = call.update_mask()?;
+    let key = &crypto_key.key;
+    let lifecycle = &call.backend.lifecycle;
     if !mask.iter().all(|field| matches!(field.as_str(), "labels" | "rotationPeriod" | "nextRotationTime")) {
         return invalid("only `labels`, `rotationPeriod` and `nextRotationTime` can be updated");
     }

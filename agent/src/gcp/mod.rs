@@ -259,7 +259,8 @@ fn page(name: &str, items: Vec<Value>, last: Option<String>, total: Option<usize
 
 /// A page of a list that is at hand in full. Each item comes with a text that no other has.
 fn page_of(call: &Call<'_>, name: &str, all: Vec<(String, Value)>) -> Result<Value> {
-    let ((after, size), total) = (call.paging()?, all.len());
+    let (after, size) = call.paging()?;
+    let total = all.len();
     let start = match all.iter().position(|(id, _)| *id == after) {
         Some(last) => last + 1,
         None if after.is_empty() => 0,

@@ -61,7 +61,8 @@ pub(super) async fn get(call: &Call<'_>, ring: &Ring) -> Result<Value> {
 pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let (keys, _) = call.backend.list((&call.root, ""), SEARCHED, |_| true).await?;
     let ring_of = |key: &Key| (id_of(call, &Scope::of(key).0).to_owned(), key.view.created_ms);
-    let (mut rings, mut next): (BTreeMap<_, _>, _) = (keys.iter().rev().map(ring_of).collect(), Some(String::new()));
+    let mut rings: BTreeMap<_, _> = keys.iter().rev().map(ring_of).collect();
+    let mut next: _ = Some(String::new());
     while let Some(after) = next {
         let page = call.backend.client().list_catalog(&call.root, &after).await?;
         for entry in page.entries {

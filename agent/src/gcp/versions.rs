@@ -59,7 +59,8 @@ fn state(key: &Key, usable: &Usable, version: KeyVersion) -> &'static str {
 }
 
 fn shown(crypto_key: &CryptoKey, usable: &Usable, version: &VersionView) -> Value {
-    let (key, time) = (&crypto_key.key, rfc3339_ms(version.created_ms));
+    let key = &crypto_key.key;
+    let time = rfc3339_ms(version.created_ms);
     let state = state(key, usable, version.number);
     let origin_time = if key.is_imported(version.number) { "importTime" } else { "generateTime" };
     let mut shown = json!({
@@ -182,7 +183,8 @@ async fn enable(call: &Call<'_>, key: &Key, usable: &Usable, version: KeyVersion
 }
 
 pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    let (key, wanted) = (&crypto_key.key, enumerated(&call.body, "state", &[(1, ENABLED), (2, DISABLED)])?);
+    let key = &crypto_key.key;
+    let wanted = enumerated(&call.body, "state", &[(1, ENABLED), (2, DISABLED)])?;
     if call.update_mask()? != ["state"] || wanted.is_none() {
         return invalid("only `state` can be updated, to ENABLED or DISABLED");
     }
@@ -201,7 +203,8 @@ pub(super) async fn update(call: &Call<'_>, crypto_key: &CryptoKey, version: Key
 }
 
 pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
+    let key = &crypto_key.key;
+    let lifecycle = &call.backend.lifecycle;
     let usable = &Usable::of(call, key).await?;
     let now = state(key, usable, version);
     if !matches!(now, ENABLED | DISABLED) {
@@ -223,7 +226,8 @@ pub(super) async fn destroy(call: &Call<'_>, crypto_key: &CryptoKey, version: Ke
 
 /// The version comes back disabled. One that cannot be disabled alone is revoked, and enabling it takes an approval.
 pub(super) async fn restore(call: &Call<'_>, crypto_key: &CryptoKey, version: KeyVersion) -> Result<Value> {
-    let (key, lifecycle) = (&crypto_key.key, &call.backend.lifecycle);
+    let key = &crypto_key.key;
+    let lifecycle = &call.backend.lifecycle;
     let usable = &Usable::of(call, key).await?;
     // An interrupted deletion may have left a scheduled step on a version that is in use.
     if state(key, usable, version) != DESTROY_SCHEDULED && scheduled_steps(&key.view, Some(version)).next().is_none() {

@@ -131,7 +131,8 @@ impl Listener {
         address: &str,
         access: watch::Receiver<Arc<Access>>,
     ) -> Result<Self, Error> {
-        let (shown, address) = (escape::excerpt(address), socket::resolve(name, address).await?);
+        let shown = escape::excerpt(address);
+        let address = socket::resolve(name, address).await?;
         if access.borrow().tls.is_none() && !address.ip().is_loopback() {
             let hint = "set [tls] in the file of --config; `symbolon-agent --init DIR` writes one";
             return Err(misconfigured(format!("--{name} {shown} is not on loopback, so it needs TLS"), hint));
@@ -141,7 +142,8 @@ impl Listener {
 
     pub(crate) async fn serve(self, api: impl Api) {
         let Self { name, listener, access } = self;
-        let (scheme, address) = (if access.borrow().tls.is_some() { "https" } else { "http" }, listener.local_addr());
+        let scheme = if access.borrow().tls.is_some() { "https" } else { "http" };
+        let address = listener.local_addr();
         tracing::info!(
             "listening: --{name} on {scheme}://{}",
             address.map(|address| address.to_string()).unwrap_or_default()
@@ -227,7 +229,8 @@ impl<A: Api> Server<A> {
             if response.status() != StatusCode::NOT_FOUND && !error.is_logged() {
                 // Older Vault clients put a token into these paths.
                 let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
-                let (method, path) = (escape::excerpt(request.method()), escape::excerpt(path));
+                let method = escape::excerpt(request.method());
+                let path = escape::excerpt(path);
                 tracing::warn!(
                     "{}: {method} {path}: {} {}",
                     self.name,

@@ -69,7 +69,9 @@ mod tests {
     #[test]
     fn a_source_fails_twenty_times_and_then_once_a_second() {
         let source = |address: &str, role: &str| (network(address.parse().unwrap()), Name::new(role).ok());
-        let (limiter, now, guesser) = (Limiter::default(), Instant::now(), source("2001:db8::1", "ci"));
+        let limiter = Limiter::default();
+        let now = Instant::now();
+        let guesser = source("2001:db8::1", "ci");
         for _ in 0..BURST {
             assert!(limiter.admits_failure(guesser.clone(), now));
         }

@@ -120,7 +120,8 @@ impl Sessions {
     pub(crate) fn find(&self, purpose: Purpose, token: &str) -> Option<(Arc<Minter>, Arc<Backend>)> {
         let bytes = decode(&URL_SAFE, token.strip_prefix(PREFIX)?)?;
         let (hint, rest) = bytes.split_first_chunk::<HINT_BYTES>()?;
-        let (minter, nonce) = (self.minters.get(hint)?, rest.get(..NONCE_BYTES)?);
+        let minter = self.minters.get(hint)?;
+        let nonce = rest.get(..NONCE_BYTES)?;
         if !bool::from(minter.token(purpose, nonce).as_bytes().ct_eq(token.as_bytes())) {
             return None;
         }

@@ -80,11 +80,13 @@ pub(super) struct Key {
 
 impl Key {
     pub(super) fn of(key: &VerifiedKey, active: &AnyCertified) -> Result<Self, String> {
-        let (public_key, name) = (active.public_key.clone(), key.view.name.to_string());
+        let public_key = active.public_key.clone();
+        let name = key.view.name.to_string();
         let is_generated = active.core.origin() == KeyOrigin::Generated;
         let describe = || {
-            let (kind, names, info) =
-                (Kind::of(key.suite())?, key.suite().spec().x509?, to_spki_der(&public_key).ok()?);
+            let kind = Kind::of(key.suite())?;
+            let names = key.suite().spec().x509?;
+            let info = to_spki_der(&public_key).ok()?;
             let mut attributes = match public_key.rsa_bits() {
                 Some(bits) => vec![
                     (CKA_MODULUS, public_key.as_bytes().to_vec()),

@@ -55,7 +55,8 @@ where
     let references: Vec<Value> =
         items.iter().map(|item| item.get("reference").cloned().unwrap_or_else(|| "".into())).collect();
     let mut outcomes = futures::stream::iter(items).map(operation).buffered(CONCURRENCY);
-    let (mut results, mut errors) = (Vec::new(), Vec::<Error>::new());
+    let mut results = Vec::new();
+    let mut errors = Vec::<Error>::new();
     for reference in references {
         let mut result = match outcomes.next().await {
             Some(Ok(result)) => result,

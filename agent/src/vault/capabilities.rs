@@ -70,7 +70,9 @@ const fn on_key(action: KeyAction<'_>) -> Option<&'static str> {
 
 async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BTreeSet<&'static str>> {
     let segments = namespace.with(&path.split('/').filter(|segment| !segment.is_empty()).collect::<Vec<_>>());
-    let (mut capabilities, mut asked, mut target) = (BTreeSet::new(), Vec::new(), String::new());
+    let mut capabilities = BTreeSet::new();
+    let mut asked = Vec::new();
+    let mut target = String::new();
     for (verb, names) in VERBS {
         let route = match mounts::route(call.backend, verb, namespace, &segments).await {
             Err(error) if error.status < 429 => continue,

@@ -31,7 +31,8 @@ pub(super) fn split<'a>(what: &str, text: &'a str) -> Result<(KeyVersion, &'a st
 
 /// Policies see a context that is text. Associated data may be confidential, so only its hash leaves the agent.
 fn context(key: &Key, item: &Fields) -> Result<EncryptionContext> {
-    let (mut context, hash) = (EncryptionContext::new(), |bytes: &[u8]| hex::encode(Sha256::digest(bytes)));
+    let mut context = EncryptionContext::new();
+    let hash = |bytes: &[u8]| hex::encode(Sha256::digest(bytes));
     match item.bytes("context")?.filter(|bytes| !bytes.is_empty()) {
         Some(bytes) => match std::str::from_utf8(&bytes) {
             Ok(text) if text.len() <= READABLE_CONTEXT_BYTES => context.insert("context".to_owned(), text.to_owned()),
@@ -142,7 +143,8 @@ pub(super) async fn rewrap(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> 
     let moves = &call.backend.moves();
     batch::run(call, OnFailure { fails_request: false, fields: json!({}) }, |item| async move {
         let old = parse(key, &item)?;
-        let (before, plaintext) = (old.header.version, open(call.backend, key, &item, old).await?);
+        let before = old.header.version;
+        let plaintext = open(call.backend, key, &item, old).await?;
         let new = encrypt_item(call.backend, key, &item, plaintext).await?;
         moves.check((key.name(), before), (key.name(), new.header.version)).await?;
         Ok(shown(&new))

@@ -274,7 +274,8 @@ impl<'a> Named<'a> {
         if key.purpose() != KeyPurpose::Sign {
             return bad(format!("key type {} has no public key", type_of(&key)));
         }
-        let (oldest, latest) = (min_decryption_version(self.backend, &key).await?, key.current.to_string());
+        let oldest = min_decryption_version(self.backend, &key).await?;
+        let latest = key.current.to_string();
         let wanted = wanted.map(|text| if text == "latest" { latest.as_str() } else { text.trim_start_matches('v') });
         let keys: BTreeMap<String, String> = shown_versions(&key, oldest)
             .filter_map(|one| Some((one.number.to_string(), public_text(key.verifying_key(one.number)?))))
@@ -287,9 +288,11 @@ impl<'a> Named<'a> {
     }
 
     async fn describe(&self, key: &Key) -> Result<Value> {
-        let (config, mut versions) = (Config::of(self.backend, key).await?, Map::new());
+        let config = Config::of(self.backend, key).await?;
+        let mut versions = Map::new();
         let deletion_allowed = config.deletion_allowed && !self.backend.lifecycle.deletion_rules(key).await?.locked;
-        let (encrypts, signs) = (key.purpose() == KeyPurpose::Encrypt, key.purpose() == KeyPurpose::Sign);
+        let encrypts = key.purpose() == KeyPurpose::Encrypt;
+        let signs = key.purpose() == KeyPurpose::Sign;
         for one in shown_versions(key, config.min_decryption) {
             let shown = match key.verifying_key(one.number) {
                 Some(public) if signs => json!({
@@ -322,9 +325,12 @@ impl<'a> Named<'a> {
     }
 
     pub(super) async fn configure(&self, fields: &Fields) -> Result<Reply> {
-        let (key, lifecycle) = (self.existing().await?, &self.backend.lifecycle);
-        let (old, period) = (Config::of(self.backend, &key).await?, rotation_period(fields)?);
-        let (new, mut change) = (old.changed(fields, key.current)?, EntryChange::default());
+        let key = self.existing().await?;
+        let lifecycle = &self.backend.lifecycle;
+        let old = Config::of(self.backend, &key).await?;
+        let period = rotation_period(fields)?;
+        let new = old.changed(fields, key.current)?;
+        let mut change = EntryChange::default();
         if new.min_decryption != old.min_decryption && key.purpose().protects_data() {
             lifecycle.set_min_version(&key, new.min_decryption).await?;
         } else if new.min_decryption != old.min_decryption {
@@ -361,8 +367,8 @@ impl<'a> Named<'a> {
         let config = Config::of(self.backend, &key).await?;
         let wanted =
             fields.integer("min_available_version")?.ok_or_else(|| Error::bad("missing min_available_version"))?;
-        let (lowest, highest) =
-            (config.min_available.max(1), config.min_encryption.min(config.min_decryption.get().into()));
+        let lowest = config.min_available.max(1);
+        let highest = config.min_encryption.min(config.min_decryption.get().into());
         if !(lowest..=highest).contains(&wanted) {
             return bad(
                 "minimum available version cannot be decremented, nor exceed the minimum versions for encryption and decryption",

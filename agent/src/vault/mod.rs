@@ -124,7 +124,8 @@ impl Reply {
         if let Data::File(content_type, content) = self.data {
             return Ok(http::respond(self.status, content_type, content));
         }
-        let (renewable, (id, seconds)) = (self.lease.is_some(), self.lease.unwrap_or_default());
+        let renewable = self.lease.is_some();
+        let (id, seconds) = self.lease.unwrap_or_default();
         let mut rest =
             json!({"request_id": random_uuid(), "lease_id": id, "renewable": renewable, "lease_duration": seconds});
         let warnings = Some(self.warnings).filter(|warnings| !warnings.is_empty());
@@ -166,7 +167,8 @@ impl http::Api for Api {
     type Error = Error;
 
     async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
-        let (path, query) = (request.decoded_path(), request.query());
+        let path = request.decoded_path();
+        let query = request.query();
         let path = path.strip_prefix("/v1/").ok_or_else(Error::absent)?;
         let verb = Verb::of(request, &query)?;
         let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();

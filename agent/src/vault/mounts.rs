@@ -66,7 +66,8 @@ impl Place {
 
     /// Whether a folder has a secret that lies in no recorded mount.
     async fn has_loose_secret(&self, backend: &Backend, path: &str) -> Result<bool> {
-        let (mounted, mut is_found) = (kv_prefixes(&self.page, &self.path), false);
+        let mounted = kv_prefixes(&self.page, &self.path);
+        let mut is_found = false;
         let goes_on = |secret: &str| {
             is_found = !mounted.iter().any(|prefix| secret.starts_with(prefix));
             !is_found
@@ -214,7 +215,8 @@ fn tuning(mount: &Mount) -> Value {
 }
 
 async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
-    let (prefix, mut all) = (namespace.prefix(), Map::new());
+    let prefix = namespace.prefix();
+    let mut all = Map::new();
     for engine in [Engine::Kv, Engine::Transit] {
         let default = Name::new(engine.default_path()).map(|path| shown(&Mount::new(path, engine)));
         all.extend(default.ok().map(|shown| (format!("{}/", engine.default_path()), shown)));

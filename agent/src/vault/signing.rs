@@ -100,8 +100,8 @@ fn input(call: &Call<'_>, item: &Fields) -> Result<Bytes> {
 
 pub(super) async fn sign(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) -> Result<Reply> {
     let key = &named.find(Age::Recent).await?.ok_or_else(|| Error::bad("signing key not found"))?;
-    let (form, version) =
-        (signature_form(key, &call.fields, hash)?, signing_version(call.backend, key, &call.fields).await?);
+    let form = signature_form(key, &call.fields, hash)?;
+    let version = signing_version(call.backend, key, &call.fields).await?;
     batch::run(call, on_failure(json!({"key_version": 0})), |item| async move {
         let (used, signature) = call.backend.sign(key, version, form.input(&input(call, &item)?)?).await?;
         let signature = if form.is_jws { signature } else { key.suite().signature_to_der(&signature) };
@@ -203,7 +203,8 @@ pub(super) async fn verify(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) ->
             None => bad(format!("invalid base64 {field} value")),
         }
     };
-    let (parse, on_failure) = (&parse, on_failure(json!({"valid": false})));
+    let parse = &parse;
+    let on_failure = on_failure(json!({"valid": false}));
     if field == "signature" {
         let form = signature_form(key, &call.fields, hash)?;
         return batch::run(call, on_failure, |item| async move {
@@ -214,7 +215,8 @@ pub(super) async fn verify(call: &Call<'_>, named: &Named<'_>, hash: &[&str]) ->
         .await;
     }
     let name = if call.fields.is_set("hash_algorithm") { "hash_algorithm" } else { "algorithm" };
-    let (hash, maker) = (tools::hash_of(&call.fields, hash, name)?, &mac_key(call.backend, key, false).await?);
+    let hash = tools::hash_of(&call.fields, hash, name)?;
+    let maker = &mac_key(call.backend, key, false).await?;
     let newest = maker.as_ref().map_or(key.current, |maker| maker.current.max(key.current));
     batch::run(call, on_failure, |item| async move {
         let (version, tag, input) = parse(&item, &PADDED, newest)?;

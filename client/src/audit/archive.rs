@@ -74,7 +74,8 @@ impl Client {
         let unarchived = self.usage_records(&link, 0, 1).await?.records.first().map(|record| record.sequence);
         if let Some(oldest) = unarchived.filter(|oldest| *oldest <= archive.last()) {
             if oldest < archive.first() {
-                let (node, first) = (archive.node(), archive.first());
+                let node = archive.node();
+                let first = archive.first();
                 let message = format!("the archive begins with record {first}, but {node} still has record {oldest}");
                 return Err(Error::new(ErrorCode::WrongState, message).with_hint("make a new archive"));
             }

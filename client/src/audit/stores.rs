@@ -124,7 +124,8 @@ impl Client {
         let place: PlaceAnswer = self.ask_audit_at(link, Question::Place { size }).await?;
         gaps.clone_from(&place.gaps);
         let mut findings = evidence.judge(&place);
-        let (mut read, mut after) = (0, Bytes::default());
+        let mut read = 0;
+        let mut after = Bytes::default();
         loop {
             let part: Examined = self.ask_audit_at(link, Question::Examine { after }).await?;
             findings.extend(part.findings);

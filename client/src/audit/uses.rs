@@ -31,7 +31,9 @@ impl Client {
     pub async fn recent_uses(&self, filter: &Filter, pages: usize) -> Result<RecentUses, Error> {
         let nodes = self.current_node_names().await;
         let logs = join_all(nodes.iter().map(|node| self.newest_uses(node, filter, pages))).await;
-        let (mut requests, mut truncated_at_ms, mut unread) = (BTreeMap::new(), None, Vec::new());
+        let mut requests = BTreeMap::new();
+        let mut truncated_at_ms = None;
+        let mut unread = Vec::new();
         for (node, log) in nodes.iter().zip(logs) {
             let Ok((lines, cut_ms)) = log.map_err(|error| unread.push((node.clone(), error))) else { continue };
             truncated_at_ms = truncated_at_ms.max(cut_ms);
@@ -61,7 +63,8 @@ impl Client {
     pub async fn usage_summary(&self, key: KeyId) -> Result<(UsageSummary, Vec<Name>), Error> {
         let nodes = self.current_node_names().await;
         let answers = join_all(nodes.iter().map(|node| self.summary_at(node, key))).await;
-        let (mut sum, mut unread) = (UsageSummary::default(), Vec::new());
+        let mut sum = UsageSummary::default();
+        let mut unread = Vec::new();
         for (node, answer) in nodes.iter().zip(answers) {
             match answer {
                 Ok(summary) => sum.add(summary),
@@ -83,7 +86,8 @@ impl Client {
         filter: &Filter,
         pages: usize,
     ) -> Result<(Vec<UsageLine>, Option<u64>), Error> {
-        let (mut lines, mut from) = (Vec::new(), u64::MAX);
+        let mut lines = Vec::new();
+        let mut from = u64::MAX;
         for _ in 0..pages {
             let page = self.usage_log(node, Page { from, down: true, limit: limits::PAGE_ITEMS }, filter).await?;
             lines.extend(page.lines);

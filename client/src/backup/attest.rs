@@ -85,7 +85,8 @@ impl Client {
     ) -> Result<(A::Content, Origin, u64), Error> {
         let quick = &self.with_deadline(self.deadline() / 2);
         let hold = |node: NodeId, at_least| async move {
-            let (name, request) = (self.member_name(node)?, self.prepare(BackupCommand::Hold { backup, at_least })?);
+            let name = self.member_name(node)?;
+            let request = self.prepare(BackupCommand::Hold { backup, at_least })?;
             Ok::<_, Error>((node, quick.query_node::<u64>(&name, "index", request, Vec::new()).await?))
         };
         let mut asked: Vec<NodeId> = self.trust().membership().voters().into_keys().collect();
@@ -97,7 +98,8 @@ impl Client {
             return Err(answers.into_iter().find_map(Result::err).unwrap_or_else(none));
         };
         hold(*source, held.iter().map(|(_, index)| *index).max().unwrap_or_default()).await?;
-        let (name, mut encoded) = (self.member_name(*source)?, Vec::new());
+        let name = self.member_name(*source)?;
+        let mut encoded = Vec::new();
         for page in (0..).take(SNAPSHOT_BYTES / PAGE_BYTES + 1) {
             let answer = self.query_node(&name, "snapshot", self.prepare(kind.page(page))?, Vec::new()).await;
             let SnapshotPage { origin, membership, bytes } = answer.map_err(|error| match error.code() {
@@ -130,7 +132,8 @@ impl Client {
             (node, signed.await)
         };
         let mut answers: FuturesUnordered<_> = voters.clone().into_iter().map(ask).collect();
-        let (mut signatures, mut refusals) = (BTreeMap::new(), Vec::new());
+        let mut signatures = BTreeMap::new();
+        let mut refusals = Vec::new();
         while let Some((node, answer)) = answers.next().await {
             match answer {
                 Ok(signature) => drop(signatures.insert(node, signature)),

@@ -66,7 +66,8 @@ impl Collection {
     pub(super) fn assign(&self) -> BTreeMap<NodeId, Vec<(VersionId, Epoch)>> {
         let mut work: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (position, part) in self.parts.values().flatten().enumerate() {
-            let (core, id) = (&part.certificate.core, part.id());
+            let core = &part.certificate.core;
+            let id = part.id();
             let mut holders = core.holders.clone();
             holders.rotate_left(position % core.holders.len().max(1));
             holders.retain(|node| !self.excluded.contains(node) && !part.dealings.contains_key(node));
@@ -109,7 +110,8 @@ impl Client {
     /// Asks each holder once for the dealings that are missing.
     pub(super) async fn deal_round(&self, collection: &mut Collection, progress: Progress<'_>) {
         let work = collection.assign();
-        let (done, due) = (AtomicUsize::new(0), work.values().map(Vec::len).sum());
+        let done = AtomicUsize::new(0);
+        let due = work.values().map(Vec::len).sum();
         let advance = |count| progress("dealing", done.fetch_add(count, Ordering::Relaxed) + count, due);
         let asked = work.iter().map(|(node, versions)| self.deal_at(*node, collection.backup, versions, &advance));
         for ((node, versions), (dealings, failure)) in work.iter().zip(join_all(asked).await) {

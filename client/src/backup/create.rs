@@ -64,7 +64,8 @@ impl Attestable for FileSnapshot {
 
     fn manifest(&self, snapshot: &Snapshot, origin: Origin, membership: u64) -> Manifest {
         let Self { backup, contents, parts, .. } = *self;
-        let (snapshot, omitted) = (snapshot.digest(), self.omitted.clone());
+        let snapshot = snapshot.digest();
+        let omitted = self.omitted.clone();
         Manifest { backup, origin, membership, snapshot, contents, parts, omitted }
     }
 
@@ -85,7 +86,8 @@ impl Client {
     /// too many versions cannot be dealt, `no_quorum` if too few voters sign, and what the table has for ordered requests.
     pub async fn create_backup(&self, options: &BackupOptions, progress: Progress<'_>) -> Result<CreatedBackup, Error> {
         self.list_members().await?;
-        let (custody, mut excluded) = (self.custody().await?, self.member_ids(&options.without)?);
+        let custody = self.custody().await?;
+        let mut excluded = self.member_ids(&options.without)?;
         excluded.extend(self.trust().membership().departed.keys());
         let backup = match options.approved {
             Some(proposal) => proposal,
@@ -100,7 +102,8 @@ impl Client {
 
         let mut failures: Vec<String> =
             collection.failed.iter().map(|(node, why)| format!("{}: {why}", self.node_name(*node))).collect();
-        let (mut parts, mut omitted) = (Vec::new(), BTreeSet::new());
+        let mut parts = Vec::new();
+        let mut omitted = BTreeSet::new();
         for (id, part) in std::mem::take(&mut collection.parts) {
             match part.filter(|part| collection.is_complete(part)) {
                 Some(part) if part.is_spoiled(&custody) => {
@@ -144,7 +147,8 @@ impl Client {
 
     /// Reads the certificates anew, since a refresh may have replaced them.
     async fn update_certificates(&self, collection: &mut Collection) -> Result<(), Error> {
-        let (followed, mut after) = (self.trust().followed(), None);
+        let followed = self.trust().followed();
+        let mut after = None;
         loop {
             let request = self.prepare(BackupCommand::Certificates { backup: collection.backup, after })?;
             let (page, next): CertificatePage = self.query_any("page of certificates", request).await?;

@@ -31,7 +31,8 @@ impl Evidence {
 
     /// Applies the evidence to a state, and returns what that changed.
     pub(super) fn apply(&self, state: &mut SavedState) -> Result<Vec<String>, Error> {
-        let (origin, log_keys) = (state.origin, state.snapshot.log_keys.clone());
+        let origin = state.origin;
+        let log_keys = state.snapshot.log_keys.clone();
         let source = (&origin.cluster, log_keys.as_slice());
         let mut updater = state.updater();
         if let Some(text) = &self.history {
@@ -47,7 +48,8 @@ impl Evidence {
                 Shown::Record(record) => Some(record),
                 Shown::Hash(_) => None,
             });
-            let (after, last) = (origin.index, verifier.leaves.keys().next_back().copied().unwrap_or_default());
+            let after = origin.index;
+            let last = verifier.leaves.keys().next_back().copied().unwrap_or_default();
             let later = records.clone().filter(|record| record.index > after).count();
             if u64::try_from(later).is_ok_and(|later| later < last.saturating_sub(after)) {
                 let message =
@@ -65,7 +67,8 @@ impl Evidence {
                 updater.revoke(revocation(revoked).ok_or_else(damaged)?);
             }
         }
-        let (lost_names, changes) = (updater.lost_names().clone(), updater.finish());
+        let lost_names = updater.lost_names().clone();
+        let changes = updater.finish();
         state.supplement.lost_names.extend(lost_names);
         Ok(changes)
     }
@@ -91,6 +94,7 @@ impl Evidence {
 }
 
 fn revocation(Revoked { public_key, time_s, key_id, version, name, reason }: Revoked) -> Option<Revocation> {
-    let (key, public_key) = (key_id.parse().ok()?, hex::decode(public_key).ok()?.try_into().ok()?);
+    let key = key_id.parse().ok()?;
+    let public_key = hex::decode(public_key).ok()?.try_into().ok()?;
     Some(Revocation { index: 0, time_ms: time_s.saturating_mul(1_000), key, name, version, public_key, reason })
 }

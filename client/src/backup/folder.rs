@@ -135,7 +135,8 @@ impl Folder {
     /// Creates the directories of a service's folder again if somebody has removed them, but not on another file system:
     /// its volume may have been unmounted.
     pub(super) fn repair(&mut self) -> Result<(), Error> {
-        let (root, state) = (self.root.clone(), self.root.join(STATE));
+        let root = self.root.clone();
+        let state = self.root.join(STATE);
         let failed = |error: io::Error| Error::file("write to", &root, &error);
         let Some(locked) = self.lock.as_ref().map(File::metadata).transpose().map_err(failed)? else { return Ok(()) };
         let nearest = state.ancestors().chain([Path::new(".")]).find_map(|path| path.metadata().ok());
@@ -189,7 +190,8 @@ impl Folder {
     pub fn state_paths(&self) -> Result<Vec<StatePath>, Error> {
         let parse = |path: PathBuf| {
             let (index, kind) = path.file_name()?.to_str()?.split_once('.')?;
-            let (index, is_full) = (index.parse().ok()?, kind == "full");
+            let index = index.parse().ok()?;
+            let is_full = kind == "full";
             (is_full || kind == "part").then_some(StatePath { index, is_full, path })
         };
         let mut paths: Vec<_> = self.list(STATE)?.into_iter().filter_map(parse).collect();
@@ -221,7 +223,8 @@ impl Folder {
     /// # Errors
     /// `verification_failed` if a file is damaged or missing: an older state is never used unasked.
     pub fn chain(&self, as_of: u64, mut inspect: impl FnMut(&StateFile)) -> Result<Chain, Error> {
-        let (mut chain, all) = (None::<Chain>, self.state_paths()?);
+        let mut chain = None::<Chain>;
+        let all = self.state_paths()?;
         for StatePath { index, path, .. } in self.chain_paths(as_of)? {
             let hint = match all.iter().rfind(|earlier| earlier.index < index) {
                 Some(earlier) => format!("use another copy, or the state before it with --as-of {}", earlier.index),
@@ -241,8 +244,8 @@ impl Folder {
     /// Stores a full snapshot or a part. Returns its path and size.
     pub(super) fn write_state(&self, file: &StateFile) -> Result<(PathBuf, u64), Error> {
         let kind = if file.manifest.since.is_none() { "full" } else { "part" };
-        let (path, bytes) =
-            (self.root.join(STATE).join(format!("{:020}.{kind}", file.manifest.origin.index)), file.to_file());
+        let path = self.root.join(STATE).join(format!("{:020}.{kind}", file.manifest.origin.index));
+        let bytes = file.to_file();
         write(&path, &bytes)?;
         Ok((path, bytes.len() as u64))
     }

@@ -34,17 +34,20 @@ impl HandoverFile {
     /// file, which may be a [`Handover`].
     #[must_use]
     pub fn open(path: &Path) -> Option<Self> {
-        let (file, mut header) = (path.is_file().then(|| File::open(path).ok())??, vec![0; HANDOVER_HEADER.len()]);
+        let file = path.is_file().then(|| File::open(path).ok())??;
+        let mut header = vec![0; HANDOVER_HEADER.len()];
         file.read_exact_at(&mut header, 0).ok()?;
         (header == HANDOVER_HEADER).then_some(Self(Unverified::OnDisk(file)))
     }
 
     /// Checks that it is for this restore. `label` names the file in messages.
     pub(super) fn verify(self, label: &str, restore: &RestoreRecord) -> Result<(Verified, SavedState), Error> {
-        let (id, source) = (&restore.id, &restore.terms.source);
+        let id = &restore.id;
+        let source = &restore.terms.source;
         let verified = match self.0 {
             Unverified::InMemory(handover) => handover.verify(id, source).map(|name| {
-                let (Content { source, dealer, dealings, .. }, mut all) = (handover.content, BTreeMap::new());
+                let Content { source, dealer, dealings, .. } = handover.content;
+                let mut all = BTreeMap::new();
                 for (base, dealing) in dealings {
                     all.entry((base.key, base.version)).or_insert_with(Vec::new).push(Dealt { dealer, base, dealing });
                 }

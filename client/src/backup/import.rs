@@ -181,7 +181,8 @@ impl Client {
         evidence: &Evidence,
         progress: Progress<'_>,
     ) -> Result<Imported, Error> {
-        let (mut view, is_upgraded) = (self.restore_status().await?, self.supports_deletion().await?);
+        let mut view = self.restore_status().await?;
+        let is_upgraded = self.supports_deletion().await?;
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let updates = evidence.apply(&mut state)?;
         if !is_upgraded && relies_on_tenancy(&state.snapshot) {
@@ -220,7 +221,8 @@ impl Client {
         let mut missing = Vec::new();
         while view.record.stage == Stage::Importing {
             let attempt = self.attempt_import(&import, &view).await?;
-            (view, missing) = (self.restore_status().await?, attempt.missing);
+            view = self.restore_status().await?;
+            missing = attempt.missing;
             warnings.extend(attempt.class_violations);
             if attempt.accused.is_empty() {
                 break;
@@ -243,7 +245,8 @@ impl Client {
                 self.order_command(RestoreCommand::EndImport).await?;
             }
         }
-        let (view, snapshot) = (self.restore_status().await?, &import.state.snapshot);
+        let view = self.restore_status().await?;
+        let snapshot = &import.state.snapshot;
         let restored: BTreeSet<_> =
             view.keys.iter().flat_map(|key| key.restored.iter().map(|version| (key.id, *version))).collect();
         let unreadable_secrets = snapshot.secrets.unreadable(|version| restored.contains(version));
@@ -254,7 +257,9 @@ impl Client {
 
     /// One attempt, a batch at a time. It ends early at the first batch that has an invalid dealing.
     async fn attempt_import(&self, import: &Import<'_>, view: &RestoreView) -> Result<Attempt, Error> {
-        let (awaited, mut attempt, mut begun) = (import.awaited(view), Attempt::default(), None);
+        let awaited = import.awaited(view);
+        let mut attempt = Attempt::default();
+        let mut begun = None;
         let keys = import.state.snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
         let mut done = 0;
         for batch in super::batches(&awaited, |(key, _)| key.record.id) {
@@ -294,7 +299,8 @@ impl Client {
         if bytes.len() > SNAPSHOT_BYTES {
             return Err(Error::new(ErrorCode::TooLarge, format!("a snapshot has at most {SNAPSHOT_BYTES} bytes")));
         }
-        let (pieces, mut chunks): (Vec<_>, u32) = ((0..).zip(bytes.chunks(CHUNK_BYTES)).collect(), 0);
+        let pieces: Vec<_> = (0..).zip(bytes.chunks(CHUNK_BYTES)).collect();
+        let mut chunks: u32 = 0;
         for batch in pieces.chunks(BATCH) {
             let upload = |(number, piece): &(u32, &[u8])| RestoreCommand::Upload {
                 number: *number,
@@ -332,10 +338,12 @@ impl Client {
             self.ask_holder::<Vec<Staged>>(*node, command, attachment)
         };
         let answers = try_join_all(target.roster.iter().map(stage)).await?;
-        let (mut activations, mut accused) = (Vec::new(), Vec::new());
+        let mut activations = Vec::new();
+        let mut accused = Vec::new();
         for (at, Choice { resharing, handovers }) in batch.iter().enumerate() {
             let what = format!("version {} of key `{}`", resharing.base.version, resharing.base.name);
-            let (mut ready, known) = (BTreeMap::new(), accused.len());
+            let mut ready = BTreeMap::new();
+            let known = accused.len();
             for (node, (vote, blamed)) in
                 target.roster.iter().zip(&answers).filter_map(|(node, all)| Some((node, all.get(at)?)))
             {
@@ -373,7 +381,8 @@ impl Client {
 
     /// Waits until every holder has activated every restored version, for as long as more of them do.
     async fn await_activation(&self, progress: Progress<'_>) -> Result<(), Error> {
-        let (mut best, mut since) = (0, Instant::now());
+        let mut best = 0;
+        let mut since = Instant::now();
         loop {
             let asked = Instant::now();
             let keys = self.restore_status().await?.keys;
@@ -383,7 +392,8 @@ impl Client {
                 return Ok(());
             }
             if done > best {
-                (best, since) = (done, Instant::now());
+                best = done;
+                since = Instant::now();
             } else if since.elapsed() > self.deadline() {
                 let error =
                     Error::new(ErrorCode::DeadlineExceeded, "not every node has activated the restored keys yet");
@@ -400,7 +410,9 @@ fn open(
     files: Vec<(String, HandoverFile)>,
     view: &RestoreView,
 ) -> Result<(Vec<Verified>, SavedState, Vec<String>), Error> {
-    let (mut handovers, mut states, mut backups) = (Vec::new(), Vec::new(), Vec::new());
+    let mut handovers = Vec::new();
+    let mut states = Vec::new();
+    let mut backups = Vec::new();
     let backup_of = |state: &SavedState| match state.provenance {
         Provenance::File { backup, .. } => Some(backup),
         Provenance::Folder | Provenance::Directory { .. } => None,
@@ -439,7 +451,8 @@ fn check_one_entry(states: &[(String, SavedState)]) -> Result<(), Error> {
 fn pending_deletions(snapshot: &Snapshot, restored: &BTreeSet<VersionId>) -> Vec<String> {
     let mut warnings = Vec::new();
     for key in &snapshot.keys {
-        let (id, name) = (key.record.id, &key.record.name);
+        let id = key.record.id;
+        let name = &key.record.name;
         let deleted =
             key.versions.iter().filter(|(_, saved)| saved.state == KeyState::Destroying).map(|(number, _)| *number);
         let (back, lost): (Vec<_>, Vec<_>) = deleted.partition(|number| restored.contains(&(id, *number)));

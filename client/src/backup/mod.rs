@@ -153,7 +153,8 @@ impl Client {
     /// # Errors
     /// As [`Client::with_backup`].
     pub async fn with_backup_recipients(&self) -> Result<(Self, CustodyRecord), Error> {
-        let (record, mut context) = (self.custody_record().await?, self.context().clone());
+        let record = self.custody_record().await?;
+        let mut context = self.context().clone();
         context.insert(ATTRIBUTE.to_owned(), record.recipients_digest().to_string());
         Ok((self.with_context(context), record))
     }

@@ -75,7 +75,8 @@ impl Client {
         if self.restore_status().await?.record.stage == Stage::Importing {
             self.order_command(RestoreCommand::EndImport).await?;
         }
-        let (clients, keys) = (Vec::from_iter(confirmation.clients.clone()), Vec::from_iter(confirmation.keys.clone()));
+        let clients = Vec::from_iter(confirmation.clients.clone());
+        let keys = Vec::from_iter(confirmation.keys.clone());
         let commands = confirmation.drop_policies.iter().cloned().map(RestoreCommand::DropPolicy);
         let commands: Vec<_> = commands
             .chain(clients.chunks(BATCH).map(|names| RestoreCommand::ConfirmClients(names.iter().cloned().collect())))

@@ -144,8 +144,9 @@ impl<O: Operation> Batcher<O> {
     /// # Errors
     /// Those that it would have had alone.
     pub async fn submit(self: &Arc<Self>, key: &Name, input: O::Input) -> Result<O::Output, Error> {
-        let ((reply, mut result), lane, arrived) =
-            (oneshot::channel(), (key.clone(), O::context(&input)), Instant::now());
+        let (reply, mut result) = oneshot::channel();
+        let lane = (key.clone(), O::context(&input));
+        let arrived = Instant::now();
         self.dispatch(&lane, Some(Call { input, arrived, reply }));
         let mut waited = timeout(LINGER, &mut result).await;
         if waited.is_err() {
@@ -175,7 +176,8 @@ impl<O: Operation> Batcher<O> {
     }
 
     async fn send(self: Arc<Self>, sent: Sent<O>, calls: Vec<Call<O>>) {
-        let (started, lane) = (Instant::now(), sent.lane.clone());
+        let started = Instant::now();
+        let lane = sent.lane.clone();
         let results = self.run(&lane.0, calls.iter().map(|call| &call.input).collect()).await;
         // Before the replies, so that a caller who waits for each is never slowed down.
         let overlaps = || sent.count > 1 || self.queues().get(&lane).is_some_and(|queue| !queue.calls.is_empty());
@@ -245,7 +247,8 @@ mod tests {
         let [first, second] =
             [(); 2].map(|()| Builder::new_current_thread().enable_all().start_paused(true).build().unwrap());
         let config = Config::new(genesis(), Identity::from_seed(&[99; 32]));
-        let (batcher, key) = (Batcher::<Probe>::new(&first.block_on(Client::connect(config)).unwrap()), name("key"));
+        let batcher = Batcher::<Probe>::new(&first.block_on(Client::connect(config)).unwrap());
+        let key = name("key");
         let wait = |runtime: &Runtime| {
             runtime.block_on(async {
                 let start = Instant::now();

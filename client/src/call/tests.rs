@@ -240,7 +240,8 @@ async fn an_unknown_node_is_asked_for_members_after_each_round_without_an_answer
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closing = Node { address: listener.local_addr().unwrap().to_string(), ..unknown.clone() };
     let asked_by_round = Arc::new(Mutex::new(Vec::new()));
-    let (record, member_lists) = (Arc::clone(&asked_by_round), Arc::clone(&unknown.member_lists));
+    let record = Arc::clone(&asked_by_round);
+    let member_lists = Arc::clone(&unknown.member_lists);
     tokio::spawn(async move {
         while let Ok(_connection) = listener.accept().await {
             lock(&record).push(member_lists.load(Ordering::SeqCst));
@@ -281,7 +282,8 @@ async fn an_unknown_node_is_asked_only_while_it_accepts_connections() {
     });
 
     let (client, _) = client(&[&proxy]).await;
-    let (link, earlier) = (client.links().first().cloned().unwrap(), Instant::now());
+    let link = client.links().first().cloned().unwrap();
+    let earlier = Instant::now();
     link.identify(&genesis().cluster_id(), PATIENCE).await;
     link.forget_unknown_identity(earlier);
     assert!(link.has_unknown_identity(), "a probe that began earlier must not erase the rejection");
@@ -353,8 +355,8 @@ async fn a_key_that_is_not_certified_is_neither_used_nor_changed() {
 async fn each_round_has_another_request_for_signatures() {
     let (message, signature) = signed(50, b"payload");
     let script = |refusals| Script { refusals, key: Some(release()), signature: Some(signature), ..Script::default() };
-    let (first, second) =
-        (Node::start(1, script(9)).await, Node::start(2, Script { lacks_streams: true, ..script(2) }).await);
+    let first = Node::start(1, script(9)).await;
+    let second = Node::start(2, Script { lacks_streams: true, ..script(2) }).await;
     let (client, _) = client(&[&first, &second]).await;
     let outcome = client.sign(&name("release"), &message).await.unwrap();
     let asked = second.ids();
@@ -368,7 +370,8 @@ async fn requests_share_a_stream_and_another_follows_one_that_broke() {
     let (message, signature) = signed(50, b"payload");
     let script = Script { bad_streams: 1, key: Some(release()), signature: Some(signature), ..Script::default() };
     let node = Node::start(1, script).await;
-    let (client, key) = (client(&[&node]).await.0.with_deadline(PATIENCE), name("release"));
+    let client = client(&[&node]).await.0.with_deadline(PATIENCE);
+    let key = name("release");
     assert_eq!(client.sign(&key, &message).await.unwrap_err().code(), ErrorCode::BadCertificate);
     futures::future::try_join_all((0..300).map(|_| client.sign(&key, &message))).await.unwrap();
     assert_eq!((node.ids().len(), node.streams.load(Ordering::SeqCst)), (300, 2));
@@ -388,7 +391,8 @@ async fn an_ordered_request_stays_the_same() {
 async fn rules_of_classes_are_what_two_nodes_say() {
     let made_up = BTreeMap::from([(KeyClass::Master, ClassRules::built_in(KeyClass::Dek))]);
     let liar = Node::start(1, Script { classes: made_up.clone(), ..Script::default() }).await;
-    let (second, third) = (Node::start(2, Script::default()).await, Node::start(3, Script::default()).await);
+    let second = Node::start(2, Script::default()).await;
+    let third = Node::start(3, Script::default()).await;
     assert_eq!(client(&[&liar, &second, &third]).await.0.classes().await.unwrap(), BTreeMap::new());
     let error = client(&[&second, &liar]).await.0.classes().await.unwrap_err();
     assert_eq!(error.code(), ErrorCode::NotFresh, "{error}");

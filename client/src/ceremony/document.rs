@@ -203,11 +203,14 @@ impl CeremonyFile {
             }
         };
         let holder = |(node, spoken): (&NodeId, &Spoken)| -> Result<Holder, Error> {
-            let (identity, attested) = (member(node).map(|member| member.key.to_string()), rfc3339(spoken.time_ms));
-            let (node, identity) = (node_name(node), identity.unwrap_or_default());
+            let identity = member(node).map(|member| member.key.to_string());
+            let attested = rfc3339(spoken.time_ms);
+            let node = node_name(node);
+            let identity = identity.unwrap_or_default();
             Ok(Holder { node, identity, attested_by: name_of(spoken)?, attested })
         };
-        let (core, head) = (&self.record.certificate.core, &self.record.certificate.activation.head);
+        let core = &self.record.certificate.core;
+        let head = &self.record.certificate.activation.head;
         let Some(Action::CreateKey { expires_ms, tags, .. }) = body_of(&self.record.plan)?.action.as_action().cloned()
         else {
             return Err(failed("the plan is not a request for a key".to_owned()));

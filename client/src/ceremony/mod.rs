@@ -195,7 +195,8 @@ impl Client {
     /// `permission_denied` for who did not plan the ceremony, `wrong_state` when another record was closed before, and what the table has
     /// for ordered requests.
     pub async fn close_ceremony(&self, file: &mut CeremonyFile) -> Result<(), Error> {
-        let (key, digest) = (file.record.certificate.core.key, file.record.digest());
+        let key = file.record.certificate.core.key;
+        let digest = file.record.digest();
         let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;
         let id = prepared.id;
         let signed = prepared.withdrawal.as_ref().map(|withdrawal| withdrawal.request().clone());

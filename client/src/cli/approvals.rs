@@ -202,7 +202,9 @@ async fn show(context: &Context, args: Show) -> Done {
     if !files.is_empty() {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
-    let (body, view, digest) = (&proposal.body, &proposal.view, proposal.digest);
+    let body = &proposal.body;
+    let view = &proposal.view;
+    let digest = proposal.digest;
     let what = what(&client, &proposal).await?;
     warn_of_side_effects(context, &client, &proposal).await;
     if context.out.is_json() {

@@ -38,7 +38,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn list(context: &Context, prefix: &str) -> Done {
-    let (client, mut entries, mut next) = (context.client(DEADLINE).await?, Vec::new(), Some(String::new()));
+    let client = context.client(DEADLINE).await?;
+    let mut entries = Vec::new();
+    let mut next = Some(String::new());
     while let Some(after) = next {
         let page = client.list_catalog(prefix, &after).await?;
         entries.extend(page.entries.into_iter().map(Entry::from));

@@ -227,9 +227,11 @@ async fn shown(context: &Context, key: &Name, node: &Name) -> Done {
 }
 
 fn print_shown(context: &Context, key: &Name, node: &Name, shown: &Shown, request: Option<String>) -> Done {
-    let (check, release) = (spoken(&shown.check), shown.release.clone());
+    let check = spoken(&shown.check);
+    let release = shown.release.clone();
     if context.out.is_json() {
-        let (key, node) = (key.to_string(), node.to_string());
+        let key = key.to_string();
+        let node = node.to_string();
         return context.out.json(&json::NodeShows { key, node, check_value: check, release, request_id: request });
     }
     let did = if request.is_some() { "attested: " } else { "" };
@@ -249,7 +251,8 @@ async fn attest(context: &Context, args: &Attest) -> Done {
 
 async fn record(context: &Context, args: &Record) -> Done {
     let mut outputs = context.outputs();
-    let (out, page) = (outputs.state("--out", &args.out)?, outputs.optional(args.page.as_deref())?);
+    let out = outputs.state("--out", &args.out)?;
+    let page = outputs.optional(args.page.as_deref())?;
     let client = context.client(KEY_DEADLINE).await?;
     let genesis = client.trust().genesis().clone();
     // What was written and not closed, or closed without an answer, is closed once more: with the same digest.

@@ -94,7 +94,8 @@ pub(crate) async fn revoke(context: &Context, args: Revoke) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     let change = context.patiently(client.revoke_key(&args.key, args.version, &args.reason)).await?;
     if change.key_id.purpose().protects_data() {
-        let (key, known) = (&args.key, client.key_controls(&args.key).await.ok());
+        let key = &args.key;
+        let known = client.key_controls(&args.key).await.ok();
         let secrets = |version| known.as_ref().and_then(|known| known.secrets.get(version));
         let count: u64 = change.versions.iter().filter_map(|(version, _)| secrets(version)).sum();
         let including = if count > 0 { format!(", including {},", keys::secrets(count)) } else { String::new() };
@@ -128,7 +129,8 @@ pub(super) async fn destroy_with(
     request: impl Future<Output = Result<KeyChange, Error>>,
 ) -> Done {
     let key = client.peek_key(name).await?;
-    let (known, staged) = (keys::controls(context, client, &key).await, client.find_staged(name).await);
+    let known = keys::controls(context, client, &key).await;
+    let staged = client.find_staged(name).await;
     let answer = context.patiently(request).await;
     // A request that waits for approvals, or whose answer was lost, may still destroy.
     let is_refused = |error: &Error| error.proposal().is_none() && error.code().row().fault == Fault::Caller;
@@ -155,7 +157,8 @@ pub(super) async fn destroy_with(
     if let Some((at_ms, now_ms)) = erases.filter(|(at_ms, now_ms)| at_ms > now_ms) {
         let only = version.map(|version| format!(" --version {version}")).unwrap_or_default();
         let is_longer = Duration::from_millis(at_ms - now_ms) > wait.saturating_add(CLOCK_SLACK);
-        let (at, why) = (parse::rfc3339(at_ms), if is_longer { ", after the key's minimum waiting time" } else { "" });
+        let at = parse::rfc3339(at_ms);
+        let why = if is_longer { ", after the key's minimum waiting time" } else { "" };
         let undo = format!("`symbolon key undelete {name}{only}`");
         context.out.note(&format!("shares are erased at {at}{why}; until then {undo} cancels that"));
     }
@@ -189,7 +192,8 @@ pub(super) fn print_change(
     change: &KeyChange,
     destruction: Option<&Destruction>,
 ) -> Done {
-    let (enforcement, known) = (change.enforcement.as_ref(), destruction.and_then(|one| one.known.as_ref()));
+    let enforcement = change.enforcement.as_ref();
+    let known = destruction.and_then(|one| one.known.as_ref());
     if context.out.is_json() {
         let state = |(version, state): &(KeyVersion, KeyState)| json::VersionState {
             version: version.get(),

@@ -131,7 +131,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Add) -> Done {
-    let (key, assignments) = (public_key(&key)?, roles.assignments()?);
+    let key = public_key(&key)?;
+    let assignments = roles.assignments()?;
     let mut text = match assignments.as_slice() {
         [Assignment::Broker] => "can be named as the broker of login roles".to_owned(),
         _ => format!("has {}", described(&assignments)),
@@ -163,7 +164,8 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
 
 /// One request for each. Those that the client has are skipped, so repeating the command completes it.
 async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &[Assignment]) -> Done<RequestId> {
-    let (mut last, mut waiting) = (Err(Error::new(ErrorCode::InvalidArgument, "no role was given")), Vec::new());
+    let mut last = Err(Error::new(ErrorCode::InvalidArgument, "no role was given"));
+    let mut waiting = Vec::new();
     let proposed = if assignments.len() > 1 { approvers::own_waiting(client).await } else { Vec::new() };
     for assignment in assignments {
         let is_about = |proposal: &&Proposal<Request>| assignment.is_granted_by(&proposal.body.action, name, key);
@@ -262,7 +264,8 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
 }
 
 async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]) -> Done {
-    let (mut grants, mut data_grants) = (BTreeSet::new(), BTreeSet::new());
+    let mut grants = BTreeSet::new();
+    let mut data_grants = BTreeSet::new();
     for assignment in assignments {
         match assignment.clone() {
             Assignment::Plain(grant) => grants.insert(grant),
@@ -431,7 +434,8 @@ mod tests {
         }
         assert_eq!(told("no-such-file.pub").0, ErrorCode::LocalFile);
         assert_eq!(told(directory.path().to_str().unwrap()).0, ErrorCode::LocalFile);
-        let (short, line) = ("ab".repeat(31), format!("ssh-rsa {}", "A".repeat(80)));
+        let short = "ab".repeat(31);
+        let line = format!("ssh-rsa {}", "A".repeat(80));
         for text in [short.as_str(), &"0".repeat(40), &line, "-----BEGIN CERTIFICATE-----"] {
             let (code, message) = told(text);
             assert_eq!(code, ErrorCode::InvalidArgument, "{message}");

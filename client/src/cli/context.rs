@@ -51,7 +51,8 @@ impl Context {
         let mut config = self.connection()?.load()?;
         config.deadline = self.global.timeout.unwrap_or(deadline);
         config.context = self.attributes();
-        let (out, told) = (Arc::clone(&self.out), Mutex::new(std::collections::BTreeSet::new()));
+        let out = Arc::clone(&self.out);
+        let told = Mutex::new(std::collections::BTreeSet::new());
         let is_new = move |text: String| told.lock().unwrap_or_else(PoisonError::into_inner).insert(text);
         config.report = Some(Arc::new(move |refusal: &Refusal| match refusal.details.get(PROGRESS) {
             Some(progress) if is_new(progress.to_string()) => out.note(&format!("preparing for ECDSA: {progress}")),

@@ -92,7 +92,9 @@ fn changed(
     enforcement: json::Enforcement,
 ) -> Done {
     if context.out.is_json() {
-        let (client, public_key, request_id) = (target.name.to_string(), key.to_string(), request_id.to_owned());
+        let client = target.name.to_string();
+        let public_key = key.to_string();
+        let request_id = request_id.to_owned();
         return context.out.json(&json::CredentialChanged { client, public_key, request_id, enforcement });
     }
     context.out.line(&format!("client {} {words}", target.name))

@@ -112,7 +112,8 @@ async fn derive(context: &Context, args: Derive) -> Done {
         Format::Base64 => ("base64", STANDARD.encode(&*derived.bytes)),
         Format::Raw => ("raw", STANDARD.encode(&*derived.bytes)),
     };
-    let (text, version) = (Zeroizing::new(text), derived.version);
+    let text = Zeroizing::new(text);
+    let version = derived.version;
     let bytes = if args.format == Format::Raw { derived.bytes } else { [text.as_bytes(), b"\n"].concat().into() };
     match &file {
         Some(file) => file.write_private(&bytes)?,
@@ -155,7 +156,8 @@ async fn mac(context: &Context, args: Authenticate) -> Done {
     };
     let mac = result.map_err(repeat_when_approved)?;
     if context.out.is_json() {
-        let (version, valid) = (mac.version.get(), given.map(|_| true));
+        let version = mac.version.get();
+        let valid = given.map(|_| true);
         return context.out.json(&json::Mac { key: key.as_str(), version, mac: mac.to_string(), valid });
     }
     match given {
@@ -168,7 +170,8 @@ fn digest(context: &Context, path: &Path) -> Done<[u8; 32]> {
     if is_stdio(path) && io::stdin().is_terminal() {
         context.out.note("reading the message from the terminal: end with Ctrl-D");
     }
-    let (mut reader, mut hasher) = (BufReader::with_capacity(1 << 16, files::open(path)?), Sha256::new());
+    let mut reader = BufReader::with_capacity(1 << 16, files::open(path)?);
+    let mut hasher = Sha256::new();
     io::copy(&mut reader, &mut hasher).map_err(|error| files::unreadable(path, &error))?;
     Ok(hasher.finalize().into())
 }

@@ -93,7 +93,8 @@ fn errors(context: &Context) -> Done {
     }
     let yes_no = |yes: bool| String::from(if yes { "yes" } else { "no" });
     let cells = rows.iter().map(|row| {
-        let (exit, grpc) = (row.exit.to_string(), row.grpc.to_string());
+        let exit = row.exit.to_string();
+        let grpc = row.grpc.to_string();
         vec![row.code.to_owned(), exit, grpc, row.fault.to_owned(), yes_no(row.retryable), row.hint.to_owned()]
     });
     context.out.table(&["CODE", "EXIT", "GRPC", "FAULT", "RETRY", "WHAT TO DO"], cells.collect())

@@ -94,7 +94,8 @@ impl Drain<'_> {
 
     /// Reshares a holder's key versions, except those in `left`, to which it adds those that fail or wait.
     async fn move_versions(&self, holder: NodeId, left: &mut Unfinished) -> Done {
-        let (mut versions, proposed) = (self.survey(holder).await?, self.waiting_proposals(holder).await);
+        let mut versions = self.survey(holder).await?;
+        let proposed = self.waiting_proposals(holder).await;
         let failed = BTreeSet::from_iter(left.iter().map(|(version, _)| version));
         versions.retain(|(key, version)| !failed.contains(&versioned(key, *version)));
         for (key, version) in versions {
@@ -130,10 +131,13 @@ impl Drain<'_> {
         let members = self.client.list_members().await?.members;
         let stays = members.iter().any(|member| member.id == holder);
         let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
-        let (mut held, mut stuck, mut has_data) = (Vec::new(), Vec::new(), false);
+        let mut held = Vec::new();
+        let mut stuck = Vec::new();
+        let mut has_data = false;
         let moves_deleted = self.client.supports_deletion().await?;
         for key in keys::all(self.client, &BTreeMap::new(), None).await? {
-            let (name, purpose) = (&key.view.name, key.purpose());
+            let name = &key.view.name;
+            let purpose = key.purpose();
             for version in &key.view.versions {
                 // A signing version that was revoked before its deletion is not moved.
                 let is_kept = moves_deleted
@@ -246,9 +250,11 @@ impl Drain<'_> {
         if let Some(plan) = without(key, held, (holder, self.to), members, reachable) {
             return Ok(plan);
         }
-        let (node, what) = (self.client.node_name(holder), versioned(key, version));
+        let node = self.client.node_name(holder);
+        let what = versioned(key, version);
         let stays = |node: &NodeId| *node != holder && members.contains_key(node);
-        let (left, threshold) = (held.roster.iter().filter(|node| stays(node)).count(), held.threshold);
+        let left = held.roster.iter().filter(|node| stays(node)).count();
+        let threshold = held.threshold;
         let message = format!(
             "no other node can take the share of {node} in {what}: {left} holders would be left, and the threshold is {threshold}"
         );

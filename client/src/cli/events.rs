@@ -204,9 +204,11 @@ struct Claim {
 }
 
 async fn verify(context: &Context, args: Verify) -> Done {
-    let (mut body, mut word) = (files::read_small(&args.body)?, args.cluster_signature);
+    let mut body = files::read_small(&args.body)?;
+    let mut word = args.cluster_signature;
     if let Some((document, signature)) = text::decode(&body).ok().and_then(|line| signed_line(line.trim().as_bytes())) {
-        (body, word) = (document, Some(signature));
+        body = document;
+        word = Some(signature);
     }
     let Ok(claim) = serde_json::from_slice::<Claim>(&body) else {
         return fail(
@@ -223,7 +225,8 @@ async fn verify(context: &Context, args: Verify) -> Done {
             return fail(ErrorCode::VerificationFailed, "the cluster did not sign this");
         }
     }
-    let (mut node, mut sent) = (None, None);
+    let mut node = None;
+    let mut sent = None;
     if let (Some(time_s), Some(header)) = (args.timestamp, &args.signature) {
         let message = Message { id: &claim.id, time_s, body: &body };
         check_secret(&message, header, args.secret_file.as_ref())?;

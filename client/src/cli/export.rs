@@ -81,7 +81,8 @@ pub(super) fn key_id(name: &Name, version: KeyVersion) -> String {
 
 /// Every version that still verifies, or only the one asked for; the newest first.
 async fn jwks(client: &Client, key: &VerifiedKey, only: Option<KeyVersion>) -> Done<Vec<u8>> {
-    let (name, mut keys) = (&key.view.name, Vec::new());
+    let name = &key.view.name;
+    let mut keys = Vec::new();
     let versions = key.view.versions.iter().rev().filter(|version| may_verify(key, version));
     for version in versions.map(|version| version.number).filter(|version| only.is_none_or(|only| only == *version)) {
         // Only the current version's certificate has been demanded so far.
@@ -145,7 +146,8 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     let (Some(shown), Some(certified)) = found else {
         return fail(ErrorCode::WrongState, format!("{} has no public key", versioned(&args.key, version)));
     };
-    let (kid, x25519) = (key_id(&view.name, version), key.x25519_public_key(version));
+    let kid = key_id(&view.name, version);
+    let x25519 = key.x25519_public_key(version);
     let public_key =
         args.taproot.map_or(Ok(certified.public_key.clone()), |tweak| tweak.output_key(&certified.public_key))?;
     if key.suite() == KeySuite::Bip340 && args.taproot.is_none() {

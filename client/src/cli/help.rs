@@ -29,7 +29,8 @@ pub(super) fn command() -> Command {
 /// Replaces clap's single list of commands with one list per group. The manual page follows the same order.
 fn grouped(root: Command) -> Command {
     let styles = Styles::default();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let names = || GROUPS.iter().flat_map(|(_, names)| names.iter());
     let width = names().map(|name| name.len()).max().unwrap_or_default();
     let mut lines = Vec::new();

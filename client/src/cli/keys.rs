@@ -128,8 +128,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Create { key, purpose, suite, no_backup, post_quantum, degraded, deletion } => {
             let mut options = CreateOptions::default();
-            (options.no_backup, options.post_quantum) = (no_backup, post_quantum);
-            (options.deletion, options.allow_degraded) = (deletion.rules(), degraded.allow_degraded);
+            options.no_backup = no_backup;
+            options.post_quantum = post_quantum;
+            options.deletion = deletion.rules();
+            options.allow_degraded = degraded.allow_degraded;
             create::create(context, key, (purpose, suite), options).await
         }
         Command::Import(args) => import::import(context, args).await,

@@ -14,7 +14,8 @@ use super::out::{Done, first_of, usage};
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
-    let (node, membership) = (&leaving.member.name, client.members());
+    let node = &leaving.member.name;
+    let membership = client.members();
     match confirm {
         Some(confirm) if confirm == node => return Ok(()),
         Some(confirm) => {
@@ -23,7 +24,8 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         }
         None => {}
     }
-    let (mut ending, mut data) = (Vec::new(), Vec::new());
+    let mut ending = Vec::new();
+    let mut data = Vec::new();
     for key in keys::all(client, &BTreeMap::new(), None).await? {
         let purpose = key.purpose();
         let mut needing = key

@@ -40,7 +40,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn list(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
-    let (mut operations, mut after) = (Vec::new(), Vec::new());
+    let mut operations = Vec::new();
+    let mut after = Vec::new();
     loop {
         let page = client.list_operations(&after, limits::PAGE_ITEMS).await?;
         operations.extend(page.operations);

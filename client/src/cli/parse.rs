@@ -273,7 +273,8 @@ pub(crate) fn age(ms: u64) -> String {
 }
 
 fn in_units(ms: u64, most: usize) -> String {
-    let (mut rest, mut parts) = (ms, Vec::new());
+    let mut rest = ms;
+    let mut parts = Vec::new();
     // Years and weeks are for people to write: days are easier to compare.
     for (unit, size) in UNITS.iter().filter(|(unit, _)| !["y", "w"].contains(unit)) {
         if rest >= *size {

@@ -239,7 +239,8 @@ fn action(text: &str) -> String {
 
 async fn check(context: &Context, args: Check) -> Done {
     let client = context.client(DEADLINE).await?;
-    let (action, attributes) = (action(&args.action), context.attributes());
+    let action = action(&args.action);
+    let attributes = context.attributes();
     let key = paths::key(&client, &action, args.key, &attributes).await?;
     let question = |client: Name| Question {
         client,

@@ -215,7 +215,10 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
 /// Prints where every key is, and ends with an exit code that says whether one failed.
 fn finish(context: &Context, plan: &[(Name, Step)], Settings { before_ms, options }: Settings) -> Done {
     let count = |state: &str| plan.iter().filter(|(_, step)| step.summary().0 == state).count();
-    let (done, failed, pending, skipped) = (count("done"), count("failed"), count("pending"), count("skipped"));
+    let done = count("done");
+    let failed = count("failed");
+    let pending = count("pending");
+    let skipped = count("skipped");
     let waiting = count("waiting");
     if context.out.is_json() {
         let keys = plan.iter().map(|(name, step)| {

@@ -68,11 +68,13 @@ pub(crate) async fn run(context: &Context, args: Schedule) -> Done {
     }
     let (Some(what), Some(at)) = (args.what, args.at) else { return list(context, Some(&key)).await };
     let planned = planned(what, args.reason, args.confirm)?;
-    let (name, at_ms) = (planned.name(), at.at_ms(now_ms()));
+    let name = planned.name();
+    let at_ms = at.at_ms(now_ms());
     let (number, request) = context.client(DEADLINE).await?.schedule_key(&key, args.version, at_ms, planned).await?;
     if context.out.is_json() {
         let at = parse::rfc3339(at_ms);
-        let (key, request_id) = (key.to_string(), request.to_string());
+        let key = key.to_string();
+        let request_id = request.to_string();
         return context.out.json(&json::ScheduledNow { key, number, action: name, at, request_id });
     }
     context.out.line(&format!("key {key}: {name} at {}, action {number}", parse::rfc3339(at_ms)))
@@ -135,7 +137,8 @@ fn by(action: &ScheduledView) -> String {
 
 /// What `key show` says of a scheduled action.
 pub(super) fn describe(action: &ScheduledView) -> String {
-    let (at, name) = (parse::rfc3339(action.at_ms), action.planned.name());
+    let at = parse::rfc3339(action.at_ms);
+    let name = action.planned.name();
     format!("{name} at {at}, action {}, wanted by {}", action.number, by(action))
 }
 

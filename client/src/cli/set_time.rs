@@ -29,9 +29,12 @@ struct Report {
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    let (seen, now) = (client.time().await?, now_ms());
+    let seen = client.time().await?;
+    let now = now_ms();
     let request_id = if args.confirm { Some(client.set_time(&seen).await?.to_string()) } else { None };
-    let (state_time, time, out) = (rfc3339(seen.state_ms), rfc3339(now), &context.out);
+    let state_time = rfc3339(seen.state_ms);
+    let time = rfc3339(now);
+    let out = &context.out;
     if out.is_json() {
         return out.json(&Report { state_time, time, unconfirmed_seconds: seen.unconfirmed_ms / 1000, request_id });
     }

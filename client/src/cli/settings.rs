@@ -28,7 +28,8 @@ fn setting(text: &str) -> Result<Setting, String> {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    let (client, disable) = (context.client(DEADLINE).await?, BTreeSet::from_iter(args.disable));
+    let client = context.client(DEADLINE).await?;
+    let disable = BTreeSet::from_iter(args.disable);
     let before = client.settings().await?;
     let is_wanted = |setting: &Setting| {
         args.recommended && setting.is_recommended() && !disable.contains(setting) && !before.contains(setting)

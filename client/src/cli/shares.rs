@@ -124,7 +124,9 @@ async fn each_version(
         let moved = one(how.version).await?;
         return if context.out.is_json() { context.out.json(&moved) } else { Ok(()) };
     }
-    let (mut versions, mut failed, mut exit) = (Vec::new(), Vec::new(), None);
+    let mut versions = Vec::new();
+    let mut failed = Vec::new();
+    let mut exit = None;
     for number in &numbers {
         match one(Some(*number)).await {
             Ok(moved) => versions.push(moved),
@@ -167,7 +169,8 @@ async fn finish(
     let mut progress = Progress::new(context, format!("dealing new shares of `{key}`"));
     let shares = client.await_any_shares(begun, |operation| progress.show(client, operation)).await;
     drop(progress);
-    let (shares, milliseconds) = (shares?, started.elapsed().as_secs_f64() * 1000.0);
+    let shares = shares?;
+    let milliseconds = started.elapsed().as_secs_f64() * 1000.0;
     let core = &shares.certified.core;
     let awaited: Vec<NodeId> = shares.stale.iter().copied().filter(|node| !core.roster.contains(node)).collect();
     let spare = core.holders.len().saturating_sub(core.threshold.get());
@@ -241,7 +244,9 @@ pub(super) fn print(out: &Out, client: &Client, (version, origin): (&VersionView
         out.line(&format!("  {why} runs: {}", operation::describe(client, running)))?;
     }
     for attempt in json::Ended::all(client, version) {
-        let (epoch, why, ended) = (attempt.epoch, attempt.cause.words_for(origin), &attempt.ended);
+        let epoch = attempt.epoch;
+        let why = attempt.cause.words_for(origin);
+        let ended = &attempt.ended;
         out.line(&format!("  epoch {epoch}, {why}: {}, {ended}", attempt.words()))?;
     }
     Ok(())

@@ -104,8 +104,8 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     if let Some(tweak) = args.taproot {
         client = client.with_taproot(tweak);
     }
-    let (suite, payload_type) =
-        (client.suite_of(&key).await?, if args.format == SignatureFormat::Sshsig { "sshsig" } else { payload::RAW });
+    let suite = client.suite_of(&key).await?;
+    let payload_type = if args.format == SignatureFormat::Sshsig { "sshsig" } else { payload::RAW };
     suite.check_signs(payload_type)?;
     let (client, _) = args.rsa.apply(client, suite, payload_type)?;
     if !several.is_empty() {
@@ -141,7 +141,8 @@ async fn each(
     key: &Name,
     (files, messages): (&[(&PathBuf, Output)], Vec<Vec<u8>>),
 ) -> Done {
-    let (mut files, mut documents) = (files.iter(), Vec::new());
+    let mut files = files.iter();
+    let mut documents = Vec::new();
     for request in client.in_requests_for(key, messages).await? {
         let signed = sign(client, args, key, request).await?;
         for (signature, (file, out)) in signed.signatures.iter().zip(&mut files) {
@@ -292,7 +293,8 @@ fn hashed(file: &Path, namespace: &str) -> Done<Vec<u8>> {
 /// What requests may call a file that is to be signed: by its own bytes, and by those that an SSH signature over it is for.
 pub(super) fn digests(file: &Path, namespace: &str) -> Done<Vec<MessageDigest>> {
     let unreadable = |error: std::io::Error| files::unreadable(file, &error);
-    let (mut source, mut head) = (files::open(file)?, Vec::new());
+    let mut source = files::open(file)?;
+    let mut head = Vec::new();
     let most = u64::try_from(limits::MESSAGE_BYTES).unwrap_or(u64::MAX).saturating_add(1);
     source.by_ref().take(most).read_to_end(&mut head).map_err(unreadable)?;
     let hash = SshsigHasher::hash_reader(head.as_slice().chain(source)).map_err(unreadable)?;
@@ -352,7 +354,9 @@ pub(super) fn receipt(client: &Client, key: &Name, signed: &Signed) -> String {
     let holders = node_names(client, &signed.holders).join(", ");
     let by = signed.coordinator.map(|node| format!(", coordinated by {}", client.node_name(node))).unwrap_or_default();
     let tries = if signed.attempts > 1 { format!(", attempt {}", signed.attempts) } else { String::new() };
-    let (version, epoch, request) = (signed.version, signed.epoch, signed.request_id);
+    let version = signed.version;
+    let epoch = signed.epoch;
+    let request = signed.request_id;
     format!("signed with key {key} version {version} epoch {epoch} by {holders}{by}{tries}; request {request}")
 }
 
@@ -366,7 +370,8 @@ mod tests {
         let found = |keys: &[(&str, KeyState)]| {
             only(keys.iter().map(|(name, state)| (*state, Name::new(name).unwrap())).collect())
         };
-        let (active, paused) = (KeyState::Active, KeyState::Suspended);
+        let active = KeyState::Active;
+        let paused = KeyState::Suspended;
         assert_eq!(found(&[("a", paused), ("b", active)]).unwrap().as_str(), "b");
         let many = found(&[("a", active), ("b", active), ("c", paused)]).unwrap_err();
         assert_eq!(many.code(), ErrorCode::InvalidArgument);

@@ -21,7 +21,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Shows one node's view, and fails only if no endpoint is ready or holders that are up stop a key: a degraded cluster still works.
 pub(crate) async fn run(context: &Context) -> Done {
-    let (client, started) = (context.client(DEADLINE).await?, Instant::now());
+    let client = context.client(DEADLINE).await?;
+    let started = Instant::now();
     loop {
         let health = client.health().await?;
         let status = &health.status;
@@ -40,7 +41,8 @@ pub(crate) async fn run(context: &Context) -> Done {
 }
 
 async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
-    let (Health { status, lease, problems, .. }, document) = (health, json::Status::new(client, health));
+    let Health { status, lease, problems, .. } = health;
+    let document = json::Status::new(client, health);
     if out.is_json() {
         return out.json(&With { document: &document, backup });
     }

@@ -53,7 +53,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn list(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
-    let (tenants, groups, roles) = (client.tenants().await?, client.groups().await?, client.login_roles().await?);
+    let tenants = client.tenants().await?;
+    let groups = client.groups().await?;
+    let roles = client.login_roles().await?;
     let entry = |(tenant, added_ms): (Tenant, u64)| {
         let roles = roles.iter().map(|record| &record.role).filter(|role| role.tenant.as_ref() == Some(&tenant));
         TenantEntry {
@@ -87,7 +89,8 @@ pub(super) async fn join(client: &Client, tenant: &Tenant, name: &Name, key: Pub
 
 /// Patterns are not relative to the tenant, which is easy to expect.
 pub(super) fn warn_if_outside(context: &Context, tenant: &Tenant, pattern: &str) {
-    let (start, own) = (pattern.split('*').next().unwrap_or_default().trim_start_matches('@'), format!("{tenant}/"));
+    let start = pattern.split('*').next().unwrap_or_default().trim_start_matches('@');
+    let own = format!("{tenant}/");
     let covers_some = start.starts_with(&own) || (pattern.contains('*') && own.starts_with(start));
     if !covers_some {
         context

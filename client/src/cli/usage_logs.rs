@@ -56,7 +56,9 @@ enum GapCause {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (node, from, to) = (&self.node, self.from, self.to.unwrap_or(self.from));
+        let node = &self.node;
+        let from = self.from;
+        let to = self.to.unwrap_or(self.from);
         match self.cause {
             GapCause::Trimmed => write!(f, "records {from} to {to} of {node} were trimmed before they were read"),
             GapCause::Rewound => write!(f, "{node} no longer has its records {from} to {to}, which were read"),
@@ -98,7 +100,8 @@ impl Log {
 
     /// Buffers a page, with a gap wherever its numbers do not continue.
     fn accept(&mut self, node: &Name, UsagePage { lines, next, last }: UsagePage) {
-        (self.has_more, self.failure) = (next > self.next && !lines.is_empty(), None);
+        self.has_more = next > self.next && !lines.is_empty();
+        self.failure = None;
         for line in lines {
             self.skip_to(node, line.sequence);
             self.next = Some(line.sequence.saturating_add(1));
@@ -110,7 +113,8 @@ impl Log {
     fn skip_to(&mut self, node: &Name, number: u64) {
         let Some(expected) = self.next.replace(number).filter(|expected| *expected != number) else { return };
         let cause = if expected < number { GapCause::Trimmed } else { GapCause::Rewound };
-        let (from, end) = (expected.min(number), expected.max(number));
+        let from = expected.min(number);
+        let end = expected.max(number);
         self.buffer.push_back(Item::Gap(Gap { node: node.to_string(), from, to: Some(end - 1), cause }));
     }
 

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn time_in_suspension_counts() {
-        let (mut entries, now) = (Entries::new(CacheLimits::new(Duration::from_secs(60), 9)), Instant::now());
+        let mut entries = Entries::new(CacheLimits::new(Duration::from_secs(60), 9));
+        let now = Instant::now();
         entries.insert(1, "key", now);
         assert_eq!(entries.take(&1, now), Some("key"));
         entries.entries.values_mut().for_each(|entry| entry.stored -= entries.limits.max_age);

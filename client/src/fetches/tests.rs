@@ -66,7 +66,8 @@ async fn an_answer_is_reused_only_if_a_shared_query_reports_its_index() {
 
 #[tokio::test(start_paused = true)]
 async fn a_query_that_was_sent_before_a_reader_arrived_proves_nothing_to_it() {
-    let (fetches, (answer, answered)) = (warm().await, oneshot::channel());
+    let fetches = warm().await;
+    let (answer, answered) = oneshot::channel();
     let early = begun(read(&fetches, 0, answered.map(Result::unwrap)));
     let late = begun(read(&fetches, 1, ready(reply("new", 8))));
     answer.send(reply("old", 7)).unwrap();
@@ -76,7 +77,8 @@ async fn a_query_that_was_sent_before_a_reader_arrived_proves_nothing_to_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_does_not_wait_long_for_a_query_that_hangs() {
-    let (fetches, start) = (warm().await, Instant::now());
+    let fetches = warm().await;
+    let start = Instant::now();
     let _stuck = [0, 1].map(|secret| begun(read(&fetches, secret, pending())));
     assert_eq!(read(&fetches, 2, ready(reply("new", 7))).await.unwrap(), ("new".into(), false));
     assert_eq!(start.elapsed(), PATIENCE);
@@ -84,7 +86,8 @@ async fn a_reader_does_not_wait_long_for_a_query_that_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
-    let (fetches, question) = (warm().await, (vec![0], Attributes::new()));
+    let fetches = warm().await;
+    let question = (vec![0], Attributes::new());
     assert!(fetches.recent(&question).is_some());
     assert!(fetches.recent(&(vec![0], Attributes::from([("team".to_owned(), "a".to_owned())]))).is_none());
 
@@ -103,7 +106,8 @@ async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
 
 #[tokio::test(start_paused = true)]
 async fn forgotten_answers_leave_only_one_sweep_behind() {
-    let (fetches, question) = (Fetches::default(), (vec![0], Attributes::new()));
+    let fetches = Fetches::default();
+    let question = (vec![0], Attributes::new());
     for _ in 0..2 {
         read(&fetches, 0, ready(reply("refused", 7))).await.unwrap();
         fetches.forget(&question);

@@ -36,7 +36,8 @@ pub struct Header {
 
 impl Header {
     pub(super) fn read(input: &mut impl BufRead) -> io::Result<Self> {
-        let (mut input, mut text) = (input.take(HEADER_BYTES as u64), Vec::new());
+        let mut input = input.take(HEADER_BYTES as u64);
+        let mut text = Vec::new();
         let last_line = loop {
             let mut line = Vec::new();
             input.read_until(b'\n', &mut line).map_err(super::in_body)?;
@@ -51,7 +52,8 @@ impl Header {
             true => invalid("its line endings were converted to CRLF, which only an armored file survives"),
             false => invalid("its header is malformed"),
         };
-        let (mut rest, mut stanzas) = (text.strip_prefix(VERSION_LINE).ok_or_else(malformed)?, Vec::new());
+        let mut rest = text.strip_prefix(VERSION_LINE).ok_or_else(malformed)?;
+        let mut stanzas = Vec::new();
         while !rest.is_empty() {
             if stanzas.len() == STANZAS {
                 return Err(invalid(&format!("its header exceeds the limit of {STANZAS} stanzas")));

@@ -216,7 +216,8 @@ impl<'a> EncryptedFile<'a> {
     /// As [`EncryptedFile::decrypt`] and [`Reader`], and those of `output`.
     pub fn reencrypt<W: Write>(self, keys: Reencryption, output: W) -> io::Result<W> {
         let mut writer = keys.new.writer(output, self.encoding)?;
-        let (mut reader, mut buffer) = (self.decrypt(&keys.old)?, Zeroizing::new(vec![0; 64 << 10]));
+        let mut reader = self.decrypt(&keys.old)?;
+        let mut buffer = Zeroizing::new(vec![0; 64 << 10]);
         loop {
             match reader.read(&mut buffer) {
                 Ok(0) => return writer.finish(),

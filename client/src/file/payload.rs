@@ -120,7 +120,8 @@ impl<R: Read> Decrypting<R> {
     pub(super) fn begin(file_key: &FileKey, mut input: R) -> io::Result<Self> {
         let mut salt = [0; 16];
         input.read_exact(&mut salt)?;
-        let (sealed, plaintext) = (vec![0; CHUNK_BYTES + TAG_BYTES], Zeroizing::new(vec![0; CHUNK_BYTES]));
+        let sealed = vec![0; CHUNK_BYTES + TAG_BYTES];
+        let plaintext = Zeroizing::new(vec![0; CHUNK_BYTES]);
         Ok(Self {
             cipher: Cipher::new(file_key, &salt)?,
             input,
@@ -165,7 +166,8 @@ impl<R: Read> Decrypting<R> {
         if is_last && !opens(true) {
             return Err(altered());
         }
-        (self.unread, self.has_ended) = (0..ciphertext.len(), is_last);
+        self.unread = 0..ciphertext.len();
+        self.has_ended = is_last;
         self.cipher.chunk += 1;
         self.filled = 0;
         Ok(())
@@ -211,7 +213,8 @@ mod tests {
 
     /// After an error, it checks that reading on fails too.
     fn decrypt(payload: &[u8]) -> io::Result<Vec<u8>> {
-        let (mut reader, mut plaintext) = (Decrypting::begin(&file_key(), payload)?, Vec::new());
+        let mut reader = Decrypting::begin(&file_key(), payload)?;
+        let mut plaintext = Vec::new();
         reader.read_to_end(&mut plaintext).inspect_err(|_| assert!(reader.read(&mut [0]).is_err()))?;
         Ok(plaintext)
     }
@@ -229,7 +232,8 @@ mod tests {
         let stanza = Stanza { tag: "test".to_owned(), args: Vec::new(), body: Vec::new() };
         let header = Header::new(vec![stanza], &file_key()).unwrap().to_bytes();
         for size in SIZES {
-            let (payload, mut theirs) = (encrypt(&plaintext(size)), Vec::new());
+            let payload = encrypt(&plaintext(size));
+            let mut theirs = Vec::new();
             let file = age::Decryptor::new(header.chain(payload.as_slice())).unwrap();
             file.decrypt(once(&Known as _)).unwrap().read_to_end(&mut theirs).unwrap();
             assert!(theirs == plaintext(size) && decrypt(&payload).unwrap() == theirs, "{size}");

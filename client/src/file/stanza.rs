@@ -98,7 +98,8 @@ pub(super) fn file_key(bytes: &[u8]) -> Option<FileKey> {
 }
 
 fn open_x25519(exchange: &Exchange<'_>, body: &[u8]) -> Option<FileKey> {
-    let (salt, mut key) = ([*exchange.sender, *exchange.recipient].concat(), Zeroizing::new([0; 32]));
+    let salt = [*exchange.sender, *exchange.recipient].concat();
+    let mut key = Zeroizing::new([0; 32]);
     hkdf_into(&salt, b"age-encryption.org/v1/X25519", exchange.shared, &mut key);
     file_key(aead_decrypt(&key, FILE_KEY_BYTES, body).ok()?.expose_secret())
 }
@@ -168,7 +169,9 @@ impl Client {
 
     /// Opens the first stanza that is as expected and that the cluster allows.
     pub(crate) async fn unlock(&self, stanzas: &[Stanza], expected: &DecryptOptions) -> Result<Unlocked, Locked> {
-        let (mut mismatch, mut failure, mut tried) = (None, None, 0);
+        let mut mismatch = None;
+        let mut failure = None;
+        let mut tried = 0;
         for (index, wrapped) in wrapped_keys(stanzas)? {
             if let Err(error) = wrapped.check(expected) {
                 // A wrong context says more than another key does.

@@ -50,8 +50,8 @@ pub fn encode_public(key: &VerifyingKey, format: PublicFormat, comment: &str) ->
 /// X.509 has no name for its suite.
 pub fn to_spki_der(key: &VerifyingKey) -> Result<Vec<u8>, FormatError> {
     let encode = || {
-        let (algorithm, subject_public_key) =
-            (key.suite().x509_key_algorithm()?, BitString::from_bytes(&key.uncompressed()).ok()?);
+        let algorithm = key.suite().x509_key_algorithm()?;
+        let subject_public_key = BitString::from_bytes(&key.uncompressed()).ok()?;
         SubjectPublicKeyInfoOwned { algorithm, subject_public_key }.to_der().ok()
     };
     encode().ok_or_else(|| unnamed("X.509", key))
@@ -162,7 +162,8 @@ fn from_ssh(key: &KeyData) -> Option<VerifyingKey> {
 /// # Errors
 /// SSH has no name for the key's suite.
 pub fn to_sshsig(key: &VerifyingKey, namespace: &str, signature: &[u8]) -> Result<String, FormatError> {
-    let (public, signature) = (ssh_blob(&to_ssh(key)?), ssh_blob(&to_ssh_signature(key, signature)?));
+    let public = ssh_blob(&to_ssh(key)?);
+    let signature = ssh_blob(&to_ssh_signature(key, signature)?);
     Ok(sshsig::armored(&public, (namespace, HashAlgorithm::Sha512), &signature))
 }
 
@@ -298,7 +299,8 @@ fn from_sshsig(text: &str) -> Option<AnySignature> {
     } else {
         from_ssh_ecdsa(file.signature_bytes())?
     };
-    let (public, namespace) = (key.as_bytes().to_vec(), file.namespace().to_owned());
+    let public = key.as_bytes().to_vec();
+    let namespace = file.namespace().to_owned();
     Some(AnySignature { bytes, ssh: Some(SshFields { public, namespace, hash_algorithm }) })
 }
 

@@ -284,7 +284,8 @@ mod tests {
         scratch.write("key", &private);
         let key = PrivateKey::parse(&private).unwrap();
         assert_eq!(key.to_pem().as_bytes(), private);
-        let (public, pem) = (key.public(), scratch.run("openssl", &["pkey", "-in", "key", "-pubout"], None));
+        let public = key.public();
+        let pem = scratch.run("openssl", &["pkey", "-in", "key", "-pubout"], None);
         assert_eq!(public.to_pem().as_bytes(), pem);
 
         let raw = public.as_bytes().try_into().unwrap();

@@ -66,7 +66,8 @@ impl Touched {
     /// [`FormatError`] when it is not exactly one SSHSIG by a security key.
     pub fn decode(armored: &[u8]) -> Result<Self, FormatError> {
         let (file, hash_algorithm) = ssh::decode_signature(armored)?;
-        let (key, namespace) = (SecurityKey::of(file.public_key())?, file.namespace().to_owned());
+        let key = SecurityKey::of(file.public_key())?;
+        let namespace = file.namespace().to_owned();
         let Ok([signature @ .., flags, a, b, c, d]) = <[u8; 69]>::try_from(file.signature_bytes()) else {
             return Err(ssh::other_type(file.algorithm().as_str()));
         };

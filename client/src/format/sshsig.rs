@@ -185,7 +185,8 @@ impl Sshsig {
     /// The file, armored as OpenSSH writes it.
     #[must_use]
     pub fn to_armored(&self) -> String {
-        let (public, signature) = (ssh::ed25519_blob(&self.public), ssh::ed25519_blob(&self.signature));
+        let public = ssh::ed25519_blob(&self.public);
+        let signature = ssh::ed25519_blob(&self.signature);
         armored(&public, (&self.namespace, self.hash_algorithm), &signature)
     }
 }
@@ -198,7 +199,8 @@ pub(super) fn armored(public: &[u8], (namespace, hash): (&str, HashAlgorithm), s
 
 pub(super) fn blob_to_sign(namespace: &str, algorithm: HashAlgorithm, hash: &[u8]) -> Result<Vec<u8>, FormatError> {
     check_namespace(namespace)?;
-    let (expected, found) = (algorithm.output_len(), hash.len());
+    let expected = algorithm.output_len();
+    let found = hash.len();
     if found != expected {
         return Err(FormatError::HashLength { expected, found });
     }

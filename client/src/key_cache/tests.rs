@@ -62,11 +62,13 @@ fn events_confirm_the_keys_that_they_do_not_name_for_ten_seconds() {
 
 #[test]
 fn a_key_whose_events_may_be_missed_is_not_confirmed() {
-    let (many, same) = (Fixture::with_keys(200), Attributes::new());
+    let many = Fixture::with_keys(200);
+    let same = Attributes::new();
     let miss = |second| many.get(&name("other"), Need::Use, second).unwrap_err();
     let insert = |own: &str, (index, state), miss, attributes: &Attributes| {
         let mut key = verified(50, KeyState::Active);
-        (key.index, key.view.versions[0].state) = (index, state);
+        key.index = index;
+        key.view.versions[0].state = state;
         many.cache.insert(&name(own), &Arc::new(key), miss, attributes);
     };
     let early = miss(4);
@@ -118,7 +120,8 @@ fn a_poll_confirms_keys_only_after_its_last_page() {
 
 #[test]
 fn a_feed_outlasts_the_lookups_that_began_before_it_and_ignores_the_polls_of_another() {
-    let (fixture, key) = (Fixture::with_keys(0), Arc::new(verified(50, KeyState::Active)));
+    let fixture = Fixture::with_keys(0);
+    let key = Arc::new(verified(50, KeyState::Active));
     let names = Vec::from_iter((0..200).map(|number| name(&format!("key{number}"))));
     let look_up_together = |second| {
         let misses = Vec::from_iter(names.iter().map(|own| fixture.get(own, Need::Use, second).unwrap_err()));

@@ -208,7 +208,9 @@ impl Client {
     ) -> Result<Created, Error> {
         let started = Instant::now();
         let NewKey { plan, tags, expires_ms, policy, ceremony } = key;
-        let (name_of, suite, may_degrade) = (name.clone(), Suite::Ed25519, ceremony.is_none());
+        let name_of = name.clone();
+        let suite = Suite::Ed25519;
+        let may_degrade = ceremony.is_none();
         let action = Action::CreateKey { name: name_of, suite, plan, tags, expires_ms, policy, ceremony };
         let command = if rules == DeletionRules::default() && !no_backup && parent.is_none() && !post_quantum {
             kind.create_command(action)
@@ -226,7 +228,8 @@ impl Client {
         };
         let prepared = self.prepare_as(payload::RAW, command, None, VersionSelector::Active, Vec::new())?;
         let no_id = || Error::new(ErrorCode::Internal, "the request creates no key");
-        let (id, new_key) = (prepared.id, prepared.new_key.ok_or_else(no_id)?);
+        let id = prepared.id;
+        let new_key = prepared.new_key.ok_or_else(no_id)?;
         let ordered = match self.order_version(prepared, new_key, name).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => Err(self.suggest_undelete(name, error).await),
             ordered if may_degrade => ordered.map_err(degraded::suggest),

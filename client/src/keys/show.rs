@@ -144,10 +144,11 @@ impl Client {
 
     /// The version that a majority of the voters call active. One node alone could name a destroyed one.
     pub(crate) async fn agreed_active_version(&self, key: &VerifiedKey) -> Result<Option<KeyVersion>, Error> {
-        let (name, id) = (&key.view.name, key.view.id);
+        let name = &key.view.name;
+        let id = key.view.id;
         let ask = |client: Self, node: Name| async move {
-            let (link, request) =
-                (client.link_to(&node).await?, client.prepare(Action::ShowKey { name: name.clone() })?);
+            let link = client.link_to(&node).await?;
+            let request = client.prepare(Action::ShowKey { name: name.clone() })?;
             let reply = client.attempt(&link, &ShowKey(request.call), client.deadline()).await?;
             let view: KeyView = read("key", &reply.key)?;
             Ok(active_version(&view).filter(|_| view.id == id))

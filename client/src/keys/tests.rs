@@ -26,7 +26,8 @@ fn a_list_must_move_forward() {
 
 #[test]
 fn an_outcome_must_be_of_the_request() {
-    let (key, version) = (KeyId::from_bytes([1; 32]), KeyVersion::FIRST);
+    let key = KeyId::from_bytes([1; 32]);
+    let version = KeyVersion::FIRST;
     let outcome = Outcome::Generating { key, version };
     assert_eq!(check_outcome(outcome.clone(), Some(key), None), Ok(outcome.clone()));
     let other = check_outcome(outcome, Some(KeyId::from_bytes([2; 32])), None).unwrap_err();
@@ -48,9 +49,11 @@ fn an_outcome_must_be_of_the_request() {
 /// A node that ordered nothing could say it of everything.
 #[test]
 fn what_is_said_of_approvals_is_no_success() {
-    let (proposal, other) = (Digest::from_bytes([3; 32]), Digest::from_bytes([4; 32]));
+    let proposal = Digest::from_bytes([3; 32]);
+    let other = Digest::from_bytes([4; 32]);
     let key = KeyId::from_bytes([1; 32]);
-    let (waiting, dropped) = (Outcome::Waiting { proposal }, Outcome::Dropped { proposal });
+    let waiting = Outcome::Waiting { proposal };
+    let dropped = Outcome::Dropped { proposal };
     for key in [None, Some(key)] {
         let check = |outcome: &Outcome, proposed| check_outcome(outcome.clone(), key, Some(proposed));
         for outcome in [&waiting, &dropped] {

@@ -23,7 +23,8 @@ impl Client {
         let Some(newest) = older.pop().filter(|_| key.purpose().protects_data() || !older.is_empty()) else {
             return begin(version).await;
         };
-        let (mut failed, mut first) = (Vec::new(), None);
+        let mut failed = Vec::new();
+        let mut first = None;
         for batch in older.chunks(AT_ONCE) {
             let moves = Vec::from_iter(batch.iter().map(|number| self.finish_move(begin(Some(*number)))));
             for (number, result) in batch.iter().zip(join_all(moves).await) {

@@ -69,7 +69,8 @@ impl Authority {
                 self.name
             )));
         }
-        let (parent, now) = (self.certificate.tbs_certificate(), SystemTime::now());
+        let parent = self.certificate.tbs_certificate();
+        let now = SystemTime::now();
         let limit = parent.validity().not_after.to_system_time();
         let expiry = now.checked_add(lifetime).map_or(limit, |expiry| expiry.min(limit));
         if expiry <= now {

@@ -76,7 +76,8 @@ impl ServerKey {
         // No key of the cluster matches a certificate of another algorithm, which `check` reports.
         let scheme = from_spki_der(&public_key).and_then(|key| key.suite().spec().tls13);
         let scheme = scheme.map_or(SignatureScheme::ED25519, SignatureScheme::from);
-        let (mut client, handshakes) = (client.without_proposals(), Semaphore::new(MAX_HANDSHAKES));
+        let mut client = client.without_proposals();
+        let handshakes = Semaphore::new(MAX_HANDSHAKES);
         if scheme == SignatureScheme::RSA_PSS_SHA256 {
             client = client.with_rsa_scheme(RsaScheme::PssSha256);
         }
@@ -91,7 +92,8 @@ impl ServerKey {
     /// As [`Client::show_key`], and `invalid_argument` for a mismatch.
     pub async fn check(&self) -> Result<(), Error> {
         self.check_certificate()?;
-        let (key, name) = (self.0.client.show_key(&self.0.name).await?, &self.0.name);
+        let key = self.0.client.show_key(&self.0.name).await?;
+        let name = &self.0.name;
         key.suite().check_signs(TLS13_SERVER)?;
         if key.purpose().protects_data()
             || !matches!(key.view.payload_rule(), PayloadRule::Tls13Server | PayloadRule::Raw)
@@ -129,7 +131,8 @@ impl ServerKey {
     fn check_certificate(&self) -> Result<(), Error> {
         let Some(leaf) = self.0.chain.first().and_then(|leaf| Certificate::from_der(leaf).ok()) else { return Ok(()) };
         let leaf = leaf.tbs_certificate();
-        let (expiry, usages) = (leaf.validity().not_after, leaf.get_extension::<ExtendedKeyUsage>().ok().flatten());
+        let expiry = leaf.validity().not_after;
+        let usages = leaf.get_extension::<ExtendedKeyUsage>().ok().flatten();
         let problem = if expiry.to_unix_duration().as_secs() < crate::now_ms() / 1000 {
             format!("expired at {expiry}")
         } else if usages.is_some_and(|(_, usages)| !usages.0.contains(&ID_KP_SERVER_AUTH)) {
@@ -154,7 +157,9 @@ impl ServerKey {
     fn sign_blocking(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let busy = |_| Error::new(ErrorCode::Overloaded, format!("{MAX_HANDSHAKES} handshakes wait for a signature"));
         let _permit = self.0.handshakes.try_acquire().map_err(busy)?;
-        let (key, message, (reply, result)) = (Arc::clone(&self.0), message.to_vec(), mpsc::channel());
+        let key = Arc::clone(&self.0);
+        let message = message.to_vec();
+        let (reply, result) = mpsc::channel();
         let wait = move || {
             // Spawned once this thread has given up its queue of tasks, where this one would be stuck.
             self.0.runtime.spawn(async move { drop(reply.send(key.signer.sign(&key.name, message).await)) });

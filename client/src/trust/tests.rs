@@ -57,7 +57,8 @@ pub(crate) fn first_link(request: SignedRequest) -> SignedLink {
     let cluster = genesis().cluster_id();
     let verified = request.verify(&cluster).unwrap();
     let next = trust().membership().after(&verified.body().action).unwrap().unwrap();
-    let (entry, writes) = (Digest::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+    let entry = Digest::from_bytes([1; 32]);
+    let writes = Digest::from_bytes([2; 32]);
     let head = Head { membership: 1, ..made::first_head(entry, &next.outcome(&verified), writes) };
     let heads = made::signed(&cluster, &head, identity);
     SignedLink { request, place: Activation { entry, writes, path: Vec::new(), head }, heads }

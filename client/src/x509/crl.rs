@@ -66,7 +66,8 @@ impl Serial {
 
 /// Refuses a certificate that the CA's key issued under another name: verifiers look only at lists with that name.
 pub fn check_covers(authority: &TbsCertificate, certificate: &TbsCertificate) -> Result<(), String> {
-    let [now, then] = [authority.subject(), certificate.issuer()];
+    let now = authority.subject();
+    let then = certificate.issuer();
     if is_same_name(now, then) {
         return Ok(());
     }
@@ -80,7 +81,8 @@ pub fn unsigned(
     validity: Validity,
     entries: Vec<RevokedCert>,
 ) -> Result<TbsCertList, builder::Error> {
-    let (name, number) = (authority.subject(), CrlNumber(Uint::new(&number.to_be_bytes())?));
+    let name = authority.subject();
+    let number = CrlNumber(Uint::new(&number.to_be_bytes())?);
     let authority_id = authority_key_id(Some(authority), key.info()?.owned_to_ref())?;
     Ok(TbsCertList {
         version: Version::V2,

@@ -76,7 +76,8 @@ pub fn parse(der: &[u8]) -> Result<Request, String> {
         let supported = "RSA of 2048 to 8192 bits, P-256, P-384 or P-521, with SHA-2; or Ed25519";
         return Err(format!("its signature is wrong, or its algorithm is not one of: {supported}"));
     }
-    let (mut extensions, mut alternative_names) = (Vec::new(), Vec::new());
+    let mut extensions = Vec::new();
+    let mut alternative_names = Vec::new();
     for attribute in request.info.attributes.iter().filter(|attribute| attribute.oid == ExtensionReq::OID) {
         for value in attribute.values.iter() {
             extensions.extend(value.decode_as::<Vec<Extension>>().map_err(malformed)?);

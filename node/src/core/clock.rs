@@ -39,7 +39,8 @@ struct Tracker {
 
 impl Tracker {
     fn follow(&mut self, wall_ms: u64, boot_ms: u64) {
-        (self.followed, self.jumped_at) = ((wall_ms, boot_ms), None);
+        self.followed = (wall_ms, boot_ms);
+        self.jumped_at = None;
     }
 
     fn read(&mut self, boot_ms: u64, wall_ms: u64) -> Option<Jump> {
@@ -90,7 +91,8 @@ impl<E: Surroundings> Clock<E> {
     fn read(&self) -> Result<u64, Jump> {
         let mut tracker = lock(&self.tracker);
         // In this order, a suspend between the two readings looks like a jump only until the next call.
-        let (boot_ms, wall_ms) = (self.surroundings.boot_ms(), self.surroundings.now_ms());
+        let boot_ms = self.surroundings.boot_ms();
+        let wall_ms = self.surroundings.now_ms();
         tracker.read(boot_ms, wall_ms).map_or(Ok(wall_ms), Err)
     }
 }

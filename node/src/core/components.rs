@@ -58,7 +58,8 @@ impl<P: Platform> Components<P> {
             wake: Notify::new(),
             fatal: watch::Sender::new(None),
         });
-        let (store, rules) = (parts.store, (parts.state_version, parts.apply));
+        let store = parts.store;
+        let rules = (parts.state_version, parts.apply);
         let (sender, events) = mpsc::unbounded_channel();
         let machine = StateMachine::open(store.clone(), cx.genesis.clone(), sender, cx.revisions.clone(), rules)?;
         let records = Records::open(store.clone(), machine.applied_index())?;

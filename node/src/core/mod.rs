@@ -255,8 +255,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let mut jobs = Vec::new();
         for Enclosed { request, items, excluded, asks_everyone, .. } in envelope.requests {
             let verified = request.verify_command(&self.cluster())?;
-            let (excluded, delivery) =
-                (excluded.into_iter().collect(), holder::evaluation::Delivery::enclosed(asks_everyone));
+            let excluded = excluded.into_iter().collect();
+            let delivery = holder::evaluation::Delivery::enclosed(asks_everyone);
             jobs.push(self.evaluations().job((request, verified), items, excluded, delivery)?);
         }
         Ok(self.evaluations().coordinate_envelope(&envelope.offer, jobs).await)

@@ -181,7 +181,8 @@ pub(crate) async fn voter(number: u16) -> Voter {
 }
 
 pub(crate) async fn voter_with(number: u16, store: MemoryStore, vault: Box<dyn Vault>) -> Voter {
-    let (genesis, me) = (Arc::new(genesis()), node(number));
+    let genesis = Arc::new(genesis());
+    let me = node(number);
     let boot = open_store(&store, genesis.cluster_id(), me, [9; 16]).await.unwrap();
     let parts = Parts {
         me,

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn an_outlier_is_ignored_and_a_slow_peer_adds_a_bounded_time() {
-        let (timing, ms) = (Timing::default(), Duration::from_millis);
+        let timing = Timing::default();
+        let ms = Duration::from_millis;
         let trips = RoundTrips::new(&timing);
         assert_eq!(trips.extend(ms(500), 4), ms(500));
         [10, 1_400, 12].into_iter().for_each(|took| trips.record(node(2), ms(took)));

@@ -91,7 +91,8 @@ fn check_store(loaded: &Loaded) -> Result<String, String> {
     check_boot(&slots, &store)?;
     let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
     let auditing = Auditing::from(&loaded.config.audit);
-    let (removable_ms, usage_keep_bytes) = (auditing.removable_ms(day_ms()), auditing.usage_keep_bytes);
+    let removable_ms = auditing.removable_ms(day_ms());
+    let usage_keep_bytes = auditing.usage_keep_bytes;
     let examiner = Examiner {
         store: &store,
         genesis: &loaded.genesis,

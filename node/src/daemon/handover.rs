@@ -57,16 +57,19 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
         false => None,
     };
     let lineage = Lineage::of(&tables, &loaded.genesis).map_err(damaged)?;
-    let (origin, snapshot) = (Origin::of(&tables).map_err(damaged)?, Snapshot::whole(&tables).map_err(damaged)?);
+    let origin = Origin::of(&tables).map_err(damaged)?;
+    let snapshot = Snapshot::whole(&tables).map_err(damaged)?;
 
-    let (mut dealings, mut report) = (Vec::new(), String::new());
+    let mut dealings = Vec::new();
+    let mut report = String::new();
     for key in &snapshot.keys {
         // Around a refresh a node has two epochs, and other directories may have either.
         let mut cores = sharings(&tables, &key.record.id, origin.time_ms).map_err(damaged)?;
         cores.append(&mut sharings(&applied, &key.record.id, origin.time_ms).map_err(damaged)?);
         for (row, core) in cores {
             let Some(record) = store.get(Column::Private, &row).map_err(damaged)? else { continue };
-            let (what, threshold) = (format!("version {} of key `{}`", core.version, core.name), core.threshold);
+            let what = format!("version {} of key `{}`", core.version, core.name);
+            let threshold = core.threshold;
             let dealt = unseal(&vault, &row, &record).and_then(|share| {
                 accepted.deal(core, (loaded.me, &share), threshold, &mut OsRng).map_err(|refusal| refusal.message)
             });
@@ -79,9 +82,11 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     if dealings.is_empty() {
         return Err(format!("{report}this directory has no share to deal"));
     }
-    let (count, index) = (dealings.len(), origin.index);
+    let count = dealings.len();
+    let index = origin.index;
     let file = if let Some(term) = term {
-        let (mut file, mut writer) = (HANDOVER_HEADER.to_vec(), HandoverWriter::default());
+        let mut file = HANDOVER_HEADER.to_vec();
+        let mut writer = HandoverWriter::default();
         for (base, dealing) in dealings {
             file.append(&mut writer.push(&Dealt { dealer: loaded.me, base, dealing }));
         }

@@ -27,7 +27,8 @@ impl Reloader {
     /// Starts the process's log.
     pub(super) fn new(path: PathBuf, config: &Config) -> Result<Self, String> {
         let (filter, log_filter) = reload::Layer::new(log_filter(config)?);
-        let (logs, lines) = (tracing_subscriber::registry().with(filter), fmt::layer().with_writer(std::io::stderr));
+        let logs = tracing_subscriber::registry().with(filter);
+        let lines = fmt::layer().with_writer(std::io::stderr);
         let started = match config.log_format {
             LogFormat::Text => logs.with(lines.with_ansi(false)).try_init(),
             LogFormat::Json => logs.with(lines.json()).try_init(),
@@ -58,7 +59,8 @@ impl Reloader {
     /// Changes nothing unless the whole file is valid.
     fn reload(&self, core: &Daemon) -> Result<Vec<Webhook>, String> {
         let config = Config::load(&self.path).map_err(|error| error.to_string())?;
-        let (filter, hooks) = (log_filter(&config)?, open_all(&config.webhook)?);
+        let filter = log_filter(&config)?;
+        let hooks = open_all(&config.webhook)?;
         self.log_filter.reload(filter).map_err(|error| error.to_string())?;
         core.set_usage_log_limit(config.usage_log_max_mib.saturating_mul(1 << 20));
         config.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -175,7 +175,10 @@ impl<A: Answering> Serving<A> {
             for item in frame.items {
                 // A peer that asks faster than this node answers waits here, on its own stream.
                 let Ok(mut permit) = Arc::clone(&self.room).acquire_owned().await else { return };
-                let (answering, answers, from, lane) = (self.answering.clone(), answers.clone(), self.from, self.lane);
+                let answering = self.answering.clone();
+                let answers = answers.clone();
+                let from = self.from;
+                let lane = self.lane;
                 let room = Arc::clone(&self.room);
                 self.answering.runtime_for(lane, &item.payload).spawn(async move {
                     let payload = answering.answer(from, lane, item.payload.to_vec()).await;
@@ -195,7 +198,8 @@ async fn send_answers(mut ready: mpsc::Receiver<Answered>, frames: mpsc::Sender<
     let mut group = Vec::new();
     while ready.recv_many(&mut group, ITEMS_PER_FRAME).await > 0 {
         let mut frame = Frame { hello: None, items: Vec::new() };
-        let (mut bytes, mut room) = (0, Vec::with_capacity(group.len()));
+        let mut bytes = 0;
+        let mut room = Vec::with_capacity(group.len());
         for (item, permit) in group.drain(..) {
             if bytes + item.payload.len() > symbolon_protocol::limits::PEER_ITEM_BYTES && !frame.items.is_empty() {
                 if frames.send(Ok(std::mem::take(&mut frame))).await.is_err() {

@@ -97,12 +97,14 @@ impl Links {
         peers: Peers,
         workers: Handle,
     ) -> Result<Self, tls::TlsError> {
-        let (credentials, control) = (tls::PeerCredentials::new(identity)?, Handle::current());
+        let credentials = tls::PeerCredentials::new(identity)?;
+        let control = Handle::current();
         let dial = move |peer: NodeId, member: &Member, lane: Lane| -> Result<Wire, tls::TlsError> {
             let _runtime = if lane == Lane::Work { &workers } else { &control }.enter();
             let address = member.peer_address.clone();
             let channel = connect::channel(address.clone(), credentials.to(member.key)?, CONNECT_TIMEOUT);
-            let (up, quarantined) = (Arc::default(), Arc::default());
+            let up = Arc::default();
+            let quarantined = Arc::default();
             let (calls, queue) = mpsc::channel(CALLS_OPEN);
             let dialler = Dialler {
                 boots: boots.clone(),
@@ -233,7 +235,8 @@ impl<S: Store> Dialler<S> {
         let theirs = first.and_then(|frame| frame.hello).ok_or_else(|| unreachable("the peer did not say hello"))?;
         let arrival = check_hello(&self.cluster, &theirs)?;
         // Dialled or dialling: a peer that went back in time gets nothing of this node.
-        let (boots, peer) = (self.boots.clone(), self.peer);
+        let boots = self.boots.clone();
+        let peer = self.peer;
         run_on(&self.control, async move { boots.was_dialled(peer, arrival, before).await }).await.map_err(
             |refused| match refused {
                 BootRefused::Refused(refusal) => refusal,
@@ -320,7 +323,9 @@ mod tests {
         let half = PEER_ITEM_BYTES / 2;
         for (second, expected) in [(half, vec![2]), (half + 1, vec![1, 1])] {
             let call = |bytes| Call { payload: vec![7; bytes], answer: oneshot::channel().0 };
-            let (mut group, mut open, mut next) = (vec![call(half), call(second)], BTreeMap::new(), 0);
+            let mut group = vec![call(half), call(second)];
+            let mut open = BTreeMap::new();
+            let mut next = 0;
             let frames = frames_of(&mut group, &mut open, &mut next);
             assert!(frames.iter().all(|frame| frame.encoded_len() <= FRAME_BYTES));
             assert_eq!(frames.iter().map(|frame| frame.items.len()).collect::<Vec<_>>(), expected);

@@ -76,7 +76,8 @@ impl Device for Pkcs11 {
     fn unwrap_key(&self, wrapped: &Wrapped, data: Option<&Path>) -> Result<Secret32, String> {
         let refused = data.map(|directory| RefusedPins { directory, salt: wrapped.ciphertext() });
         self.with_session("unseal", refused.as_ref(), |Open { session, .. }| {
-            let (token, label) = (excerpt(&self.token), excerpt(&self.key));
+            let token = excerpt(&self.token);
+            let label = excerpt(&self.key);
             let key = self.find_key(session)?.ok_or_else(|| format!("token `{token}` has no AES key `{label}`"))?;
             wrapped
                 .open(session, key)
@@ -124,8 +125,8 @@ impl Pkcs11 {
         // An unreadable card in another reader must not stop the node.
         let tokens = slots.into_iter().filter_map(|slot| Some((slot, module.get_token_info(slot).ok()?)));
         let tokens: Vec<_> = tokens.filter(|(_, info)| info.token_initialized()).collect();
-        let (mut matching, label) =
-            (tokens.iter().filter(|(_, info)| info.label() == self.token), excerpt(&self.token));
+        let mut matching = tokens.iter().filter(|(_, info)| info.label() == self.token);
+        let label = excerpt(&self.token);
         match (matching.next(), matching.next()) {
             (None, _) => {
                 let present: Vec<String> =

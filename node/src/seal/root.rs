@@ -219,7 +219,8 @@ mod tests {
         let purposes = [Purpose::PassphraseCheck, Purpose::Records, Purpose::SlotFileMac, Purpose::Slots];
         for a in purposes {
             for b in purposes {
-                let (key_a, key_b) = (root.derive(a).unwrap(), root.derive(b).unwrap());
+                let key_a = root.derive(a).unwrap();
+                let key_b = root.derive(b).unwrap();
                 assert_eq!(bool::from(key_a.secret().ct_eq(key_b.secret())), a == b, "{a:?} {b:?}");
             }
             assert_ne!(root.derive(a).unwrap().secret().expose(), root.0.expose());

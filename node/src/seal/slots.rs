@@ -184,7 +184,8 @@ impl SlotFile {
     pub fn remove(&mut self, record: RecordId) -> Result<(), SealError> {
         self.check_running()?;
         let Some(used) = self.used.get(&record) else { return Ok(()) };
-        let (position, generation) = (used.position, next(used.generation)?);
+        let position = used.position;
+        let generation = next(used.generation)?;
         self.change(position, &Slot { generation, content: Content::Free }, &mut OsRng)?;
         self.used.remove(&record);
         self.free.insert(position, generation);
@@ -463,7 +464,8 @@ impl SlotFile {
     /// Reads `length` bytes; past the end of the file they are zero, which no check accepts.
     fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, SealError> {
         let mut bytes = vec![0; length];
-        let (mut rest, mut offset) = (bytes.as_mut_slice(), offset);
+        let mut rest = bytes.as_mut_slice();
+        let mut offset = offset;
         while !rest.is_empty() {
             match self.file.read_at(rest, offset) {
                 Ok(0) => break,

@@ -94,7 +94,8 @@ impl Staging<'_> {
         for (role, path) in self.replaceable().into_iter().filter(|(_, path)| staged(path).exists()) {
             record.files.insert(role.to_owned(), digest(&staged(&path)).map_err(failed(&path))?);
         }
-        let (path, bytes) = (self.commit_record(), serde_json::to_vec(&record).map_err(|error| error.to_string())?);
+        let path = self.commit_record();
+        let bytes = serde_json::to_vec(&record).map_err(|error| error.to_string())?;
         output::create_new(&path, output::PRIVATE, &bytes).map_err(failed(&path))
     }
 

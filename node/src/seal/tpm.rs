@@ -70,7 +70,8 @@ impl Tpm {
     }
 
     pub(crate) fn quote(&self, data: &Digest) -> Result<Quote, String> {
-        let (tools, pcrs) = (Tools::new(self)?, QUOTED_PCRS.into());
+        let tools = Tools::new(self)?;
+        let pcrs = QUOTED_PCRS.into();
         let key = tools.create_attestation_key()?;
         tools.run(&format!(
             "quote --key-context primary --pcr-list {} --qualification {data} --hash-algorithm sha256 --message statement \
@@ -263,7 +264,8 @@ impl<'a> Tools<'a> {
             }
             std::thread::sleep(POLL_INTERVAL);
         };
-        let (mut output, mut errors) = (Zeroizing::new(Vec::with_capacity(1024)), Vec::new());
+        let mut output = Zeroizing::new(Vec::with_capacity(1024));
+        let mut errors = Vec::new();
         child.stdout.take().map(|pipe| pipe.take(OUTPUT_BYTES).read_to_end(&mut output)).transpose()?;
         child.stderr.take().map(|pipe| pipe.take(OUTPUT_BYTES).read_to_end(&mut errors)).transpose()?;
         if status.success() {

@@ -75,7 +75,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
 
     /// A place to work, or "try later" before queues grow.
     fn enter(&self) -> Result<Place<'_>, Status> {
-        let (begun, permit) = (Instant::now(), self.room.enter().ok_or_else(|| self.turn_away())?);
+        let begun = Instant::now();
+        let permit = self.room.enter().ok_or_else(|| self.turn_away())?;
         Ok(Place { begun, _permit: permit, _open: self.core.counters().requests_open.enter() })
     }
 
@@ -134,12 +135,13 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         let verified = self.core.coordinator().verify_arrival(&request).await;
         let place = self.enter()?;
         let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
-        let (_share, _signing) =
-            (self.share(verified.body(), messages.len())?, self.core.counters().signing_open.enter());
+        let _share = self.share(verified.body(), messages.len())?;
+        let _signing = self.core.counters().signing_open.enter();
         let messages: Vec<Bytes> = messages.into_iter().map(|message| Bytes(message.to_vec())).collect();
         match verified.into_action() {
             Ok(verified) if verified.body().key.is_some_and(is_multiparty) => {
-                let (core, own) = (self.core.clone(), request.clone());
+                let core = self.core.clone();
+                let own = request.clone();
                 let signing = async move { core.multiparty().coordinate(&own, verified, &messages).await };
                 let signed = run_on(&self.control, signing).await;
                 let Signatures { signatures, core, holders, attempts } = self.note(&place, "sign", &request, signed)?;
@@ -327,7 +329,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
             Arc::new(Self { core: self.core.clone(), room: Arc::clone(&self.room), control: self.control.clone() });
         let account = account_of(&request);
         stream::answer(request, move |call| {
-            let (service, account) = (Arc::clone(&service), account.clone());
+            let service = Arc::clone(&service);
+            let account = account.clone();
             async move { service.use_shares(&account, call).await }
         })
     }
@@ -337,7 +340,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         // Whoever waits takes a place from others: only while there are enough.
         let has_room = self.room.free() >= ROOM_TO_WAIT;
         let patience = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
-        let (patience, suites) = (Duration::from_millis(patience.into()), known_suites(request.get_ref()));
+        let patience = Duration::from_millis(patience.into());
+        let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
         let (index, key) = self.note(&place, "show key", &request, self.core.show_key(&request, patience).await)?;
         Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
@@ -345,7 +349,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn list_keys(&self, request: Request<Call>) -> Result<Response<ListKeysReply>, Status> {
         let place = self.enter()?;
-        let (signing_only, suites) = (request.get_ref().signing_only, known_suites(request.get_ref()));
+        let signing_only = request.get_ref().signing_only;
+        let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
         let page = self.core.key_page(&request, signing_only).await;
         let (index, keys, next) = self.note(&place, "list keys", &request, page)?;

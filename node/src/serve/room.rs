@@ -62,7 +62,8 @@ impl Room {
         let taken = (more > 0).then(|| self.free.try_acquire_many(u32::try_from(more).unwrap_or(u32::MAX)));
         let taken = taken.transpose().ok()?;
         let mut held = lock(&self.held);
-        let (places, has) = (1 + more, held.places.get(&request.0).copied().unwrap_or(0));
+        let places = 1 + more;
+        let has = held.places.get(&request.0).copied().unwrap_or(0);
         let times = held.requests.get(&request).copied().unwrap_or(0);
         if times >= SAME_AT_ONCE || (has > 0 && has + places > self.free()) {
             return None;

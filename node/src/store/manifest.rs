@@ -59,7 +59,8 @@ fn current(store: &Path) -> io::Result<Option<(u64, PathBuf)>> {
 
 /// Adds what comes next in a file to a digest, up to a number of bytes; how many there were.
 fn add(file: &mut File, digest: &mut Sha256, bytes: u64) -> io::Result<u64> {
-    let (mut rest, mut chunk) = (file.take(bytes), vec![0; CHUNK]);
+    let mut rest = file.take(bytes);
+    let mut chunk = vec![0; CHUNK];
     let mut added = 0;
     loop {
         let read = rest.read(&mut chunk)?;

@@ -89,7 +89,8 @@ mod tests {
     }
 
     fn change(kind: u8, table: u8, at: u8) -> Change {
-        let (column, key) = (Column::State, row(table, at));
+        let column = Column::State;
+        let key = row(table, at);
         match kind % 8 {
             0 => Change::RemoveRange(column, key, row(table, at.saturating_add(9))),
             1..4 => Change::Remove(column, key),

@@ -89,7 +89,8 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_read_is_what_the_store_has(steps in prop::collection::vec((0..5_u8, 0..4_u8, any::<[bool; 2]>()), 0..60)) {
-            let (recent, store) = (Recent::default(), MemoryStore::default());
+            let recent = Recent::default();
+            let store = MemoryStore::default();
             for (kind, key, [is_state, fails]) in steps {
                 let column = if is_state { Column::State } else { Column::Usage };
                 let changes = [match kind {

@@ -135,7 +135,8 @@ const COMPRESSION: DBCompressionType = DBCompressionType::None;
 fn columns() -> impl Iterator<Item = ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
     COLUMNS.iter().map(move |(column, name)| {
-        let (mut options, mut tables) = (Options::default(), BlockBasedOptions::default());
+        let mut options = Options::default();
+        let mut tables = BlockBasedOptions::default();
         options.set_compression_type(COMPRESSION);
         tables.set_block_cache(&cache);
         // These columns serve random point lookups.
@@ -223,7 +224,8 @@ impl RocksStore {
         let db = db.map_err(|e| open_fault(directory, &e))?;
         check_tail(&db, synced)?;
         let notes = Notes::open(directory).map_err(|e| StoreFault(e.to_string()))?;
-        let (queues, db) = (queues_of(&db)?, Arc::new(db));
+        let queues = queues_of(&db)?;
+        let db = Arc::new(db);
         let (flusher, waiters) = mpsc::channel();
         let flushed = Arc::clone(&db);
         let thread = std::thread::Builder::new()

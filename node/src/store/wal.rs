@@ -26,7 +26,9 @@ fn fragment(log: &[u8], at: usize) -> Option<(u8, &[u8])> {
 
 /// The length of the longest prefix that consists of whole, intact batches.
 pub(super) fn intact_length(log: &[u8]) -> usize {
-    let (mut at, mut intact, mut in_batch) = (0, 0, false);
+    let mut at = 0;
+    let mut intact = 0;
+    let mut in_batch = false;
     loop {
         // The end of a block is padding if no header fits in it.
         if BLOCK - at % BLOCK < HEADER {

@@ -135,7 +135,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
     async fn deliver(&self, event: &Event) -> ControlFlow<()> {
         let id = event.place.id(&self.core.cluster());
         let body = self.body(event);
-        let (mut attempts, mut by_cluster) = (Attempts::new(self.core.clock_ms()), None);
+        let mut attempts = Attempts::new(self.core.clock_ms());
+        let mut by_cluster = None;
         let counted = |outcome| self.core.counters().webhook(&self.hook.name, outcome);
         loop {
             if attempts.are_exhausted(self.core.clock_ms()) {
@@ -171,7 +172,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
     }
 
     fn body(&self, event: &Event) -> String {
-        let (name, node) = (self.core.cluster_name(), Some(self.core.own_name()));
+        let name = self.core.cluster_name();
+        let node = Some(self.core.own_name());
         let teller = Teller { cluster: self.core.cluster(), name: &name, node };
         Document::new(event, &teller).to_json()
     }

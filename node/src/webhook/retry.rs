@@ -71,7 +71,8 @@ mod tests {
 
     /// How long an event is tried if every attempt gets this status.
     fn tried_for(status: u16) -> Duration {
-        let (mut attempts, mut elapsed) = (Attempts::new(0), Duration::ZERO);
+        let mut attempts = Attempts::new(0);
+        let mut elapsed = Duration::ZERO;
         while !attempts.are_exhausted(elapsed.as_secs() * 1000) {
             elapsed += attempts.failed(Answer::of(status), None);
         }

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn a_fifth_check_waits_and_learns_nothing_if_one_of_four_fails() {
         for fails in [false, true].repeat(100) {
-            let (ledger, started) = (Ledger::default(), Barrier::new(2));
+            let ledger = Ledger::default();
+            let started = Barrier::new(2);
             let running = [(); 4].map(|()| ledger.begin().unwrap());
             std::thread::scope(|scope| {
                 let fifth = scope.spawn(|| {

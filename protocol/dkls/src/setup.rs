@@ -118,7 +118,8 @@ impl<C: Arithmetic> Secrets<C> {
             MulSender::<C>::init_phase1(&direction::<C>(execution, (me, peer)));
         let (transferrer, transfer_key, gadget_nonce) =
             MulReceiver::<C>::init_phase1(&direction::<C>(execution, (peer, me)));
-        let (transfer_seed, zero_seed) = (chooser.seed, rand::random());
+        let transfer_seed = chooser.seed;
+        let zero_seed = rand::random();
         let message = encode(&OfferMessage { transfer_seed, choices, transfer_key, gadget_nonce, zero_seed })?;
         let secrets = Self {
             me,

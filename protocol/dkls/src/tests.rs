@@ -25,7 +25,8 @@ fn set_up(curve: Curve, nodes: &[Node]) -> Setups {
     let mut setups = Setups::new();
     for (a, b) in nodes.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b))).filter(|(a, b)| a < b) {
         let [(of_a, to_b), (of_b, to_a)] = [(a, b), (b, a)].map(|pair| Offer::new(curve, &[1; 32], pair).unwrap());
-        let (of_a, of_b) = (of_a.complete(&to_a).unwrap(), of_b.complete(&to_b).unwrap());
+        let of_a = of_a.complete(&to_a).unwrap();
+        let of_b = of_b.complete(&to_b).unwrap();
         assert_eq!(of_a.id(), of_b.id());
         setups.entry(a).or_default().insert(b, Arc::new(of_a));
         setups.entry(b).or_default().insert(a, Arc::new(of_b));
@@ -68,7 +69,8 @@ impl Key {
         let mut states = Vec::from_iter(signers.iter().map(|me| (*me, self.start(*me, signers, setups, digests))));
         let mut outcomes = Outcomes::new();
         for round in 1..=4 {
-            let (mut waiting, mut inboxes) = (Vec::new(), BTreeMap::<Node, Messages>::new());
+            let mut waiting = Vec::new();
+            let mut inboxes = BTreeMap::<Node, Messages>::new();
             for (me, state) in states {
                 match state {
                     Ok(Progress::Round(signing, messages)) => {
@@ -180,8 +182,10 @@ fn one_set_up_serves_every_key_and_signer_set_whatever_the_node_numbers() {
 
 #[test]
 fn six_p256_digests_fit_the_quota_of_a_session() {
-    let (nodes, mut sent) = ([1, 2], 0);
-    let (key, setups) = (Key::deal::<NistP256>(Curve::P256, 2, &nodes), set_up(Curve::P256, &nodes));
+    let nodes = [1, 2];
+    let mut sent = 0;
+    let key = Key::deal::<NistP256>(Curve::P256, 2, &nodes);
+    let setups = set_up(Curve::P256, &nodes);
     key.assert_signs(&nodes, &setups, &[DIGEST]);
     key.sign((&nodes, &setups), &[DIGEST; 6], |_, (from, _), message| sent += usize::from(from == 1) * message.len());
     assert!((480_000..500_000).contains(&sent), "{sent}");
@@ -190,9 +194,11 @@ fn six_p256_digests_fit_the_quota_of_a_session() {
 #[test]
 fn every_corrupted_field_of_an_offer_is_rejected_or_changes_the_id() {
     let offer = |execution, pair| Offer::new(Curve::Secp256k1, execution, pair).unwrap();
-    let ((own, reflected), (_, message)) = (offer(&[1; 32], (1, 2)), offer(&[1; 32], (2, 1)));
+    let (own, reflected) = offer(&[1; 32], (1, 2));
+    let (_, message) = offer(&[1; 32], (2, 1));
     let complete = |message: &[u8]| own.0.complete(message).map(|setup| setup.id());
-    let (honest, rejected) = (complete(&message).unwrap(), Err(Abort::Rejected(Some(2), Check::BaseTransfer)));
+    let honest = complete(&message).unwrap();
+    let rejected = Err(Abort::Rejected(Some(2), Check::BaseTransfer));
     // The proofs are verified in a loop, and reaching the last takes long.
     let is_sampled = |pointer: &String| !pointer.starts_with("/choices/255") || pointer.ends_with("challenge1");
     for pointer in fields::<OfferMessage<Secp256k1>>(&message).into_iter().filter(is_sampled) {
@@ -243,8 +249,10 @@ fn every_corrupted_field_of_every_round_aborts_with_its_check() {
         ((3, "share.u"), Rejected(None, Check::Signature)),
         ((3, "share.w"), Rejected(None, Check::Signature)),
     ]);
-    let (nodes, mut honest) = ([7, 9], BTreeMap::new());
-    let (key, fresh) = (Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes), set_up(Curve::Secp256k1, &nodes));
+    let nodes = [7, 9];
+    let mut honest = BTreeMap::new();
+    let key = Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes);
+    let fresh = set_up(Curve::Secp256k1, &nodes);
     key.sign((&nodes, &fresh), &[DIGEST; 2], |round, _, message| drop(honest.insert(round, message.clone())));
     let attack = |round: usize, change: &dyn Fn(&[u8]) -> Vec<u8>| {
         let setups = revived(&fresh);
@@ -287,7 +295,8 @@ fn every_corrupted_field_of_every_round_aborts_with_its_check() {
 #[test]
 fn a_wrong_share_yields_no_signature_share() {
     let nodes = [1, 2];
-    let (mut key, setups) = (Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes), set_up(Curve::Secp256k1, &nodes));
+    let mut key = Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes);
+    let setups = set_up(Curve::Secp256k1, &nodes);
     key.shares.get_mut(&1).unwrap()[31] ^= 1;
     let outcomes = key.sign((&nodes, &setups), &[DIGEST], |round, _, _| assert!(round < 3));
     assert_eq!(outcomes[&2], Err(Abort::Rejected(None, Check::PublicKey)));
@@ -296,7 +305,8 @@ fn a_wrong_share_yields_no_signature_share() {
 #[test]
 fn a_burnt_set_up_stops_its_sessions_and_no_others() {
     let nodes = [1, 2, 3];
-    let (key, fresh) = (Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes), set_up(Curve::Secp256k1, &nodes));
+    let key = Key::deal::<Secp256k1>(Curve::Secp256k1, 2, &nodes);
+    let fresh = set_up(Curve::Secp256k1, &nodes);
     for burnt_in in [1, 2] {
         let setups = revived(&fresh);
         let outcomes = key.sign((&[1, 2], &setups), &[DIGEST], |round, (from, _), _| {
@@ -314,10 +324,12 @@ fn a_burnt_set_up_stops_its_sessions_and_no_others() {
     }
 
     // Node 1 cheats under the name of node 3.
-    let (key, setups) = (Key::deal::<Secp256k1>(Curve::Secp256k1, 3, &nodes), revived(&fresh));
+    let key = Key::deal::<Secp256k1>(Curve::Secp256k1, 3, &nodes);
+    let setups = revived(&fresh);
     let outcomes = key.sign((&nodes, &setups), &[DIGEST], |round, route, message| {
         if (round, route) == (1, (1, 2)) {
-            (message[1], message[1_000]) = (3, !message[1_000]);
+            message[1] = 3;
+            message[1_000] = !message[1_000];
         }
     });
     assert_eq!((&outcomes[&2], burnt(&setups)), (&Err(Abort::Rejected(Some(1), Check::Routing)), Vec::new()));

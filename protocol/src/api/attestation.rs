@@ -56,9 +56,11 @@ impl Quote {
         }
         let r = &mut Reader::new(&self.statement.0);
         let header = r.raw(QUOTE_HEADER.len(), "the header")?;
-        let (_signer, qualifying) = (sized(r)?, sized(r)?);
+        let _signer = sized(r)?;
+        let qualifying = sized(r)?;
         r.raw(CLOCK_AND_FIRMWARE_BYTES, "the clock")?;
-        let (bank, length) = (r.raw(SHA256_BANK.len(), "the bank")?, u8::take(r)?);
+        let bank = r.raw(SHA256_BANK.len(), "the bank")?;
+        let length = u8::take(r)?;
         let bits =
             r.raw(length.into(), "the selection")?.iter().flat_map(|byte| (0..8).map(move |bit| byte >> bit & 1));
         let selected = bits.enumerate().filter(|(_, bit)| *bit == 1).map(|(pcr, _)| pcr);
@@ -140,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_statement_binds_its_type_data_and_pcrs() {
-        let (data, value) = (Digest::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+        let data = Digest::from_bytes([1; 32]);
+        let value = Digest::from_bytes([2; 32]);
         let fields: [&[u8]; 8] = [
             &QUOTE_HEADER,
             &[0, 0, 0, 32],

@@ -97,7 +97,9 @@ impl Record {
         let public_key = self.certificate.core.public_key;
         let check = check_value_of(&self.certificate.core);
         self.check_attestations(&cluster, ceremony, &key, &check)?;
-        let (name, plan, ceremony) = (name.clone(), roster.clone(), ceremony.clone());
+        let name = name.clone();
+        let plan = roster.clone();
+        let ceremony = ceremony.clone();
         Ok(Facts { name, key, public_key, check, plan, ceremony, planned_by })
     }
 
@@ -156,7 +158,8 @@ impl Record {
         for (node, spoken) in &self.attestations {
             let what = format!("what was said of node {node}");
             let request = verify_recorded(cluster, spoken, &what)?;
-            let (body, release) = (request.body(), ceremony.release.clone());
+            let body = request.body();
+            let release = ceremony.release.clone();
             let expected = Action::AttestCeremony { node: *node, check: *check, release };
             if body.action != Command::from(expected)
                 || body.key != Some(*key)
@@ -177,7 +180,8 @@ impl Anchor {
     pub fn verify(&self, followed: &Followed, facts: &Facts, record: &Digest) -> Result<u64, String> {
         let cluster = followed.cluster();
         let request = self.request.verify(&cluster).map_err(|refusal| refusal.message)?;
-        let (body, key) = (request.body(), facts.key);
+        let body = request.body();
+        let key = facts.key;
         let is_by_planner = body.client == facts.planned_by && body.key == Some(key);
         if !is_by_planner || body.action != (Action::CloseCeremony { record: *record }) {
             return Err("the anchor is that of another record, or by somebody else".to_owned());

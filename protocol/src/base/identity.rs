@@ -319,7 +319,8 @@ mod tests {
     /// small-order component, commitments of small order, and errors that cancel in a sum.
     #[test]
     fn a_batch_accepts_what_the_reference_accepts_one_by_one() {
-        let (secret, mut cases) = (Scalar::from(0x5eed_u64), Vec::new());
+        let secret = Scalar::from(0x5eed_u64);
+        let mut cases = Vec::new();
         for key in EIGHT_TORSION.map(|part| (EdwardsPoint::mul_base(&secret) + part).compress().0) {
             for (nonce, part) in (0..3_u8).flat_map(|nonce| EIGHT_TORSION.map(|part| (Scalar::from(nonce), part))) {
                 let commitment = (EdwardsPoint::mul_base(&nonce) + part).compress().0;

@@ -189,7 +189,8 @@ mod tests {
             let key = EdwardsPoint::mul_base(&secret) + EIGHT_TORSION[parts.0];
             let prime_part = if has_prime_part { EdwardsPoint::mul_base(&nonce) } else { EdwardsPoint::identity() };
             let commitment = (prime_part + EIGHT_TORSION[parts.1]).compress().to_bytes();
-            let (key_bytes, multiples) = (key.compress().to_bytes(), Multiples::of(-key));
+            let key_bytes = key.compress().to_bytes();
+            let multiples = Multiples::of(-key);
             let reference = ed25519_dalek::VerifyingKey::from_bytes(&key_bytes).unwrap();
             for message in 0..16_u8 {
                 let nonce = if has_prime_part { nonce } else { Scalar::ZERO };
@@ -201,7 +202,8 @@ mod tests {
                     let order = (-Scalar::ONE).to_bytes();
                     for (at, byte) in signature[32..].iter_mut().enumerate() {
                         let sum = u16::from(*byte) + u16::from(order[at]) + u16::from(at == 0) + carry;
-                        (*byte, carry) = (sum.to_le_bytes()[0], sum >> 8);
+                        *byte = sum.to_le_bytes()[0];
+                        carry = sum >> 8;
                     }
                 }
                 let mut signature: [u8; 64] = signature.try_into().unwrap();
@@ -222,7 +224,8 @@ mod tests {
     #[test]
     fn scalars_at_the_edges_give_their_multiples() {
         let point = EdwardsPoint::mul_base(&wide([7; 32])) + EIGHT_TORSION[1];
-        let (multiples, half) = (Multiples::of(point), Scalar::from(u128::MAX));
+        let multiples = Multiples::of(point);
+        let half = Scalar::from(u128::MAX);
         for scalar in [Scalar::ZERO, Scalar::ONE, -Scalar::ONE, -Scalar::from(2_u8), half, half + Scalar::ONE] {
             assert_eq!(multiples.commitment(&Scalar::ZERO, &scalar), point * scalar);
             assert_eq!(multiples.commitment(&scalar, &Scalar::ZERO), EdwardsPoint::mul_base(&scalar));
@@ -234,7 +237,8 @@ mod tests {
         let known = TableCache::new();
         let keys = (1..2_000_u64).map(|number| EdwardsPoint::mul_base(&Scalar::from(number)).compress().to_bytes());
         let keys: Vec<_> = keys.filter(|key| usize::from(key[0]) % SLOTS == 7).collect();
-        let (frequent, other) = (keys[0], keys[1]);
+        let frequent = keys[0];
+        let other = keys[1];
         assert!((1..HITS_FOR_TABLE).all(|_| known.multiples_of(&frequent).is_none()));
         assert!(known.multiples_of(&frequent).is_some());
         assert!(known.multiples_of(&other).is_none());

@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn a_value_is_found_by_its_whole_name_until_another_takes_its_place() {
-        let (memo, [one, other]) = (Memo::<u8, 8>::new(), [1, 2].map(|last| [[7; 31].as_slice(), &[last]].concat()));
+        let memo = Memo::<u8, 8>::new();
+        let [one, other] = [1, 2].map(|last| [[7; 31].as_slice(), &[last]].concat());
         let [one, other]: [[u8; 32]; 2] = [one, other].map(|key| key.try_into().unwrap_or_default());
         assert_eq!(memo.get_or_compute(&one, || None), None);
         assert_eq!(memo.get_or_compute(&one, || Some(1)), Some(1), "that there was none is not remembered");

@@ -76,7 +76,8 @@ impl Label {
     /// `invalid_argument`.
     pub fn check_context(context: &EncryptionContext) -> Result<(), Refusal> {
         let size: usize = context.iter().map(|(name, value)| name.len() + value.len() + 8).sum();
-        let (bytes, pairs) = (limits::ENCRYPTION_CONTEXT_BYTES, limits::ENCRYPTION_CONTEXT_PAIRS);
+        let bytes = limits::ENCRYPTION_CONTEXT_BYTES;
+        let pairs = limits::ENCRYPTION_CONTEXT_PAIRS;
         if size <= bytes && context.len() <= pairs && !context.contains_key("") {
             return Ok(());
         }
@@ -210,7 +211,8 @@ impl Operation {
     /// # Errors
     /// `wrong_state`.
     pub fn check_key(&self, key: &KeyId, name: &Name) -> Result<(), Refusal> {
-        let (has, needed) = (key.purpose(), self.purpose());
+        let has = key.purpose();
+        let needed = self.purpose();
         if has == needed {
             return Ok(());
         }

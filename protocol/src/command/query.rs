@@ -137,7 +137,8 @@ impl Page {
     }
     /// The page's numbers within `first..end`, in page order.
     pub fn numbers(&self, first: u64, end: u64) -> impl Iterator<Item = u64> + use<> {
-        let (from, down) = (self.from, self.down);
+        let from = self.from;
+        let down = self.down;
         let count = match (end.checked_sub(1), down) {
             (Some(last), true) => (from.min(last) + 1).saturating_sub(first),
             (Some(_), false) => end.saturating_sub(from.max(first)),

@@ -67,7 +67,8 @@ pub fn includes(leaf_hash: &Digest, index: u64, size: u64, path: &[Digest], root
     if index >= size {
         return false;
     }
-    let (mut position, mut last) = (index, size - 1);
+    let mut position = index;
+    let mut last = size - 1;
     let mut hash = *leaf_hash;
     for sibling in path {
         if last == 0 {
@@ -93,22 +94,26 @@ pub fn includes(leaf_hash: &Digest, index: u64, size: u64, path: &[Digest], root
 /// tree is consistent with the empty one.
 #[must_use]
 pub fn is_continued(from: (u64, &Digest), to: (u64, &Digest), proof: &[Digest]) -> bool {
-    let ((from, old), (to, new)) = (from, to);
+    let (from, old) = from;
+    let (to, new) = to;
     if from == to {
         return proof.is_empty() && old == new;
     }
     if from == 0 || from > to {
         return from == 0 && proof.is_empty();
     }
-    let (mut position, mut last) = (from - 1, to - 1);
+    let mut position = from - 1;
+    let mut last = to - 1;
     // Start at the largest complete subtree at the end of the old tree. If that is the whole old tree, the proof omits
     // it.
     let complete = position.trailing_ones();
-    (position, last) = (position >> complete, last >> complete);
+    position = position >> complete;
+    last = last >> complete;
     let mut rest = proof.iter();
     let begin = if position == 0 { Some(old) } else { rest.next() };
     let Some(begin) = begin else { return false };
-    let (mut from_root, mut to_root) = (*begin, *begin);
+    let mut from_root = *begin;
+    let mut to_root = *begin;
     for sibling in rest {
         if last == 0 {
             return false;

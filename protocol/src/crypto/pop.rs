@@ -70,7 +70,8 @@ impl Pop {
     }
 
     fn check<G: Group>(&self, verifying_share: &G::Encoding, context: &[u8]) -> Option<()> {
-        let (share, z) = (G::decompress(verifying_share)?, scalar::<G>(&self.response)?);
+        let share = G::decompress(verifying_share)?;
+        let z = scalar::<G>(&self.response)?;
         let c = challenge::<G>(verifying_share, &self.commitment, context);
         (G::short(&G::encode(&G::vartime_double_mul(&-c, &share, &z))) == self.commitment).then_some(())
     }

@@ -46,9 +46,11 @@ impl PrfKey {
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Zeroizing<Vec<[u8; 32]>>> {
         let ids = recipients.iter().filter_map(|number| Some(IdentifierGf256(Gf256(number.get().try_into().ok()?))));
-        let (limit, rng) = (recipients.len(), Rng(rng));
+        let limit = recipients.len();
+        let rng = Rng(rng);
         let split = Gf256::split_bytes_with_participant_ids_iter(threshold.get(), limit, self.expose(), rng, ids);
-        let (split, mut shares) = (Zeroizing::new(split.ok()?), Zeroizing::new(Vec::with_capacity(limit)));
+        let split = Zeroizing::new(split.ok()?);
+        let mut shares = Zeroizing::new(Vec::with_capacity(limit));
         // Each begins with its recipient's number.
         shares.extend(split.iter().filter_map(|share| share.last_chunk::<32>()));
         Some(shares)
@@ -77,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_threshold_of_shares_gives_the_key_and_fewer_do_not() {
-        let (key, recipients) = (PrfKey::new(&[7; 32]), [1, 2, 3, 4].map(node));
+        let key = PrfKey::new(&[7; 32]);
+        let recipients = [1, 2, 3, 4].map(node);
         let shares = key.split(Threshold::new(3, 4).unwrap(), &recipients, &mut ChaCha20Rng::seed_from_u64(0)).unwrap();
         let gives_key = |chosen: &[usize]| {
             let combined = PrfKey::combine(chosen.iter().map(|at| (recipients[*at], &shares[*at])));
@@ -89,7 +92,8 @@ mod tests {
     /// If a share's byte could never equal the key's, a custodian would find the key by elimination over many backups.
     #[test]
     fn one_share_takes_every_value() {
-        let (key, mut rng) = (PrfKey::new(&[7; 32]), ChaCha20Rng::seed_from_u64(0));
+        let key = PrfKey::new(&[7; 32]);
+        let mut rng = ChaCha20Rng::seed_from_u64(0);
         let mut share = || key.split(Threshold::new(2, 2).unwrap(), &[node(1), node(2)], &mut rng).unwrap()[0];
         assert_eq!(BTreeSet::from_iter((0..200).flat_map(|_| share())).len(), 256);
     }

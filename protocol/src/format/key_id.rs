@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn an_id_states_its_origin_beside_its_kind() {
         for kind in KeySuite::ALL.map(KeyKind::from) {
-            let (generated, imported) = (kind.key_id(&DIGEST), kind.key_id(&DIGEST).with_origin(KeyOrigin::Imported));
+            let generated = kind.key_id(&DIGEST);
+            let imported = kind.key_id(&DIGEST).with_origin(KeyOrigin::Imported);
             assert_eq!((generated.origin(), imported.kind()), (KeyOrigin::Generated, kind));
             let origins = [1, 2].map(|number| KeyVersion::new(number).map(|version| imported.origin_of(version)));
             assert_eq!(origins, [Some(KeyOrigin::Imported), Some(KeyOrigin::Generated)]);

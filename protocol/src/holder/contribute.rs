@@ -123,7 +123,9 @@ impl Permit {
     /// A permit for testing the state machines that require one.
     #[cfg(test)]
     pub(crate) fn for_test(request: Digest, core: CertificateCore, content: ContentRule) -> Self {
-        let (core, content, limits) = (Arc::new(core), Arc::new(content), UseLimits::default());
+        let core = Arc::new(core);
+        let content = Arc::new(content);
+        let limits = UseLimits::default();
         Self { request, core, content, two_rounds: false, limits, term: None }
     }
 }
@@ -145,7 +147,8 @@ impl Standing {
         clocks.check_behind()?;
         let core = self.allows(clocks, request)?;
         check_holder(node, core, fresh)?;
-        let (core, content) = (Arc::clone(core), self.content());
+        let core = Arc::clone(core);
+        let content = self.content();
         Ok(Permit {
             request: request.digest(),
             core,

@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_minute_has_so_many_signatures_evenly() {
-        let (mut meter, now_ms) = (Meter::default(), 1_000_000);
+        let mut meter = Meter::default();
+        let now_ms = 1_000_000;
         for _ in 0..60 {
             meter.count(client(), 1, 60, now_ms).unwrap();
         }
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_large_request_owes_what_the_bucket_lacks() {
-        let (mut meter, now_ms) = (Meter::default(), 1_000_000);
+        let mut meter = Meter::default();
+        let now_ms = 1_000_000;
         meter.count(client(), 4, 2, now_ms).unwrap();
         assert!(meter.admits(client(), 1, 2, now_ms + MINUTE_MS).is_err(), "it owes two");
         assert!(meter.admits(client(), 1, 2, now_ms + 2 * MINUTE_MS).is_ok());
@@ -229,15 +231,19 @@ mod tests {
 
     #[test]
     fn a_clock_that_goes_back_fills_nothing() {
-        let (mut meter, now_ms) = (Meter::default(), 1_000_000);
+        let mut meter = Meter::default();
+        let now_ms = 1_000_000;
         meter.count(client(), 2, 2, now_ms).unwrap();
         assert!(meter.count(client(), 1, 2, now_ms - 500_000).is_err());
         assert!(meter.count(client(), 1, 2, now_ms).is_err());
     }
 
     fn numbered(first: u64, request: u8) -> Numbered {
-        let (coordinator, request) = (NodeId::new(4).unwrap(), Digest::from_bytes([request; 32]));
-        let (key, version, epoch) = (client().1, KeyVersion::FIRST, Epoch::FIRST);
+        let coordinator = NodeId::new(4).unwrap();
+        let request = Digest::from_bytes([request; 32]);
+        let key = client().1;
+        let version = KeyVersion::FIRST;
+        let epoch = Epoch::FIRST;
         Numbered { key, version, epoch, coordinator, first, count: 2, request, expires_ms: 100 }
     }
 

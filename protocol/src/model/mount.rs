@@ -92,8 +92,10 @@ impl Wire for Mount {
     }
 
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (path, engine) = (Name::take(r)?, Engine::take(r)?);
-        let (rules, labels) = (Wire::take(r)?, Wire::take(r)?);
+        let path = Name::take(r)?;
+        let engine = Engine::take(r)?;
+        let rules = Wire::take(r)?;
+        let labels = Wire::take(r)?;
         Ok(Self { path, engine, rules, labels, authority: if engine.is_authority() { Wire::take(r)? } else { None } })
     }
 }

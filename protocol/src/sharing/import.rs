@@ -45,7 +45,8 @@ impl WholeKey {
     /// From an RSA public key and its private exponent, big-endian. None unless they belong together.
     #[must_use]
     pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Option<Self> {
-        let (modulus, exponent) = (Modulus::new(public_key.as_bytes())?, Integer::from_bytes(exponent)?);
+        let modulus = Modulus::new(public_key.as_bytes())?;
+        let exponent = Integer::from_bytes(exponent)?;
         let is_valid = public_key.suite() == KeySuite::Rsa && rsa::is_private_exponent(&modulus, &exponent);
         is_valid.then(|| Self { secret: exponent.into(), public_key })
     }

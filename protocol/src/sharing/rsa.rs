@@ -60,7 +60,8 @@ impl Polynomial {
 
     /// Commitments to the coefficients from this degree on.
     fn commit(&self, modulus: &Modulus, degree: usize) -> Option<Vec<Bytes>> {
-        let (generator, bits) = (modulus.generator(), modulus.bits() + MASK_BITS);
+        let generator = modulus.generator();
+        let bits = modulus.bits() + MASK_BITS;
         let commit = |coefficient| Some(Bytes(modulus.encode(&Modulus::secret_power(&generator, coefficient, bits)?)));
         self.0.iter().skip(degree).map(commit).collect()
     }
@@ -181,8 +182,8 @@ impl<'a> Sharing<'a> {
     /// Whether a dealing splits its dealer's share: `v^offset · C_0^Δ = Y_dealer`, and every commitment is a unit.
     pub(super) fn is_sound(&self, dealing: &[Word], threshold: Threshold, dealer: NodeId) -> bool {
         let check = || {
-            let (Dealt { offset, commitments }, generator) =
-                (self.decode(dealing, threshold)?, self.modulus.generator());
+            let Dealt { offset, commitments } = self.decode(dealing, threshold)?;
+            let generator = self.modulus.generator();
             self.modulus.product(commitments.iter().map(|commitment| (commitment, Integer::from(-1))))?;
             let claimed = self.modulus.product([(&generator, offset), (commitments.first()?, DELTA.into())])?;
             Some(claimed == self.modulus.evaluate(&self.commitments, position(&self.core.roster, dealer)?))
@@ -198,7 +199,8 @@ impl<'a> Sharing<'a> {
         (node, subshare): (NodeId, &ShareSecret),
     ) -> bool {
         let check = || {
-            let (dealt, bits) = (self.decode(dealing, threshold)?, value_bits(&self.modulus, (roster, threshold)));
+            let dealt = self.decode(dealing, threshold)?;
+            let bits = value_bits(&self.modulus, (roster, threshold));
             let value = (subshare.integer()?, bits);
             Some(is_on_polynomial(&self.modulus, &dealt.commitments, position(roster, node)?, value))
         };
@@ -243,7 +245,8 @@ impl<'a> Sharing<'a> {
         let check = || {
             let (weighted, constant) =
                 self.weigh(dealings.iter().map(|(dealer, one)| (*dealer, one.as_slice())), threshold)?;
-            let (generator, terms) = (self.modulus.generator(), weighted.iter());
+            let generator = self.modulus.generator();
+            let terms = weighted.iter();
             let terms = terms.map(|(weight, dealt)| Some((dealt.commitments.first()?, (*weight).into())));
             self.modulus.product(terms.chain([Some((&generator, constant))]).collect::<Option<Vec<_>>>()?)
         };

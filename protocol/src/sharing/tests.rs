@@ -60,7 +60,9 @@ fn flip_last(bytes: &[u8]) -> Zeroizing<Vec<u8>> {
 
 /// Runs a DKG in which each node has its own seed. `cheat` is a sender and a receiver, who gets another contribution.
 fn generate(seeds: [u64; 3], cheat: Option<(u16, u16)>) -> Result<Sharing, Vec<(FaultKind, Vec<NodeId>)>> {
-    let (ceremony, mut machines, mut queue) = (ceremony(), BTreeMap::new(), VecDeque::new());
+    let ceremony = ceremony();
+    let mut machines = BTreeMap::new();
+    let mut queue = VecDeque::new();
     for (me, seed) in ceremony.roster.iter().copied().zip(seeds) {
         let start = generate::Start { ceremony: ceremony.clone(), me, keys: keys(), own: OwnVotes::default() };
         let started = Generate::start_with(start, true, &identity(me), &mut ChaCha20Rng::seed_from_u64(seed));
@@ -68,7 +70,8 @@ fn generate(seeds: [u64; 3], cheat: Option<(u16, u16)>) -> Result<Sharing, Vec<(
         machines.insert(me, machine);
         queue.extend(release(step).1.into_iter().map(|effect| (me, effect)));
     }
-    let (mut staged, mut faults) = (BTreeMap::new(), Vec::new());
+    let mut staged = BTreeMap::new();
+    let mut faults = Vec::new();
     while let Some((from, effect)) = queue.pop_front() {
         match effect {
             generate::Effect::Send { to, message } => {
@@ -97,25 +100,33 @@ fn generated() -> Sharing {
 
 /// Moves a key to nodes 3 to 5, while node 1 changes the subshares that it sends. Also returns the log.
 fn reshare(key: &Sharing, cheat: impl Fn(&[u8]) -> Zeroizing<Vec<u8>>) -> (Sharing, Dealings) {
-    let (base, roster) = (Some(Base { core: key.core.digest(), dealers: nodes(&[1, 2, 3]) }), nodes(&[3, 4, 5]));
+    let base = Some(Base { core: key.core.digest(), dealers: nodes(&[1, 2, 3]) });
+    let roster = nodes(&[3, 4, 5]);
     let ceremony = Ceremony { holders: roster.clone(), roster, epoch: Epoch::new(2).unwrap(), base, ..ceremony() };
-    let (mut machines, mut queue, mut rng) = (BTreeMap::new(), VecDeque::new(), rng());
+    let mut machines = BTreeMap::new();
+    let mut queue = VecDeque::new();
+    let mut rng = rng();
     for me in keys().into_keys() {
         let share = key.shares.get(&me).and_then(|share| ShareSecret::from_bytes(&share.to_bytes()));
-        let (ceremony, base, own) = (ceremony.clone(), key.core.clone(), OwnVotes::default());
+        let ceremony = ceremony.clone();
+        let base = key.core.clone();
+        let own = OwnVotes::default();
         let start = redistribute::Start { ceremony, base, me, keys: keys(), own, share };
         let (machine, step) = Redistribute::start(start, &identity(me), &mut rng).unwrap();
         machines.insert(me, machine);
         queue.extend(release(step).1.into_iter().map(|effect| (me, effect)));
     }
-    let (mut log, mut staged) = (Dealings::default(), BTreeMap::new());
+    let mut log = Dealings::default();
+    let mut staged = BTreeMap::new();
     while let Some((from, effect)) = queue.pop_front() {
         let mut inputs = Vec::new();
         match effect {
             redistribute::Effect::Send { to, message } => {
                 let honest = Zeroizing::new(message.subshare.expose().to_vec());
                 let subshare = ShareSecret::from_bytes(&if from == node(1) { cheat(&honest) } else { honest }).unwrap();
-                let (cluster, digest, bound) = (&ceremony.cluster, message.ceremony, message.commitments);
+                let cluster = &ceremony.cluster;
+                let digest = message.ceremony;
+                let bound = message.commitments;
                 let message = SubshareMessage::sign(cluster, digest, from, to, bound, &subshare, &identity(from));
                 let message = SubshareMessage::from_bytes(&message.to_bytes()).unwrap();
                 inputs.push((to, redistribute::Input::Message { from, message }));
@@ -153,12 +164,14 @@ fn escrow(
     (deal, receive): (Deal, Receive),
     change: impl Fn(NodeId, (&Recipients, Threshold)) -> Option<Dealing>,
 ) -> Result<Sharing, BadDealers> {
-    let (roster, mut rng) = (nodes(&[1, 2, 3]), rng());
+    let roster = nodes(&[1, 2, 3]);
+    let mut rng = rng();
     let keys = roster.iter().map(|number| (*number, opening(*number).public())).collect();
     let to = (&Recipients { context: CONTEXT, keys }, key.core.threshold);
     let dealing = |dealer| change(dealer, to).or_else(|| deal(&key.core, (dealer, &key.shares[&dealer]), to, &mut rng));
     let dealings = [1, 2].map(node).into_iter().zip([1, 2].map(node).map(dealing).map(Option::unwrap)).collect();
-    let (resharing, cluster) = (Resharing { base: key.core.clone(), dealings }, key.core.cluster);
+    let resharing = Resharing { base: key.core.clone(), dealings };
+    let cluster = key.core.cluster;
     let target = Target { context: CONTEXT, cluster, membership: 0, epoch: Epoch::FIRST, roster };
     let received = target.roster.iter().map(|me| Ok((*me, receive(&resharing, &target, *me, &opening(*me))?)));
     received.collect::<Result<_, _>>().map(Sharing::of)
@@ -186,7 +199,8 @@ fn a_node_that_sends_two_contributions_is_blamed() {
 
 #[test]
 fn a_node_votes_only_for_a_share_that_has_the_prf_key() {
-    let (key, me) = (generated(), node(1));
+    let key = generated();
+    let me = node(1);
     let whole = key.shares[&me].to_bytes();
     let votes = |bytes: &[u8]| {
         ready_vote(&key.core, (me, &identity(me)), &ShareSecret::from_bytes(bytes).unwrap(), &mut rng()).is_some()

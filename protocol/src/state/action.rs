@@ -14,7 +14,8 @@ use crate::model::change::Change;
 
 impl Handler for Action {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let (&Execution { cluster, index, client, signed, .. }, body) = (cx, cx.body());
+        let &Execution { cluster, index, client, signed, .. } = cx;
+        let body = cx.body();
         let change = match self {
             Self::CreateKey { .. } => return generation::create(tables, cx),
             Self::RotateKey { plan, expires_ms } => generation::rotate(tables, cx, plan, *expires_ms),

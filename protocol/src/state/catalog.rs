@@ -110,7 +110,8 @@ pub fn answer(
 /// A page of visible entries. Scans until the page is full, because a cursor at a hidden name would reveal that name.
 fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) -> Result<Page, StoreFault> {
     let row = |name: &str| [schema::CATALOG, name.as_bytes()].concat();
-    let (mut cursor, mut entries) = (row(after), Vec::new());
+    let mut cursor = row(after);
+    let mut entries = Vec::new();
     loop {
         let rows = tables.scan(&row(prefix), &cursor, PAGE)?;
         if rows.is_empty() {

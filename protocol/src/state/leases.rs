@@ -139,7 +139,8 @@ fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTer
     if tables.get(&schema::credential_lease(mount, id))?.is_some() {
         return refuse(ErrorCode::AlreadyExists, format!("lease {id} exists"));
     }
-    let (of_mount, of_cluster) = (limits::CREDENTIAL_LEASES_OF_MOUNT, limits::CREDENTIAL_LEASES);
+    let of_mount = limits::CREDENTIAL_LEASES_OF_MOUNT;
+    let of_cluster = limits::CREDENTIAL_LEASES;
     if count(tables, mount)? >= of_mount || counter(tables, &schema::credential_lease_count(""))? >= of_cluster {
         return refuse(
             ErrorCode::TooLarge,
@@ -207,7 +208,8 @@ fn page(
 
 impl Handler for LeaseCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let (mount, mut endings) = (self.mount(), Endings::at(cx.cluster.time_ms));
+        let mount = self.mount();
+        let mut endings = Endings::at(cx.cluster.time_ms);
         let store =
             |tables: &mut Overlay<'_, T>, lease: &Lease| tables.put(schema::credential_lease(mount, &lease.id), lease);
         match self {
@@ -216,7 +218,8 @@ impl Handler for LeaseCommand {
                 check_right(tables, cx, &client, (mount, &terms.role))?;
                 check_room(tables, mount, id, terms)?;
                 let session = records::client_of(tables, holder)?.is_none().then_some(*holder);
-                let (terms, opened_ms) = (terms.clone(), cx.cluster.time_ms);
+                let terms = terms.clone();
+                let opened_ms = cx.cluster.time_ms;
                 store(tables, &Lease { id: *id, terms, owner: client.key, session, opened_ms, is_revoked: false });
                 recount(tables, mount, 1)?;
             }

@@ -142,7 +142,8 @@ pub fn rehearse(
     index: u64,
     entry: Entry,
 ) -> Result<Result<bool, Refusal>, StoreFault> {
-    let (mut overlay, mut cluster) = (Overlay::new(tables), records::cluster(tables)?);
+    let mut overlay = Overlay::new(tables);
+    let mut cluster = records::cluster(tables)?;
     if let Err(refusal) = Rules::of(cluster.state_version)?.decode::<Entry>(&encode(&entry)) {
         return Ok(Err(refusal));
     }

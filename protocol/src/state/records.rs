@@ -314,7 +314,8 @@ pub fn initial(genesis: &Genesis) -> BTreeMap<Vec<u8>, Vec<u8>> {
     tables.extend(super::cluster::members::initial(genesis));
     for (name, key) in &genesis.administrators {
         let grant = Grant { role: crate::command::request::Role::Admin, keys: "*".to_owned() };
-        let (grants, credentials) = (BTreeSet::from([grant]), Credentials::new());
+        let grants = BTreeSet::from([grant]);
+        let credentials = Credentials::new();
         let client = ClientRecord { name: name.clone(), key: *key, grants, added_ms: 0, credentials };
         tables.insert(schema::client(name), encode(&client));
         tables.insert(schema::client_name(key), encode(name));

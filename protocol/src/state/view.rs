@@ -213,7 +213,8 @@ fn version_view(
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn key_view(tables: &impl Tables, key: KeyRecord, now_ms: u64) -> Result<KeyView, StoreFault> {
-    let (staged, mut versions) = (staging::version(tables, &key.id)?, Vec::new());
+    let staged = staging::version(tables, &key.id)?;
+    let mut versions = Vec::new();
     for version in records::versions(tables, &key.id)? {
         let view = version_view(tables, &key.id, version, now_ms)?;
         versions.push(match staged == Some(view.number) {
@@ -259,7 +260,8 @@ pub fn key_page(
 ) -> Result<(Vec<KeyView>, Option<String>), StoreFault> {
     let prefixed = |name: &str| [schema::KEY_NAMES, name.as_bytes()].concat();
     let mut from = if after.is_empty() { Vec::new() } else { prefixed(after) };
-    let (names, mut list) = (viewer.key_names(), Vec::new());
+    let names = viewer.key_names();
+    let mut list = Vec::new();
     let mut scanned = 0;
     loop {
         // Bound the work for a client that may see few keys. Its next request continues from here.

@@ -188,7 +188,8 @@ fn sources_are_counted_and_forgotten() {
     let enter = |address: IpAddr| sources.enter(source_of(address));
     let v4 = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
     let mapped = IpAddr::V6(Ipv4Addr::new(192, 0, 2, 1).to_ipv6_mapped());
-    let (first, second) = (enter(v4), enter(mapped));
+    let first = enter(v4);
+    let second = enter(mapped);
     assert!(first.is_some() && second.is_some() && enter(v4).is_none());
     let one: IpAddr = "2001:db8::1".parse().unwrap();
     let same_network: IpAddr = "2001:db8::ffff:0:0:2".parse().unwrap();

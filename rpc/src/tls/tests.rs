@@ -70,7 +70,8 @@ async fn nodes_learn_each_others_keys() {
     let server = peer_server_config(&node(1), only([node(2).public(), node(3).public()])).unwrap();
     let client = peer_client_config(&node(2), node(1).public()).unwrap();
     let (server, client) = handshake(server, client).await;
-    let (server, client) = (server.unwrap(), client.unwrap());
+    let server = server.unwrap();
+    let client = client.unwrap();
     assert_eq!(key_and_group(server.get_ref().1), (Some(node(2).public()), NamedGroup::X25519MLKEM768));
     assert_eq!(key_and_group(client.get_ref().1), (Some(node(1).public()), NamedGroup::X25519MLKEM768));
     assert_eq!(client.get_ref().1.alpn_protocol(), Some(ALPN_H2));

@@ -107,7 +107,8 @@ impl Evil {
                 DealingVote::dealt(&ceremony, node.id(), commitments, node.identity())
             }
             DealingVote::Acknowledged { dealers, accused, .. } => {
-                let (mut dealers, mut accused) = (dealers.clone(), accused.clone());
+                let mut dealers = dealers.clone();
+                let mut accused = accused.clone();
                 if self.draw.chance(300) {
                     dealers.append(&mut accused);
                 } else if let Some(victim) = self.draw.pick(&dealers) {

@@ -72,7 +72,8 @@ impl Clients {
     pub(super) fn register(&self) -> Option<Wish> {
         let grant = Grant { role: Role::Signer, keys: "*".to_owned() };
         let action = Action::AddClient { name: Name::new("signer").ok()?, key: self.signer.public(), grant };
-        let (goal, version) = (Goal::Register, VersionSelector::Active);
+        let goal = Goal::Register;
+        let version = VersionSelector::Active;
         Some(Wish { goal, who: Who::Admin, action, key: None, version, messages: Vec::new(), first: None })
     }
 
@@ -96,7 +97,8 @@ impl Clients {
             let (least, most) = LIVES_MS;
             now_ms + self.draw.between(least, most)
         });
-        let (suite, tags) = (Suite::Ed25519, BTreeMap::new());
+        let suite = Suite::Ed25519;
+        let tags = BTreeMap::new();
         let action = Action::CreateKey { name, suite, plan, tags, expires_ms, policy, ceremony: None };
         let version = VersionSelector::Active;
         Some(Wish { goal, who: Who::Admin, action, key: None, version, messages: Vec::new(), first: None })
@@ -161,7 +163,8 @@ impl Clients {
             self.said += 1;
             messages.push(Bytes(format!("message {}", self.said).into_bytes()));
         }
-        let (action, version) = (Action::Sign, VersionSelector::Active);
+        let action = Action::Sign;
+        let version = VersionSelector::Active;
         Wish { goal, who, action, key: Some(key), version, messages, first: None }
     }
 }

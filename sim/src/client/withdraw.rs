@@ -23,7 +23,8 @@ impl Clients {
 
     /// Another staleness for a key, and other rounds perhaps.
     pub(super) fn change_policy(&mut self, key: KeyId) -> Wish {
-        let (max_staleness_ms, two_rounds) = (self.staleness_ms(), self.draw.chance(TWO_ROUNDS));
+        let max_staleness_ms = self.staleness_ms();
+        let two_rounds = self.draw.chance(TWO_ROUNDS);
         let created = self.keys.get(&key).and_then(|name| self.policies.get(name)).cloned().unwrap_or_default();
         let policy = KeyPolicy { max_staleness_ms, two_rounds, refresh_every_ms: None, ..created };
         self.change(Goal::Change, key, Action::SetKeyPolicy { policy })

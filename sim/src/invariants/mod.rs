@@ -465,7 +465,8 @@ impl Oracle {
         let of = |core: &CertificateCore| {
             let record = self.reference.version(&core.key, core.version).ok().flatten();
             let out = record.map(|record| record.shares).unwrap_or_default();
-            let (key, version) = (core.key, core.version);
+            let key = core.key;
+            let version = core.version;
             out.into_iter().map(move |set| private::share(&key, version, set.epoch)).collect::<Vec<_>>()
         };
         self.committed().flat_map(of).collect::<Vec<_>>().into_iter()

@@ -50,7 +50,8 @@ impl Secrecy {
     pub(super) fn check(&mut self, ledger: &Ledger, place: Place) -> Result<bool, Violation> {
         let Some(key) = ledger.key(&place) else { return Ok(false) };
         let Some(threshold) = ledger.attempts(place).map(|attempt| attempt.threshold).min() else { return Ok(false) };
-        let (facts, nodes) = (ledger.facts(&place), &involved(ledger, place));
+        let facts = ledger.facts(&place);
+        let nodes = &involved(ledger, place);
         for mask in choices(nodes.len(), threshold - 1) {
             let (span, used) = self.spans.entry((place, mask)).or_default();
             for fact in facts.iter().skip(*used).filter(|fact| has(mask, nodes, fact.node)) {

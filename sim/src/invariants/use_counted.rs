@@ -30,7 +30,9 @@ impl Uses {
         state_ms: u64,
     ) -> Result<(), Violation> {
         let Permitted { key, version, client } = released.permitted;
-        let (request, body, now_ms) = (released.verified.digest(), released.verified.body(), released.now_ms);
+        let request = released.verified.digest();
+        let body = released.verified.body();
+        let now_ms = released.now_ms;
         let count = released.messages.len() as u64;
         if let Some(limit) = policy.uses {
             for serial in (0..count).map(|at| released.session.serial().saturating_add(at)) {
@@ -51,7 +53,8 @@ impl Uses {
         }
         if let Some(rate) = policy.rate.map(u64::from) {
             let (since_ms, total) = self.rates.entry((released.boot, client, key)).or_insert((u64::MAX, 0));
-            (*since_ms, *total) = (body.not_before_ms.min(*since_ms), *total + count);
+            *since_ms = body.not_before_ms.min(*since_ms);
+            *total = *total + count;
             // A full bucket, and what has flowed in since the first of these requests became valid.
             if *total > rate + (now_ms.saturating_sub(*since_ms) * rate).div_ceil(60_000) {
                 let what = format!("node {node} gave one client {total} shares of key {key}, at {rate} a minute");

@@ -68,7 +68,8 @@ impl Client {
 
     /// Another client with a new identity, which nobody has registered yet.
     pub(crate) fn stranger(&self) -> Self {
-        let (identity, rng) = (Identity::from_seed(&self.rng.bytes()), SharedRng::new(self.rng.bytes()));
+        let identity = Identity::from_seed(&self.rng.bytes());
+        let rng = SharedRng::new(self.rng.bytes());
         Self { cluster: Rc::clone(&self.cluster), identity, rng, followed: Mutex::new(self.followed()) }
     }
 
@@ -390,7 +391,8 @@ impl Client {
         (request, message): (SignedRequest, &[u8]),
     ) -> Answer<Vec<NodeId>> {
         let message_bytes = vec![Bytes(message.to_vec())];
-        let (disk, sent) = (self.cluster.node(on)?.store, request.clone());
+        let disk = self.cluster.node(on)?.store;
+        let sent = request.clone();
         let asked = |core: SimCore| async move { core.coordinate(sent, message_bytes).await };
         match self.cluster.served(on, "a signature", asked).await? {
             Ok(signed) => {
@@ -426,7 +428,8 @@ pub(crate) fn check_report(
 
 /// Shares may have changed since the key was certified; the public key must not.
 fn check_signature(signed: &Signed, key: &KeyCertificate, message: &[u8]) -> Result<(), String> {
-    let (now, then) = (&signed.core, &key.core);
+    let now = &signed.core;
+    let then = &key.core;
     if (now.key, now.version, now.public_key) != (then.key, then.version, then.public_key) {
         return Err("the answer names another key".to_owned());
     }

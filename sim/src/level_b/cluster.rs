@@ -152,8 +152,10 @@ fn member(id: NodeId, identity: &Identity, role: MemberRole) -> Result<Member, S
 impl Cluster {
     /// Writes genesis, with one administrator. Nothing runs yet.
     pub(crate) fn found(seed: u64, shape: Shape) -> Result<Self, String> {
-        let (trace, ledger) = (Trace::begin(), Ledger::default());
-        let (mut members, mut machines) = (BTreeMap::new(), BTreeMap::new());
+        let trace = Trace::begin();
+        let ledger = Ledger::default();
+        let mut members = BTreeMap::new();
+        let mut machines = BTreeMap::new();
         for number in 1..=shape.voters.saturating_add(shape.learners) {
             let Some(id) = NodeId::new(number) else { continue };
             let machine = Machine::new(seed, id);
@@ -332,7 +334,9 @@ impl Cluster {
         }
         let transport = self.network.attach(me, arrival, life.clone(), store.clone());
         let entropy = rng("node");
-        let (origin, clock, day) = (self.trace.origin(), machine.clock, machine.day);
+        let origin = self.trace.origin();
+        let clock = machine.clock;
+        let day = machine.day;
         let parts = Parts {
             me,
             identity: Identity::from_seed(&machine.secret),
@@ -366,7 +370,8 @@ impl Cluster {
 
     /// Ends boots at one instant: nothing that still runs for them can write, send or be asked any more.
     pub(crate) async fn crash_all(&self, victims: &[NodeId]) -> Result<BTreeMap<NodeId, Remains>, String> {
-        let (mut left, mut ended) = (BTreeMap::new(), Vec::new());
+        let mut left = BTreeMap::new();
+        let mut ended = Vec::new();
         for me in victims {
             let node = self.node(*me)?;
             lock(&self.nodes).remove(me);

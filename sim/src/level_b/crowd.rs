@@ -51,7 +51,9 @@ impl<'a> Crowd<'a> {
     /// Clients with a pause between two changes of each, milliseconds, and a key to suspend and resume, if any.
     pub(crate) fn new(seed: u64, client: &'a Client, pause_ms: (u64, u64), key: Option<KeyCertificate>) -> Self {
         let chance = SharedRng::new(derive(seed, "crowd", &[]));
-        let (order, log, over) = (LogOrder::default(), RefCell::default(), Cell::new(false));
+        let order = LogOrder::default();
+        let log = RefCell::default();
+        let over = Cell::new(false);
         Self { seed, client, cluster: &client.cluster, chance, key, pause_ms, order, log, over }
     }
 
@@ -151,7 +153,8 @@ impl<'a> Crowd<'a> {
         let change = self.order.asks(step, &request);
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
-            let (on, copy) = (self.member()?, request.clone());
+            let on = self.member()?;
+            let copy = request.clone();
             match self.cluster.ask(on, |core| async move { core.order_request(copy).await }).await? {
                 Some(Ok(ordered)) => {
                     self.order.answered(change, Some(ordered.index), Ok(()));

@@ -184,7 +184,8 @@ impl User<'_> {
             *operation = disguise.clone();
         }
         let version = question.version.map_or(VersionSelector::Active, VersionSelector::Number);
-        let (messages, context) = (session.messages(), logged_context(session.items()));
+        let messages = session.messages();
+        let context = logged_context(session.items());
         let messages: Vec<&[u8]> = messages.iter().map(|message| message.0.as_slice()).collect();
         let request = self.client.signed(command.into(), Some(question.key), version, &messages, context);
         Exchange { question, session, request }
@@ -211,7 +212,8 @@ impl User<'_> {
             Route::First(on) => on,
             Route::Any => any()?,
         };
-        let (begun, mut refusers) = (Instant::now(), BTreeSet::new());
+        let begun = Instant::now();
+        let mut refusers = BTreeSet::new();
         loop {
             let refusal = match attempt(on).await {
                 Err(Failure::Refused(refusal)) => refusal,
@@ -243,7 +245,8 @@ impl User<'_> {
 
     /// Asks one coordinator, and again without each holder whose contribution is invalid.
     async fn exchange(&self, on: NodeId, exchange: &Exchange<'_>) -> Result<(KeyVersion, Output), Failure> {
-        let (digest, mut excluded) = (exchange.request.digest(), BTreeSet::new());
+        let digest = exchange.request.digest();
+        let mut excluded = BTreeSet::new();
         loop {
             let told = if self.library.has(Bug::NoExclusion) { BTreeSet::new() } else { excluded.clone() };
             let Evaluated { contributions, core } = self.reply(on, exchange, told).await?;
@@ -274,7 +277,9 @@ impl User<'_> {
         exchange: &Exchange<'_>,
         excluded: BTreeSet<NodeId>,
     ) -> Result<Evaluated, Failure> {
-        let (cluster, request, items) = (self.cluster(), &exchange.request, exchange.session.messages());
+        let cluster = self.cluster();
+        let request = &exchange.request;
+        let items = exchange.session.messages();
         if matches!(self.route, Route::Unchecked(_)) {
             return self.ask_holders(on, exchange).await;
         }
@@ -296,13 +301,16 @@ impl User<'_> {
         let is_meant = |core: &&CertificateCore| core.key == *key && version.is_none_or(|named| named == core.version);
         let core = self.library.certified.borrow().values().rfind(is_meant).cloned();
         let core = Arc::new(core.ok_or_else(|| Refusal::new(ErrorCode::NotFound, "there is no such key version"))?);
-        let (request, items) = (exchange.request.clone(), exchange.session.messages());
+        let request = exchange.request.clone();
+        let items = exchange.session.messages();
         let session = SigningSession::from_bytes(self.library.rng.bytes());
         let call = Call { request, items, version: core.version, epoch: core.epoch, session };
-        let (call, transport) = (encode(&PeerCall::Evaluate(Arc::new(call))), self.cluster().node(on)?.transport);
+        let call = encode(&PeerCall::Evaluate(Arc::new(call)));
+        let transport = self.cluster().node(on)?.transport;
         let holders = core.holders.iter().filter(|holder| **holder != on);
         let answers = join_all(holders.map(|holder| transport.call(*holder, Lane::Work, call.clone())));
-        let (mut contributions, mut refused) = (Vec::new(), None);
+        let mut contributions = Vec::new();
+        let mut refused = None;
         for answer in self.cluster().within("the holders' answers", answers).await? {
             match decode(&answer.map_err(|error| error.0)?).map_err(|error| error.to_string())? {
                 EvaluateAnswer::Contribution(contribution) => contributions.push(contribution),
@@ -335,7 +343,8 @@ impl User<'_> {
 
     /// A client names a holder that signed an invalid contribution. That must never be an honest one.
     fn check_blame(&self, invalid: &Contribution, request: &Digest) -> Result<(), String> {
-        let (cluster, node) = (self.cluster(), invalid.node);
+        let cluster = self.cluster();
+        let node = invalid.node;
         let is_signed = invalid.is_signed_by(&cluster.identity(node)?.public(), &cluster.genesis.cluster_id(), request);
         if is_signed && self.library.liar(node).is_none() {
             return Err(format!("{NO_FALSE_BLAME}: honest node {node} signed an invalid contribution"));

@@ -217,7 +217,8 @@ fn check_read(read: &Read, placed: &BTreeMap<u64, &Change>, states: &BTreeMap<u6
     if possible.any(|(_, model)| read.glimpse.is_of(model)) {
         return Ok(());
     }
-    let (index, shown) = (read.index, &read.glimpse);
+    let index = read.index;
+    let shown = &read.glimpse;
     Err(format!(
         "a read at index {index} showed {shown:?}, which was so at no index from {lowest} on that it can be of"
     ))
@@ -251,7 +252,8 @@ mod tests {
     #[test]
     fn answers_that_follow_from_the_log_pass() {
         let order = LogOrder::default();
-        let (a, b) = (order.asks(admit("a"), &request(0)), order.asks(admit("a"), &request(1)));
+        let a = order.asks(admit("a"), &request(0));
+        let b = order.asks(admit("a"), &request(1));
         order.answered(a, Some(1), Ok(()));
         // Ordered twice: the first time counts.
         order.answered(b, Some(3), Err(ErrorCode::AlreadyExists));
@@ -267,7 +269,8 @@ mod tests {
         for (first, second, in_order) in [(Ok(()), taken, true), (taken, Ok(()), false)] {
             let order = LogOrder::default();
             // Both are asked for before one is answered: they may lie in either order.
-            let (a, b) = (order.asks(admit("a"), &request(0)), order.asks(admit("a"), &request(1)));
+            let a = order.asks(admit("a"), &request(0));
+            let b = order.asks(admit("a"), &request(1));
             order.answered(a, None, first);
             order.answered(b, None, second);
             assert_eq!(order.check(&log(&[0, 1])).is_ok(), in_order);

@@ -307,7 +307,8 @@ impl Model for EpochSwitch {
                 seen(|history| matches!(history, Committed(_))) && seen(|history| *history == Aborted)
             }),
             Property::sometimes("the nodes staged different cores", |_, [one, other]: &State| {
-                let (one, other) = (one.parts[0].staged, other.parts[0].staged);
+                let one = one.parts[0].staged;
+                let other = other.parts[0].staged;
                 one != 0 && other != 0 && one != other
             }),
             Property::sometimes("two switches became final", |_, state: &State| {

@@ -194,7 +194,8 @@ impl Lease {
 
     fn step(&self, last: &State, act: Act) -> Option<State> {
         let mut state = last.clone();
-        let (holder, barrier) = (&mut state.holder, &mut state.barrier);
+        let holder = &mut state.holder;
+        let barrier = &mut state.barrier;
         match act {
             Act::Tick => {
                 holder.question = holder.question.map(|age| W.min(age + 1));

@@ -105,7 +105,8 @@ impl Node {
         ticket: u64,
         certificate: KeyCertificate,
     ) -> Result<(), Halt> {
-        let (core, activation) = (&certificate.core, &certificate.activation);
+        let core = &certificate.core;
+        let activation = &certificate.activation;
         let request = core.digest();
         let entry = Placed { request, index: activation.head.index, time_ms: 0, writes: activation.writes };
         let holders = holders_of_rotation(self.tables(), &core.key, core.version, |node| self.applied_by(node))?;
@@ -177,8 +178,10 @@ impl Node {
     fn answer_enforced(&mut self, env: &mut Env<'_>, ticket: u64, enforced: Enforced) -> Result<(), Halt> {
         let Some(Collecting { entry, told, .. }) = self.barriers.waiting.remove(&ticket) else { return Ok(()) };
         let Some(barrier) = self.barriers.open.get(&entry.index) else { return Ok(()) };
-        let (positions, holders) = (barrier.positions(), barrier.holders());
-        let (index, staleness_ms) = (barrier.index(), barrier.staleness_ms());
+        let positions = barrier.positions();
+        let holders = barrier.holders();
+        let index = barrier.index();
+        let staleness_ms = barrier.staleness_ms();
         let place = entry.place(self.tables(), positions.iter().map(|signed| signed.position.applied))?;
         if staleness_ms > 0 && enforced != Enforced::No {
             env.count.situation(situation::WAITED_OUT);
@@ -230,7 +233,8 @@ impl Node {
     /// One that has another history confirms nothing.
     fn compare_confirmed(&mut self, env: &mut Env<'_>, ticket: u64) -> Result<(), Halt> {
         let Some(collecting) = self.barriers.waiting.get_mut(&ticket) else { return Ok(()) };
-        let (index, ahead) = (collecting.entry.index, std::mem::take(&mut collecting.ahead));
+        let index = collecting.entry.index;
+        let ahead = std::mem::take(&mut collecting.ahead);
         for (node, signed) in ahead {
             let position = &signed.position;
             if self.applied.is_none_or(|applied| applied < position.applied) {

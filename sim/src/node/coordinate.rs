@@ -296,8 +296,11 @@ impl Node {
         }
         job.epochs += 1;
         job.owing = Owing::default();
-        let (key, version, node) = (job.loaded.core().key, job.loaded.core().version, self.me);
-        let (least, after_ms) = (u32::try_from(job.wanted.messages.len()).unwrap_or(0), EPOCH_PAUSE_MS * job.epochs);
+        let key = job.loaded.core().key;
+        let version = job.loaded.core().version;
+        let node = self.me;
+        let least = u32::try_from(job.wanted.messages.len()).unwrap_or(0);
+        let after_ms = EPOCH_PAUSE_MS * job.epochs;
         if refusal.code == ErrorCode::SerialsRefused {
             let end = serials_of(self.tables(), &key, version, node)?.map_or(0, |block| block.end());
             let payload = SerialsWanted::payload(&key, version, node, end, least);
@@ -317,7 +320,8 @@ impl Node {
         let begun = verified.and_then(|verified| self.begin_signing(env, &job.wanted, &verified, Some(&job)));
         match settled(begun)? {
             Ok((loaded, machine, effects)) => {
-                (job.loaded, job.machine) = (loaded, machine);
+                job.loaded = loaded;
+                job.machine = machine;
                 self.jobs.insert(id, job);
                 self.drive(env, id, effects)
             }

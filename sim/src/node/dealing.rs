@@ -81,7 +81,8 @@ impl Node {
             self.feed(env, digest, Input::Log)?;
         }
         for operation in running_operations(self.tables(), usize::MAX)? {
-            let (ceremony, digest) = (&operation.ceremony, operation.ceremony.digest());
+            let ceremony = &operation.ceremony;
+            let digest = operation.ceremony.digest();
             let attempt = Attempt::join(ceremony.clone(), self.me);
             let Some(attempt) = attempt.filter(|_| !self.dealing.attempts.contains_key(&digest)) else { continue };
             if env.has(if ceremony.base.is_none() { Bug::BeginAgain } else { Bug::DealAgain }) {
@@ -144,7 +145,8 @@ impl Node {
 
     /// Witnesses new epochs, erases obsolete shares and asks for missing ones.
     pub(super) fn reconcile_shares(&mut self, env: &mut Env<'_>) -> Result<(), Halt> {
-        let (boot_ms, again_ms) = (env.boot_ms, env.boot_ms + REPEAT_MS);
+        let boot_ms = env.boot_ms;
+        let again_ms = env.boot_ms + REPEAT_MS;
         for ((key, version), _) in self.dealing.witnesses.clone().into_iter().filter(|(_, at_ms)| *at_ms <= boot_ms) {
             self.dealing.witnesses.remove(&(key, version));
             if owes_witness(self.tables(), &key, version, self.me)? && !env.has(Bug::WordForgotten) {

@@ -83,7 +83,8 @@ impl Node {
         let others: Vec<NodeId> = voters.keys().copied().filter(|node| *node != self.me).collect();
         let mut nonce = [0; 16];
         self.rng.fill_bytes(&mut nonce);
-        let (now_ms, mut question) = (env.boot_ms, None);
+        let now_ms = env.boot_ms;
+        let mut question = None;
         self.with_lease(env, |lease, _, _| {
             lease.set_voters(voters);
             let (asked, notices) = lease.ask(now_ms, nonce);
@@ -169,7 +170,8 @@ impl Node {
         {
             self.look_wanted(env)?;
         }
-        let (applied, questions) = (self.applied, std::mem::take(&mut self.keeper.questions));
+        let applied = self.applied;
+        let questions = std::mem::take(&mut self.keeper.questions);
         for (number, (from, question)) in questions {
             if applied.is_some_and(|applied| applied >= question.at_least) {
                 self.say_position(env, from, question.nonce)?;

@@ -166,7 +166,8 @@ impl Host for View<'_> {
 impl Tables for View<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         let Some(row) = self.tables.get(key) else { return Ok(None) };
-        let (is_key, is_version) = (key.starts_with(replicated::KEYS), key.starts_with(replicated::VERSIONS));
+        let is_key = key.starts_with(replicated::KEYS);
+        let is_version = key.starts_with(replicated::VERSIONS);
         match self.env.bug {
             Some(Bug::NoDates) if is_version => falsify(row, |version: &mut VersionRecord| version.expires_ms = None),
             Some(Bug::NoRate) if is_key => falsify(row, |key: &mut KeyRecord| key.policy.rate = None),

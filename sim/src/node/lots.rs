@@ -22,7 +22,8 @@ impl Node {
         label: Label,
         pairs: u16,
     ) -> Result<(), Halt> {
-        let (mut rng, now_ms) = (self.nonce_rng(env), env.now_ms);
+        let mut rng = self.nonce_rng(env);
+        let now_ms = env.now_ms;
         let lot = self.hosting(env, |host| {
             let Node { frost, identity, cluster, .. } = host.node;
             let mut making = frost.begin_batch(from, pairs.into(), now_ms)?;

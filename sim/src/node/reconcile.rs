@@ -199,7 +199,8 @@ impl Node {
         let cluster = records::cluster(self.tables())?;
         for operation in running_operations(self.tables(), BATCH)? {
             if env.now_ms > operation.deadline_ms {
-                let (operation, epoch) = (operation.ceremony.operation, operation.ceremony.epoch);
+                let epoch = operation.ceremony.epoch;
+                let operation = operation.ceremony.operation;
                 self.propose(env, &Payload::Expire { operation, epoch }, PROPOSE_MS);
             }
         }

@@ -96,7 +96,9 @@ impl Node {
             batch.push((Column::Private, [b"~plain", &name[..]].concat(), Some(secret.expose().to_vec())));
         }
         self.persist(env, batch, sync)?;
-        let (key, version, epoch) = (core.key, core.version, core.epoch);
+        let key = core.key;
+        let version = core.version;
+        let epoch = core.epoch;
         self.frost.share_stored((key, version, epoch));
         env.saw(Seen::Staged { key, version, epoch, share: *secret.expose() });
         env.crash_point(situation::STAGED)?;

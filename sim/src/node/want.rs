@@ -140,7 +140,9 @@ impl Node {
         let mut rng = self.nonce_rng(env);
         let commitments =
             self.hosting(env, |host| host.node.frost.commit(&host.node.gate, &host, caller, &round1, &mut rng))?;
-        let (key, version, client) = (round1.key, round1.version, caller.request.body().client);
+        let key = round1.key;
+        let version = round1.version;
+        let client = caller.request.body().client;
         env.saw(Seen::Permitted(Box::new(Permitted { key, version, client })));
         self.asked.insert((caller.coordinator, round1.session), round1);
         Ok(WorkAnswer::Commitments(commitments))

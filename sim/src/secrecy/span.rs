@@ -18,7 +18,8 @@ fn times(a: u64, b: u64) -> u64 {
 }
 
 fn power(base: u64, mut exponent: u64) -> u64 {
-    let (mut square, mut result) = (base % PRIME, 1);
+    let mut square = base % PRIME;
+    let mut result = 1;
     while exponent > 0 {
         if exponent & 1 == 1 {
             result = times(result, square);

@@ -58,7 +58,8 @@ impl World {
     fn ask_again(&mut self, ticket: u64) {
         let Some((node, request)) = self.clients.ask_again(START_MS + self.now_ms, ticket) else { return };
         let Some(op) = self.clients.op(ticket) else { return };
-        let (tries, patience_ms) = (op.tries, op.wish.goal.patience_ms());
+        let tries = op.tries;
+        let patience_ms = op.wish.goal.patience_ms();
         let question = Box::new((request, op.wish.messages.clone()));
         for at_ms in self.network.arrivals(&self.options, &mut self.count, self.now_ms) {
             self.push(at_ms, Event::Ask { node, ticket, question: question.clone() });
@@ -69,7 +70,8 @@ impl World {
     /// An answer is missing or was no good: another node is asked, or it is given up.
     pub(super) fn again(&mut self, ticket: u64, tries: u32) -> Result<(), Violation> {
         let Some(op) = self.clients.op(ticket).filter(|op| op.open && op.tries == tries) else { return Ok(()) };
-        let (goal, counted) = (op.wish.goal, op.counted_tries());
+        let goal = op.wish.goal;
+        let counted = op.counted_tries();
         let expired = START_MS + self.now_ms >= op.expires_ms;
         let enough = u32::try_from(self.clients.nodes()).unwrap_or(u32::MAX) + 2;
         // This is decided for each try: a rotation or a reshare can give a key enough honest holders between two.
@@ -123,8 +125,11 @@ impl World {
     /// A client was told something.
     pub(super) fn told(&mut self, from: NodeId, ticket: u64, reply: Reply) -> Result<(), Violation> {
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
-        let (goal, open, tries) = (op.wish.goal, op.open, op.tries);
-        let (honest, is_withdrawal) = (!self.options.evil.contains(&from), op.wish.action.takes_away());
+        let goal = op.wish.goal;
+        let open = op.open;
+        let tries = op.tries;
+        let honest = !self.options.evil.contains(&from);
+        let is_withdrawal = op.wish.action.takes_away();
         match reply {
             Reply::Signed { signatures, certificate } => self.told_signed(from, ticket, &signatures, &certificate),
             Reply::Created { certificate, report } => self.told_created(from, ticket, &certificate, report.as_deref()),
@@ -170,8 +175,12 @@ impl World {
         certificate: &KeyCertificate,
     ) -> Result<(), Violation> {
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
-        let (goal, open, tries) = (op.wish.goal, op.open, op.tries);
-        let (who, key, honest) = (op.wish.who, op.wish.key, !self.options.evil.contains(&from));
+        let goal = op.wish.goal;
+        let open = op.open;
+        let tries = op.tries;
+        let who = op.wish.who;
+        let key = op.wish.key;
+        let honest = !self.options.evil.contains(&from);
         let judged = self.oracle.signature(op.wish.key, &op.wish.messages, signatures, certificate);
         if honest {
             judged.clone()?;
@@ -216,7 +225,9 @@ impl World {
     ) -> Result<(), Violation> {
         let honest = !self.options.evil.contains(&from);
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
-        let (goal, open, tries) = (op.wish.goal, op.open, op.tries);
+        let goal = op.wish.goal;
+        let open = op.open;
+        let tries = op.tries;
         if !self.clients.believes(certificate) {
             if honest {
                 return Err(safety(SIGNATURE_VALID, "an honest node showed a certificate that does not verify"));

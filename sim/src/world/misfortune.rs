@@ -87,13 +87,18 @@ impl World {
     /// Everything works again, but for evil nodes.
     pub(super) fn end_misfortunes(&mut self) {
         for slot in self.slots.values_mut() {
-            (slot.paused_until_ms, slot.full_until_ms, slot.jump_ms) = (0, 0, 0);
+            slot.paused_until_ms = 0;
+            slot.full_until_ms = 0;
+            slot.jump_ms = 0;
         }
     }
 
     pub(super) fn gone(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(slot) = self.slots.get_mut(&id).filter(|_| self.calm_since.is_none()) else { return Ok(()) };
-        (slot.running, slot.down, slot.twin, slot.image) = (None, None, None, None);
+        slot.running = None;
+        slot.down = None;
+        slot.twin = None;
+        slot.image = None;
         self.count.fault(fault::GONE);
         if self.order.leader == Some(id) { self.leader_goes() } else { Ok(()) }
     }
@@ -112,7 +117,10 @@ impl World {
     pub(super) fn put_back(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(slot) = self.slots.get_mut(&id).filter(|_| self.calm_since.is_none()) else { return Ok(()) };
         let Some((disk, logged)) = slot.image.take() else { return Ok(()) };
-        (slot.running, slot.twin, slot.down, slot.logged) = (None, None, Some(disk), logged);
+        slot.running = None;
+        slot.twin = None;
+        slot.down = Some(disk);
+        slot.logged = logged;
         self.count.fault(fault::PUT_BACK);
         self.some_misfortune(self.options.back_ms, Event::Image { node: id });
         self.restart(id)

@@ -56,7 +56,8 @@ pub fn run_with(options: Options, bug: Option<Bug>, keep_lines: bool) -> Report 
         }
         None => {
             let violation = Some(safety(NODE_RUNS, "the cluster could not be made"));
-            let (hash, count) = (String::new(), Counters::default());
+            let hash = String::new();
+            let count = Counters::default();
             Report { options, hash, steps: 0, virtual_ms: 0, points: 0, count, violation, lines: Vec::new() }
         }
     }

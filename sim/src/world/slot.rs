@@ -47,7 +47,8 @@ impl Slot {
     pub(super) fn swap(&mut self) {
         if let (Some((boot, node)), Some(front)) = (self.twin.take(), self.running.take()) {
             self.twin = Some((self.boot, front));
-            (self.boot, self.running) = (boot, Some(node));
+            self.boot = boot;
+            self.running = Some(node);
         }
     }
 

@@ -78,7 +78,8 @@ impl World {
     ) -> Result<(), Violation> {
         let honest = !self.options.evil.contains(&from);
         let Some(op) = self.clients.op(ticket) else { return Ok(()) };
-        let (open, tries) = (op.open, op.tries);
+        let open = op.open;
+        let tries = op.tries;
         let checked = match report {
             Some(report) => self.clients.check_report(ticket, claim, report),
             None => Err("that is missing".to_owned()),

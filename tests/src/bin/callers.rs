@@ -61,14 +61,17 @@ async fn main() -> Outcome<()> {
     let [workload, count, keys, callers, seconds] = arguments.as_slice() else {
         return Err("usage: callers WORKLOAD CALLS KEYS CALLERS SECONDS".into());
     };
-    let (genesis, identity) = (std::env::var("SYMBOLON_GENESIS")?, std::env::var("SYMBOLON_IDENTITY")?);
+    let genesis = std::env::var("SYMBOLON_GENESIS")?;
+    let identity = std::env::var("SYMBOLON_IDENTITY")?;
     let client = Client::connect(Config::load(genesis.as_ref(), identity.as_ref())?).await?;
-    let (keys, mut calls) = (keys.parse()?, Vec::new());
+    let keys = keys.parse()?;
+    let mut calls = Vec::new();
     for number in 0..count.parse()? {
         calls.push(Call::prepare(&client, workload, number, keys).await?);
     }
     let shared = Arc::new((BatchSigner::new(&client), client, calls, AtomicUsize::new(0)));
-    let (start, duration) = (Instant::now(), Duration::from_secs(seconds.parse()?));
+    let start = Instant::now();
+    let duration = Duration::from_secs(seconds.parse()?);
     let caller = |_| {
         let shared = Arc::clone(&shared);
         async move {

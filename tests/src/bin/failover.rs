@@ -67,11 +67,15 @@ fn main() {
     let config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let writer = runtime.block_on(Client::connect(config)).unwrap();
-    let (mut first, mut every, mut written, mut again, mut errors) =
-        (Times::default(), Times::default(), Times::default(), 0, 0);
+    let mut first = Times::default();
+    let mut every = Times::default();
+    let mut written = Times::default();
+    let mut again = 0;
+    let mut errors = 0;
     for round in 0..rounds {
         sign_after(&load, Instant::now());
-        let (leader, name) = (cluster.leader(), Name::new(&format!("round-{round}")).unwrap());
+        let leader = cluster.leader();
+        let name = Name::new(&format!("round-{round}")).unwrap();
         // So that the writer too has the connection that it had before.
         runtime.block_on(change(&writer, &Name::new(&format!("before-{round}")).unwrap(), &cluster));
         drop(load.answered());

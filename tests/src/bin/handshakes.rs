@@ -52,7 +52,8 @@ async fn main() -> Outcome<()> {
     let config = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions()?;
     let connector = TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));
 
-    let (port, start) = (port.parse()?, Instant::now());
+    let port = port.parse()?;
+    let start = Instant::now();
     let end = start + Duration::from_secs(seconds.parse()?);
     let clients: JoinSet<_> =
         (0..clients.parse::<u16>()?).map(|_| connect_until(connector.clone(), port, end)).collect();

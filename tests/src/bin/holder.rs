@@ -57,8 +57,11 @@ fn main() -> Done {
 }
 
 async fn measure(node: Node) -> Done {
-    let (client, identity) = (Client::connect(client_config()?).await?, client_config()?.identity);
-    let (signing, encryption, count) = (Name::new(&argument(2)?)?, Name::new(&argument(3)?)?, argument(4)?.parse()?);
+    let client = Client::connect(client_config()?).await?;
+    let identity = client_config()?.identity;
+    let signing = Name::new(&argument(2)?)?;
+    let encryption = Name::new(&argument(3)?)?;
+    let count = argument(4)?.parse()?;
     let started = Instant::now();
     while !node.core.readiness().await?.is_empty() {
         if started.elapsed() > Duration::from_secs(30) {
@@ -80,7 +83,8 @@ async fn measure(node: Node) -> Done {
     let ciphertext = client.encrypt(&encryption, &random(), &EncryptOptions::default()).await?;
     let session = Session::new(Operation::Decrypt, vec![ciphertext.header.item(EncryptionContext::new())], &mut OsRng)?;
     let call = |_| {
-        let (items, CertificateCore { version, epoch, .. }) = (session.messages(), &holder.key);
+        let items = session.messages();
+        let CertificateCore { version, epoch, .. } = &holder.key;
         let request = holder.request(&identity, session.command().into(), &items);
         Arc::new(Call {
             request,
@@ -148,7 +152,8 @@ impl Holder {
     where
         F: Future<Output = Done> + Send + 'static,
     {
-        let (started, mut callers) = (Instant::now(), JoinSet::new());
+        let started = Instant::now();
+        let mut callers = JoinSet::new();
         for own in requests.chunks(requests.len().div_ceil(CALLERS).max(1)) {
             callers.spawn_on(caller(Arc::clone(self), own.to_vec()), &self.node.workers);
         }

@@ -75,21 +75,25 @@ fn what_was_done_is_proved_without_the_cluster() {
     refusals(&cluster, &cli);
 
     // One by its index, one by its request.
-    let (index, request) = (made[0]["index"].to_string(), made[0]["request_id"].as_str().unwrap());
-    let (by_index, by_request) = (cluster.scratch("a.tlog-proof"), cluster.scratch("b.tlog-proof"));
+    let index = made[0]["index"].to_string();
+    let request = made[0]["request_id"].as_str().unwrap();
+    let by_index = cluster.scratch("a.tlog-proof");
+    let by_request = cluster.scratch("b.tlog-proof");
     cli.ok(&["audit", "prove", &index, "--out", text(&by_index)]);
     cli.ok(&["audit", "prove", request, "--out", text(&by_request)]);
     cli.refused(5, "not_found", &["audit", "prove", signed["request_id"].as_str().unwrap()]);
     cli.refused(5, "not_found", &["audit", "prove", "1000000"]);
 
-    let (first, next) = (cluster.scratch("first"), cluster.scratch("next"));
+    let first = cluster.scratch("first");
+    let next = cluster.scratch("next");
     cli.ok(&["audit", "checkpoint", "--out", text(&first)]);
     cli.ok(&["key", "revoke", "release", "--reason", "ticket 17"]);
     wait_until("the history to be signed further on", PATIENCE, || {
         cli.ok(&["audit", "checkpoint", "--since", text(&first), "--out", text(&next)]);
         size(&fs::read_to_string(&next).unwrap()) > size(&fs::read_to_string(&first).unwrap())
     });
-    let (export, list) = (cluster.scratch("export"), cluster.scratch("revocations"));
+    let export = cluster.scratch("export");
+    let list = cluster.scratch("revocations");
     cli.ok(&["audit", "export", "--out", text(&export)]);
     wait_until("the revocation to be in the list", PATIENCE, || {
         let listed = builder.json(&["revocations", "--out", text(&list)]);
@@ -221,8 +225,8 @@ fn what_is_done_to_a_store_is_found() {
     assert!(alone.contains("state, client builder"), "{alone}");
     cluster.rejoin(3);
     let answer = verify(&cli, 6);
-    let (all, kinds) =
-        (found(&answer, "node3"), BTreeSet::from(["record", "leaf", "state", "usage", "checkpoint", "log"]));
+    let all = found(&answer, "node3");
+    let kinds = BTreeSet::from(["record", "leaf", "state", "usage", "checkpoint", "log"]);
     assert_eq!(all.iter().map(|(kind, _)| kind.as_str()).collect::<BTreeSet<_>>(), kinds, "{answer}");
     for (kind, record) in names {
         assert!(all.contains(&(kind.to_owned(), record.clone())), "{kind} {record} is not named: {answer}");
@@ -245,7 +249,8 @@ fn what_is_done_to_a_store_is_found() {
 /// Adds clients until a checkpoint of the tables has what went before.
 fn add_clients(cluster: &Cluster, cli: &Cli, numbers: Range<u32>) {
     for number in numbers {
-        let (name, key) = (format!("c{number}"), other_key(cluster, number));
+        let name = format!("c{number}");
+        let key = other_key(cluster, number);
         cli.ok(&["client", "add", &name, "--public-key", &key, "--role", "auditor", "--key", "none"]);
     }
 }
@@ -259,7 +264,8 @@ fn old_records_go_and_the_history_stays() {
     cli.ok(&["key", "create", "release", "--threshold", "3"]);
     let signed = cli.sign("release", b"message").exits(0).json();
     let index = cli.json(&["audit", "log", "--action", "create-key"])["entries"][0]["index"].to_string();
-    let (first, proof) = (cluster.scratch("first"), cluster.scratch("proof"));
+    let first = cluster.scratch("first");
+    let proof = cluster.scratch("proof");
     cli.ok(&["audit", "checkpoint", "--out", text(&first)]);
     add_clients(&cluster, &cli, 0..32);
     let anchors = |cli: &Cli| {
@@ -345,7 +351,8 @@ fn cut_records(directory: &Path, count: usize) {
 /// The whole directory of a node is put back: its peers do not take it back, and what it signed since shows how old it is.
 fn back_to_yesterday(mut cluster: Cluster, cli: &Cli) {
     cluster.stop(3);
-    let (live, yesterday) = (cluster.node_directory(3), cluster.scratch("older"));
+    let live = cluster.node_directory(3);
+    let yesterday = cluster.scratch("older");
     copy(&live, &yesterday);
     cluster.rejoin(3);
     cli.sign("release", b"since then").exits(0);

@@ -292,8 +292,8 @@ async fn the_survivors_of_a_lost_majority_restore_their_keys_and_secrets() {
     create(&sh, "release", "--threshold 2");
     create(&sh, "strict", "--threshold 3");
     sh.ok("symbolon key create secrets --purpose encrypt --threshold 2; symbolon key create vault --purpose encrypt --threshold 3");
-    let (admin, [kept, lost]) =
-        (old.cli().library().await, ["kept", "lost"].map(|path| SecretPath::new(path).unwrap()));
+    let admin = old.cli().library().await;
+    let [kept, lost] = ["kept", "lost"].map(|path| SecretPath::new(path).unwrap());
     admin.put_secret(&kept, b"value", &PutOptions::default()).await.unwrap();
     admin.put_secret(&lost, b"value", &PutOptions::default().with_key("vault".parse().unwrap())).await.unwrap();
     for node in [2, 5] {

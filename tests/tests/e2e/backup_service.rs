@@ -394,7 +394,8 @@ fn cheat(path: &Path) {
 
 /// Replaces a file of dealings, whose name ends in their digest.
 pub(crate) fn replace_dealings(path: &Path, set: &Dealings) {
-    let (name, digest) = (path.to_str().unwrap(), set.report().digest.to_string());
+    let name = path.to_str().unwrap();
+    let digest = set.report().digest.to_string();
     fs::write(format!("{}{}", &name[..name.len() - 16], &digest[..16]), set.to_file()).unwrap();
     fs::remove_file(path).unwrap();
 }

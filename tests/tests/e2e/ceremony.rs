@@ -13,7 +13,8 @@ use symbolon_tests::{Cli, Cluster, binary, public_key, run, signature_of};
 
 /// Nobody named a class, so it is a master key.
 fn signs_with_a_custodian(cluster: &Cluster, alice: &Cli, public: &PublicKey) {
-    let (cli, file) = (cluster.cli(), cluster.scratch("certificate"));
+    let cli = cluster.cli();
+    let file = cluster.scratch("certificate");
     assert_eq!(cli.json(&["key", "show", "root-ca"])["policy"]["class"], "master");
     cli.ok(&["group", "add", "custodians", "alice"]);
     fs::write(&file, "the first certificate").unwrap();

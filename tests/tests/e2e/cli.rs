@@ -105,7 +105,8 @@ fn several_files(cluster: &Cluster) {
     let written = cli.ok(&sign(&[])).text();
     assert_eq!(written.lines().count(), files.len(), "{written}");
     let signature = |file: &std::path::Path| format!("{}.sig", path(file));
-    let (first, last) = (&files[0], &files[69]);
+    let first = &files[0];
+    let last = &files[69];
     for file in [first, last] {
         assert!(written.contains(&signature(file)), "{written}");
         cli.ok(&["verify", "release", path(file), &signature(file)]);
@@ -320,7 +321,8 @@ fn configuration_is_checked_before_it_is_used() {
 
     // What would fail is said: a genesis of nobody, a seal key that is not there.
     for (file, setting) in [("genesis", "genesis"), ("seal.key", "seal_key"), ("identity", "identity")] {
-        let (there, away) = (cluster.node_directory(1).join(file), cluster.scratch("away"));
+        let there = cluster.node_directory(1).join(file);
+        let away = cluster.scratch("away");
         fs::rename(&there, &away).unwrap();
         let output = symbolond(&["check", "--config", path(&config)]);
         assert!(output.code != 0 && output.stderr.contains(setting), "{output}");
@@ -357,7 +359,8 @@ fn a_cluster_can_be_made_by_hand() {
     let mut enrolments = Vec::new();
     for node in 1..=3 {
         let directory = cluster.scratch(&format!("hand{node}"));
-        let (peer, client) = (format!("127.0.0.1:{}", 7_400 + node), format!("127.0.0.1:{}", 7_500 + node));
+        let peer = format!("127.0.0.1:{}", 7_400 + node);
+        let client = format!("127.0.0.1:{}", 7_500 + node);
         let name = format!("hand{node}");
         let arguments = [
             "init",
@@ -380,8 +383,10 @@ fn a_cluster_can_be_made_by_hand() {
         // A second time would be another identity.
         assert!(symbolond(&arguments).code != 0, "init twice");
     }
-    let (admin, second) = (cluster.new_identity("ann").1.public(), cluster.new_identity("bob").1.public());
-    let (ann, bob) = (format!("ann={admin}"), format!("bob={second}"));
+    let admin = cluster.new_identity("ann").1.public();
+    let second = cluster.new_identity("bob").1.public();
+    let ann = format!("ann={admin}");
+    let bob = format!("bob={second}");
     let out = cluster.scratch("hand-genesis");
     let mut arguments = vec!["genesis", "--name", "by-hand", "--out", path(&out), "--admin", &ann, "--admin", &bob];
     for line in &enrolments {
@@ -409,7 +414,8 @@ fn a_cluster_can_be_made_by_hand() {
     // Nothing is written over.
     assert!(symbolond(&arguments).code != 0, "genesis twice into one file");
     // A cluster for development is run as it was made, or not at all.
-    let (root, nowhere) = (cluster.root(), cluster.scratch("nowhere"));
+    let root = cluster.root();
+    let nowhere = cluster.scratch("nowhere");
     symbolond(&["dev", "init", "--dir", path(&root)]).exits(0);
     let output = symbolond(&["dev", "--dir", path(&root), "--nodes", "5"]).exits(1);
     assert!(output.stderr.contains("of 3 nodes") && output.stderr.contains("--nodes"), "{output}");

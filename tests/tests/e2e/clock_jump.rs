@@ -38,7 +38,8 @@ impl Scene {
 #[test]
 fn running_nodes_do_not_follow_a_jump() {
     let Some(scene) = Scene::start() else { return };
-    let (cluster, cli) = (&scene.cluster, scene.cluster.cli());
+    let cluster = &scene.cluster;
+    let cli = scene.cluster.cli();
     let public = cli.create_key("release", &["--threshold", "2"]);
     cli.create_key("leaked", &["--threshold", "2"]);
 

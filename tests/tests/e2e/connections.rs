@@ -90,9 +90,11 @@ fn count_open(runtime: &Runtime, connections: &mut Vec<Anonymous>) -> usize {
 
 #[test]
 fn unauthenticated_connections_share_one_budget_and_clients_are_still_served() {
-    let (cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     cluster.release_key(2);
-    let (key, early) = (Name::new("release").unwrap(), client(&runtime, &cluster, &[1]));
+    let key = Name::new("release").unwrap();
+    let early = client(&runtime, &cluster, &[1]);
     let signs = |client: &Client| runtime.block_on(client.sign(&key, &vec![7; 1 << 20])).map(drop).unwrap();
     signs(&early);
 
@@ -121,17 +123,23 @@ fn unauthenticated_connections_share_one_budget_and_clients_are_still_served() {
 fn a_busy_client_keeps_signing_while_one_node_is_stopped() {
     // More than the client has slots.
     const CALLERS: usize = 270;
-    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     cluster.release_key(2);
     let follower = cluster.leader() % 3 + 1;
     let nodes = [0, 1, 2].map(|step| (follower - 1 + step) % 3 + 1);
-    let (client, key) = (client(&runtime, &cluster, &nodes), Name::new("release").unwrap());
+    let client = client(&runtime, &cluster, &nodes);
+    let key = Name::new("release").unwrap();
     runtime.block_on(client.sign(&key, b"before")).unwrap();
 
     cluster.signal(follower, Signal::SIGSTOP);
-    let (signed, shed) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Vec::new())));
+    let signed = Arc::new(AtomicUsize::new(0));
+    let shed = Arc::new(Mutex::new(Vec::new()));
     for _ in 0..CALLERS {
-        let (client, key, signed, shed) = (client.starting_at(0), key.clone(), Arc::clone(&signed), Arc::clone(&shed));
+        let client = client.starting_at(0);
+        let key = key.clone();
+        let signed = Arc::clone(&signed);
+        let shed = Arc::clone(&shed);
         runtime.spawn(async move {
             match client.sign(&key, b"during").await {
                 Ok(_) => drop(signed.fetch_add(1, Ordering::Relaxed)),
@@ -191,7 +199,8 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
 
 #[test]
 fn nodes_and_clients_connect_through_a_slow_resolver_and_over_ipv6() {
-    let (slot, sh) = (Slot::take(), Shell::offline());
+    let slot = Slot::take();
+    let sh = Shell::offline();
     let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     if !has_ipv6 {
         say("this machine has no IPv6 loopback: the first node uses IPv4");
@@ -201,7 +210,8 @@ fn nodes_and_clients_connect_through_a_slow_resolver_and_over_ipv6() {
     sh.ok("cc -shared -fPIC -o slow.so slow.c -ldl; symbolon identity new --file admin >/dev/null");
     let port = slot.ports(6);
     for (node, host, bind) in [(0, literal, literal), (1, "localhost", "127.0.0.1"), (2, "localhost", "127.0.0.1")] {
-        let (peer, client) = (port + 2 * node, port + 2 * node + 1);
+        let peer = port + 2 * node;
+        let client = port + 2 * node + 1;
         sh.ok(&format!(
             "symbolond init --dir n{node} --name n{node} --peer '{host}:{peer}' --client '{host}:{client}' \
              --peer-bind '{bind}:{peer}' --client-bind '{bind}:{client}'"

@@ -40,8 +40,10 @@ fn assert_verifies(sh: &Shell, key: &str) {
 fn keys_made_without_a_node_heal_when_it_returns() {
     const KEYS: [&str; 3] = ["created", "rotated", "refreshed"];
     let mut cluster = Cluster::start(3);
-    let (cli, sh) = (cluster.cli().clone(), Shell::new(cluster.cli()));
-    let (old, kept) = (cli.create_key("rotated", &[]), cli.create_key("refreshed", &[]));
+    let cli = cluster.cli().clone();
+    let sh = Shell::new(cluster.cli());
+    let old = cli.create_key("rotated", &[]);
+    let kept = cli.create_key("refreshed", &[]);
     take_down(&mut cluster, 3);
 
     for (command, key) in ["create", "rotate", "refresh"].into_iter().zip(KEYS) {
@@ -74,7 +76,8 @@ fn keys_made_without_a_node_heal_when_it_returns() {
 #[test]
 fn an_approved_degraded_rotation_heals_when_the_node_is_replaced() {
     let mut cluster = Cluster::start(3);
-    let (cli, sh) = (cluster.cli().clone(), Shell::new(cluster.cli()));
+    let cli = cluster.cli().clone();
+    let sh = Shell::new(cluster.cli());
     cli.create_key("release", &[]);
     let (alice, _) = cluster.new_client("alice", "auditor", "*");
     cli.ok(&["group", "add", "custodians", "alice"]);
@@ -89,7 +92,8 @@ fn an_approved_degraded_rotation_heals_when_the_node_is_replaced() {
     wait_until("the new version", PATIENCE, || cli.state("release", 2) == "active");
     sh.ok("symbolon key export-public release --format pem --out release.pem");
 
-    let (peer, client) = (cluster.free_address(), cluster.free_address());
+    let peer = cluster.free_address();
+    let client = cluster.free_address();
     sh.ok(&format!("symbolond init --dir node4 --name node4 --peer {peer} --client {client} >enrolment"));
     let mut replacing = sh.spawn("symbolon member replace node3 enrolment --id 4 --lost --ticket ticket &>replace.log");
     wait_until("the ticket", PATIENCE, || sh.path("ticket").exists());

@@ -19,7 +19,8 @@ fn cluster() -> (Cluster, PublicKey, PublicKey) {
     let cli = cluster.cli();
     cli.ok(&["key", "create", "two", "--threshold", "2"]);
     cli.ok(&["key", "create", "three", "--threshold", "3"]);
-    let (two, three) = (public_key(cli, "two", None), public_key(cli, "three", None));
+    let two = public_key(cli, "two", None);
+    let three = public_key(cli, "three", None);
     (cluster, two, three)
 }
 

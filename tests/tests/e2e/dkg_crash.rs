@@ -31,12 +31,14 @@ fn the_leader_dies_in_the_middle_of_a_generation() {
     cli.ok(&["key", "create", "undisturbed", "--threshold", "3"]);
     let usual = u64::try_from(begin.elapsed().as_millis()).unwrap().max(50);
 
-    let (mut survived, mut failed) = (0, 0);
+    let mut survived = 0;
+    let mut failed = 0;
     for round in 0..ROUNDS {
         let key = format!("key-{round}");
         let leader = cluster.leader();
         let creation = {
-            let (cli, key) = (cli.clone(), key.clone());
+            let cli = cli.clone();
+            let key = key.clone();
             spawn(move || cli.call(&["key", "create", &key, "--threshold", "3", "-o", "json"]))
         };
         sleep(Duration::from_millis(random.below(usual + usual / 2)));

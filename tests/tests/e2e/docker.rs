@@ -176,10 +176,12 @@ fn five_containers_sign_and_one_is_cut_off() {
     .prints("key versions: 1");
 
     // Cut off from its peers, still there for clients: it can sign nothing, the others go on.
-    let (peers, cut) = (compose.network("peers"), compose.container("node3"));
+    let peers = compose.network("peers");
+    let cut = compose.container("node3");
     docker(&["network", "disconnect", &peers, &cut]).exits(0);
     let others: Vec<String> = [0, 1, 3, 4].map(|at| compose.endpoints[at].clone()).to_vec();
-    let (others, lonely) = (cli.endpoints(&others), cli.endpoints(&compose.endpoints[2..3]));
+    let others = cli.endpoints(&others);
+    let lonely = cli.endpoints(&compose.endpoints[2..3]);
     wait_until("the other four to sign", HEALTHY, || others.sign("release", b"x").code == 0);
     for number in 0..5 {
         let answer = assert_signs(&others, "release", &public, format!("cut off, {number}").as_bytes());
@@ -202,7 +204,8 @@ fn five_containers_sign_and_one_is_cut_off() {
 
 /// The first call of docs/operating/containers.md.
 fn agent_encrypts_and_decrypts(compose: &Compose) {
-    let (agent, directory) = (compose.container("agent"), compose.directory.path());
+    let agent = compose.container("agent");
+    let directory = compose.directory.path();
     for file in ["token", "tls.crt"] {
         docker(&["cp", &format!("{agent}:/agent/{file}"), directory.to_str().unwrap()]).exits(0);
     }
@@ -224,7 +227,8 @@ fn agent_encrypts_and_decrypts(compose: &Compose) {
 fn containers_are_confined(compose: &Compose) {
     for service in (1..=NODES).map(|node| format!("node{node}")).chain(["agent", "backup"].map(str::to_owned)) {
         let inspected = docker(&["inspect", &compose.container(&service)]).exits(0).json();
-        let (config, host) = (&inspected[0]["Config"], &inspected[0]["HostConfig"]);
+        let config = &inspected[0]["Config"];
+        let host = &inspected[0]["HostConfig"];
         assert_eq!(config["User"], "10001:10001", "{service}");
         assert_eq!(host["ReadonlyRootfs"], true, "{service}");
         assert_eq!(host["CapDrop"], serde_json::json!(["ALL"]), "{service}");

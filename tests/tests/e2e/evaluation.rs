@@ -44,10 +44,12 @@ async fn approve(approver: &Client, error: &Error) {
 #[tokio::test]
 async fn each_right_covers_its_own_operation_only() {
     let cluster = Cluster::start(3);
-    let (cli, admin) = (cluster.cli(), cluster.cli().library().await);
-    let (key, deriving) = (create(cli, "secrets", "encrypt", &[]), create(cli, "tokens", "derive", &[]));
-    let (encrypter, decrypter) =
-        (client(&cluster, "in", "encrypter", "*").await, client(&cluster, "out", "decrypter", "*").await);
+    let cli = cluster.cli();
+    let admin = cluster.cli().library().await;
+    let key = create(cli, "secrets", "encrypt", &[]);
+    let deriving = create(cli, "tokens", "derive", &[]);
+    let encrypter = client(&cluster, "in", "encrypter", "*").await;
+    let decrypter = client(&cluster, "out", "decrypter", "*").await;
 
     let ciphertext = encrypter.encrypt(&key, b"payload", &for_tenant("a")).await.unwrap();
     assert_eq!(code(encrypter.decrypt(&ciphertext, &tenant("a")).await), PermissionDenied);
@@ -70,7 +72,8 @@ async fn each_right_covers_its_own_operation_only() {
         unless { context.request.hasTag("tenant") && context.request.getTag("tenant") like "a*" };"#;
     cli.ok(&["policy", "put", "only-a", &cluster.write("only-a.cedar", only_a)]);
     let long = "a".repeat(4_000);
-    let (long_options, other_options) = (for_tenant(&long), for_tenant("b"));
+    let long_options = for_tenant(&long);
+    let other_options = for_tenant("b");
     let made = encrypter.encrypt_batch(&key, &[(b"long", &long_options), (b"other", &other_options)]).await.unwrap();
     let results = decrypter
         .decrypt_batch(&[(&made[0], &tenant(&long)), (&made[1], &tenant("b")), (&ciphertext, &tenant("a"))])
@@ -86,8 +89,11 @@ async fn each_right_covers_its_own_operation_only() {
 #[tokio::test]
 async fn a_version_decrypts_until_it_is_withdrawn_and_again_once_that_is_undone() {
     let cluster = Cluster::start(3);
-    let (cli, admin) = (cluster.cli(), cluster.cli().library().await);
-    let (key, first, second) = (create(cli, "data", "encrypt", &[]), KeyVersion::FIRST, KeyVersion::new(2).unwrap());
+    let cli = cluster.cli();
+    let admin = cluster.cli().library().await;
+    let key = create(cli, "data", "encrypt", &[]);
+    let first = KeyVersion::FIRST;
+    let second = KeyVersion::new(2).unwrap();
     let old = admin.encrypt(&key, b"old", &for_tenant("a")).await.unwrap();
     let opens =
         async |ciphertext: &Ciphertext| admin.decrypt(ciphertext, &tenant("a")).await.map(drop).map_err(|e| e.code());
@@ -118,7 +124,8 @@ async fn a_version_decrypts_until_it_is_withdrawn_and_again_once_that_is_undone(
 #[tokio::test]
 async fn limits_time_locks_and_approvals_hold_at_the_holders() {
     let mut cluster = Cluster::start(3);
-    let (cli, admin) = (cluster.cli(), cluster.cli().library().await);
+    let cli = cluster.cli();
+    let admin = cluster.cli().library().await;
 
     let counted = create(cli, "counted", "encrypt", &["--uses", "2"]);
     let ciphertext = admin.encrypt(&counted, b"one", &for_tenant("a")).await.unwrap();
@@ -154,7 +161,8 @@ async fn limits_time_locks_and_approvals_hold_at_the_holders() {
 
     let deriving = create(cli, "tokens", "derive", &[]);
     let derive = async || admin.derive(&deriving, "a/b", DeriveOptions::default()).await.unwrap().bytes;
-    let (derived, mac) = (derive().await, admin.mac(&deriving, b"message").await.unwrap());
+    let derived = derive().await;
+    let mac = admin.mac(&deriving, b"message").await.unwrap();
     cli.ok(&["key", "refresh", "tokens"]);
     cluster.kill(1);
     assert_eq!(derive().await, derived);

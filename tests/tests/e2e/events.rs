@@ -44,7 +44,8 @@ impl Post {
 /// A small HTTP server that refuses the first few requests.
 fn receiver(failures: usize) -> (u16, Arc<Mutex<Vec<Post>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, posts) = (listener.local_addr().unwrap().port(), Arc::new(Mutex::new(Vec::new())));
+    let port = listener.local_addr().unwrap().port();
+    let posts = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&posts);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -163,7 +164,8 @@ fn what_happens_is_told_once_in_a_stream_and_at_least_once_to_a_webhook() {
 
     // Whoever goes on after an event is told the rest, and nothing twice.
     let seen = stream.events();
-    let (all, distinct) = (ids(&seen), ids(&seen).into_iter().collect::<BTreeSet<_>>());
+    let all = ids(&seen);
+    let distinct = ids(&seen).into_iter().collect::<BTreeSet<_>>();
     assert_eq!(all.len(), distinct.len(), "{all:?}");
     let after = |id: &str| cli.json(&["events", "--after", id, "--kind", "key.created,key.revoked"]);
     let first = seen.iter().find(|event| event["type"] == "key.created").unwrap();
@@ -234,7 +236,8 @@ fn signed_by_both(cluster: &Cluster, cli: &Cli, post: &Post, secret: &[u8]) {
     key.verify_strict(&post.content(), &signature).unwrap();
     let verify = |body: &[u8], name: &str| {
         let path = cluster.write(name, body);
-        let (time, header) = (&post.headers["webhook-timestamp"], &post.headers["webhook-signature"]);
+        let time = &post.headers["webhook-timestamp"];
+        let header = &post.headers["webhook-signature"];
         let secrets = cluster.node_directory(1).join("hook.secret");
         let secrets = secrets.to_str().unwrap();
         cli.call(&[

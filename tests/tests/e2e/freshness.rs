@@ -69,7 +69,8 @@ fn whoever_slept_through_a_revocation_does_not_sign() {
     /// How long holders may go on without hearing of a majority, by round.
     const STALENESS: [&str; 2] = ["300ms", "5s"];
     let mut cluster = Cluster::start(NODES);
-    let (genesis, identity) = (cluster.genesis().clone(), cluster.administrator());
+    let genesis = cluster.genesis().clone();
+    let identity = cluster.administrator();
     let mut random = Random::from_environment("slept through a revocation");
     let mut ends: BTreeMap<ErrorCode, usize> = BTreeMap::new();
     for round in 0..ROUNDS {
@@ -91,10 +92,13 @@ fn whoever_slept_through_a_revocation_does_not_sign() {
 
         let answers = scope(|threads| {
             let (warm, warmed) = channel();
-            let (mut words, mut askers) = (Vec::new(), Vec::new());
+            let mut words = Vec::new();
+            let mut askers = Vec::new();
             for address in addresses.iter().cycle().take(CLIENTS) {
                 let (word, go) = channel();
-                let (warm, genesis, identity) = (warm.clone(), &genesis, &identity);
+                let warm = warm.clone();
+                let genesis = &genesis;
+                let identity = &identity;
                 words.push(word);
                 askers.push(threads.spawn(move || {
                     let asker = Asker { genesis, identity, key, raw: Raw::connect(genesis, address) };

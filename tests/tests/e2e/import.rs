@@ -306,10 +306,12 @@ fn the_origin_outlasts_rotation_resharing_backup_and_restore() {
 
 /// Multiplies a big-endian number by a factor below 2^48.
 fn times(number: &[u8], factor: u128) -> Vec<u8> {
-    let (mut product, mut carry) = ([&[0; 6], number].concat(), 0);
+    let mut product = [&[0; 6], number].concat();
+    let mut carry = 0;
     for byte in product.iter_mut().rev() {
         let sum = u128::from(*byte) * factor + carry;
-        (*byte, carry) = (sum.to_le_bytes()[0], sum >> 8);
+        *byte = sum.to_le_bytes()[0];
+        carry = sum >> 8;
     }
     product
 }
@@ -331,7 +333,8 @@ fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     }
     let read = |name: &str| fs::read(sh.path(name)).unwrap();
     let mut clamped: [u8; 32] = read("hash")[..32].try_into().unwrap();
-    (clamped[0], clamped[31]) = (clamped[0] & 248, clamped[31] & 127 | 64);
+    clamped[0] = clamped[0] & 248;
+    clamped[31] = clamped[31] & 127 | 64;
     let reduced = curve25519_dalek::Scalar::from_bytes_mod_order(clamped).to_bytes();
     let mut secrets = vec![read("ec.der")[7..39].to_vec(), read("seed"), clamped.to_vec(), reduced.to_vec()];
     // The private exponent, the primes and the three CRT values; and the multiple of the exponent that is shared.

@@ -74,7 +74,8 @@ fn the_client_reads_every_file_as_editors_save_it() {
         symbolon ceremony record c --out record; echo >>record"#);
     assert_reads_variants(&sh, "record", "symbolon ceremony verify f");
 
-    let (peer, client) = (cluster.free_address(), cluster.free_address());
+    let peer = cluster.free_address();
+    let client = cluster.free_address();
     sh.ok(&format!(
         "symbolond init --dir n --name n --peer {peer} --client {client} --peer-bind {peer} --client-bind {client} |
            iconv -t UTF-16 | symbolon member add - --id 9 --learner --ticket n/ticket
@@ -210,7 +211,8 @@ fn mistakes_in_setting_up_a_node_are_named_before_anything_is_created() {
 
 #[test]
 fn stray_bytes_in_a_passphrase_are_named_and_still_count() {
-    let (sh, slot) = (Shell::offline(), symbolon_tests::Slot::take());
+    let sh = Shell::offline();
+    let slot = symbolon_tests::Slot::take();
     let binds = format!("--peer-bind 127.0.0.1:{} --client-bind 127.0.0.1:{}", slot.ports(1), slot.ports(1));
     sh.ok(&format!(r"umask 077; printf '\xef\xbb\xbfwords\n' >pw; {INIT} {binds} --dir n --passphrase-file pw"))
         .says("byte order mark");

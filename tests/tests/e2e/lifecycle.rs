@@ -14,7 +14,8 @@ struct Signed {
 
 impl Signed {
     fn new(cluster: &Cluster, key: &str, text: &str) -> Self {
-        let (file, signature) = (cluster.scratch(text), cluster.scratch(&format!("{text}.sig")));
+        let file = cluster.scratch(text);
+        let signature = cluster.scratch(&format!("{text}.sig"));
         fs::write(&file, text).unwrap();
         cluster.cli().ok(&["sign", key, file.to_str().unwrap(), "--out", signature.to_str().unwrap()]);
         Self { file, signature }

@@ -25,7 +25,8 @@ fn a_stream_takes_messages_as_fast_as_somebody_takes_signatures() {
         message(number)
     });
     Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let (client, key) = (Client::connect(config).await.unwrap(), Name::new("release").unwrap());
+        let client = Client::connect(config).await.unwrap();
+        let key = Name::new("release").unwrap();
         let mut signed = pin!(client.sign_many(&key, tokio_stream::iter(messages)));
         for number in 0..MESSAGES {
             let one = signed.next().await.unwrap().unwrap();
@@ -53,7 +54,8 @@ fn a_stream_begins_at_the_node_that_answered_the_one_before() {
                 CONNECTIONS.fetch_add(1, Ordering::SeqCst);
             }
         });
-        let (client, key) = (Client::connect(config).await.unwrap(), Name::new("release").unwrap());
+        let client = Client::connect(config).await.unwrap();
+        let key = Name::new("release").unwrap();
         let mut tried = Vec::new();
         for _ in 0..2 {
             pin!(client.sign_many(&key, tokio_stream::once(vec![1]))).next().await.unwrap().unwrap();

@@ -36,8 +36,10 @@ async fn app(cli: &Cli, sh: &Shell) -> Client {
 async fn open(client: &Client, sh: &Shell) -> [Result<(), ErrorCode>; 5] {
     let made: Value = serde_json::from_str(&sh.read("made.json")).unwrap();
     let bytes = |field: &str| hex::decode(made[field].as_str().unwrap()).unwrap();
-    let (ciphertext, mac) = (Ciphertext::from_bytes(&bytes("ciphertext")).unwrap(), made["mac"].as_str().unwrap());
-    let (tokens, sender) = (name("tokens"), bytes("sender").try_into().unwrap());
+    let ciphertext = Ciphertext::from_bytes(&bytes("ciphertext")).unwrap();
+    let mac = made["mac"].as_str().unwrap();
+    let tokens = name("tokens");
+    let sender = bytes("sender").try_into().unwrap();
     let results: [Result<(), Error>; 5] = [
         client.decrypt(&ciphertext, &context()).await.map(|opened| assert_eq!(*opened.plaintext, b"plaintext")),
         (client.derive(&tokens, "a/b", DeriveOptions::default().with_version(FIRST)).await)
@@ -51,7 +53,8 @@ async fn open(client: &Client, sh: &Shell) -> [Result<(), ErrorCode>; 5] {
 }
 
 async fn make(admin: &Client, sh: &Shell) {
-    let (tokens, inbox) = (name("tokens"), name("inbox"));
+    let tokens = name("tokens");
+    let inbox = name("inbox");
     let options = EncryptOptions::default().with_context(context());
     let ciphertext = admin.encrypt(&name("secrets"), b"plaintext", &options).await.unwrap();
     // Any public key will do as the sender's.
@@ -94,7 +97,8 @@ fn replace(cluster: &mut Cluster, sh: &Shell, (old, id): (usize, usize), address
 /// Starts a cluster, copies the files, and applies `keys.backup` without confirming anything.
 pub(crate) fn restore(files: &Shell) -> (Cluster, Shell) {
     let cluster = Cluster::start(3);
-    let (sh, fingerprint) = (Shell::new(cluster.cli()), cluster.genesis().cluster_id());
+    let sh = Shell::new(cluster.cli());
+    let fingerprint = cluster.genesis().cluster_id();
     let applied = sh.ok(&format!(
         "cp -a {}. .
          symbolon restore begin --from keys.backup --out invitation
@@ -117,7 +121,8 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
     let mut old = Cluster::start(3);
     let addresses = [(); 3].map(|()| old.free_address());
     let cli = old.cli().endpoints(&[&[1, 2, 3].map(|node| old.endpoint(node))[..], &addresses].concat());
-    let (sh, admin) = (Shell::new(&cli), old.cli().library().await);
+    let sh = Shell::new(&cli);
+    let admin = old.cli().library().await;
     sh.ok(
         "for name in alice bob; do symbolon custodian new $name; done; symbolon custodian set --threshold 2 *.custodian
            symbolon identity new --file app
@@ -152,7 +157,8 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
 
     let nodes = [1, 2, 3].map(|node| replace(&mut old, &sh, (node, node + 3), &addresses[node - 1]));
     let cli = cli.endpoints(&addresses);
-    let (admin, client) = (cli.endpoints(&addresses).library().await, app(&cli.endpoints(&addresses), &sh).await);
+    let admin = cli.endpoints(&addresses).library().await;
+    let client = app(&cli.endpoints(&addresses), &sh).await;
     assert_eq!(of_versions(&cli, "secrets", "state"), ["revoked", "expired", "active"]);
     assert_eq!(open(&client, &sh).await, [Err(WrongState), Ok(()), Ok(()), Ok(()), Err(WrongState)]);
     let proposal = admin.reopen_key(&name("secrets"), FIRST).await.unwrap_err().proposal().unwrap();
@@ -160,7 +166,8 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
     assert_eq!(open(&client, &sh).await, [Ok(()); 5]);
 
     // Secrets are written for as long as the backup takes.
-    let (mut backup, started) = (sh.spawn("symbolon backup create --out keys.backup"), Instant::now());
+    let mut backup = sh.spawn("symbolon backup create --out keys.backup");
+    let started = Instant::now();
     while backup.succeeded().is_none() && started.elapsed() < PATIENCE {
         admin.put_secret(&path("busy"), b"value", &PutOptions::default()).await.unwrap();
     }
@@ -171,7 +178,8 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
     drop((nodes, old));
 
     let (new, sh) = restore(&sh);
-    let (admin, client) = (new.cli().library().await, app(new.cli(), &sh).await);
+    let admin = new.cli().library().await;
+    let client = app(new.cli(), &sh).await;
     assert_eq!(open(&admin, &sh).await, [Err(WrongState); 5]);
     assert_eq!(open(&client, &sh).await, [Err(UnknownClient); 5]);
     sh.ok("symbolon restore confirm --all").prints("3 keys and 1 clients");

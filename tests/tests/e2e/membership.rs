@@ -92,7 +92,8 @@ fn a_cluster_grows_loses_a_node_for_good_and_has_it_replaced() {
     // node3 does not come back. Its keys need it, so it does not just leave.
     cli.refused(5, "still_needed", &["member", "remove", "node3"]);
     let mut fifth = Newcomer::init(&cluster, "node5");
-    let (ticket, line) = (fifth.ticket(), fifth.line.clone());
+    let ticket = fifth.ticket();
+    let line = fifth.line.clone();
     let path = ticket.to_str().unwrap();
     let replace = ["member", "replace", "node3", &line, "--id", "5", "--lost", "--ticket", path];
     let refused = cli.refused(5, "still_needed", &replace).error();
@@ -186,7 +187,8 @@ fn a_node_that_moved_is_found_again() {
     // Every holder is needed, so that a signature shows that the peers reach it.
     let public = cli.create_key("release", &["--threshold", "3"]);
     cluster.stop(3);
-    let (config, addresses) = (cluster.config(3), [cluster.free_address(), cluster.free_address()]);
+    let config = cluster.config(3);
+    let addresses = [cluster.free_address(), cluster.free_address()];
     let text = fs::read_to_string(&config).unwrap();
     let text = text.replace(&cluster.peer_address(3), &addresses[0]).replace(&cluster.endpoint(3), &addresses[1]);
     fs::write(&config, text).unwrap();

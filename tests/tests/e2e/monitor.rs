@@ -26,7 +26,9 @@ fn anomalies(lines: &str) -> Vec<String> {
 #[test]
 fn anomalies_reach_the_output_the_metrics_and_a_webhook_while_a_node_is_down() {
     let mut cluster = Cluster::start(3);
-    let (sh, receiver, address) = (prepare(&cluster), Receiver::start(None, &["503 Busy"]), cluster.free_address());
+    let sh = prepare(&cluster);
+    let receiver = Receiver::start(None, &["503 Busy"]);
+    let address = cluster.free_address();
     sh.ok(&format!("echo http://127.0.0.1:{}/hook >url; touch out", receiver.port));
     let _monitor = sh.spawn(&format!(
         "exec symbolon monitor -o json --metrics {address} --webhook-url-file url --min-rate 5 --refusals 3 >out 2>err"
@@ -64,7 +66,9 @@ fn a_run_resumes_where_the_last_one_stopped() {
 #[test]
 fn an_undelivered_anomaly_survives_a_restart() {
     let cluster = Cluster::start(3);
-    let (sh, busy, ready) = (prepare(&cluster), Receiver::start(None, &["503 Busy"; 5]), Receiver::start(None, &[]));
+    let sh = prepare(&cluster);
+    let busy = Receiver::start(None, &["503 Busy"; 5]);
+    let ready = Receiver::start(None, &[]);
     sh.ok(&format!("echo http://127.0.0.1:{}/ >url; symbolon monitor --once --state state", busy.port));
     let monitor = sh.spawn("exec symbolon monitor --state state --webhook-url-file url");
     sh.ok("symbolon sign release m --identity app");

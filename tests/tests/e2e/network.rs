@@ -133,7 +133,8 @@ fn links_that_say_nothing_are_given_up_and_dialled_again_while_the_others_sign()
     for (silent, flow) in [(2, Flow::Stalled), (4, Flow::Lost)] {
         let load = Load::start(&without(&cluster, silent), "release", &public, 2, &Traffic::default());
         wait_until("some signatures", PATIENCE, || load.signed() > 20);
-        let (streams, memory) = (given_up(&cluster, silent), everybody().map(|node| memory_kb(&cluster, node)));
+        let streams = given_up(&cluster, silent);
+        let memory = everybody().map(|node| memory_kb(&cluster, node));
         let memory: Vec<u64> = memory.collect();
         network.around(silent, flow);
         wait_until("everybody to give up both streams", PATIENCE, || {
@@ -210,7 +211,8 @@ fn links_that_come_and_go_cost_time_and_nothing_else() {
     let public = new_key(&cluster, "release", "3");
     let whole = new_key(&cluster, "whole", "5");
     let load = Load::start(cluster.cli(), "release", &public, 3, &Traffic::LIGHT);
-    let (mut refused, mut refreshed) = (0, 0);
+    let mut refused = 0;
+    let mut refreshed = 0;
     for _ in 0..ROUNDS {
         std::thread::scope(|threads| {
             let cli = cluster.cli();

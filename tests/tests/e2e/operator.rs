@@ -292,7 +292,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 #[test]
 fn secrets_are_in_their_own_files_and_nowhere_else() {
     let mut cluster = Cluster::made(3);
-    let (mut secrets, mut own) = (Vec::new(), Vec::new());
+    let mut secrets = Vec::new();
+    let mut own = Vec::new();
     for node in 1..=3 {
         let config = cluster.config(node);
         let text = fs::read_to_string(&config).unwrap();

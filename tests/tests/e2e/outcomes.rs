@@ -17,7 +17,8 @@ fn through_proxies(runtime: &Runtime, cluster: &Cluster) -> (Client, [Forward; 3
     let proxies = [1, 2, 3].map(|node| Forward { to: cluster.endpoint(node), there: open(), back: open() });
     let client = runtime.block_on(async {
         let mut config = Config::new(cluster.genesis().clone(), cluster.administrator());
-        (config.endpoints, config.deadline) = (Vec::new(), PATIENCE);
+        config.endpoints = Vec::new();
+        config.deadline = PATIENCE;
         for proxy in &proxies {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             config.endpoints.push(listener.local_addr().unwrap().to_string());
@@ -32,7 +33,8 @@ fn through_proxies(runtime: &Runtime, cluster: &Cluster) -> (Client, [Forward; 3
 
 #[test]
 fn a_key_is_not_refused_after_the_asked_node_died() {
-    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     let [(answer_lost, first), (request_lost, second)] = [(); 2].map(|()| through_proxies(&runtime, &cluster));
     let [made, unsent] = ["made", "unsent"].map(|name| Name::new(name).unwrap());
     let key = NewKey::new(runtime.block_on(answer_lost.plan(&made, &PlanOptions::default())).unwrap());
@@ -76,21 +78,24 @@ fn a_repeat_finds_its_outcome_and_a_late_error_names_the_commit() {
     let runtime = Runtime::new().unwrap();
     let name = Name::new("release").unwrap();
     let plan = runtime.block_on(through_proxies(&runtime, &cluster).0.plan(&name, &PlanOptions::default())).unwrap();
-    let (tags, policy) = (BTreeMap::new(), KeyPolicy::default());
+    let tags = BTreeMap::new();
+    let policy = KeyPolicy::default();
     cli.create_key("release", &[]);
     let taken =
         sign(Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None });
     let mut removal = body(cluster.genesis(), &leaver, Action::RemoveClient { name: Name::new("leaver").unwrap() });
     removal.version = VersionSelector::All;
     let removal = SignedRequest::sign(&removal, &leaver);
-    let (refusal, removed) = (raw.order(&taken).unwrap_err(), raw.order(&removal).unwrap());
+    let refusal = raw.order(&taken).unwrap_err();
+    let removed = raw.order(&removal).unwrap();
     assert_eq!((refusal.code, refusal.details["outcome"].to_string().as_str()), (ErrorCode::AlreadyExists, "recorded"));
     assert_eq!(raw.order(&taken).unwrap_err(), refusal);
     assert_eq!(raw.order(&removal).unwrap().outcome, removed.outcome);
     cli.refused(3, "unknown_client", &["key", "suspend", "release"]);
 
     let sh = Shell::new(cluster.cli());
-    let (peer, client) = (cluster.free_address(), cluster.free_address());
+    let peer = cluster.free_address();
+    let client = cluster.free_address();
     sh.ok(&format!("symbolond init --dir new --name new --peer {peer} --client {client}"));
     let add = "symbolon member add new/enrolment --id 4 --learner";
     let error = sh.fails(1, "was committed", &format!("{add} -o json >/dev/full")).error();
@@ -101,7 +106,8 @@ fn a_repeat_finds_its_outcome_and_a_late_error_names_the_commit() {
 
 #[test]
 fn a_distant_client_gets_definite_answers() {
-    let (cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     // A round trip of 350 to 450 ms.
     let line = Line::late(Duration::from_millis(175), Duration::from_millis(50));
     let endpoints = [1, 2, 3].map(|node| {

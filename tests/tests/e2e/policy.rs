@@ -79,12 +79,14 @@ fn a_change_that_cannot_be_is_refused_and_says_why() {
 /// Needs no cluster.
 #[test]
 fn the_policies_to_begin_with_decide_as_is_said_of_them() {
-    let (home, documents) = (tempfile::tempdir().unwrap(), workspace().join("docs"));
+    let home = tempfile::tempdir().unwrap();
+    let documents = workspace().join("docs");
     let cli = Cli::new(&BTreeMap::new(), home.path());
     let page = ["policies.md", "approvals.md"]
         .map(|page| fs::read_to_string(documents.join("operating").join(page)).unwrap())
         .concat();
-    let (mut policies, mut tested) = (0, 0);
+    let mut policies = 0;
+    let mut tested = 0;
     for file in fs::read_dir(documents.join("policies")).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "toml") {

@@ -21,7 +21,8 @@ pub(crate) fn wait_until_ready(cluster: &Cluster) {
 /// `symbolond ready`, `status` and `doctor` all fail at a node, with this cause.
 #[track_caller]
 pub(crate) fn assert_not_ready(cluster: &Cluster, node: usize, cause: &str) {
-    let (cli, line) = (cluster.cli_at(node), format!("not ready ({cause}): "));
+    let cli = cluster.cli_at(node);
+    let line = format!("not ready ({cause}): ");
     wait_until(&line, PATIENCE, || {
         let answer = ready(cluster, node);
         answer.code == 1 && answer.to_string().contains(&line)
@@ -62,7 +63,8 @@ fn a_degraded_cluster_is_ready_and_one_without_a_majority_says_so() {
 fn a_quarantine_is_named_on_both_sides() {
     let mut cluster = Cluster::start(3);
     let (cli, _) = cluster.release_key(2);
-    let (directory, old) = (cluster.node_directory(3), cluster.scratch("old"));
+    let directory = cluster.node_directory(3);
+    let old = cluster.scratch("old");
     cluster.stop(3);
     copy(&directory, &old);
     cluster.rejoin(3);

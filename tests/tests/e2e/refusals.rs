@@ -148,7 +148,8 @@ fn times(scene: &mut Scene) {
     // An ordered request is looked at when it is applied, on every node alike.
     let admin = scene.cluster.administrator();
     let mut late = body(scene.cluster.genesis(), &admin, add("late", &admin_like()));
-    (late.not_before_ms, late.expires_ms) = (now - 120_000, now - 60_000);
+    late.not_before_ms = now - 120_000;
+    late.expires_ms = now - 60_000;
     assert_eq!(code(scene.raw.order(&SignedRequest::sign(&late, &admin))), ErrorCode::RequestExpired);
 }
 
@@ -382,7 +383,8 @@ fn forged_requests_take_neither_the_places_of_their_client_nor_memory() {
     let mut scene = Scene::new();
     let good =
         || SignedRequest::sign(&sign_body(scene.cluster.genesis(), &scene.identity, scene.key, b""), &scene.identity);
-    let (one, most): (&[&[u8]], &[&[u8]]) = (&[b""], &[b"".as_slice(); limits::MESSAGES_PER_REQUEST]);
+    let one: &[&[u8]] = &[b""];
+    let most: &[&[u8]] = &[b"".as_slice(); limits::MESSAGES_PER_REQUEST];
     let forged = |_| (SignedRequest { signatures: good().signatures, ..good() }, most);
     let requests: Vec<_> = (0..60).map(forged).chain([(good(), one)]).collect();
     let bloated = SignedRequest { signatures: good().signatures.repeat(2_000), ..good() };

@@ -41,7 +41,8 @@ fn a_sealed_cluster_passes_and_short_retention_fails() {
     let sh = Shell::offline();
     sh.ok("umask 077; echo 'a long test passphrase' >passphrase");
     for node in 1..=3 {
-        let (config, passphrase) = (cluster.config(node), sh.path("passphrase"));
+        let config = cluster.config(node);
+        let passphrase = sh.path("passphrase");
         sh.ok(&format!(
             "symbolond seal migrate --config {} --passphrase-file {}",
             config.display(),
@@ -99,7 +100,8 @@ fn algorithms_and_cost_follow_the_keys_and_their_use() {
 #[test]
 fn a_role_on_all_keys_does_not_show_those_that_a_policy_hides() {
     let cluster = Cluster::start(3);
-    let (sh, (auditor, _)) = (Shell::new(cluster.cli()), cluster.new_client("audit", "auditor", "*"));
+    let sh = Shell::new(cluster.cli());
+    let (auditor, _) = cluster.new_client("audit", "auditor", "*");
     sh.ok("symbolon key create open; symbolon key create secret");
     assert_eq!(auditor.json(&["status"])["key_count"], 2);
     sh.ok(r#"echo 'forbid (principal == Client::"audit", action in Action::"auditor", resource == Key::"secret");' | symbolon policy put hide -"#);

@@ -128,11 +128,16 @@ fn deaths_under_load_give_no_wrong_signature() {
     let (cli, public) = cluster.release_key(3);
     let mut random = Random::from_environment("deaths under load");
 
-    let (done, signed, refused) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
+    let done = AtomicBool::new(false);
+    let signed = AtomicUsize::new(0);
+    let refused = AtomicUsize::new(0);
     scope(|threads| {
         let _at_the_end = Done(&done);
         for client in 0..CLIENTS {
-            let (cli, done, signed, refused) = (cli.clone(), &done, &signed, &refused);
+            let cli = cli.clone();
+            let done = &done;
+            let signed = &signed;
+            let refused = &refused;
             threads.spawn(move || {
                 for number in 0_u64.. {
                     if done.load(Ordering::Relaxed) {
@@ -163,7 +168,8 @@ fn deaths_under_load_give_no_wrong_signature() {
             wait_until("the node to be healthy again", PATIENCE, || cluster.is_healthy(node));
         }
     });
-    let (signed, refused) = (signed.into_inner(), refused.into_inner());
+    let signed = signed.into_inner();
+    let refused = refused.into_inner();
     say(&format!("deaths under load: {signed} signatures, {refused} clear refusals"));
     assert!(signed > refused, "{signed} signatures, {refused} refusals");
     cluster.wait_ready();
@@ -178,7 +184,8 @@ fn a_node_that_was_down_for_long_catches_up_from_a_checkpoint() {
     cluster.kill(3);
     // Changes that nobody waits for: they take nothing away.
     for number in 0..80 {
-        let (name, key) = (format!("client-{number}"), Identity::generate(&mut OsRng).public().to_string());
+        let name = format!("client-{number}");
+        let key = Identity::generate(&mut OsRng).public().to_string();
         cli.ok(&["client", "add", &name, "--public-key", &key, "--role", "signer", "--key", "*"]);
     }
     cluster.rejoin(3);

@@ -18,7 +18,8 @@ fn prepare(cluster: &Cluster) -> Shell {
 #[test]
 fn roles_are_added_together_and_removed_one_by_one() {
     let cluster = Cluster::start(3);
-    let (sh, add) = (prepare(&cluster), "symbolon client add app --public-key app.pub");
+    let sh = prepare(&cluster);
+    let add = "symbolon client add app --public-key app.pub";
     sh.fails(2, "--secret applies to none", &format!("{add} --role signer --key release --secret 'a/*'"));
     sh.fails(2, "requires the secrets", &format!("{add} --role signer,secret-reader --key release"));
     sh.ok(&format!("{add} --role signer --key release"));
@@ -64,7 +65,8 @@ fn a_client_changes_its_identity_with_an_overlap() {
 #[test]
 fn a_change_of_identity_is_proposed_once_and_succeeds_when_it_is_approved() {
     let cluster = Cluster::start(3);
-    let (sh, (approver, _)) = (prepare(&cluster), cluster.new_client("approver", "auditor", "*"));
+    let sh = prepare(&cluster);
+    let (approver, _) = cluster.new_client("approver", "auditor", "*");
     sh.ok(r#"symbolon client add app --public-key app.pub --role signer --key release; symbolon group add leads approver
              echo '@approval("1 of leads") forbid (principal, action == Action::"add client", resource);' | symbolon policy put two -"#);
     let change = "symbolon client set-identity app --public-key next.pub -o json --overlap";
@@ -99,7 +101,8 @@ fn an_administrator_changes_its_identity_and_keeps_its_seats() {
 #[test]
 fn a_node_reloads_its_settings_and_keeps_them_if_the_file_is_wrong() {
     let mut cluster = Cluster::start(3);
-    let (sh, receiver) = (prepare(&cluster), Receiver::start(None, &[]));
+    let sh = prepare(&cluster);
+    let receiver = Receiver::start(None, &[]);
     let mut reload = |from: &str, to: &str, logged: &str| {
         edit_config(&cluster, 1, |text| text.replace(from, to));
         cluster.signal(1, Signal::SIGHUP);
@@ -136,7 +139,8 @@ fn signatures(text: &str) -> Vec<(String, u64)> {
 #[test]
 fn uses_are_shipped_once_across_restarts_and_every_gap_is_named() {
     let mut cluster = Cluster::start(3);
-    let (sh, once) = (prepare(&cluster), "symbolon audit follow --cursor cursor --once");
+    let sh = prepare(&cluster);
+    let once = "symbolon audit follow --cursor cursor --once";
     sh.ok("symbolon sign release m; touch out");
     assert_eq!(sh.ok("symbolon audit follow --from-now --once").text(), "");
     let follower = sh.spawn("exec symbolon audit follow --cursor cursor >out 2>err");

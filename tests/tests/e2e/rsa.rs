@@ -257,7 +257,8 @@ fn an_approver_of_a_rotation_sees_the_fingerprint() {
         echo '@approval("1 of custodians") forbid (principal, action == Action::"rotate key", resource);' | symbolon policy put p -"#);
     let proposal =
         sh.run("symbolon key rotate a --import b.pem -o json").exits(5).error()["details"]["proposal"].clone();
-    let (proposal, signs_as_before) = (proposal.as_str().unwrap(), signs_like("a", "a.pem"));
+    let proposal = proposal.as_str().unwrap();
+    let signs_as_before = signs_like("a", "a.pem");
     let fingerprint = sh.ok("openssl pkey -in b.pem -pubout -outform DER | sha256sum | cut -c-64").text();
     sh.ok(&format!("{signs_as_before}; symbolon --identity ann approval show {proposal}")).prints(fingerprint.trim());
     sh.ok(&format!("symbolon --identity ann approval approve {proposal}; symbolon key rotate a --import b.pem"));

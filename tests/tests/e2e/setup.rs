@@ -14,7 +14,8 @@ const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >\"$HOME/systemctl\"\n";
 
 /// The commands of the guide, each with the machine that the comment above it names.
 fn guide() -> Vec<(String, String)> {
-    let (mut commands, mut machine) = (Vec::new(), String::new());
+    let mut commands = Vec::new();
+    let mut machine = String::new();
     for line in blocks(Path::new("docs/operating/deploy.md"), "bash").replace("\\\n", " ").lines() {
         if let Some(name) = line.strip_prefix("# on ") {
             machine = name.split('\'').next().unwrap().to_lowercase();
@@ -34,7 +35,8 @@ fn word(text: &str, prefix: &str) -> String {
 fn three_hosts_take_ten_commands() {
     let commands = guide();
     assert!(commands.len() <= 10, "{commands:#?}");
-    let (sh, slot) = (Shell::offline(), Slot::take());
+    let sh = Shell::offline();
+    let slot = Slot::take();
     fs::write(sh.path("systemctl"), SYSTEMCTL).unwrap();
     fs::set_permissions(sh.path("systemctl"), fs::Permissions::from_mode(0o755)).unwrap();
     let unit = fs::read_to_string(workspace().join("deploy/symbolond.service")).unwrap();
@@ -83,7 +85,8 @@ fn join_installs_only_a_confirmed_genesis_that_has_the_node() {
         for node in a b; do symbolond init --dir $node --name $node --peer 127.0.0.1:1 --client 127.0.0.1:2; done
         for out in one two; do symbolond genesis --name c --admin admin=admin.pub --enrolment a/enrolment --out $out; done");
     let id = |file: &str| sh.read(file).lines().nth(1).unwrap().rsplit(' ').next().unwrap().to_owned();
-    let (one, two) = (id("one"), id("two"));
+    let one = id("one");
+    let two = id("two");
     sh.fails(1, "symbolond join", "symbolond check --config a/symbolond.toml");
     sh.fails(1, "not confirmed", "symbolond join --dir a one").says(&one);
     sh.fails(1, "not confirmed", "echo n | symbolond join --dir a one");

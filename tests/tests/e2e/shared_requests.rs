@@ -38,7 +38,8 @@ async fn concurrent_readers_share_queries_and_see_every_earlier_change() {
     const READERS: usize = 24;
     const ROUNDS: u8 = 6;
     let (cluster, reader, metrics) = start().await;
-    let (writer, sh) = (connect(&cluster, 2).await, Shell::new(&cluster.cli_at(2)));
+    let writer = connect(&cluster, 2).await;
+    let sh = Shell::new(&cluster.cli_at(2));
     sh.ok("symbolon key create secrets --purpose encrypt");
     let path = SecretPath::new("db").unwrap();
     let read = || join_all((0..READERS).map(|_| reader.get_secret_with_details(&path)));
@@ -80,7 +81,8 @@ async fn a_reused_ciphertext_does_not_outlive_its_version() {
         for path in [&lasting, &expiring] {
             client.put_secret(path, b"value", &PutOptions::default()).await.unwrap();
         }
-        let (expired_by, mut is_expired) = (now_ms() + LIFETIME_MS, false);
+        let expired_by = now_ms() + LIFETIME_MS;
+        let mut is_expired = false;
         let mut unshared = answered(&metrics, "query");
         while !is_expired {
             is_expired = now_ms() > expired_by;
@@ -104,7 +106,8 @@ async fn a_reused_ciphertext_does_not_outlive_its_version() {
 #[test]
 fn a_node_that_cannot_catch_up_names_no_index() {
     let mut cluster = Cluster::start(3);
-    let (admin, mut raw) = (cluster.administrator(), Raw::connect(cluster.genesis(), &cluster.endpoint(1)));
+    let admin = cluster.administrator();
+    let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
     let mut index = |genesis: &Genesis| {
         let RequestBody { cluster, client, request_id, not_before_ms, expires_ms, purpose, payload_type, .. } =
             body(genesis, &admin, Action::ListPolicies);
@@ -133,8 +136,8 @@ fn a_node_that_cannot_catch_up_names_no_index() {
 #[tokio::test]
 async fn a_client_with_many_keys_looks_up_only_those_that_change() {
     let (cluster, client, metrics) = start().await;
-    let (admin, names) =
-        (connect(&cluster, 2).await, (0..103).map(|number| Name::new(&format!("key{number}")).unwrap()));
+    let admin = connect(&cluster, 2).await;
+    let names = (0..103).map(|number| Name::new(&format!("key{number}")).unwrap());
     let names: Vec<_> = names.collect();
     let plan = admin.plan(&names[0], &PlanOptions::default()).await.unwrap();
     for some in names.chunks(16) {
@@ -144,7 +147,9 @@ async fn a_client_with_many_keys_looks_up_only_those_that_change() {
     for name in &names {
         client.suite_of(name).await.unwrap();
     }
-    let (same, rotated, deadline) = (&names[101], &names[102], Instant::now() + PATIENCE);
+    let same = &names[101];
+    let rotated = &names[102];
+    let deadline = Instant::now() + PATIENCE;
     // If the events are slow to come, the client rightly looks both keys up.
     loop {
         let before = answered(&metrics, "show key");
@@ -179,7 +184,8 @@ async fn concurrent_signatures_share_requests_and_a_refused_one_fails_no_other()
     let (cluster, client, metrics) = start().await;
     Shell::new(cluster.cli())
         .ok("symbolon key create www --payload tls13-server; symbolon key create other --suite bip340");
-    let (signer, [www, other]) = (BatchSigner::new(&client), ["www", "other"].map(|name| Name::new(name).unwrap()));
+    let signer = BatchSigner::new(&client);
+    let [www, other] = ["www", "other"].map(|name| Name::new(name).unwrap());
     let handshake =
         |number: usize| [&[b' '; 64][..], b"TLS 1.3, server CertificateVerify\0", &[number as u8; 32]].concat();
     let call = async |key: &Name, message: Vec<u8>| {

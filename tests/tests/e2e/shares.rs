@@ -46,7 +46,8 @@ fn erasure(cli: &Cli, key: &str, epoch: u64) -> Option<(usize, Vec<String>)> {
 
 /// Signs until it is done, as a service does that runs for long: no error, and no node is accused.
 fn sign_on(cli: &Cli, public: &PublicKey, done: &AtomicBool, signed: &AtomicUsize) {
-    let (genesis, identity) = (cli.path("SYMBOLON_GENESIS"), cli.path("SYMBOLON_IDENTITY"));
+    let genesis = cli.path("SYMBOLON_GENESIS");
+    let identity = cli.path("SYMBOLON_IDENTITY");
     let accused = Arc::new(Mutex::new(Vec::new()));
     let heard = Arc::clone(&accused);
     let mut config = Config::load(&genesis, &identity).unwrap();
@@ -74,7 +75,8 @@ fn a_key_signs_on_while_its_shares_are_renewed() {
     cli.ok(&["key", "create", "scheduled", "--refresh-every", "10s", "--max-staleness", "2s"]);
     let public = cli.create_key("release", &["--threshold", "2"]);
 
-    let (done, signed) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let done = AtomicBool::new(false);
+    let signed = AtomicUsize::new(0);
     scope(|threads| {
         let _at_the_end = Done(&done);
         threads.spawn(|| sign_on(cli, &public, &done, &signed));

@@ -45,7 +45,8 @@ impl Twins {
         cluster.cli().ok(&["key", "create", "release", "--threshold", "2"]);
         cluster.cli().ok(&["key", "create", "root", "--threshold", "4"]);
         cluster.cli().ok(&["audit", "init"]);
-        let (leader, before) = (cluster.leader(), cluster.scratch("before"));
+        let leader = cluster.leader();
+        let before = cluster.scratch("before");
         // The leader last, so that nobody is elected in its place.
         for node in (1..=NODES).filter(|node| *node != leader).chain([leader]) {
             cluster.stop(node);
@@ -68,7 +69,8 @@ impl Twins {
                 fs::remove_dir_all(&directory).unwrap();
                 copy(&before.join(directory.file_name().unwrap()), &directory);
                 // The shortest election timeout for the leader, and the longest for the others.
-                let (config, round_trip_ms) = (cluster.config(node), if node == *leader { 200 } else { 600 });
+                let config = cluster.config(node);
+                let round_trip_ms = if node == *leader { 200 } else { 600 };
                 let text = fs::read_to_string(&config).unwrap();
                 fs::write(config, format!("max_round_trip_ms = {round_trip_ms}\n{text}")).unwrap();
             }

@@ -128,7 +128,10 @@ fn the_socket_is_private_and_bad_messages_harm_nothing() {
 
     let mut stream = UnixStream::connect(sh.path("agent.sock")).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let (empty, unknown, cut, oversized) = ([0, 0, 0, 0], [0, 0, 0, 1, 99], [0, 0, 0, 2, 13, 0], [0xff; 4]);
+    let empty = [0, 0, 0, 0];
+    let unknown = [0, 0, 0, 1, 99];
+    let cut = [0, 0, 0, 2, 13, 0];
+    let oversized = [0xff; 4];
     stream.write_all(&[&empty[..], &unknown, &cut, &oversized].concat()).unwrap();
     let mut replies = Vec::new();
     stream.read_to_end(&mut replies).unwrap();

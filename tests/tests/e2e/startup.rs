@@ -28,8 +28,11 @@ pub(crate) fn edit_config(cluster: &Cluster, node: usize, edit: impl FnOnce(Stri
 #[test]
 fn a_node_refuses_an_unmounted_directory_and_is_readmitted_after_an_older_one() {
     let mut cluster = Cluster::made(3);
-    let (home, config) = (cluster.node_directory(3), cluster.config(3));
-    let (data, intact, older) = (home.join("disk"), cluster.scratch("intact"), cluster.scratch("older"));
+    let home = cluster.node_directory(3);
+    let config = cluster.config(3);
+    let data = home.join("disk");
+    let intact = cluster.scratch("intact");
+    let older = cluster.scratch("older");
     edit_config(&cluster, 3, |text| text.replace("data = \".\"", "data = \"disk\""));
     symbolond(&config, "run").exits(1).says("Is its file system mounted?");
     fs::create_dir(&data).unwrap();
@@ -144,7 +147,8 @@ fn check_only_warns_of_a_name_that_does_not_resolve() {
 #[test]
 fn systemd_credentials_may_be_group_readable() {
     let cluster = Cluster::made(1);
-    let (home, config) = (cluster.node_directory(1), cluster.config(1));
+    let home = cluster.node_directory(1);
+    let config = cluster.config(1);
     let check =
         |credentials: &Path| run(command(&config, "check").env("CREDENTIALS_DIRECTORY", credentials), b"", PATIENCE);
     for name in ["seal.key", "identity"] {

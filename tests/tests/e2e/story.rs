@@ -38,7 +38,8 @@ fn five_nodes_sign_real_files_and_survive_two_deaths() {
 
     // Cargo.lock as a raw signature, which OpenSSL verifies.
     let lock = workspace().join("Cargo.lock");
-    let (pem, signature) = (cluster.scratch("release.pem"), cluster.scratch("Cargo.lock.sig"));
+    let pem = cluster.scratch("release.pem");
+    let signature = cluster.scratch("Cargo.lock.sig");
     fs::write(&pem, cli.ok(&["key", "export-public", "release", "--format", "pem"]).stdout).unwrap();
     cli.ok(&["sign", "release", path(&lock), "--format", "raw", "--out", path(&signature)]);
     assert_eq!(fs::read(&signature).unwrap().len(), 64);
@@ -51,7 +52,8 @@ fn five_nodes_sign_real_files_and_survive_two_deaths() {
     let program = binary("symbolon");
     let content = fs::read(&program).unwrap();
     assert!(content.len() > 1 << 20);
-    let (allowed, armored) = (cluster.scratch("allowed_signers"), cluster.scratch("symbolon.sig"));
+    let allowed = cluster.scratch("allowed_signers");
+    let armored = cluster.scratch("symbolon.sig");
     let ssh = cli.ok(&["key", "export-public", "release", "--format", "ssh"]).text();
     fs::write(&allowed, format!("release {ssh}\n")).unwrap();
     let arguments =

@@ -33,7 +33,8 @@ fn workers_follow_refreshes_and_suspensions_and_keep_one_usage_log() {
     cli.ok(&["audit", "init"]);
     let public = cli.create_key("release", &["--threshold", "2"]);
     cli.ok(&["key", "create", "data", "--purpose", "encrypt", "--threshold", "2"]);
-    let (load, done) = (Load::start(cli, "release", &public, 12, &Traffic::default()), AtomicBool::new(false));
+    let load = Load::start(cli, "release", &public, 12, &Traffic::default());
+    let done = AtomicBool::new(false);
     scope(|scope| {
         let _done = Done(&done);
         scope.spawn(|| {
@@ -50,7 +51,8 @@ fn workers_follow_refreshes_and_suspensions_and_keep_one_usage_log() {
     assert!(load.errors().is_empty());
     for _ in 0..3 {
         cli.ok(&["key", "suspend", "release"]);
-        let (suspended, mut refusals) = (Instant::now(), 0);
+        let suspended = Instant::now();
+        let mut refusals = 0;
         wait_until("refusals", PATIENCE, || {
             refusals += load.errors().len();
             refusals >= 36
@@ -74,7 +76,8 @@ fn workers_follow_refreshes_and_suspensions_and_keep_one_usage_log() {
 #[test]
 fn a_request_id_stays_taken_when_a_restart_reads_only_the_end_of_the_usage_log() {
     let mut cluster = cluster();
-    let (cli, admin) = (cluster.cli().clone(), cluster.administrator());
+    let cli = cluster.cli().clone();
+    let admin = cluster.administrator();
     let public = cli.create_key("release", &["--threshold", "3"]);
     let key: KeyId = cli.sign("release", b"first").json()["key_id"].as_str().unwrap().parse().unwrap();
     let mut first = sign_body(cluster.genesis(), &admin, key, b"once");

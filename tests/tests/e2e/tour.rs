@@ -59,7 +59,8 @@ fn shape(line: &str) -> String {
 /// Compares what was said with what the page says; `...` stands for the rest.
 fn compare(step: &Step, said: &[String]) {
     let shapes = |lines: &[String]| lines.iter().map(|line| shape(line)).collect::<Vec<_>>();
-    let (expected, mut got) = (shapes(&step.said), shapes(said));
+    let expected = shapes(&step.said);
+    let mut got = shapes(said);
     // What takes longer than a moment shows its progress.
     got.retain(|line| !line.contains(", attempt "));
     // Standard output and standard error have no order between them.
@@ -155,7 +156,8 @@ fn the_readme_shows_real_output() {
 }
 
 fn follow(steps: &[Step]) {
-    let (_ports, _slot) = (lock("default-ports"), Slot::take());
+    let _ports = lock("default-ports");
+    let _slot = Slot::take();
     let directory = tempfile::TempDir::with_prefix("symbolon-tour-").unwrap();
     let target = directory.path().join("target");
     fs::create_dir(&target).unwrap();

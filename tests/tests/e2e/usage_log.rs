@@ -14,7 +14,8 @@ fn sign_many(cluster: &Cluster, count: usize) -> Option<Error> {
     let mut config = Config::load(&cli.path("SYMBOLON_GENESIS"), &cli.path("SYMBOLON_IDENTITY")).unwrap();
     config.context = (0..8).map(|number| (format!("{}{number}", "k".repeat(63)), "v".repeat(64))).collect();
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let (client, key) = (Client::connect(config).await.unwrap(), Name::new("release").unwrap());
+        let client = Client::connect(config).await.unwrap();
+        let key = Name::new("release").unwrap();
         let sign = || client.sign(&key, b"x");
         for _ in 0..count / 4 {
             if let Err(error) = tokio::try_join!(sign(), sign(), sign(), sign()) {
@@ -39,8 +40,8 @@ fn a_full_log_is_reported_and_trimming_makes_room() {
     cluster.start_all();
     let (cli, public) = cluster.release_key(3);
     cli.ok(&["audit", "init", "--threshold", "3"]);
-    let (auditor, signer) =
-        (cluster.new_client("auditor", "auditor", "*").0, cluster.new_client("ci", "signer", "*").0);
+    let auditor = cluster.new_client("auditor", "auditor", "*").0;
+    let signer = cluster.new_client("ci", "signer", "*").0;
 
     let refused = sign_many(&cluster, 2_000).expect("a full log");
     assert!(format!("{refused:?}").contains("usage log"), "{refused:?}");
@@ -107,7 +108,8 @@ fn a_full_log_is_reported_and_trimming_makes_room() {
 
 #[test]
 fn a_frozen_archive_verifies() {
-    let (cluster, fixture) = (Cluster::made(1), workspace().join("tests/fixtures/usage-archive-v1"));
+    let cluster = Cluster::made(1);
+    let fixture = workspace().join("tests/fixtures/usage-archive-v1");
     let archive = fixture.with_extension("jsonl");
     let verify = ["audit", "archive", "verify", archive.to_str().unwrap()];
     cluster.cli().with("SYMBOLON_GENESIS", fixture.with_extension("genesis")).ok(&verify);

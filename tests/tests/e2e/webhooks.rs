@@ -67,7 +67,8 @@ fn tls12(sh: &Shell, name: &str, is_ca: &str) -> Option<Arc<ServerConfig>> {
 
 #[test]
 fn receivers_that_are_old_busy_misconfigured_or_gone() {
-    let (mut cluster, sh) = (Cluster::made(3), Shell::offline());
+    let mut cluster = Cluster::made(3);
+    let sh = Shell::offline();
     let old = Receiver::start(tls12(&sh, "old", "FALSE"), &["401 Unauthorized"]);
     let authority = Receiver::start(tls12(&sh, "authority", "TRUE"), &[]);
     let busy = Receiver::start(None, &["429 Too Many Requests\r\nretry-after: 777"]);

@@ -64,7 +64,9 @@ impl Stack {
             let files = production_files(&directory.join(layer));
             assert!(!files.is_empty(), "{layer} has no source");
             for file in files {
-                found.extend(self.violations(file.strip_prefix(directory).unwrap(), &fs::read_to_string(&file).unwrap()));
+                found.extend(
+                    self.violations(file.strip_prefix(directory).unwrap(), &fs::read_to_string(&file).unwrap()),
+                );
             }
         }
         assert!(found.is_empty(), "name the item by its layer, or move it down:\n{}", found.join("\n"));

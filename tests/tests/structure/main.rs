@@ -1,4 +1,5 @@
 //! Checks of the workspace's source text.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+mod bindings;
 mod layers;

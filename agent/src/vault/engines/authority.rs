@@ -160,7 +160,8 @@ impl Mounted<'_> {
 
     /// The calls below `roles`.
     pub(super) async fn roles<R: Settings>(&self, path: &[&str]) -> Result<Reply> {
-        let (prefix, client) = (self.mount.roles_prefix(), self.call.backend.client().by_majority());
+        let prefix = self.mount.roles_prefix();
+        let client = self.call.backend.client().by_majority();
         let name = match (self.call.verb, path) {
             (Verb::List, []) => {
                 let names = entries(self.call.backend, &prefix)
@@ -237,7 +238,9 @@ pub(super) async fn entries(
     backend: &Backend,
     prefix: &str,
 ) -> std::result::Result<Vec<(Name, Labels)>, symbolon_client::Error> {
-    let (client, mut all, mut after) = (backend.client().by_majority(), Vec::new(), Some(String::new()));
+    let client = backend.client().by_majority();
+    let mut all = Vec::new();
+    let mut after = Some(String::new());
     while let Some(last) = after {
         let page = Box::pin(client.list_catalog(prefix, &last)).await?;
         all.extend(page.entries.into_iter().map(|entry| (entry.name, entry.labels)));

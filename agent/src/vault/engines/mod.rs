@@ -80,7 +80,8 @@ impl Engines {
     /// The agent's access, with requests that name a role and the caller that they are made for.
     async fn deputy(&self, role: &str, caller: &Owner) -> Result<Arc<Backend>> {
         let cut = |text: &str| text.get(..text.floor_char_boundary(TAG_BYTES)).unwrap_or_default().to_owned();
-        let (role, caller) = (cut(role), cut(&caller.label()));
+        let role = cut(role);
+        let caller = cut(&caller.label());
         let attributes =
             [("vault.role", &role), ("vault.caller", &caller)].map(|(name, value)| (name.to_owned(), value.clone()));
         let make = async { Ok(Some(self.backend.with_attributes(attributes.into()))) };

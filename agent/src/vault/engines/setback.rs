@@ -31,7 +31,8 @@ mod tests {
     #[tokio::test]
     async fn a_failure_is_repeated_until_it_is_old_or_a_fresh_attempt_succeeds() {
         let mut setback = Setback::default();
-        let (fails, works) = (|| async { Err::<(), _>(Error::new(503, "down")) }, || async { Ok(()) });
+        let fails = || async { Err::<(), _>(Error::new(503, "down")) };
+        let works = || async { Ok(()) };
         assert!(setback.attempt(Age::Recent, fails()).await.is_err());
         assert!(setback.attempt(Age::Recent, works()).await.is_err_and(|error| error.message == "down"));
         assert!(setback.attempt(Age::Fresh, works()).await.is_ok());

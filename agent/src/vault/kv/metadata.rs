@@ -63,7 +63,8 @@ pub(in crate::vault) async fn config(call: &Call<'_>, path: &str) -> Result<Repl
 
 /// A write replaces all labels if it gives any, and a patch merges them.
 pub(super) async fn change(secret: &Secret<'_>, body: &[u8]) -> Result<Reply> {
-    let (call, details) = (secret.call, secret.details().await?);
+    let call = secret.call;
+    let details = secret.details().await?;
     let is_new = details.record.is_none() && details.metadata.is_none();
     if call.verb == Verb::Patch && is_new {
         return Err(Error::absent());
@@ -126,14 +127,17 @@ pub(super) fn numbered(details: &SecretDetails, number: u32) -> Value {
 
 pub(super) fn read(details: &SecretDetails) -> Result<Reply> {
     let changed_ms = details.metadata.as_ref().and_then(|metadata| metadata.changed_ms);
-    let (mut current, mut oldest, mut numbers) = (0, 0, Vec::new());
+    let mut current = 0;
+    let mut oldest = 0;
+    let mut numbers = Vec::new();
     match &details.record {
         None if details.metadata.is_none() => return Err(Error::absent()),
         None => {}
         Some(record) => {
             let kept = details.rules.max_versions.unwrap_or(u32::try_from(limits::SECRET_VERSIONS).unwrap_or(u32::MAX));
             let first_kept = record.versions.keys().next().copied().unwrap_or(1);
-            (current, oldest) = (record.current, if record.latest > kept && first_kept > 1 { first_kept } else { 0 });
+            current = record.current;
+            oldest = if record.latest > kept && first_kept > 1 { first_kept } else { 0 };
             // A restore skips many numbers, and those are not listed.
             let is_dense = record.latest.saturating_sub(oldest) <= SHOWN_VERSIONS;
             numbers = if is_dense {

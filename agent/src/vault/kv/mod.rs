@@ -218,7 +218,8 @@ impl Secret<'_> {
 
     /// None if `if_latest` does not hold. The first secret gets its key as with `symbolon secret put`.
     async fn put(&self, value: &str, if_latest: Option<u32>) -> Result<Option<Reply>> {
-        let (client, mut options) = (self.backend.client(), PutOptions::default().with_grace(GRACE));
+        let client = self.backend.client();
+        let mut options = PutOptions::default().with_grace(GRACE);
         options.if_latest = if_latest;
         let mut result = client.put_secret(&self.path, value.as_bytes(), &options).await;
         if result.as_ref().is_err_and(|error| {
@@ -299,13 +300,15 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
 
 /// Visits the paths of the secrets below a prefix, until `visit` returns false or there are too many. Returns whether it saw them all.
 pub(super) async fn scan(backend: &Backend, prefix: &str, mut visit: impl FnMut(&str) -> bool) -> Result<bool> {
-    let (mut after, mut seen) = (None, 0);
+    let mut after = None;
+    let mut seen = 0;
     while seen < LISTED {
         let page = backend.client().list_secrets(prefix, after.as_ref()).await?;
         if !page.secrets.iter().all(|secret| visit(secret.record.path.as_str())) {
             return Ok(false);
         }
-        (after, seen) = (page.next, seen + page.secrets.len().max(1));
+        after = page.next;
+        seen = seen + page.secrets.len().max(1);
         if after.is_none() {
             return Ok(true);
         }
@@ -315,7 +318,8 @@ pub(super) async fn scan(backend: &Backend, prefix: &str, mut visit: impl FnMut(
 
 async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
-    let (hidden, mut names) = (other_mounts(backend, &prefix).await?, BTreeSet::new());
+    let hidden = other_mounts(backend, &prefix).await?;
+    let mut names = BTreeSet::new();
     let note_child = |path: &str| {
         let own = path.strip_prefix(&prefix).filter(|_| !hidden.iter().any(|mount| is_in_mount(path, mount)));
         names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));

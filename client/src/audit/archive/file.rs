@@ -90,7 +90,8 @@ impl Chain {
         if record.previous != last || (record.sequence == 1 && last != NO_RECORD) {
             return Err(failed(format!("record {} does not continue the one before", record.sequence)));
         }
-        (self.next, self.hashes) = (self.next.saturating_add(1), Some((previous, record.digest())));
+        self.next = self.next.saturating_add(1);
+        self.hashes = Some((previous, record.digest()));
         Ok(())
     }
 
@@ -126,7 +127,8 @@ impl<'a> ArchiveWriter<'a> {
         first: u64,
     ) -> Result<Self, Error> {
         let mut writer = Self { out, trust, chain: Chain::new(node, first) };
-        let (format, cluster) = (FORMAT.to_owned(), trust.cluster().to_string());
+        let format = FORMAT.to_owned();
+        let cluster = trust.cluster().to_string();
         writer.write(&Header { format, cluster, node_id: node.get(), first })?;
         Ok(writer)
     }

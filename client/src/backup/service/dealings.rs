@@ -136,7 +136,8 @@ impl Service<'_> {
         for (version, created_ms) in key.versions.iter().map(|(number, created_ms)| ((*id, *number), *created_ms)) {
             // The cluster may have no record of a set from before the key was excluded.
             if !wait.is_zero() || !self.best_set(&version, custody).is_some_and(|set| set.report.is_complete) {
-                let (at, known) = (Instant::now() + wait, before.remove(&version));
+                let at = Instant::now() + wait;
+                let known = before.remove(&version);
                 let due = known.unwrap_or(Due { at, delay: FIRST_RETRY, created_ms, reason: None, told: None });
                 self.due.insert(version, Due { at, ..due });
             }
@@ -183,13 +184,16 @@ impl Service<'_> {
         versions: &[VersionId],
     ) -> Result<Vec<Collection>, Error> {
         self.client.list_members().await?;
-        let (down, followed) = (self.unreachable(session).await, self.client.trust().followed());
+        let down = self.unreachable(session).await;
+        let followed = self.client.trust().followed();
         if !self.has_every_link() {
             return Ok(Vec::new());
         }
         let departed = self.client.trust().membership().departed.keys().copied().collect();
         let excluded = &(&down | &departed) | &self.without;
-        let (mut collections, mut proposed, digest) = (BTreeMap::new(), BTreeMap::new(), custody.digest());
+        let mut collections = BTreeMap::new();
+        let mut proposed = BTreeMap::new();
+        let digest = custody.digest();
         for batch in versions.chunks(BATCH) {
             let command = ServiceCommand::Offers { session, versions: batch.to_vec() };
             let offers: Vec<Offer> = self.ask_in_turn("list of offers", command).await?;
@@ -258,8 +262,10 @@ impl Service<'_> {
             self.postpone(&id, crate::backup::SPOILED.to_owned(), None);
             return Ok(false);
         }
-        let (core, dealers) = (&part.certificate.core, part.dealings.len());
-        let (wanted, can_restore) = (complete_dealers(core), dealers >= core.threshold.get());
+        let core = &part.certificate.core;
+        let dealers = part.dealings.len();
+        let wanted = complete_dealers(core);
+        let can_restore = dealers >= core.threshold.get();
         let mut stored = self.best_set(&id, custody.digest()).map_or(0, |set| set.dealers.len());
         if dealers >= wanted || (can_restore && dealers > stored) {
             let dealings = Dealings { session: collection.backup, custody: custody.clone(), part };
@@ -282,7 +288,8 @@ impl Service<'_> {
     fn postpone(&mut self, id: &VersionId, reason: String, delay: Option<Duration>) {
         let Some(due) = self.due.get_mut(id) else { return };
         due.delay = delay.unwrap_or((due.delay * 2).min(LAST_RETRY));
-        (due.at, due.reason) = (Instant::now() + due.delay, Some(reason));
+        due.at = Instant::now() + due.delay;
+        due.reason = Some(reason);
     }
 
     /// Tells each lasting reason once, for all versions that have it.

@@ -199,7 +199,8 @@ impl<'a> Service<'a> {
         }
         match self.begin().await {
             Ok((id, index)) => {
-                (self.session, self.proposal) = (Some(Session { id, index, opened: Instant::now() }), None);
+                self.session = Some(Session { id, index, opened: Instant::now() });
+                self.proposal = None;
                 Ok((id, index))
             }
             Err(error) => open.map(|(open, _)| open).ok_or(error),

@@ -27,7 +27,8 @@ impl Service<'_> {
 
     /// What has changed after the folder's last entry.
     pub(super) async fn poll(&mut self, session: Digest) -> Result<Changes, Error> {
-        let (since, root) = (self.index(), self.cursor.as_ref().map(|cursor| cursor.root));
+        let since = self.index();
+        let root = self.cursor.as_ref().map(|cursor| cursor.root);
         let command = ServiceCommand::Poll { session, since, root, reported: self.reported_index.unwrap_or(since) };
         match self.ask_in_turn("changes", command.clone()).await? {
             // That voter may lag. The node that the client prefers has applied the report.
@@ -61,7 +62,8 @@ impl Service<'_> {
     async fn ask_node<A: Wire>(&self, node: NodeId, what: &str, command: ServiceCommand) -> Result<A, Error> {
         let is_silent = self.silent_since.borrow().get(&node).is_some_and(|since| since.elapsed() < SILENT_FOR);
         let deadline = if is_silent { SILENT_DEADLINE } else { NODE_DEADLINE }.min(self.client.deadline());
-        let (quick, asked) = (self.client.with_deadline(deadline), Instant::now());
+        let quick = self.client.with_deadline(deadline);
+        let asked = Instant::now();
         let answer = quick.query_node(&quick.member_name(node)?, what, quick.prepare(command)?, Vec::new()).await;
         if answer.is_ok() {
             self.silent_since.borrow_mut().remove(&node);

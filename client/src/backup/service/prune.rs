@@ -43,7 +43,8 @@ impl Service<'_> {
     pub(super) fn prune_state(&mut self) -> Result<usize, Error> {
         // Neither a wrong local clock nor a jump of state time alone shortens the retention.
         let now_ms = now_ms().min(self.cursor.as_ref().map_or(0, |cursor| cursor.time_ms));
-        let (horizon_ms, paths) = (now_ms.saturating_sub(millis(self.options.retention)), self.folder.state_paths()?);
+        let horizon_ms = now_ms.saturating_sub(millis(self.options.retention));
+        let paths = self.folder.state_paths()?;
         let mut oldest_needed = None;
         for (position, path) in paths.iter().enumerate().filter(|(_, path)| path.is_full) {
             let Ok(Ok(full)) = folder::read::<StateFile>(&path.path).map(Chain::new) else { continue };

@@ -79,7 +79,8 @@ impl Service<'_> {
     }
 
     fn intact_chain(&self) -> Result<Option<(Cursor, Increment)>, Error> {
-        let (mut cluster, mut full_ms) = (None, None);
+        let mut cluster = None;
+        let mut full_ms = None;
         let chain = self.folder.chain(u64::MAX, |file| {
             cluster.get_or_insert(file.manifest.origin.cluster);
             full_ms.get_or_insert(file.manifest.origin.time_ms);
@@ -117,7 +118,8 @@ impl Service<'_> {
     /// killed before its report, or the nodes were rolled back. One node's word is enough for that. The voters sign the
     /// snapshot, and only that can close the folder.
     pub(super) fn forget_chain(&mut self) {
-        (self.cursor, self.reported_index) = (None, None);
+        self.cursor = None;
+        self.reported_index = None;
     }
 
     /// A version that has other key material than its dealings in the folder was made again after a rollback.
@@ -126,7 +128,8 @@ impl Service<'_> {
             for (number, version) in key.live_versions() {
                 if self.stored.get(&(*id, number)).into_iter().flatten().any(|set| set.public_key != version.public_key)
                 {
-                    let (folder, name) = (self.folder.root().display(), &key.saved.record.name);
+                    let folder = self.folder.root().display();
+                    let name = &key.saved.record.name;
                     let message = format!("{folder} has another version {number} of key `{name}` than the cluster");
                     return Err(self.folder.close_after_rollback(message));
                 }
@@ -191,7 +194,8 @@ impl Service<'_> {
         if since.is_none() || before.as_ref() != Some(&custody) {
             // Every full snapshot checks the folder for damage. At the start, that has just been done.
             let checked = if before.is_some() { self.read_dealings() } else { Ok(()) };
-            (self.unreported, self.needs_reconciling) = (Vec::new(), true);
+            self.unreported = Vec::new();
+            self.needs_reconciling = true;
             self.keys.keys().copied().collect::<Vec<_>>().iter().for_each(|id| self.plan(id, custody.digest()));
             checked?;
         } else {
@@ -223,13 +227,14 @@ impl Service<'_> {
             self.set_strays_aside(file.manifest.origin.index)?;
         }
         self.cursor.iter_mut().for_each(|cursor| cursor.is_broken = true);
-        let ((path, bytes), Origin { index, root, time_ms, .. }) =
-            (self.folder.write_state(file)?, file.manifest.origin);
+        let (path, bytes) = self.folder.write_state(file)?;
+        let Origin { index, root, time_ms, .. } = file.manifest.origin;
         let (full_ms, mut files, part_bytes) = match self.cursor.take().filter(|_| file.manifest.since.is_some()) {
             Some(cursor) => (cursor.full_ms, cursor.files, cursor.part_bytes + bytes),
             None => {
                 self.keys.retain(|id, _| file.increment.keys.contains_key(id));
-                let (keys, secrets) = (file.increment.keys.len(), file.increment.secrets.len());
+                let keys = file.increment.keys.len();
+                let secrets = file.increment.secrets.len();
                 self.info(format!("wrote a full snapshot of entry {index}: {keys} keys, {secrets} secrets"));
                 // State time lags behind by up to a minute.
                 (time_ms.max(now_ms()), Vec::new(), 0)
@@ -237,7 +242,8 @@ impl Service<'_> {
         };
         files.push(path);
         let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
-        let (links, next_part) = (file.lineage.links.len(), Instant::now() + pause);
+        let links = file.lineage.links.len();
+        let next_part = Instant::now() + pause;
         self.cursor =
             Some(Cursor { index, root, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));

@@ -24,7 +24,8 @@ pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<St
         }
         Command::Secret(command) => secret(command, key)?,
         Command::Grant(GrantCommand::Add { name, key, grant }) => {
-            let (role, pattern) = (grant.role, &grant.pattern);
+            let role = grant.role;
+            let pattern = &grant.pattern;
             let what = if role.is_for_secrets() { "secrets" } else { "keys" };
             format!("give client `{name}` with public key {key} the role `{role}` on the {what} {pattern:?}")
         }

@@ -96,7 +96,8 @@ fn action(
     match action {
         Action::CreateKey { name, plan, tags, expires_ms, policy, ceremony, .. } => {
             let tags: String = tags.iter().map(|(name, value)| format!("; tag {name:?} = {value:?}")).collect();
-            let (held, kept) = (describe_roster(plan, purpose, &nodes), describe_policy(policy, purpose));
+            let held = describe_roster(plan, purpose, &nodes);
+            let kept = describe_policy(policy, purpose);
             let before = ceremony.as_ref().map(|ceremony| witnesses(ceremony, &nodes)).unwrap_or_default();
             let kind = if purpose.protects_data() { format!("purpose {purpose}") } else { suite.to_string() };
             format!("make key `{name}` ({kind}), {held}; {}{tags}\n{kept}{before}", at(expires_ms))

@@ -107,7 +107,8 @@ async fn verify(context: &Context, paths: &[PathBuf]) -> Done {
         if earlier.end().node != later.end().node || later.continues(earlier) {
             continue;
         }
-        let (before, after) = (before.display(), after.display());
+        let before = before.display();
+        let after = after.display();
         match later.first().checked_sub(earlier.last()) {
             Some(1) => {
                 let message = format!("{after} does not continue {before}: {} rewrote its usage log", later.node());
@@ -133,7 +134,9 @@ fn report(context: &Context, archives: &[(&Path, UsageArchive)], trimmed: bool) 
     }
     let done = if trimmed { "verified and trimmed" } else { "verified" };
     archives.iter().try_for_each(|(path, archive)| {
-        let (first, last, node) = (archive.first(), archive.last(), archive.node());
+        let first = archive.first();
+        let last = archive.last();
+        let node = archive.node();
         context.out.line(&format!("{}: usage records {first} to {last} of {node}, {done}", path.display()))
     })
 }

@@ -55,7 +55,8 @@ enum Content {
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let file = args.cursor.as_deref().map(|path| context.outputs().state("--cursor", path)).transpose()?;
     let client = context.client(DEADLINE).await?;
-    let (cluster, cluster_id) = (client.trust().genesis().name.as_str(), client.trust().cluster().to_string());
+    let cluster = client.trust().genesis().name.as_str();
+    let cluster_id = client.trust().cluster().to_string();
     let resumed = args.cursor.as_deref().map(|path| KIND.load::<CursorFile>(path, &cluster_id)).transpose()?.flatten();
     let history = (args.from_now && resumed.is_none()).then_some(0);
     let mut saved = resumed.unwrap_or_else(|| CursorFile {
@@ -82,7 +83,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         if let Some(file) = file.as_ref().filter(|_| logs.cursors() != saved.cursors || logs.departed != saved.departed)
         {
             sync_stdout().map_err(|error| Stop::stdout(&error))?;
-            (saved.cursors, saved.departed) = (logs.cursors(), logs.departed.clone());
+            saved.cursors = logs.cursors();
+            saved.departed = logs.departed.clone();
             file.write(&serde_json::to_vec(&saved).unwrap_or_default())?;
         }
         match (logs.is_caught_up(), args.once) {

@@ -216,7 +216,9 @@ async fn refused(context: &Context, client: &Client, args: &Args) -> Done {
 /// The newest entries, in order, and where the log ends.
 async fn newest<L: Line>(client: &Client, args: &Args) -> Done<(Vec<L>, u64)> {
     let wanted = args.wanted();
-    let (mut lines, mut from, mut end) = (Vec::new(), u64::MAX, 0);
+    let mut lines = Vec::new();
+    let mut from = u64::MAX;
+    let mut end = 0;
     while lines.len() < wanted {
         let limit = u32::try_from(wanted - lines.len()).unwrap_or(u32::MAX).min(limits::PAGE_ITEMS);
         let (page, next, size) = L::page(client, args, Page { from, down: true, limit }).await?;

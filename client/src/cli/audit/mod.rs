@@ -84,7 +84,8 @@ async fn init(context: &Context, args: Init) -> Done {
     let Some(certified) = created.key.certified(created.version) else {
         return Err(Error::new(ErrorCode::Internal, "a key was created without a certificate").into());
     };
-    let (core, cluster) = (&certified.core, client.trust().cluster());
+    let core = &certified.core;
+    let cluster = client.trust().cluster();
     let plan = symbolon_protocol::request::RosterPlan {
         roster: core.roster.clone(),
         spares: Vec::new(),
@@ -106,7 +107,8 @@ async fn key(context: &Context) -> Done {
 
 async fn printed(context: &Context, client: &Client, log: &VerifierKey) -> Done {
     client.refresh_members().await;
-    let (cluster, membership) = (client.trust().cluster(), client.trust().membership());
+    let cluster = client.trust().cluster();
+    let membership = client.trust().membership();
     let members = membership.members.values();
     let members = members.map(|member| VerifierKey::of_member(&cluster, member.name.as_str(), member.key).to_string());
     let keys = json::LogKeys { log: log.to_string(), members: members.collect() };

@@ -142,7 +142,9 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
             .warn(&format!("no file says that the checkpoint of size {new} extends the one of size {old}: {hint}"));
     }
     if context.out.is_json() {
-        let (checkpoints, continued, unproved) = (history.sizes, history.continued, history.unproved);
+        let checkpoints = history.sizes;
+        let continued = history.continued;
+        let unproved = history.unproved;
         return context.out.json(&json::FilesVerified { valid: true, entries, checkpoints, continued, unproved });
     }
     if args.entries || !has_export {
@@ -153,7 +155,8 @@ pub(crate) async fn verify(context: &Context, args: Verify) -> Done {
         (Some(first), Some(last)) if entries.len() > 1 => format!(", between {} and {}", first.index, last.index),
         _ => String::new(),
     };
-    let (count, sizes) = (entries.len(), sizes.join(", "));
+    let count = entries.len();
+    let sizes = sizes.join(", ");
     context.out.line(&format!("{count} entries are in the history{range}; checkpoints of size {sizes}"))?;
     history.continued.iter().try_for_each(|(old, new)| context.out.line(&format!("size {new} continues size {old}")))
 }
@@ -217,7 +220,8 @@ pub(in crate::cli) async fn write_export(
     mut from: u64,
     out: &Output,
 ) -> Done {
-    let (checkpoint, mut file) = (&signed.checkpoint, out.open()?);
+    let checkpoint = &signed.checkpoint;
+    let mut file = out.open()?;
     let mut write = |line: serde_json::Result<String>| -> Done {
         line.map_err(Into::into).and_then(|line| writeln!(file, "{line}")).map_err(|error| out.failed(&error))
     };

@@ -49,7 +49,9 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let cosignature = key.cosign(&identity, now_ms() / 1000, &signed.note.text).to_string();
     let Checkpoint { size, root, .. } = signed.checkpoint;
     if context.out.is_json() {
-        let (root, before, key) = (root.to_string(), before.map(|before| before.size), key.to_string());
+        let root = root.to_string();
+        let before = before.map(|before| before.size);
+        let key = key.to_string();
         return context.out.json(&json::Witnessed { size, root, before, cosignature, key });
     }
     context.out.note(&match before {

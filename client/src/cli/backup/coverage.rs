@@ -19,7 +19,8 @@ const BEHIND_MS: u64 = 60_000;
 
 pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Done {
     let status = context.client(DEADLINE).await?.backup_status(usize::MAX).await?;
-    let (document, out) = (json::Status::new(&status), &context.out);
+    let document = json::Status::new(&status);
+    let out = &context.out;
     if out.is_json() {
         out.json(&document)?;
     } else {

@@ -114,7 +114,8 @@ fn new(context: &Context, New { name, key, existing, out }: New) -> Done {
         let _ = std::fs::remove_file(&public_path);
         return Err(Error::file("create", &key_path, &error).into());
     }
-    let (private, public) = (key_path.display(), public_path.display());
+    let private = key_path.display();
+    let public = public_path.display();
     context
         .out
         .note(&format!("keep {private} offline; give {public} to an administrator, and compare its fingerprint"));

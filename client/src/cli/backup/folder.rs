@@ -50,7 +50,9 @@ impl<'a> Opened<'a> {
     ) -> Done<Self> {
         let folder = Folder::open(path)?;
         let chain = folder.chain(as_of.unwrap_or(u64::MAX), inspect)?;
-        let (followed, faults, culprits) = (chain.lineage.follow()?, Vec::new(), BTreeSet::new());
+        let followed = chain.lineage.follow()?;
+        let faults = Vec::new();
+        let culprits = BTreeSet::new();
         Ok(Self { context, folder, chain, is_chosen: as_of.is_some(), followed, faults, culprits })
     }
 
@@ -119,12 +121,15 @@ impl<'a> Opened<'a> {
 
     /// Verifies every public value, and with a key also that custodian's subshares.
     pub(super) fn verify(mut self, key: Option<&Identity>, receipt: Option<Output>) -> Done {
-        let (key, custody) = (key.map(CustodianKey::new), self.chain.custody().cloned());
+        let key = key.map(CustodianKey::new);
+        let custody = self.chain.custody().cloned();
         let seat = key
             .as_ref()
             .map(|key| custody.as_ref().and_then(|custody| key.seat(custody)).ok_or_else(|| self.no_custodian()));
         let custodian = key.as_ref().zip(seat.transpose()?);
-        let (mut valid, mut dealt, mut complete) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let mut valid = Vec::new();
+        let mut dealt = BTreeSet::new();
+        let mut complete = BTreeSet::new();
         self.each_set("checking", |dealings| {
             if Some(&dealings.custody) != custody.as_ref() {
                 return Ok(Vec::new());
@@ -193,8 +198,11 @@ impl<'a> Opened<'a> {
         let accepted = invitation.accept(fingerprint, &self.cluster());
         let accepted =
             accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
-        let (key, without) = (CustodianKey::new(identity), folder::node_ids(&self.followed, without)?);
-        let (mut file, mut writer, mut seat) = (out.open()?, HandoverWriter::default(), None::<Seat>);
+        let key = CustodianKey::new(identity);
+        let without = folder::node_ids(&self.followed, without)?;
+        let mut file = out.open()?;
+        let mut writer = HandoverWriter::default();
+        let mut seat = None::<Seat>;
         let mut write = |bytes: &[u8]| file.write_all(bytes).map_err(|error| out.failed(&error));
         let mut dealt = BTreeSet::new();
         write(HANDOVER_HEADER)?;
@@ -241,7 +249,8 @@ impl<'a> Opened<'a> {
             return Ok(None);
         }
         let Chain { origin, state, .. } = &self.chain;
-        let (mut later, mut end) = (LaterState::default(), origin.index);
+        let mut later = LaterState::default();
+        let mut end = origin.index;
         for path in self.folder.state_paths()?.iter().filter(|path| path.index > origin.index) {
             let file = match path.read_verified(origin.cluster) {
                 Ok(file) => file,

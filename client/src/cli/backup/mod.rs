@@ -209,8 +209,11 @@ fn verified<'a>(meter: &Meter, path: &Path, archive: &'a Archive) -> Done<Verifi
 
 async fn create(context: &Context, args: Create) -> Done {
     let out = context.outputs().claim(&args.out)?;
-    let (client, mut options) = (context.client(DEADLINE).await?, BackupOptions::default());
-    (options.approved, options.without, options.unattended) = (args.approved, args.without, args.unattended);
+    let client = context.client(DEADLINE).await?;
+    let mut options = BackupOptions::default();
+    options.approved = args.approved;
+    options.without = args.without;
+    options.unattended = args.unattended;
     let meter = Meter::new(context);
     let created = client.create_backup(&options, &|step, done, due| meter.show(step, done, due)).await;
     drop(meter);
@@ -283,7 +286,8 @@ fn verify(context: &Context, args: &Verify) -> Done {
         check_cluster(opened.cluster())?;
         return opened.verify(key.as_ref(), out);
     }
-    let (archive, meter) = (load::<Archive>(&args.file)?, Meter::new(context));
+    let archive = load::<Archive>(&args.file)?;
+    let meter = Meter::new(context);
     let verified = verified(&meter, &args.file, &archive)?;
     let cluster = archive.signed.manifest.origin.cluster;
     check_cluster(cluster)?;
@@ -317,7 +321,8 @@ fn verify(context: &Context, args: &Verify) -> Done {
 fn inspect(context: &Context, path: &Path) -> Done {
     let archive = load::<Archive>(path)?;
     let verified = verified(&Meter::new(context), path, &archive)?;
-    let (backup, out) = (json::Backup::new(&archive, |node| verified.node_name(node)), &context.out);
+    let backup = json::Backup::new(&archive, |node| verified.node_name(node));
+    let out = &context.out;
     if out.is_json() {
         return out.json(&backup);
     }
@@ -332,7 +337,8 @@ fn inspect(context: &Context, path: &Path) -> Done {
     ))?;
     out.line("")?;
     let rows = backup.versions.iter().map(|saved| {
-        let (version, epoch) = (saved.version.to_string(), saved.epoch.to_string());
+        let version = saved.version.to_string();
+        let epoch = saved.epoch.to_string();
         vec![
             saved.key.clone(),
             version,

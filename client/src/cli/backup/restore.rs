@@ -218,7 +218,8 @@ fn deal(context: &Context, args: &Deal) -> Done {
         let opened = Opened::new(context, &args.backup, args.as_of, |file| files.push(file.clone()))?;
         return opened.deal((&invitation, &args.fingerprint), (&key, &args.without), files, &out);
     }
-    let (archive, meter) = (load::<Archive>(&args.backup)?, Meter::new(context));
+    let archive = load::<Archive>(&args.backup)?;
+    let meter = Meter::new(context);
     let accepted = invitation.accept(&args.fingerprint, &archive.lineage.genesis.cluster_id());
     let accepted =
         accepted.map_err(|refusal| Error::from(refusal).with_hint("ask the new cluster's administrators"))?;
@@ -259,7 +260,8 @@ async fn apply(context: &Context, args: Apply) -> Done {
     if let Some(given) = &args.log_key {
         evidence.log_key = Some(log_key(context, Some(given)).await?);
     }
-    let (client, meter) = (context.client(KEY_DEADLINE).await?, Meter::new(context));
+    let client = context.client(KEY_DEADLINE).await?;
+    let meter = Meter::new(context);
     let imported = client.import_files(handovers, &evidence, &|step, done, due| meter.show(step, done, due)).await?;
     drop(meter);
     imported.warnings.iter().for_each(|warning| context.out.warn(warning));
@@ -420,7 +422,8 @@ async fn confirm(context: &Context, args: Confirm) -> Done {
         let clients = clients.filter(|name| confirmation.clients.contains(*name) == confirmed);
         (keys.map(|key| key.name.to_string()).collect::<Vec<_>>(), clients.map(Name::to_string).collect::<Vec<_>>())
     };
-    let ((keys, clients), (suspended_keys, forgotten_clients)) = (names(true), names(false));
+    let (keys, clients) = names(true);
+    let (suspended_keys, forgotten_clients) = names(false);
     let document = json::Finished { keys, clients, suspended_keys, forgotten_clients };
     if context.out.is_json() {
         return context.out.json(&document);

@@ -49,7 +49,8 @@ pub(crate) struct Args {
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let Args { dir, once, full_every, retain: retention, without } = args;
-    let (client, folder) = (context.client(DEADLINE).await?, Folder::lock(&dir)?);
+    let client = context.client(DEADLINE).await?;
+    let folder = Folder::lock(&dir)?;
     let notify = |notice| match notice {
         Notice::Info(text) => context.out.note(&text),
         Notice::Warning(text) => context.out.warn_now(&text),
@@ -157,7 +158,8 @@ impl History<'_> {
         let entries = fs::read_dir(&self.directory).map_err(failed)?.filter_map(Result::ok);
         let exports: Vec<(u64, PathBuf)> =
             entries.filter_map(|entry| Some((end_of(&entry.path())?, entry.path()))).collect();
-        let (from, end) = (exports.iter().map(|(end, _)| *end).max().unwrap_or(0), signed.checkpoint.size);
+        let from = exports.iter().map(|(end, _)| *end).max().unwrap_or(0);
+        let end = signed.checkpoint.size;
         if from >= end {
             return Ok(());
         }

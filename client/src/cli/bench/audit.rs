@@ -34,7 +34,8 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
     let entries = client.audit_log(page, &Filter::default()).await?.size;
     let mut times = Vec::new();
     for number in 0..u64::from(args.proofs) {
-        let (index, asked) = (number.wrapping_mul(STRIDE) % entries.max(1), Instant::now());
+        let index = number.wrapping_mul(STRIDE) % entries.max(1);
+        let asked = Instant::now();
         client.prove(Target::Index(index)).await?;
         times.push(asked.elapsed());
     }

@@ -64,13 +64,17 @@ pub(super) async fn run(context: &Context, args: Args, operation: Operation) -> 
     for node in 0..client.trust().membership().members.len() {
         samples.push(client.starting_at(node).encrypt(&args.key, &random_message(), &EncryptOptions::default()).await?);
     }
-    let (threshold, holders, encrypts) = (core.threshold.get(), core.roster.len(), operation.encrypts());
+    let threshold = core.threshold.get();
+    let holders = core.roster.len();
+    let encrypts = operation.encrypts();
     context.out.note(&format!("measuring the limit ({METHOD}; {threshold} of {holders}, {} cores)", cores()));
     let limit = measured(move || arithmetic_limit(core, encrypts).map_err(|error| error.to_string())).await?;
     context.out.note(&format!("running {} clients for {} s", args.clients, args.seconds));
-    let (key, sample) = (Arc::new(args.key.clone()), Arc::new(samples.pop().filter(|_| !encrypts)));
+    let key = Arc::new(args.key.clone());
+    let sample = Arc::new(samples.pop().filter(|_| !encrypts));
     let call = move |client: Arc<Client>| {
-        let (key, sample) = (Arc::clone(&key), Arc::clone(&sample));
+        let key = Arc::clone(&key);
+        let sample = Arc::clone(&sample);
         async move {
             match &*sample {
                 Some(ciphertext) => client.decrypt(ciphertext, &EncryptionContext::new()).await.map(drop),
@@ -79,7 +83,8 @@ pub(super) async fn run(context: &Context, args: Args, operation: Operation) -> 
         }
     };
     let measured = Tally::of_calls(&client, (args.clients, args.seconds), call).await?;
-    let (arithmetic, release) = (Limit::new(METHOD, limit, measured.per_second), env!("CARGO_PKG_VERSION"));
+    let arithmetic = Limit::new(METHOD, limit, measured.per_second);
+    let release = env!("CARGO_PKG_VERSION");
     let report = Report {
         measured,
         arithmetic,

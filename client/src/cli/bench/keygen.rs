@@ -56,7 +56,9 @@ pub(crate) async fn run(context: &Context, args: Keygen) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     let options = PlanOptions::from(args.holders);
     let prefix = format!("bench-{:08x}", OsRng.next_u32());
-    let (mut tally, mut made, mut shape) = (Tally::default(), Vec::new(), (0, 0));
+    let mut tally = Tally::default();
+    let mut made = Vec::new();
+    let mut shape = (0, 0);
     context.out.note(&format!("creating {} keys", args.keys));
     let started = Instant::now();
     let names: Vec<String> = (1..=args.keys).map(|number| format!("{prefix}-{number}")).collect();

@@ -39,7 +39,8 @@ pub(crate) fn per_second(t: u16, n: u16) -> Result<f64, Error> {
 pub(super) fn on_all_cores<T, E: Send>(work: impl Fn(&[u8]) -> Result<T, E> + Sync) -> Result<f64, E> {
     let started = Instant::now();
     let until = || {
-        let (mut message, mut count) = ([0; 32], 0);
+        let mut message = [0; 32];
+        let mut count = 0;
         while started.elapsed() < LOOP {
             OsRng.fill_bytes(&mut message);
             work(&message)?;
@@ -58,7 +59,8 @@ pub(super) fn on_all_cores<T, E: Send>(work: impl Fn(&[u8]) -> Result<T, E> + Sy
 /// One signature with everybody's work.
 fn sign(group: &Group, message: &[u8]) -> Result<frost_ed25519::Signature, Error> {
     let coordinator = group.signers.keys().next();
-    let (mut nonces, mut commitments) = (BTreeMap::new(), BTreeMap::new());
+    let mut nonces = BTreeMap::new();
+    let mut commitments = BTreeMap::new();
     for (id, key) in &group.signers {
         let (nonce, commitment) = round1::commit(key.signing_share(), &mut OsRng);
         let seen = if coordinator == Some(id) {
@@ -88,13 +90,15 @@ fn sign(group: &Group, message: &[u8]) -> Result<frost_ed25519::Signature, Error
 /// A distributed key generation among n in one process.
 pub(super) fn generate(t: u16, n: u16) -> Result<Group, Error> {
     let ids = (1..=n).map(Identifier::try_from).collect::<Result<Vec<_>, _>>()?;
-    let (mut secrets, mut round1) = (BTreeMap::new(), BTreeMap::new());
+    let mut secrets = BTreeMap::new();
+    let mut round1 = BTreeMap::new();
     for id in &ids {
         let (secret, package) = dkg::part1(*id, n, t, OsRng)?;
         secrets.insert(*id, secret);
         round1.insert(*id, package);
     }
-    let (mut dealt, mut received) = (BTreeMap::new(), BTreeMap::<Identifier, BTreeMap<_, _>>::new());
+    let mut dealt = BTreeMap::new();
+    let mut received = BTreeMap::<Identifier, BTreeMap<_, _>>::new();
     for (id, secret) in secrets {
         let (secret, packages) = dkg::part2(secret, &without(&round1, id))?;
         dealt.insert(id, secret);
@@ -102,7 +106,8 @@ pub(super) fn generate(t: u16, n: u16) -> Result<Group, Error> {
             received.entry(to).or_default().insert(id, package);
         }
     }
-    let (mut signers, mut public) = (BTreeMap::new(), None);
+    let mut signers = BTreeMap::new();
+    let mut public = None;
     for (id, secret) in &dealt {
         let round2 = received.remove(id).unwrap_or_default();
         let (key, group) = dkg::part3(secret, &without(&round1, *id), &round2)?;

@@ -78,7 +78,8 @@ impl Limit {
 
     pub(super) fn line(&self, t: usize, n: usize) -> String {
         let Self { limit_per_second, limit_method, ratio } = self;
-        let (cores, percent) = (cores(), ratio * 100.0);
+        let cores = cores();
+        let percent = ratio * 100.0;
         format!(
             "limit of this machine {limit_per_second:.0} ({limit_method}, {t} of {n}, {cores} cores): {percent:.0} % of it"
         )
@@ -93,7 +94,8 @@ pub(crate) async fn run(context: &Context, args: Sign) -> Done {
     let Some(core) = key.any_current().map(|certified| certified.core.clone()) else {
         return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));
     };
-    let (t, n) = (u16::try_from(core.threshold.get()), u16::try_from(core.roster.len()));
+    let t = u16::try_from(core.threshold.get());
+    let n = u16::try_from(core.roster.len());
     let (Ok(t), Ok(n)) = (t, n) else { return fail(ErrorCode::Internal, "the roster is too large") };
     warm_up(&client, &keys).await?;
     let (limit, arithmetic) = match core.verifying_key() {
@@ -171,8 +173,10 @@ pub(super) async fn cost(client: &Client, args: &Sign) -> Done<Cost> {
     warm_up(client, &keys).await?;
     let before = spent(client).await?;
     let (tally, seconds) = load(client, &keys, args).await?;
-    let (after, signatures) = (spent(client).await?, signatures_in(&tally, args) as f64);
-    let (all_us, records_us) = (after.0 - before.0, after.1 - before.1);
+    let after = spent(client).await?;
+    let signatures = signatures_in(&tally, args) as f64;
+    let all_us = after.0 - before.0;
+    let records_us = after.1 - before.1;
     Ok(Cost {
         signatures_per_second: rounded(signatures / seconds),
         node_cpu_us: rounded(all_us / signatures),

@@ -75,7 +75,8 @@ async fn measure(client: &Client, args: &Metadata, what: What) -> Done<Calls> {
     let end = started + Duration::from_secs(args.seconds.into());
     let mut tasks = JoinSet::new();
     for number in 0..args.clients {
-        let (client, key) = (client.starting_at(usize::try_from(number).unwrap_or(0)), args.key.clone());
+        let client = client.starting_at(usize::try_from(number).unwrap_or(0));
+        let key = args.key.clone();
         let what = what.clone();
         tasks.spawn(async move {
             let mut tally = Tally::default();
@@ -88,6 +89,8 @@ async fn measure(client: &Client, args: &Metadata, what: What) -> Done<Calls> {
     let Tally { times, errors, .. } = Tally::sum(tasks).await?;
     let per_second = rounded(times.len() as f64 / started.elapsed().as_secs_f64());
     let times = Times::new(times);
-    let (p50_ms, p99_ms, max_ms) = (times.percentile_ms(50), times.percentile_ms(99), times.max_ms());
+    let p50_ms = times.percentile_ms(50);
+    let p99_ms = times.percentile_ms(99);
+    let max_ms = times.max_ms();
     Ok(Calls { per_second, p50_ms, p99_ms, max_ms, histogram: times.histogram(), errors: errors.values().sum() })
 }

@@ -143,10 +143,12 @@ struct Signers {
 
 impl Signers {
     fn start(client: &Client, keys: &Arc<Vec<Name>>, clients: u32) -> Self {
-        let (mut tasks, stop) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+        let mut tasks = JoinSet::new();
+        let stop = Arc::new(AtomicBool::new(false));
         for number in 0..usize::try_from(clients).unwrap_or(usize::MAX) {
             let client = client.starting_at(number).with_deadline(client.deadline().min(DEADLINE));
-            let (keys, stop) = (Arc::clone(keys), Arc::clone(&stop));
+            let keys = Arc::clone(keys);
+            let stop = Arc::clone(&stop);
             tasks.spawn(async move {
                 let mut tally = Tally::default();
                 for key in keys.iter().cycle().skip(number) {
@@ -181,9 +183,12 @@ impl Signers {
 
 /// Refreshes every key once, so many at a time.
 async fn refresh_all(client: &Client, keys: &Arc<Vec<Name>>, parallel: u32) -> Done<Tally> {
-    let (mut tasks, next) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+    let mut tasks = JoinSet::new();
+    let next = Arc::new(AtomicUsize::new(0));
     for number in 0..usize::try_from(parallel).unwrap_or(usize::MAX).min(keys.len()) {
-        let (client, keys, next) = (client.starting_at(number), Arc::clone(keys), Arc::clone(&next));
+        let client = client.starting_at(number);
+        let keys = Arc::clone(keys);
+        let next = Arc::clone(&next);
         tasks.spawn(async move {
             let mut tally = Tally::default();
             while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -212,7 +217,8 @@ fn print(context: &Context, report: &Report) -> Done {
         "{refreshes_per_second:.1} refreshes per second, {parallel} at a time: {refreshes} keys, {} of {}",
         report.threshold, report.holders
     ))?;
-    let (p50, p99) = (report.refresh_p50_ms, report.refresh_p99_ms);
+    let p50 = report.refresh_p50_ms;
+    let p99 = report.refresh_p99_ms;
     out.line(&format!("one refresh: p50 {p50:.1} ms, p99 {p99:.1} ms"))?;
     for (what, Signing { p50_ms, p99_ms, max_ms, signatures_per_second, .. }) in
         [("without refreshes", without), ("with refreshes", with)]

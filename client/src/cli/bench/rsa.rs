@@ -22,7 +22,8 @@ const PUBLIC_BITS: u32 = 17;
 /// Signatures per second on all cores together, by [`EXPONENTIATIONS`] and by [`ARITHMETIC`].
 pub(super) fn per_second(modulus: &[u8], t: u16) -> Result<(f64, f64), String> {
     let odd = BoxedUint::from_be_slice_vartime(modulus).into_odd().into_option().ok_or("the modulus is even")?;
-    let (bits, params) = (odd.bit_width_vartime(), BoxedMontyParams::new_vartime(odd));
+    let bits = odd.bit_width_vartime();
+    let params = BoxedMontyParams::new_vartime(odd);
     let exponent = BoxedUint::from_be_slice_vartime(&modulus.repeat(2));
     let rate = |exponent_bits: &[u32], inverts: bool| {
         on_all_cores(|message| {

@@ -63,7 +63,8 @@ struct Added {
 
 pub(crate) async fn run(context: &Context, args: Rules) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
-    let (prefix, mut added) = (format!("bench-{:08x}", OsRng.next_u32()), Added::default());
+    let prefix = format!("bench-{:08x}", OsRng.next_u32());
+    let mut added = Added::default();
     let measured = measure(context, &client, &args, &prefix, &mut added).await;
     added.remove(context, &client).await;
     let mut rows = measured?;
@@ -104,7 +105,8 @@ async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str,
     let sign = signing(args);
     let mut rows = vec![Row::new("as it is", load::cost(client, &sign).await?, None)];
 
-    let (clients, policies) = (args.registered, args.policies);
+    let clients = args.registered;
+    let policies = args.policies;
     context.out.note(&format!("adding {clients} clients and {policies} policies"));
     added.clients(client, prefix, clients).await?;
     added.policies(client, (1..=policies).map(|number| about_others(prefix, number)).collect()).await?;
@@ -156,7 +158,8 @@ impl Added {
     async fn clients(&mut self, client: &Client, prefix: &str, count: u32) -> Result<(), Error> {
         let names = (1..=count).map(|number| format!("{prefix}-{number}")).collect();
         let registered = for_each(client, names, PARALLEL, |client, text: String| async move {
-            let (name, key) = (name(&text)?, Identity::generate(&mut OsRng).public());
+            let name = name(&text)?;
+            let key = Identity::generate(&mut OsRng).public();
             let grant = Grant { role: Role::Signer, keys: text };
             client.add_client(&name, key, grant).await.map(|_| name)
         });

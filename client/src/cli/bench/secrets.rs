@@ -86,7 +86,8 @@ struct Run {
 impl Run {
     async fn measure(&mut self, context: &Context, client: &Client, args: &Args) -> Done<Report> {
         for number in 0..WRITERS {
-            let (name, identity) = (name(&format!("{}-{number}", self.prefix))?, Identity::generate(&mut OsRng));
+            let name = name(&format!("{}-{number}", self.prefix))?;
+            let identity = Identity::generate(&mut OsRng);
             let key = identity.public();
             let config = Config { deadline: KEY_DEADLINE, ..Config::new(client.trust().genesis().clone(), identity) };
             let grant = |role| DataGrant { role, pattern: format!("{}/*", self.prefix) };
@@ -96,7 +97,8 @@ impl Run {
         }
         let reads = async |numbers: Range<u32>| {
             context.out.note(&format!("writing {} secrets", numbers.len()));
-            let (prefix, count) = (Arc::new(self.prefix.clone()), numbers.end);
+            let prefix = Arc::new(self.prefix.clone());
+            let count = numbers.end;
             self.each(numbers, async |writer, path| {
                 writer.put_secret(&path, &random_message(), &PutOptions::default()).await.map(drop)
             })
@@ -107,7 +109,8 @@ impl Run {
             };
             Tally::of_calls(client, (args.clients, args.seconds), read).await
         };
-        let (few, many) = (reads(0..args.few).await?, reads(args.few..args.many).await?);
+        let few = reads(0..args.few).await?;
+        let many = reads(args.few..args.many).await?;
         Ok(Report { ratio: rounded(many.per_second / few.per_second), few, many })
     }
 

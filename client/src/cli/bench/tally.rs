@@ -84,9 +84,11 @@ impl Tally {
         F: Future<Output = Result<T, Error>> + Send,
         T: Send,
     {
-        let (started, mut tasks) = (Instant::now(), JoinSet::new());
+        let started = Instant::now();
+        let mut tasks = JoinSet::new();
         for number in 0..clients {
-            let (client, call) = (Arc::new(client.starting_at(usize::try_from(number).unwrap_or(0))), call.clone());
+            let client = Arc::new(client.starting_at(usize::try_from(number).unwrap_or(0)));
+            let call = call.clone();
             tasks.spawn(async move {
                 let mut tally = Self::default();
                 while started.elapsed().as_secs() < seconds.into() {
@@ -96,7 +98,8 @@ impl Tally {
             });
         }
         let Self { times, errors, .. } = Self::sum(tasks).await?.any_succeeded()?;
-        let (per_second, times) = (rounded(times.len() as f64 / started.elapsed().as_secs_f64()), Times::new(times));
+        let per_second = rounded(times.len() as f64 / started.elapsed().as_secs_f64());
+        let times = Times::new(times);
         Ok(Measured {
             per_second,
             p50_ms: times.percentile_ms(50),

@@ -149,10 +149,12 @@ pub(super) async fn run(context: &Context, command: Command) -> Done {
 }
 
 async fn new(context: &Context, mut args: NewArgs) -> Done {
-    let (options, wrapping) = (encrypt_options(context, &args.lock)?, args.wrapping.load()?);
+    let options = encrypt_options(context, &args.lock)?;
+    let wrapping = args.wrapping.load()?;
     args.out.take_if(|path| is_stdio(path));
     let mut outputs = args.wrapping.outputs(context);
-    let (out, key_out) = (outputs.optional(args.out.as_deref())?, claim_raw(&mut outputs, args.key_out.as_deref())?);
+    let out = outputs.optional(args.out.as_deref())?;
+    let key_out = claim_raw(&mut outputs, args.key_out.as_deref())?;
     let is_new = args.out.as_deref().is_some_and(|path| path.symlink_metadata().is_err());
     let key = context.encrypting_client().await?.new_data_key(&args.key, args.bytes, &options).await?;
     let given = wrapping.apply(&key.plaintext)?;
@@ -180,7 +182,8 @@ async fn new(context: &Context, mut args: NewArgs) -> Done {
 }
 
 async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {
-    let (expected, wrapping) = (decrypt_options(context, args.key)?, args.wrapping.load()?);
+    let expected = decrypt_options(context, args.key)?;
+    let wrapping = args.wrapping.load()?;
     let (text, source) = match args.ciphertext.to_str().filter(|text| text.starts_with(PREFIX)) {
         Some(text) => (text.to_owned(), Path::new("the argument")),
         None => {
@@ -229,7 +232,8 @@ pub(super) fn print(context: &Context, secret: &str) -> Done {
 }
 
 fn document<'a>(key: &DataKey, wrapping: &Wrapping, printed: Option<&'a str>) -> json::DataKey<'a> {
-    let (options, wrapping) = (key.wrapped.options(), wrapping.name());
+    let options = key.wrapped.options();
+    let wrapping = wrapping.name();
     json::DataKey {
         key: key.wrapped.key.to_string(),
         version: key.wrapped.version().get(),

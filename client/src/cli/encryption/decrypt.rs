@@ -55,7 +55,8 @@ fn bytes(text: &str) -> Result<Box<[u8]>, &'static str> {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    let (expected, input) = (decrypt_options(context, args.key.clone())?, files::open(&args.file)?);
+    let expected = decrypt_options(context, args.key.clone())?;
+    let input = files::open(&args.file)?;
     let out = context.outputs().reading([&args.file]).or_stdout(args.out.as_deref())?;
     let client = context.encrypting_client().await?;
 
@@ -72,7 +73,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
             let either = |text: &Option<String>, bytes: &Option<Box<[u8]>>| {
                 text.as_deref().map(str::as_bytes).or(bytes.as_deref()).unwrap_or_default().to_vec()
             };
-            let (info, aad) = (either(&args.info, &args.info_hex), either(&args.aad, &args.aad_hex));
+            let info = either(&args.info, &args.info_hex);
+            let aad = either(&args.aad, &args.aad_hex);
             let options = HpkeOptions::new(aead).with_info(info).with_aad(aad);
             let opened = client.open_hpke(key, &message, &options).await.map_err(about(&args.file))?;
             (Box::new(Cursor::new(opened.plaintext)), (opened.key, opened.key_id, opened.version, opened.request_id))

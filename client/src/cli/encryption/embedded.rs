@@ -23,7 +23,9 @@ const OVERLAP_BYTES: usize = ARMOR.len() + ARMOR_BYTES;
 
 /// The names of the keys that the ciphertexts in a file are under.
 pub(super) fn keys(mut file: impl Read) -> io::Result<BTreeSet<Name>> {
-    let (mut keys, mut window, mut is_utf16) = (BTreeSet::new(), Vec::new(), None);
+    let mut keys = BTreeSet::new();
+    let mut window = Vec::new();
+    let mut is_utf16 = None;
     while file.by_ref().take(CHUNK_BYTES).read_to_end(&mut window)? > 0 {
         if *is_utf16.get_or_insert_with(|| matches!(window.first_chunk(), Some([0xff, 0xfe] | [0xfe, 0xff]))) {
             window.retain(|byte| *byte != 0);

@@ -43,7 +43,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         );
     }
     let encryptor = context.encrypting_client().await?.file_encryptor(&args.key, &options).await?;
-    let (version, encoding) = (encryptor.version(), if args.armor { Encoding::Armor } else { Encoding::Binary });
+    let version = encryptor.version();
+    let encoding = if args.armor { Encoding::Armor } else { Encoding::Binary };
 
     let input = meter::reading(context, input);
     let encrypt = move |output: &mut transfer::Spool| {
@@ -59,7 +60,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 
     let not_before = options.not_before_ms.map(parse::exact);
     if context.out.is_json() {
-        let (key, out) = (args.key.to_string(), out.path.display().to_string());
+        let key = args.key.to_string();
+        let out = out.path.display().to_string();
         let version = version.get();
         return context.out.json(&json::Encrypted { key, version, context: options.context, not_before, out, bytes });
     }

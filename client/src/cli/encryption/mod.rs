@@ -68,7 +68,8 @@ pub(crate) struct TimeLock {
 }
 
 fn encrypt_options(context: &Context, lock: &TimeLock) -> Done<EncryptOptions> {
-    let (options, now_ms) = (EncryptOptions::default().with_context(context.encryption_context()?), now_ms());
+    let options = EncryptOptions::default().with_context(context.encryption_context()?);
+    let now_ms = now_ms();
     let Some(time_ms) = lock.not_before.map(|when| when.at_ms(now_ms)) else { return Ok(options) };
     if time_ms <= now_ms {
         context.out.warn(&format!("--not-before {} has passed, so it locks nothing", parse::rfc3339(time_ms)));

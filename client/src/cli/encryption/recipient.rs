@@ -65,7 +65,8 @@ pub(super) fn keygen(context: &Context, args: &KeygenArgs) -> Done {
     if is_stdio(&args.out) {
         return usage("a private key is not written to standard output", "name a file");
     }
-    let (key, public_path) = (PrivateKey::generate(args.kem), keyfile::public_path(&args.out));
+    let key = PrivateKey::generate(args.kem);
+    let public_path = keyfile::public_path(&args.out);
     let public_out = context.outputs().claim(&public_path)?;
     create_new(&args.out, PRIVATE, key.to_pem().as_bytes()).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Error::file("create", &args.out, &error).with_hint("name a new file"),

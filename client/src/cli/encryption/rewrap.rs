@@ -57,9 +57,12 @@ enum Outcome {
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let mut options = RewrapOptions::default();
-    (options.from, options.to, options.dry_run) = (args.key.clone(), args.to.clone(), args.dry_run);
+    options.from = args.key.clone();
+    options.to = args.to.clone();
+    options.dry_run = args.dry_run;
     options.context = Some(context.encryption_context()?).filter(|pairs| !pairs.is_empty());
-    let (client, options) = (&context.encrypting_client().await?, &options);
+    let client = &context.encrypting_client().await?;
+    let options = &options;
     // A mistyped name would otherwise skip or fail every file.
     for name in options.from.iter().chain(&options.to) {
         let purpose = client.show_key(name).await?.purpose();

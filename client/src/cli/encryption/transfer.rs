@@ -106,8 +106,10 @@ pub(super) async fn fill<T: Send + 'static>(
 
 /// Runs `produce` here, and the writing on another thread.
 pub(super) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::Result<T>) -> Result<T, Failed> {
-    let ((full, queue), (written, empty)) = (sync_channel::<Box<Buffer>>(QUEUED), channel());
-    let (file, is_durable) = (writer.file(), writer.temporary_path().is_some());
+    let (full, queue) = sync_channel::<Box<Buffer>>(QUEUED);
+    let (written, empty) = channel();
+    let file = writer.file();
+    let is_durable = writer.temporary_path().is_some();
     thread::scope(|scope| {
         let writing = scope.spawn(move || drain(file, is_durable, queue, |buffer| drop(written.send(buffer))));
         let mut spool = Spool { buffer: Buffer::new(), full, empty };
@@ -128,7 +130,8 @@ fn drain(
     let (due, syncs) = sync_channel(1);
     thread::scope(|scope| {
         let syncing = scope.spawn(move || syncs.iter().try_for_each(|()| file.sync_data()));
-        let (due, mut unsynced) = (due, 0);
+        let due = due;
+        let mut unsynced = 0;
         for mut buffer in queue {
             file.write_all(buffer.filled())?;
             unsynced += if is_durable { buffer.length } else { 0 };
@@ -174,7 +177,8 @@ impl Write for Spool {
 
 /// As `io::copy`, through a large buffer that is wiped.
 pub(super) fn copy(mut input: impl Read, output: &mut impl Write) -> io::Result<u64> {
-    let (mut buffer, mut copied) = (Buffer::new(), 0);
+    let mut buffer = Buffer::new();
+    let mut copied = 0;
     loop {
         match input.read(buffer.bytes.as_mut_slice()) {
             Ok(0) => return Ok(copied),

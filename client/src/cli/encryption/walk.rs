@@ -20,7 +20,8 @@ use super::unreadable;
 
 /// Everything but directories at or under these paths, in order and once each. Symbolic links are not followed.
 pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (PathBuf, io::Error)>> {
-    let (mut seen, may_overlap) = (HashSet::new(), roots.len() > 1);
+    let mut seen = HashSet::new();
+    let may_overlap = roots.len() > 1;
     let entries = roots.iter().flat_map(|root| WalkDir::new(root).follow_root_links(false).sort_by_file_name());
     entries.filter_map(move |entry| match entry {
         Ok(entry) if entry.file_type().is_dir() => None,
@@ -59,7 +60,8 @@ pub(super) fn inspect(path: &Path) -> Result<Found, Error> {
     if !metadata.is_file() {
         return Ok(Found::Other(if metadata.is_symlink() { "a symbolic link" } else { "not a regular file" }));
     }
-    let (mut file, mut start) = (File::open(path).map_err(unreadable)?, Vec::new());
+    let mut file = File::open(path).map_err(unreadable)?;
+    let mut start = Vec::new();
     (&file).take(SNIFF_BYTES as u64).read_to_end(&mut start).and_then(|_| file.rewind()).map_err(unreadable)?;
     let original = Original { path: path.to_owned(), metadata };
     if Encoding::of(&start).is_some() {
@@ -105,7 +107,8 @@ impl Original {
                 Failed::Input(error) => unreadable(&self.path, &error),
                 Failed::Output(error) => unwritable(error),
             })?;
-            let (file, old) = (writer.file(), &self.metadata);
+            let file = writer.file();
+            let old = &self.metadata;
             fchown(file, Some(old.uid()), Some(old.gid())).map_err(|error| {
                 Error::file("keep the owner of", &self.path, &error).with_hint("run this as its owner")
             })?;
@@ -139,7 +142,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         fs::write(&path, "old").unwrap();
-        let (original, other) = (Original { path: path.clone(), metadata: path.metadata().unwrap() }, path.clone());
+        let original = Original { path: path.clone(), metadata: path.metadata().unwrap() };
+        let other = path.clone();
         let replaced =
             original.replace(move |output| fs::write(other, "newer").and_then(|()| output.write_all(b"rewrapped")));
         assert!(replaced.await.unwrap_err().message().starts_with("it changed"));

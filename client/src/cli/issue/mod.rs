@@ -92,9 +92,11 @@ impl<'a> Issuer<'a> {
         let Some(current) = key.any_current() else {
             return fail(ErrorCode::WrongState, format!("key `{}` has no active version", args.key));
         };
-        let (version, public_key, rule) =
-            (current.core.version, current.public_key.clone(), key.view.policy.content.clone());
-        let ((client, scheme), now_s) = (args.rsa.apply(client, key.suite(), payload_type)?, now_ms() / 1000);
+        let version = current.core.version;
+        let public_key = current.public_key.clone();
+        let rule = key.view.policy.content.clone();
+        let (client, scheme) = args.rsa.apply(client, key.suite(), payload_type)?;
+        let now_s = now_ms() / 1000;
         Ok(Self { context, args, client, key, version, public_key, scheme, rule, now_s, out, payload_out })
     }
 
@@ -105,8 +107,9 @@ impl<'a> Issuer<'a> {
         let found = versions
             .find_map(|number| Some((number, self.key.verifying_key(number).filter(|key| is_wanted(key))?.clone())));
         if let Some((version, public_key)) = found.filter(|(version, _)| *version != self.version) {
-            (self.client, self.version, self.public_key) =
-                (self.client.with_signing_version(version), version, public_key);
+            self.client = self.client.with_signing_version(version);
+            self.version = version;
+            self.public_key = public_key;
         }
         self
     }
@@ -134,7 +137,8 @@ impl<'a> Issuer<'a> {
     /// Signs, after waiting for approvals if asked to, but not beyond the document's expiry.
     async fn sign(&self, payload: &[u8], expiry_s: Option<u64>) -> Done<(Signed, Vec<u8>)> {
         self.payload_out.iter().try_for_each(|out| out.write(payload))?;
-        let (client, key) = (&self.client, &self.args.key);
+        let client = &self.client;
+        let key = &self.args.key;
         let mut result = match self.args.wait {
             Some(_) => client.sign_any_approved(key, vec![payload.to_vec()]).await,
             None => client.sign_any(key, vec![payload.to_vec()]).await,
@@ -184,7 +188,8 @@ impl<'a> Issuer<'a> {
 
     /// Writes the finished document.
     fn deliver(&self, signed: &Signed, issued: json::Document) -> Done {
-        let (out, text) = (&self.context.out, format!("{}\n", issued.document));
+        let out = &self.context.out;
+        let text = format!("{}\n", issued.document);
         match &self.out {
             Some(file) => file.write(text.as_bytes())?,
             None if out.is_json() => {}

@@ -265,7 +265,8 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
     issuer.context.out.note(&format!("certifying {} until {}", profile.subject, validity.not_after));
 
     let unsigned = Unsigned::new(profile, validity, cluster_key(issuer)).map_err(unencodable)?;
-    let ((signed, signature), serial) = (issuer.sign(&unsigned.payload, Some(expiry_s)).await?, unsigned.serial);
+    let (signed, signature) = issuer.sign(&unsigned.payload, Some(expiry_s)).await?;
+    let serial = unsigned.serial;
     let certificate = unsigned.signed(&signature).map_err(unencodable)?;
 
     let pem: Result<String, _> = [&certificate].iter().chain(chain).map(|one| one.to_pem(LineEnding::LF)).collect();

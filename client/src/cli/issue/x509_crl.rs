@@ -100,13 +100,15 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let previous = args.previous.as_deref().map(|path| read_previous(&issuer, authority, path)).transpose()?;
     let (number, mut entries) = previous.unwrap_or((1, Vec::new()));
 
-    let (name, this_update) = (authority.subject(), time(issuer.now_s.saturating_sub(BACKDATE_S))?);
+    let name = authority.subject();
+    let this_update = time(issuer.now_s.saturating_sub(BACKDATE_S))?;
     let reason = args.reason.map(|reason| (false, &reason.code()).to_extension(name, &[]).map(|one| vec![one]));
     let crl_entry_extensions = reason.transpose().map_err(unencodable)?;
     let mut listed: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.serial_number.as_bytes().to_vec()).collect();
     let from_files = args.certificates.iter().map(|path| serial_of(&issuer, authority, path));
     for serial_number in from_files.chain(args.serials.iter().map(|serial| Ok(serial.number().clone()))) {
-        let (serial_number, crl_entry_extensions) = (serial_number?, crl_entry_extensions.clone());
+        let serial_number = serial_number?;
+        let crl_entry_extensions = crl_entry_extensions.clone();
         if listed.insert(serial_number.as_bytes().to_vec()) {
             entries.push(RevokedCert { serial_number, revocation_date: this_update, crl_entry_extensions });
         }
@@ -114,7 +116,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 
     check_nothing_is_lost(&args.common, |serial| listed.contains(serial))?;
 
-    let (key, expiry_s) = (cluster_key(&issuer), issuer.expiry_s(args.valid_for, VALIDITY)?);
+    let key = cluster_key(&issuer);
+    let expiry_s = issuer.expiry_s(args.valid_for, VALIDITY)?;
     let summary = format!("list {number} of `{name}`; revoked certificates: {}", entries.len());
     let validity = Validity::new(this_update, time(expiry_s)?);
     let list = crl::unsigned((&key, authority), number, validity, entries).map_err(unencodable)?;

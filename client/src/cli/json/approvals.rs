@@ -62,7 +62,8 @@ impl Proposal {
     }
 
     pub(crate) fn new(proposal: &symbolon_client::Proposal<impl AsCommand>, what: Option<String>) -> Self {
-        let (body, view) = (&proposal.body, &proposal.view);
+        let body = &proposal.body;
+        let view = &proposal.view;
         let names = |names: &std::collections::BTreeSet<Name>| names.iter().map(ToString::to_string).collect();
         let message = |named: &MessageDigest| Message { bytes: named.length, digest: named.digest.to_string() };
         Self {

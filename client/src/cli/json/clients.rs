@@ -51,7 +51,8 @@ pub(crate) struct Upgraded {
 
 impl From<&Upgrade> for Upgraded {
     fn from(upgrade: &Upgrade) -> Self {
-        let (state_version, changed) = (upgrade.state_version, upgrade.changed);
+        let state_version = upgrade.state_version;
+        let changed = upgrade.changed;
         Self { state_version, changed, request_id: upgrade.request_id.to_string() }
     }
 }

@@ -35,7 +35,8 @@ pub(crate) struct Issued {
 
 impl Issued {
     pub(crate) fn new(key: &Name, signed: &Signed, document: Document) -> Self {
-        let (key_id, request_id) = (signed.key_id.to_string(), signed.request_id.to_string());
+        let key_id = signed.key_id.to_string();
+        let request_id = signed.request_id.to_string();
         Self { key: key.to_string(), key_id, version: signed.version.get(), request_id, document }
     }
 }

@@ -187,7 +187,8 @@ impl Key {
 
 impl Version {
     fn new(client: &Client, key: &VerifiedKey, version: &VersionView, known: Option<&ControlsView>) -> Self {
-        let (certified, signs) = (key.any_certified(version.number), !key.purpose().protects_data());
+        let certified = key.any_certified(version.number);
+        let signs = !key.purpose().protects_data();
         let point = certified.map(|certified| certified.public_key.to_string());
         let generated = version.attempts.iter().filter(|attempt| attempt.trigger == Trigger::Generate);
         let failed_attempts = generated.filter_map(|attempt| {

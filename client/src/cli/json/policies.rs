@@ -81,7 +81,8 @@ pub(crate) struct WhoMay {
 impl From<Decision> for Decided {
     fn from(decision: Decision) -> Self {
         let approvals = decision.approvals.iter().map(ToString::to_string).collect();
-        let (permitted, second_factor) = (decision.permitted, decision.lacks_factor);
+        let permitted = decision.permitted;
+        let second_factor = decision.lacks_factor;
         Self { permitted, policies: decision.policies, approvals, second_factor }
     }
 }

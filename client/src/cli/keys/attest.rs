@@ -143,7 +143,8 @@ fn report(context: &Context, verb: &str, attestation: &Attestation, holders: &[A
         return context.out.json(&json::Attested::new(attestation, holders));
     }
     let core = &attestation.certificate.core;
-    let (key, threshold) = (versioned(&core.name, core.version), core.threshold);
+    let key = versioned(&core.name, core.version);
+    let threshold = core.threshold;
     let attested = holders.iter().filter(|holder| holder.tpm_key.is_some()).count();
     context.out.line(&format!("{verb} {attested} of the {} holders of {key}", holders.len()))?;
     context.out.line(&format!("threshold {threshold}, epoch {}", core.epoch))?;

@@ -167,7 +167,8 @@ pub(super) async fn create(
 pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     let mut rotation = RotateOptions::default();
     rotation.expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
-    (rotation.allow_degraded, rotation.post_quantum) = (args.degraded.allow_degraded, args.post_quantum);
+    rotation.allow_degraded = args.degraded.allow_degraded;
+    rotation.post_quantum = args.post_quantum;
     if args.many.all {
         return rotation::run(context, args.many, rotation).await;
     }
@@ -211,7 +212,8 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
 
 /// What follows the rotation of a key that protects data. `key` was looked at before the rotation.
 pub(crate) fn next_step(key: &VerifiedKey, created: &Created) -> Option<String> {
-    let (name, was_post_quantum) = (&key.view.name, key.view.current.is_some_and(|before| key.is_post_quantum(before)));
+    let name = &key.view.name;
+    let was_post_quantum = key.view.current.is_some_and(|before| key.is_post_quantum(before));
     match key.purpose() {
         KeyPurpose::Encrypt if created.key.is_post_quantum(created.version) && !was_post_quantum => Some(format!(
             "data under earlier versions of `{name}` does not resist a quantum computer: back up the new version, then run \
@@ -237,7 +239,8 @@ pub(crate) fn warn_left_behind(context: &Context, key: &VerifiedKey, (rotated, m
         context.out.warn(&warning);
     }
     if key.purpose() == KeyPurpose::Derive {
-        let (name, (before, ..)) = (&key.view.name, before);
+        let name = &key.view.name;
+        let (before, ..) = before;
         context.out.warn(&format!(
             "key `{name}` derives different keys now: pass --version {before} for the previous ones; MACs still verify"
         ));
@@ -256,7 +259,8 @@ fn left_behind(
         said.push(format!("key `{key}` was suspended and signs again: {} is active", versioned(key, made)));
     }
     if let (Some(ms), None) = (expired_ms, expires_ms) {
-        let (old, at) = (versioned(key, before), parse::rfc3339(ms));
+        let old = versioned(key, before);
+        let at = parse::rfc3339(ms);
         said.push(format!("the expiry of {old} ({at}) is not inherited: version {made} does not expire"));
     }
     said
@@ -307,12 +311,14 @@ async fn look<T>(client: &Client, name: &Name, bar: &ProgressBar) -> T {
 
 fn print_created(context: &Context, client: &Client, created: &Created, started: Instant) -> Done {
     let elapsed = started.elapsed();
-    let (view, version) = (&created.key.view, created.version);
+    let view = &created.key.view;
+    let version = created.version;
     let (Some(certified), Some(shown)) = (created.key.any_certified(version), view.version(version)) else {
         return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was created without a certificate")));
     };
     degraded::warn_of(&context.out, client, &view.name, shown);
-    let (purpose, signs) = (created.key.purpose(), !created.key.purpose().protects_data());
+    let purpose = created.key.purpose();
+    let signs = !created.key.purpose().protects_data();
     if context.out.is_json() {
         return context.out.json(&json::Made {
             key: view.name.to_string(),
@@ -356,7 +362,9 @@ mod tests {
 
     #[test]
     fn a_rotation_says_what_it_leaves_behind() {
-        let (key, first, second) = (Name::new("release").unwrap(), KeyVersion::FIRST, KeyVersion::new(2).unwrap());
+        let key = Name::new("release").unwrap();
+        let first = KeyVersion::FIRST;
+        let second = KeyVersion::new(2).unwrap();
         let said = |state, before, now| left_behind(&key, (first, state, before), second, now);
         assert!(said(KeyState::Active, None, None).is_empty());
         assert!(said(KeyState::Active, Some(5), Some(9)).is_empty());

@@ -183,7 +183,8 @@ impl Summary {
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
-        let (name, DeletionRules { locked, min_wait_ms, .. }) = (&self.name, self.status.rules);
+        let name = &self.name;
+        let DeletionRules { locked, min_wait_ms, .. } = self.status.rules;
         let pending = self.is_pending.then(|| match self.at_ms {
             Some(at_ms) => {
                 format!("pending deletion: `symbolon key undelete {name}` cancels it until {}", parse::rfc3339(at_ms))

@@ -53,7 +53,8 @@ pub(super) async fn import(context: &Context, args: Import) -> Done {
     let file = file.existing()?;
     let private = read_key(file, args.passphrase_file.as_ref(), args.suite)?;
     let mut options = CreateOptions::default();
-    (options.no_backup, options.allow_degraded) = (args.no_backup, args.degraded.allow_degraded);
+    options.no_backup = args.no_backup;
+    options.allow_degraded = args.degraded.allow_degraded;
     options.deletion = args.deletion.rules();
     let is_backed_up = args.key.backup;
     let (client, name, key) = planned(context, args.key, KeyPurpose::Sign).await?;
@@ -71,8 +72,9 @@ pub(super) struct Asked<'a> {
 
 /// Prints the imported version, and what is left to do.
 pub(super) async fn report(context: &Context, client: &Client, imported: &Imported, asked: &Asked<'_>) -> Done {
-    let (&Asked { file, expires_ms, ref roster, is_backed_up }, out, name) =
-        (asked, &context.out, &imported.key.view.name);
+    let &Asked { file, expires_ms, ref roster, is_backed_up } = asked;
+    let out = &context.out;
+    let name = &imported.key.view.name;
     print(context, client, imported, expires_ms)?;
     if !imported.is_new {
         out.note("the key was imported before: it was only proved again");
@@ -114,7 +116,8 @@ pub(super) fn read_key(file: &Path, passphrase_file: Option<&SecretFile>, suite:
     if is_stdio(file) && passphrase_file.is_some_and(is_stdio) {
         return usage("the key and its passphrase cannot both come from standard input", "put one of them into a file");
     }
-    let (bytes, shown) = (Zeroizing::new(files::read_small(file)?), show_path(file));
+    let bytes = Zeroizing::new(files::read_small(file)?);
+    let shown = show_path(file);
     let given = passphrase_file.map(read_passphrase).transpose()?;
     let ask = || {
         identity::ask_passphrase(&shown).map(|typed| Passphrase::new(typed.into_bytes())).map_err(|_| {
@@ -143,7 +146,9 @@ pub(in crate::cli) fn fingerprints(key: &VerifyingKey) -> (String, Option<String
 }
 
 fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Option<u64>) -> Done {
-    let (out, view, version) = (&context.out, &imported.key.view, imported.version);
+    let out = &context.out;
+    let view = &imported.key.view;
+    let version = imported.version;
     let (Some(certified), Some(shown)) = (imported.key.any_certified(version), view.version(version)) else {
         return Err(Error::new(ErrorCode::Internal, "a key was imported without a certificate").into());
     };
@@ -153,8 +158,8 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
     {
         out.warn(&format!("the expiry of the first attempt stands: {}", parse::rfc3339(earlier_ms)));
     }
-    let ((fingerprint, ssh_fingerprint), holders) =
-        (fingerprints(&certified.public_key), node_names(client, &shown.roster));
+    let (fingerprint, ssh_fingerprint) = fingerprints(&certified.public_key);
+    let holders = node_names(client, &shown.roster);
     if out.is_json() {
         return out.json(&json::Imported {
             key: view.name.to_string(),

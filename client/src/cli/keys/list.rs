@@ -53,7 +53,8 @@ pub(crate) async fn some(
     is_wanted: impl Fn(&VerifiedKey) -> bool,
     (after, limit): Part,
 ) -> Done<Vec<VerifiedKey>> {
-    let (mut keys, limit) = (Vec::new(), limit.unwrap_or(usize::MAX));
+    let mut keys = Vec::new();
+    let limit = limit.unwrap_or(usize::MAX);
     let mut after = after.map(|name| name.to_string()).unwrap_or_default();
     loop {
         let page = client.list_keys(&after, PAGE, tags).await?;

@@ -116,7 +116,8 @@ pub(super) async fn migrate(context: &Context, args: Migrate) -> Done {
     if context.out.is_json() {
         return context.out.json(&document);
     }
-    let (old, until) = (&args.key, &document.overlap_ends);
+    let old = &args.key;
+    let until = &document.overlap_ends;
     context.out.note(&format!(
         "key `{name}` ({}) succeeds `{old}`; both sign until {until}, when `{old}` is suspended",
         args.suite
@@ -146,7 +147,8 @@ pub(super) fn verify(context: &Context, args: &Verify) -> Done {
     if context.out.is_json() {
         return context.out.json(&document);
     }
-    let (old, new) = (versioned(&from.name, from.version), versioned(&to.name, to.version));
+    let old = versioned(&from.name, from.version);
+    let new = versioned(&to.name, to.version);
     context.out.note(&format!(
         "{new} ({}) succeeds {old}; both sign until {}",
         to.public_key.suite(),

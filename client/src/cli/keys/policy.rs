@@ -59,7 +59,8 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     }
     let client = context.client(change::BARRIER_DEADLINE).await?;
     let key = client.peek_key(&args.key).await?;
-    let (purpose, before_ms) = (key.purpose(), key.view.policy.max_staleness_ms);
+    let purpose = key.purpose();
+    let before_ms = key.view.policy.max_staleness_ms;
     let class_rules = args.change.class_rules(&client).await?;
     let mut policy = args.change.for_purpose(purpose, key.view.policy.clone(), class_rules.as_ref())?;
     if let Some(version) = key.view.current.and_then(|current| key.view.version(current)) {

@@ -58,7 +58,9 @@ fn print_key(
     deletion: Option<&Summary>,
     exposed: &BTreeMap<KeyVersion, Vec<String>>,
 ) -> Done {
-    let (out, view, purpose) = (&context.out, &key.view, key.purpose());
+    let out = &context.out;
+    let view = &key.view;
+    let purpose = key.purpose();
     let tags: Vec<String> = view.tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
     out.line(&format!(
         "key {} ({}), made {} by {}",

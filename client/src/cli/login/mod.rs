@@ -85,7 +85,8 @@ struct Opened {
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let profile = args.save_as.as_ref().unwrap_or(&args.role).to_string();
     let connection = connection_for(context, &profile)?;
-    let (expected, identity) = (expected_cluster(context, &connection)?, Identity::generate(&mut OsRng));
+    let expected = expected_cluster(context, &connection)?;
+    let identity = Identity::generate(&mut OsRng);
     let credential = match &args.token_file {
         Some(file) => read_secret(file)?,
         None => sign_in(context, &args, &nonce_for(&identity.public())).await?,
@@ -123,8 +124,10 @@ fn connection_for(context: &Context, profile: &str) -> Done<Connection> {
     if profile.contains('/') {
         return usage("the name of this profile cannot have a slash", "choose another with --save-as");
     }
-    let (directory, mut connection) = (Profiles::path()?.with_file_name(LOGINS).join(profile), Connection::default());
-    (connection.genesis, connection.identity) = (Some(directory.join("genesis")), Some(directory.join("identity")));
+    let directory = Profiles::path()?.with_file_name(LOGINS).join(profile);
+    let mut connection = Connection::default();
+    connection.genesis = Some(directory.join("genesis"));
+    connection.identity = Some(directory.join("identity"));
     let saved = Profiles::load()?.profiles.remove(profile);
     if context.names_genesis() {
         connection.endpoints.clone_from(&context.connection()?.endpoints);
@@ -143,7 +146,8 @@ fn connection_for(context: &Context, profile: &str) -> Done<Connection> {
 
 fn save(profile: &str, connection: &Connection, (identity, genesis): (&Identity, &Genesis)) -> Result<Profiles, Error> {
     Profiles::update(|all| {
-        let (path, genesis_path) = (connection.identity_path()?, connection.genesis_path()?);
+        let path = connection.identity_path()?;
+        let genesis_path = connection.genesis_path()?;
         // Renamed into place, so that a running command finds one session or the other.
         let new = path.with_extension("new");
         let remove = |path: &Path| drop(std::fs::remove_file(path));

@@ -196,7 +196,8 @@ impl Add {
                 }
             };
         }
-        (role.brokers, role.groups) = (self.brokers.iter().cloned().collect(), self.groups.iter().cloned().collect());
+        role.brokers = self.brokers.iter().cloned().collect();
+        role.groups = self.groups.iter().cloned().collect();
         role.tenant.clone_from(&self.tenant);
         role.max_ttl_ms = self.max_ttl.map_or(role.max_ttl_ms.max(self.ttl.map_or(0, millis)), millis);
         role.ttl_ms = self.ttl.map_or(role.ttl_ms.min(role.max_ttl_ms), millis);
@@ -320,7 +321,8 @@ async fn secret_id(context: &Context, SecretId { role, subject, out, .. }: Secre
             &format!("{subject} can no longer log in as {role}"),
         );
     };
-    let (out, secret) = (context.outputs().claim(&path)?, random_text());
+    let out = context.outputs().claim(&path)?;
+    let secret = random_text();
     if !out.is_stdout() && path.exists() {
         return usage(format!("{} exists", path.display()), "name a new file: the old secret id may still be in use");
     }

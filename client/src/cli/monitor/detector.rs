@@ -104,9 +104,11 @@ impl Rate {
             let peak = f64::from(self.hour_peak);
             let learned = self.baseline.map_or(peak, |baseline| baseline.max(peak.min(self.limit(thresholds))));
             self.baseline = (self.hour_peak > 0).then(|| learned * (-(hours as f64) / HALF_LIFE_HOURS).exp2());
-            (self.hour_start_ms, self.hour_peak) = (time_ms, 0);
+            self.hour_start_ms = time_ms;
+            self.hour_peak = 0;
         }
-        let (count, limit) = (self.minute.add(time_ms), self.limit(thresholds));
+        let count = self.minute.add(time_ms);
+        let limit = self.limit(thresholds);
         let is_news = f64::from(count) > limit && f64::from(self.hour_peak) <= limit;
         self.hour_peak = self.hour_peak.max(count);
         is_news.then(|| match self.baseline {

@@ -37,7 +37,8 @@ impl Metrics {
             Error::new(ErrorCode::LocalFile, format!("cannot listen on {address}: {error}"))
                 .with_hint("give --metrics a free HOST:PORT")
         };
-        let (listener, metrics) = (TcpListener::bind(address).await.map_err(refused)?, self.clone());
+        let listener = TcpListener::bind(address).await.map_err(refused)?;
+        let metrics = self.clone();
         tokio::spawn(serve(listener, move |page| std::future::ready(metrics.counts().page(page))));
         Ok(())
     }
@@ -53,7 +54,8 @@ impl Counts {
     }
 
     fn exposition(&self) -> String {
-        let (mut out, label) = (Exposition::default(), |text: &str| vec![text.to_owned()]);
+        let mut out = Exposition::default();
+        let label = |text: &str| vec![text.to_owned()];
         let anomalies = Kind::ALL.map(|kind| (label(kind.name()), self.anomalies.get(&kind).copied().unwrap_or(0)));
         out.many(("symbolon_anomalies_total", "counter", "Unusual uses of keys."), &["kind"], anomalies);
         out.one("symbolon_monitor_records_total", "counter", "Requests examined.", self.records);

@@ -86,7 +86,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         .as_deref()
         .map(|path| context.outputs().reading(args.webhook.files()).state("--state", path))
         .transpose()?;
-    let (client, metrics) = (context.client(DEADLINE).await?, Metrics::default());
+    let client = context.client(DEADLINE).await?;
+    let metrics = Metrics::default();
     let from_ms = args.since.map_or_else(now_ms, |since| since.before_ms(now_ms()));
     let state = State::load(args.state.as_deref(), client.trust().cluster().to_string(), from_ms)?;
     if args.since.is_some() && !state.cursors.is_empty() {
@@ -98,7 +99,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     let mut logs = Logs::new(state.cursors.clone(), Some(args.history));
     let mut monitor = Monitor { out: &context.out, client, thresholds: &args.thresholds, state, metrics, webhook };
-    let (mut requests, mut saved) = (Requests::default(), None::<Instant>);
+    let mut requests = Requests::default();
+    let mut saved = None::<Instant>;
     loop {
         let mut has_news = false;
         for item in logs.next(&monitor.client, monitor.out).await? {
@@ -136,13 +138,15 @@ fn is_nodes_fault(reason: &str) -> bool {
 impl Monitor<'_> {
     /// Returns whether anything was reported.
     async fn examine(&mut self, line: &UsageLine) -> Done<bool> {
-        let (view, key) = (&line.view, line.key.as_ref().map(|key| key.as_str()));
+        let view = &line.view;
+        let key = line.key.as_ref().map(|key| key.as_str());
         // The nodes themselves sign with the log key, and a node in trouble refuses everybody.
         if (key == Some(LOG_KEY) && view.granted) || is_nodes_fault(&view.reason) {
             return Ok(false);
         }
         self.metrics.counts().records += 1;
-        let (detector, is_reported) = (&mut self.state.detector, view.time_ms >= self.state.report_from_ms);
+        let detector = &mut self.state.detector;
+        let is_reported = view.time_ms >= self.state.report_from_ms;
         let was_full = detector.is_full();
         if let Some(name) =
             line.key.as_ref().filter(|name| is_reported && view.granted && !was_full && !detector.knows(name.as_str()))

@@ -49,7 +49,9 @@ mod tests {
     #[test]
     fn a_request_counts_once_and_a_reused_id_again() {
         let line = |node| {
-            let (node, request, text) = (NodeId::new(node).unwrap(), RequestId::from_bytes([1; 16]), String::new);
+            let node = NodeId::new(node).unwrap();
+            let request = RequestId::from_bytes([1; 16]);
+            let text = String::new;
             let view = ExplainView {
                 node,
                 request,

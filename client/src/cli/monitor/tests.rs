@@ -51,7 +51,8 @@ impl Month {
             let span = (day * DAY_MS + hour * HOUR_MS, HOUR_MS);
             let is_busy = day % 7 < 5 && (8..18).contains(&hour);
             for service in 0..10 {
-                let (client, key) = (format!("service{service}"), format!("key{service}"));
+                let client = format!("service{service}");
+                let key = format!("key{service}");
                 let mean = (service + 1) * if is_busy { 60 } else { 6 };
                 let count = mean / 2 + self.below(mean);
                 self.add(span, count, (&client, &key, true), None);
@@ -77,7 +78,9 @@ impl Month {
     /// Five of each kind.
     fn incidents(&mut self) {
         for number in 0..5 {
-            let (service, key, idle) = (format!("service{number}"), format!("key{number}"), format!("idle{number}"));
+            let service = format!("service{number}");
+            let key = format!("key{number}");
+            let idle = format!("idle{number}");
             let mut at = |from_day: u64| from_day * DAY_MS + self.below(4 * DAY_MS);
             let [stranger, flood, probing, revival, trickle] = [8, 12, 8, 20, 20].map(&mut at);
             self.add((stranger, HOUR_MS), 3, ("intruder", &key, true), Some(("stranger", number)));
@@ -96,8 +99,10 @@ fn a_synthetic_month() {
     month.normal();
     month.incidents();
     month.requests.sort();
-    let (mut detector, thresholds) = (Detector::default(), defaults());
-    let (mut detected, mut false_alarms) = (BTreeMap::<_, BTreeSet<u64>>::new(), BTreeMap::<_, u32>::new());
+    let mut detector = Detector::default();
+    let thresholds = defaults();
+    let mut detected = BTreeMap::<_, BTreeSet<u64>>::new();
+    let mut false_alarms = BTreeMap::<_, u32>::new();
     for (time_ms, client, key, granted, incident) in &month.requests {
         let used = Use { time_ms: START_MS + time_ms, client, key: Some(key), refusal: (!granted).then_some("denied") };
         for (kind, _) in detector.observe(used, &thresholds).into_iter().filter(|_| *time_ms >= LEARNED_MS) {

@@ -72,7 +72,9 @@ impl Args {
             return fail(ErrorCode::LocalFile, "the file of --webhook-secret-file has no secret");
         }
         let queue = watch::Sender::new(VecDeque::from(undelivered.to_vec()));
-        let (shared, out, counted) = (queue.clone(), Arc::clone(out), metrics.clone());
+        let shared = queue.clone();
+        let out = Arc::clone(out);
+        let counted = metrics.clone();
         tokio::spawn(async move {
             let mut changes = shared.subscribe();
             while let Ok(Some(Queued { id, body })) =

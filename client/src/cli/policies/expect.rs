@@ -130,7 +130,8 @@ pub(super) async fn run(context: &Context, file: &Path) -> Done {
     } else {
         Judge::Files(Box::new(Files::read(&expectations, file.parent().unwrap_or(Path::new("")))?))
     };
-    let (mut passed, mut failed) = (0, Vec::new());
+    let mut passed = 0;
+    let mut failed = Vec::new();
     for (number, expected) in (1..).zip(&expectations.expect) {
         let question = expected.question()?;
         let asked = describe_question(&question);
@@ -207,7 +208,8 @@ impl Files {
         let Some((asker, data)) = self.clients.get(client) else {
             return wrong(format!("there is no client `{client}`"));
         };
-        let (path, of_secret) = (paths::of(action, context)?, paths::is_about_secret(action));
+        let path = paths::of(action, context)?;
+        let of_secret = paths::is_about_secret(action);
         let key = &if of_secret && key.is_none() { Some(paths::default_key()?) } else { key.clone() };
         let subject = match (is_about_key(action), key) {
             (Some(false), None) => Subject::Cluster(named("test")?),
@@ -218,7 +220,8 @@ impl Files {
             _ => return wrong(format!("`{action}` takes {} key", if key.is_some() { "no" } else { "a" })),
         };
         let signs = key.as_ref().and_then(|key| self.keys.get(key)).filter(|_| action == "sign");
-        let (time_ms, payload) = (at_ms.unwrap_or_else(now_ms), signs.map_or(payload::RAW, |key| key.signs));
+        let time_ms = at_ms.unwrap_or_else(now_ms);
+        let payload = signs.map_or(payload::RAW, |key| key.signs);
         let circumstances = Circumstances { time_ms, payload, messages: 1, attributes: context, with_factor: false };
         let name = if of_secret { path } else { key.as_ref().map(Name::as_str) };
         let applies = |grant: &&DataGrant| {
@@ -231,7 +234,8 @@ impl Files {
 }
 
 fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, Vec<DataGrant>))> {
-    let (mut grants, mut data) = (BTreeSet::new(), Vec::new());
+    let mut grants = BTreeSet::new();
+    let mut data = Vec::new();
     let mut groups: BTreeSet<Name> = who.groups.iter().map(|group| named(group)).collect::<Done<_>>()?;
     for text in &who.roles {
         let (role, pattern) = text.split_once(' ').unwrap_or((text, "*"));
@@ -257,7 +261,8 @@ fn key(name: Name, what: &What) -> Done<(Name, KeyFacts)> {
         None => Some(KeyState::Active),
     };
     let Some(state) = state else { return wrong(format!("key `{name}` has an unknown state")) };
-    let (tags, threshold) = (what.tags.clone(), what.threshold);
+    let tags = what.tags.clone();
+    let threshold = what.threshold;
     let class = what.class.as_deref().map(parse::class).transpose().or_else(wrong)?;
     let signs = what.signs.as_deref().unwrap_or(payload::RAW);
     let Some(signs) = payload::TYPES.into_iter().find(|known| *known == signs) else {

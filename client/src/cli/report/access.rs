@@ -28,7 +28,9 @@ impl Access {
     }
 
     pub(super) async fn read(client: &Client) -> Result<Self, Error> {
-        let (policies, groups, clients) = (client.policies().await?, client.groups().await?, clients(client).await?);
+        let policies = client.policies().await?;
+        let groups = client.groups().await?;
+        let clients = clients(client).await?;
         let may_hide_keys = |own: &ClientRecord| {
             let groups =
                 groups.into_iter().filter(|(_, members)| members.contains(&own.name)).map(|(group, _)| group).collect();
@@ -56,7 +58,8 @@ impl Access {
 }
 
 async fn clients(client: &Client) -> Result<Vec<ClientRecord>, Error> {
-    let (mut clients, mut after) = (Vec::new(), Some(String::new()));
+    let mut clients = Vec::new();
+    let mut after = Some(String::new());
     while let Some(name) = after {
         let page = client.list_clients(&name, PAGE_ITEMS).await?;
         clients.extend(page.clients);

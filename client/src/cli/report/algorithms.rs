@@ -290,7 +290,8 @@ impl Report {
         let row = |algorithm: &Algorithm, what: String| {
             [algorithm.name.to_owned(), what, algorithm.exposure.words().to_owned()]
         };
-        let (keys, parts) = (self.inventory.iter(), self.infrastructure.iter());
+        let keys = self.inventory.iter();
+        let parts = self.infrastructure.iter();
         document.table(
             &["Algorithm", "Keys in use", "Quantum exposure"],
             keys.map(|entry| row(&entry.algorithm, entry.keys.len().to_string())),

@@ -55,7 +55,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let reporter = Reporter::new(context, &mut context.outputs(), &args.html).await?;
     let evidence = Evidence::gather(&reporter.client, &reporter.access).await?;
     let judge = |&(clause, title, check): &(_, _, Check)| {
-        let ((name, verifies), findings) = (check.describe(), check.run(&evidence, args.periods));
+        let (name, verifies) = check.describe();
+        let findings = check.run(&evidence, args.periods);
         let status = findings.iter().map(|finding| finding.status).max().unwrap_or(Status::Met);
         Control { clause, title, check: name, verifies, status, findings }
     };

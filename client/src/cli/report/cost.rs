@@ -134,7 +134,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 impl Usage {
     async fn measure(client: &Client, out: &Out) -> Done<Self> {
         let keys: Vec<Key> = inventory::read(client).await?.into_iter().filter(|key| !key.is_log_key()).collect();
-        let (versions, now_ms) = (|| keys.iter().flat_map(Key::in_use), now_ms());
+        let versions = || keys.iter().flat_map(Key::in_use);
+        let now_ms = now_ms();
         let month = Filter { since_ms: now_ms.saturating_sub(MONTH_MS), ..Filter::default() };
         let mut uses = client.recent_uses(&month, PAGES).await?;
         uses.unread.iter().for_each(|(node, error)| {
@@ -164,7 +165,8 @@ impl Report {
         usage: Usage,
         Prices { currency, requests_per_month, symbolon: own, cloud_kms: cloud, hsm }: Prices,
     ) -> Self {
-        let (requests, month_s) = ((usage.signatures + usage.other_requests) as f64, (MONTH_MS / 1000) as f64);
+        let requests = (usage.signatures + usage.other_requests) as f64;
+        let month_s = (MONTH_MS / 1000) as f64;
         let monthly = if requests_per_month.0 > 0.0 {
             requests_per_month.0
         } else {
@@ -201,12 +203,14 @@ impl Report {
     }
 
     fn document(&self) -> Document {
-        let (mut document, usage) = (Document::new("Cost report"), &self.usage);
+        let mut document = Document::new("Cost report");
+        let usage = &self.usage;
         document.heading(&format!(
             "{} nodes for {} key versions and {} requests a month",
             self.nodes, usage.key_versions, self.requests_per_month
         ));
-        let (requests, time) = (usage.signatures + usage.other_requests, span(usage.measured_seconds * 1000));
+        let requests = usage.signatures + usage.other_requests;
+        let time = span(usage.measured_seconds * 1000);
         document.text(&format!(
             "Requests in the last {time}: {requests}, and at most {} in one second. A batch is one request.",
             usage.peak_per_second

@@ -67,8 +67,10 @@ pub(super) struct DualControl {
 
 impl Evidence {
     pub(super) async fn gather(client: &Client, access: &Access) -> Done<Self> {
-        let (members, status) = (client.list_members().await?.members, client.node_status().await?);
-        let (keys, examined) = (inventory::read(client).await?, client.doctor().await?);
+        let members = client.list_members().await?.members;
+        let status = client.node_status().await?;
+        let keys = inventory::read(client).await?;
+        let examined = client.doctor().await?;
         let safeguards_of = |node| {
             let mut views = examined.iter().filter_map(|examination| examination.result.as_ref().ok());
             Safeguards::from_checks(&views.find(|view| view.node == node)?.checks)
@@ -100,7 +102,8 @@ impl Evidence {
 
 impl DualControl {
     async fn ask(client: &Client, access: &Access, keys: &[Key], state_version: u32) -> Done<Self> {
-        let (managers, later) = (&access.managers, if state_version > 1 { &LATER_ACTIONS[..] } else { &[] });
+        let managers = &access.managers;
+        let later = if state_version > 1 { &LATER_ACTIONS[..] } else { &[] };
         let keys: Vec<&Name> =
             keys.iter().filter(|key| key.is_in_use() && !key.is_log_key()).map(|key| &key.name).collect();
         let affordable = QUESTIONS / (managers.len().max(1) * KEY_ACTIONS.len());

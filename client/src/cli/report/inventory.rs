@@ -73,8 +73,10 @@ impl Key {
         let made = key.view.versions.iter().filter(|version| version.state != KeyState::Failed);
         let exposed = client.exposed_versions(&key).await?;
         let versions = made.map(|version| Version::of(&key, version, exposed.contains_key(&version.number))).collect();
-        let (maintained, view) = (client.maintained_versions(&key).await?, key.view);
-        let (payload, is_refreshed) = (view.policy.content.name(), view.policy.refresh_every_ms.is_some());
+        let maintained = client.maintained_versions(&key).await?;
+        let view = key.view;
+        let payload = view.policy.content.name();
+        let is_refreshed = view.policy.refresh_every_ms.is_some();
         Ok(Self {
             predecessor: view.tags.get(PREDECESSOR).cloned(),
             name: view.name,
@@ -109,7 +111,8 @@ impl Version {
 
 /// All keys, by name.
 pub(super) async fn read(client: &Client) -> Done<Vec<Key>> {
-    let (mut keys, mut after) = (Vec::new(), Some(String::new()));
+    let mut keys = Vec::new();
+    let mut after = Some(String::new());
     while let Some(name) = after {
         let page = client.list_keys(&name, PAGE_ITEMS, &BTreeMap::new()).await?;
         let read = futures::stream::iter(page.keys).map(|key| Key::of(client, key)).buffered(CONCURRENT_READS);

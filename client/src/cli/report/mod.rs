@@ -75,7 +75,8 @@ struct Reporter<'a> {
 
 impl<'a> Reporter<'a> {
     async fn new(context: &'a Context, outputs: &mut Outputs<'_>, Html { html }: &Html) -> Done<Self> {
-        let (html, client) = (outputs.optional(html.as_deref())?, context.client(DEADLINE).await?);
+        let html = outputs.optional(html.as_deref())?;
+        let client = context.client(DEADLINE).await?;
         // Only an auditor of the whole cluster may list policies. Anyone else would get a report on some of the keys.
         let hint = |error: Error| {
             if error.code() == ErrorCode::PermissionDenied {
@@ -91,9 +92,11 @@ impl<'a> Reporter<'a> {
 
     /// Writes the report in each form that is wanted. One that has not passed ends the command with exit code 5.
     fn publish(self, mut document: Document, report: impl Serialize, passed: bool) -> Done {
-        let (trust, out) = (self.client.trust(), &self.context.out);
-        let (cluster, cluster_id, time) =
-            (trust.genesis().name.to_string(), trust.cluster().to_string(), parse::rfc3339(now_ms()));
+        let trust = self.client.trust();
+        let out = &self.context.out;
+        let cluster = trust.genesis().name.to_string();
+        let cluster_id = trust.cluster().to_string();
+        let time = parse::rfc3339(now_ms());
         document.subject = format!("Cluster {cluster} ({cluster_id}) at {time}");
         document.subject.extend(self.access.caveats().flat_map(|caveat| ["; ", caveat]));
         if let Some(html) = &self.html {

@@ -72,7 +72,8 @@ pub(super) const fn deadline(grace: Duration) -> Duration {
 }
 
 pub(super) async fn rollback(context: &Context, args: Rollback) -> Done {
-    let (path, grace) = (&args.path, grace(args.grace.unwrap_or(DEFAULT_GRACE))?);
+    let path = &args.path;
+    let grace = grace(args.grace.unwrap_or(DEFAULT_GRACE))?;
     let client = context.client(deadline(grace)).await?;
     let version = match args.version {
         Some(version) => version,
@@ -100,7 +101,9 @@ pub(super) async fn delete(context: &Context, Delete { path, version }: Delete) 
 }
 
 pub(super) async fn share(context: &Context, args: Share) -> Done {
-    let (path, with, client) = (&args.path, &args.client, context.client(BARRIER_DEADLINE).await?);
+    let path = &args.path;
+    let with = &args.client;
+    let client = context.client(BARRIER_DEADLINE).await?;
     let until_ms = args.until.or(args.span.map(|span| When::In(span).at_ms(now_ms())));
     let (change, text) = match until_ms {
         Some(until_ms) => (

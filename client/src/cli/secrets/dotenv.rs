@@ -156,7 +156,8 @@ fn unquoted<'a>(name: &str, text: &'a str, is_exported: bool) -> Parsed<'a, Zero
 /// `text` follows the opening quote. Only double quotes have escapes.
 fn quoted(text: &str, quote: char) -> Parsed<'_, Zeroizing<String>> {
     const UNCLOSED: &str = "has a quote that is never closed";
-    let (mut value, mut rest) = (Zeroizing::new(String::new()), text.chars());
+    let mut value = Zeroizing::new(String::new());
+    let mut rest = text.chars();
     loop {
         value.push(match (rest.next().ok_or(UNCLOSED)?, quote) {
             (next, _) if next == quote => break,

@@ -48,11 +48,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         imported.unchanged = unchanged.iter().map(SecretPath::to_string).collect();
     }
     let mut options = PutOptions::default();
-    (options.key, options.if_latest) = (args.key, (!args.overwrite).then_some(0));
+    options.key = args.key;
+    options.if_latest = (!args.overwrite).then_some(0);
     for (path, value) in &values {
         let (_, created_key) =
             put::write(context, &mut client, path, value.as_bytes(), &options).await.inspect_err(|_| {
-                let (done, all) = (imported.written.len(), values.len());
+                let done = imported.written.len();
+                let all = values.len();
                 context.out.warn(&format!(
                     "stopped at `{path}`, after {done} of {all} secrets: repeat the command to continue"
                 ));
@@ -84,7 +86,8 @@ fn read(context: &Context, file: &Path, prefix: &str) -> Done<Values> {
         Ok(variables) => variables,
         Err(problem) => return refused(&problem),
     };
-    let (mut values, mut lines) = (Values::new(), BTreeMap::new());
+    let mut values = Values::new();
+    let mut lines = BTreeMap::new();
     for (name, dotenv::Variable { line, value }) in variables {
         let Ok(path) = SecretPath::new(&format!("{prefix}{name}")) else {
             return refused(&format!("the name of line {line} makes too long a path"));
@@ -93,7 +96,8 @@ fn read(context: &Context, file: &Path, prefix: &str) -> Done<Values> {
             return refused(&format!("the value of line {line} has more than {} bytes", limits::SECRET_BYTES));
         }
         if let Some(other) = lines.insert(name.to_ascii_uppercase(), line) {
-            let (first, second) = (other.min(line), other.max(line));
+            let first = other.min(line);
+            let second = other.max(line);
             context.out.warn(&format!(
                 "the names of lines {first} and {second} differ only in case, so `secret run --env-prefix` refuses them"
             ));

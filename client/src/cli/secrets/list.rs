@@ -9,7 +9,8 @@ use crate::cli::out::Done;
 
 /// Every secret that this client may see and whose path starts with `prefix`.
 pub(super) async fn all(client: &Client, prefix: &str) -> Result<Vec<SecretView>, Error> {
-    let (mut secrets, mut after) = (Vec::new(), None);
+    let mut secrets = Vec::new();
+    let mut after = None;
     loop {
         let page = client.list_secrets(prefix, after.as_ref()).await?;
         // Callers act on these paths, so a node must not slip in others.
@@ -22,7 +23,8 @@ pub(super) async fn all(client: &Client, prefix: &str) -> Result<Vec<SecretView>
 }
 
 pub(super) async fn list(context: &Context, prefix: &str) -> Done {
-    let (found, now_ms) = (all(&context.client(DEADLINE).await?, prefix).await?, now_ms());
+    let found = all(&context.client(DEADLINE).await?, prefix).await?;
+    let now_ms = now_ms();
     let secrets: Vec<Listed> = found.into_iter().filter_map(|secret| History::new(&secret, now_ms).listed()).collect();
     if context.out.is_json() {
         return context.out.json(&Listing { secrets });

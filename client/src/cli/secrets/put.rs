@@ -51,8 +51,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     }
     let grace = change::grace(args.grace.unwrap_or(DEFAULT_GRACE))?;
     let mut options = PutOptions::default().with_grace(grace);
-    (options.key, options.if_latest) = (args.key, args.if_latest);
-    let (path, deadline) = (&args.path, change::deadline(grace));
+    options.key = args.key;
+    options.if_latest = args.if_latest;
+    let path = &args.path;
+    let deadline = change::deadline(grace);
     // Connect first, so that nobody types a secret in vain.
     let mut client = context.client(deadline).await?;
     let value = read(context, from)?;

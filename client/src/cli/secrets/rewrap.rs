@@ -91,7 +91,8 @@ struct Rewrapper<'a> {
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     let secrets = select(&client, &args).await?;
-    let (mut waiting, mut rotations) = (Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut rotations = Vec::new();
     for proposal in client.all_proposals().await?.into_iter().filter(|one| one.view.state == ProposalState::Waiting) {
         match proposal.body.action {
             Command::Secret(SecretCommand::Rewrap { secret, .. }) => {
@@ -154,7 +155,8 @@ async fn select(client: &Client, args: &Args) -> Done<BTreeMap<SecretPath, Secre
 impl Rewrapper<'_> {
     /// Moves the versions of one secret in turn. Only an outage stops the others.
     async fn secret(&self, secret: &SecretView) -> Vec<(Rewrap, Step)> {
-        let (record, mut steps) = (&secret.record, Vec::new());
+        let record = &secret.record;
+        let mut steps = Vec::new();
         let target = self.target(record).await;
         for (number, kept) in &record.versions {
             let step = match &target {
@@ -240,7 +242,8 @@ impl Rewrapper<'_> {
 
 /// Prints every version that was not up to date. The exit code is that of the first failure, or else 5 if one waits.
 fn report(context: &Context, steps: Vec<(Rewrap, Step)>, is_dry_run: bool) -> Done {
-    let (mut all, mut failure) = (Rewraps::default(), None);
+    let mut all = Rewraps::default();
+    let mut failure = None;
     for (row, step) in steps {
         match step {
             Step::UpToDate => {

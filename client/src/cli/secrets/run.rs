@@ -221,7 +221,9 @@ async fn read_all<'a>(
     paths: BTreeSet<&'a SecretPath>,
 ) -> Done<Vec<(&'a SecretPath, Secret)>> {
     let reads = stream::iter(paths).map(|path| async move { (path, client.get_secret(path, None).await) });
-    let (mut reads, mut secrets, mut failure) = (reads.buffered(AT_ONCE), Vec::new(), None);
+    let mut reads = reads.buffered(AT_ONCE);
+    let mut secrets = Vec::new();
+    let mut failure = None;
     while let Some((path, result)) = reads.next().await {
         match result {
             Ok(secret) => secrets.push((path, secret)),

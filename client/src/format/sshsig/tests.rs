@@ -54,7 +54,8 @@ fn sha256_of_ssh_keygen_is_read() {
     let hash = sshsig.hash_algorithm.hash_reader(MESSAGE).unwrap();
     let data = sshsig.signed_data(&hash).unwrap();
     verify_with_openssl(&scratch, &public, &data, &sshsig.signature);
-    let (expected, found) = (32, 64);
+    let expected = 32;
+    let found = 64;
     assert_eq!(sshsig.signed_data(&[0; 64]), Err(FormatError::HashLength { expected, found }));
 }
 

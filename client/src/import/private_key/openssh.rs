@@ -15,7 +15,9 @@ const MAGIC: &[u8] = b"openssh-key-v1\0";
 
 pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Error> {
     let rest = &mut file.strip_prefix(MAGIC).ok_or_else(malformed)?;
-    let (cipher, kdf, count): (Cipher, Kdf, u32) = (take(rest)?, take(rest)?, take(rest)?);
+    let cipher: Cipher = take(rest)?;
+    let kdf: Kdf = take(rest)?;
+    let count: u32 = take(rest)?;
     let public: KeyData = take(&mut take::<Vec<u8>>(rest)?.as_slice())?;
     let (suite, point) = match &public {
         _ if count != 1 => return Err(malformed()),
@@ -40,7 +42,8 @@ pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Err
         return rsa::from_numbers([&n?, &e?, &d?, &p?, &q?].map(|number| number.as_slice()))?.matching(Some(point));
     }
     // The public key comes again, before the secret.
-    let (_, secret) = (take::<KeyData>(rest)?, Zeroizing::new(take::<Vec<u8>>(rest)?));
+    take::<KeyData>(rest)?;
+    let secret = Zeroizing::new(take::<Vec<u8>>(rest)?);
     let key = match suite {
         KeySuite::Ed25519 => PrivateKey::ed25519(&SigningKey::from_bytes(secret.first_chunk().ok_or_else(malformed)?)),
         _ => PrivateKey::ecdsa(suite, &secret),

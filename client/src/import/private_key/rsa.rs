@@ -51,7 +51,8 @@ pub(super) fn from_numbers([n, e, d, p, q]: [&[u8]; 5]) -> Result<PrivateKey, Er
 }
 
 fn check_strength(n: &BoxedUint, (p, q): (&BoxedUint, &BoxedUint)) -> Result<(), Error> {
-    let (bits, distance) = (n.bit_width_vartime(), Zeroizing::new(p.max(q).wrapping_sub(p.min(q))));
+    let bits = n.bit_width_vartime();
+    let distance = Zeroizing::new(p.max(q).wrapping_sub(p.min(q)));
     if p.bit_width().min(q.bit_width()) < bits / 3 || (2..SMALL_FACTORS).any(|divisor| remainder(n, divisor) == 0) {
         return Err(weak("its modulus has a small factor"));
     }
@@ -74,8 +75,8 @@ fn remainder(number: &BoxedUint, divisor: u32) -> u32 {
 fn has_roca_fingerprint(n: &BoxedUint) -> bool {
     let mut primes = (3..=ROCA_PRIMES).filter(|number| (2..*number).all(|divisor| number % divisor != 0));
     primes.all(|prime| {
-        let (residue, powers) =
-            (remainder(n, prime), std::iter::successors(Some(1), |power| Some(power * 65_537 % prime)));
+        let residue = remainder(n, prime);
+        let powers = std::iter::successors(Some(1), |power| Some(power * 65_537 % prime));
         powers.take(prime as usize).any(|power| power == residue)
     })
 }

@@ -87,15 +87,18 @@ fn share(number: u8) -> [u8; 32] {
 
 /// With every vote, each by the identity that `voter` gives, as the first entry of its history.
 pub(crate) fn voted(core: CertificateCore, voter: impl Fn(u8) -> Identity) -> KeyCertificate {
-    let (cluster, digest) = (core.cluster, core.digest());
-    let (mut ready, mut activated) = (BTreeMap::new(), BTreeMap::new());
+    let cluster = core.cluster;
+    let digest = core.digest();
+    let mut ready = BTreeMap::new();
+    let mut activated = BTreeMap::new();
     for number in members() {
         let possession = Pop::prove(&share(number), digest.as_bytes(), &mut OsRng).unwrap();
         let signature = voter(number).sign(Domain::Ready, &cluster, &Ready::payload(&digest, &possession));
         ready.insert(node(number), Ready { possession, signature });
         activated.insert(node(number), voter(number).sign(Domain::Activated, &cluster, digest.as_bytes()));
     }
-    let (entry, writes) = (Digest::from_bytes([1; 32]), Digest::from_bytes([2; 32]));
+    let entry = Digest::from_bytes([1; 32]);
+    let writes = Digest::from_bytes([2; 32]);
     let head = first_head(entry, &Outcome::activated(&core), writes);
     let heads = signed(&cluster, &head, voter);
     KeyCertificate { core, ready, activated, activation: Activation { entry, writes, path: Vec::new(), head }, heads }

@@ -53,7 +53,9 @@ impl<P: Platform> BackupQueries<P> {
     }
 
     pub(super) async fn restore(&self, command: &RestoreCommand, attachment: &[u8]) -> Result<Vec<u8>, Refusal> {
-        let (intake, command, bytes) = (Arc::clone(&self.intake), command.clone(), attachment.to_vec());
+        let intake = Arc::clone(&self.intake);
+        let command = command.clone();
+        let bytes = attachment.to_vec();
         let answer = async move {
             match command {
                 RestoreCommand::Show => intake.show().await,

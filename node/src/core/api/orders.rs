@@ -220,14 +220,16 @@ impl<P: Platform> Orders<P> {
     }
 
     fn dkg_failure(&self, key: &KeyView, version: &VersionView) -> Refusal {
-        let (mut attempts, mut culprits) = (Vec::new(), BTreeSet::new());
+        let mut attempts = Vec::new();
+        let mut culprits = BTreeSet::new();
         for attempt in &version.attempts {
             let names: Vec<String> = attempt.culprits.iter().map(|node| self.members.name_of(*node)).collect();
             let blamed = if names.is_empty() { "nobody named".to_owned() } else { names.join(", ") };
             attempts.push(format!("{} ({blamed})", attempt.fault.map_or("committed", FaultKind::name)));
             culprits.extend(names);
         }
-        let (count, attempts) = (attempts.len(), attempts.join("; "));
+        let count = attempts.len();
+        let attempts = attempts.join("; ");
         let message = format!("generation of key `{}` failed after {count} attempts: {attempts}", key.name);
         Refusal::new(ErrorCode::GenerationFailed, message).with("culprits", Detail::List(Vec::from_iter(culprits)))
     }

@@ -55,7 +55,8 @@ impl<K: Ord> RateLimiter<K> {
     pub(crate) fn charge(&mut self, from: K, now_ms: u64, per_second: u32) -> Result<(), Refusal> {
         let second = now_ms / 1_000;
         if self.second != second {
-            (self.second, self.spent) = (second, BTreeMap::new());
+            self.second = second;
+            self.spent = BTreeMap::new();
         }
         let spent = self.spent.entry(from).or_default();
         *spent = spent.saturating_add(PEER_CALLS / per_second.max(1));
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn each_peer_has_its_own_budget() {
-        let (one, other) = (node(1), node(2));
+        let one = node(1);
+        let other = node(2);
         let question = WorkCall::Position(Question { nonce: [1; 16], at_least: 0, seen: Vec::new() });
         let mut limiter = RateLimiter::default();
         let allowed = (0..).take_while(|_| limiter.charge_call(one, 5_999, &question).is_ok()).count();
@@ -89,7 +91,8 @@ mod tests {
 
     #[test]
     fn faulty_calls_use_up_the_budget_of_their_lane() {
-        let (one, note) = (node(1), WorkCall::Cosign(String::new()));
+        let one = node(1);
+        let note = WorkCall::Cosign(String::new());
         let mut limiter = RateLimiter::default();
         let allowed = (0..).take_while(|_| limiter.charge_call(one, 0, &note).is_ok()).count();
         assert_eq!(allowed, usize::try_from(PEER_COSIGNATURES).unwrap());
@@ -102,7 +105,8 @@ mod tests {
 
     #[test]
     fn large_answers_cost_more() {
-        let (one, mut limiter) = (node(1), RateLimiter::default());
+        let one = node(1);
+        let mut limiter = RateLimiter::default();
         let pages = (0..).take_while(|_| {
             let allowed = limiter.charge_call(one, 0, &WorkCall::Status).is_ok();
             limiter.charge_answer(one, 0, 1 << 20);

@@ -114,7 +114,8 @@ impl<P: Platform> Reads<P> {
     pub(crate) async fn key_page(&self, request: &SignedRequest, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
         let query = self.admit(request).await?;
         let Some(Action::ListKeys { after, limit, tags }) = query.action() else { return Err(wrong_call()) };
-        let (tables, viewer) = (self.cx.tables(), self.viewer(&query)?);
+        let tables = self.cx.tables();
+        let viewer = self.viewer(&query)?;
         let (visible, next) =
             view::key_page(&tables, &viewer, after, page_size(*limit), tags, self.cx.now_ms()).or_stop(&self.cx)?;
         let mut keys = Vec::new();
@@ -142,7 +143,8 @@ impl<P: Platform> Reads<P> {
     pub(crate) async fn list_operations(&self, request: &SignedRequest) -> Result<OperationPage, Refusal> {
         let query = self.admit(request).await?;
         let Some(Action::ListOperations { after, limit }) = query.action() else { return Err(wrong_call()) };
-        let (tables, viewer) = (self.cx.tables(), self.viewer(&query)?);
+        let tables = self.cx.tables();
+        let viewer = self.viewer(&query)?;
         let (mut page, next) = view::operation_page(&tables, &viewer, after, page_size(*limit)).or_stop(&self.cx)?;
         for operation in &mut page {
             self.attempts.refine(operation)?;
@@ -155,7 +157,8 @@ impl<P: Platform> Reads<P> {
         request: &SignedRequest,
         known_version: u32,
     ) -> Result<(u64, Vec<u8>), Refusal> {
-        let (query, tables) = (self.admit(request).await?, self.cx.tables());
+        let query = self.admit(request).await?;
+        let tables = self.cx.tables();
         let answer = match query.action().ok_or_else(wrong_call)? {
             Action::ListPolicies => encode(&policies::shown(&tables).or_stop(&self.cx)?),
             Action::ListGroups { after, limit } => {
@@ -194,7 +197,8 @@ impl<P: Platform> Reads<P> {
     }
 
     pub(crate) async fn read_events(&self, request: &SignedRequest) -> Result<EventPage, Refusal> {
-        let (query, tables) = (self.admit(request).await?, self.cx.tables());
+        let query = self.admit(request).await?;
+        let tables = self.cx.tables();
         let Some(Action::ReadEvents { after, limit, filter }) = query.action() else { return Err(wrong_call()) };
         let reader = Reader::of(&tables, &query.client, query.request.body()).or_stop(&self.cx)?;
         // The filter runs again on the redacted event, or a match would reveal keys that the client may not see.
@@ -257,8 +261,10 @@ impl<P: Platform> Reads<P> {
                 Ok(encode(&self.imports.offer((key, version, &query.client.key)).await?))
             }
             &Command::Import(ImportCommand::Deliver { version, attachment: digest }) => {
-                let (key, client) = (query.request.body().key.ok_or_else(wrong_call)?, query.client.key);
-                let (imports, bytes) = (Arc::clone(&self.imports), attachment.to_vec());
+                let key = query.request.body().key.ok_or_else(wrong_call)?;
+                let client = query.client.key;
+                let imports = Arc::clone(&self.imports);
+                let bytes = attachment.to_vec();
                 let deliver = async move { imports.deliver((key, version, &client), &digest, &bytes).await };
                 run_to_end::<P>(deliver.map_ok(|()| encode(&()))).await
             }

@@ -45,7 +45,8 @@ mod tests {
     #[test]
     fn message_is_restored_only_for_the_same_request_and_refusal() {
         let client = Identity::from_seed(&[1; 32]).public();
-        let (mut messages, request) = (RefusalMessages::default(), |n: u8| (client, RequestId::from_bytes([n; 16])));
+        let mut messages = RefusalMessages::default();
+        let request = |n: u8| (client, RequestId::from_bytes([n; 16]));
         let worded = Refusal::new(ErrorCode::WrongState, "this and that").with("keys", Detail::Number(1));
         let bare = Refusal { message: String::new(), ..worded.clone() };
         messages.remember(request(1), &worded);

@@ -151,7 +151,8 @@ async fn status_shows_smallest_margins_first_and_counts_all_keys() {
 
     // A client sees, and counts, only its own keys.
     let grants = BTreeSet::from([Grant { role: Role::Signer, keys: "key01*".to_owned() }]);
-    let (name, credentials) = (Name::new("signer").unwrap(), Credentials::new());
+    let name = Name::new("signer").unwrap();
+    let credentials = Credentials::new();
     let record = ClientRecord { name, key: identity(50).public(), grants, added_ms: NOW_MS, credentials };
     put(&voter, schema::client(&record.name), &record);
     put(&voter, schema::client_name(&record.key), &record.name);

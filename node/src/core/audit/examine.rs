@@ -114,7 +114,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
             0 => Some(NO_RECORD),
             _ => self.usage_record(before)?.flatten().map(|record| record.digest()),
         };
-        let (mut sequence, mut read) = (before, 0);
+        let mut sequence = before;
+        let mut read = 0;
         while read < PART_RECORDS as u64 {
             let Some(record) = self.usage_record(sequence + 1)? else {
                 // The record may have been pruned, even since the previous part.
@@ -126,10 +127,13 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 if !retention.allows(last, remaining) {
                     findings.push(Finding::new(USAGE, format!("record {}", last.sequence), TOO_EARLY));
                 }
-                (sequence, digest, bytes) = (last.sequence, Some(last.digest()), removed.bytes);
+                sequence = last.sequence;
+                digest = Some(last.digest());
+                bytes = removed.bytes;
                 continue;
             };
-            (sequence, read) = (sequence + 1, read + 1);
+            sequence = sequence + 1;
+            read = read + 1;
             let mut report = |what: &str| findings.push(Finding::new(USAGE, format!("record {sequence}"), what));
             let Some(record) = record else {
                 report("cannot be read");
@@ -171,7 +175,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// The recorded size of all records ever written, including pruned ones.
     fn usage_bytes(&self) -> Result<Option<u64>, StoreFault> {
-        let (size, removed) = (self.usage_size()?, usage::removed_in(self.store)?.bytes);
+        let size = self.usage_size()?;
+        let removed = usage::removed_in(self.store)?.bytes;
         Ok(size.map(|size| size.saturating_add(removed)))
     }
 
@@ -188,7 +193,9 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// Checks the stored audit checkpoints against the tree.
     fn checkpoints(&self) -> Part {
-        let (tables, records, mut findings) = (self.tables(), self.records(), Vec::new());
+        let tables = self.tables();
+        let records = self.records();
+        let mut findings = Vec::new();
         let mut check = |name: &str, size, root| -> Result<(), StoreFault> {
             if root_of(&tables, size)? != Some(root) {
                 findings.push(Finding::new(RECORD, name, "is not of this history"));
@@ -216,7 +223,9 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 pub(crate) fn examine_whole<S: Store, V: Vault + ?Sized>(
     examiner: &Examiner<'_, S, V>,
 ) -> Result<(Vec<Finding>, u64), StoreFault> {
-    let (mut findings, mut read, mut after) = (Vec::new(), 0, Bytes::default());
+    let mut findings = Vec::new();
+    let mut read = 0;
+    let mut after = Bytes::default();
     loop {
         let part = examiner.part(&after)?;
         findings.extend(part.findings);

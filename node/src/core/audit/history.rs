@@ -58,7 +58,8 @@ impl<P: Platform> History<P> {
     pub(super) fn text_of(&self, statement: Statement) -> Result<String, Refusal> {
         let text = statement.text(&self.cx.cluster, &self.cx.tables(), |index| self.event_record(index));
         text.or_stop(&self.cx)?.ok_or_else(|| {
-            let (me, size) = (self.members.name_of(self.cx.me), statement.size());
+            let me = self.members.name_of(self.cx.me);
+            let size = statement.size();
             if self.replica.history_size() < size {
                 return Refusal::new(ErrorCode::NotFresh, format!("{me} has not applied {size} entries yet"));
             }
@@ -101,7 +102,8 @@ impl<P: Platform> History<P> {
     /// durable with the usage record, before the share is released.
     fn extend_signed(&self, new: &Checkpoint) -> Result<(), Refusal> {
         let _signing = lock(&self.signing);
-        let (tables, size) = (self.cx.tables(), new.size);
+        let tables = self.cx.tables();
+        let size = new.size;
         if self.records.continue_signed((size, new.root), |size| root_of(&tables, size)).or_stop(&self.cx)? {
             return Ok(());
         }

@@ -58,7 +58,8 @@ impl<P: Platform> AuditMaintenance<P> {
 
     /// Records for a peer that lacks them.
     pub(crate) fn records_for(&self, from: u64, to: u64) -> Result<Vec<Record>, Refusal> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         let limit = usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX).min(RECORDS_PER_ANSWER);
         for (index, record) in self.history.records().page(from, limit).or_stop(&self.cx)? {
             bytes += record.len();
@@ -130,7 +131,9 @@ impl<P: Platform> AuditMaintenance<P> {
 
     /// The longest prefix of `records` that ascends within the gap and matches the local tree.
     fn verified_records(&self, (from, to): (u64, u64), records: Vec<Record>) -> Result<Vec<Record>, Refusal> {
-        let (mut verified, mut next, tables) = (Vec::new(), from, self.cx.tables());
+        let mut verified = Vec::new();
+        let mut next = from;
+        let tables = self.cx.tables();
         for record in records {
             let leaf: Option<Digest> = read(&tables, &schema::tree(0, record.index)).or_stop(&self.cx)?;
             if !(next..to).contains(&record.index) || leaf != Some(record.leaf().hash()) {

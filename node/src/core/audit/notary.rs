@@ -83,7 +83,8 @@ impl<P: Platform> Notary<P> {
     /// A checkpoint of at least `size`: the newest one if it qualifies, otherwise a new one.
     pub(super) async fn checkpoint_of(&self, size: u64) -> Result<(Checkpoint, Note), Refusal> {
         let _signing = self.signing.lock().await;
-        let (newest, key) = (self.newest_checkpoint()?, self.log_key(&self.history.log_certificate()?.core)?);
+        let newest = self.newest_checkpoint()?;
+        let key = self.log_key(&self.history.log_certificate()?.core)?;
         let signed = newest.as_ref().map_or(0, |(newest, _)| newest.size);
         // After a rotation of the log key the same history needs another signature.
         let qualifies = |(newest, note): &(Checkpoint, Note)| newest.size >= size && note.signed_by(&key).is_some();
@@ -141,7 +142,8 @@ impl<P: Platform> Notary<P> {
 
     /// Coordinates a signature of the log key over a statement.
     pub(super) async fn sign_statement(&self, statement: Statement) -> Result<Note, Refusal> {
-        let (certificate, text) = (self.history.log_certificate()?, self.history.text_of(statement)?);
+        let certificate = self.history.log_certificate()?;
+        let text = self.history.text_of(statement)?;
         let body = RequestBody {
             cluster: self.cx.cluster,
             client: self.cx.identity.public(),
@@ -217,7 +219,8 @@ impl<P: Platform> Notary<P> {
     /// Validates a checkpoint and stores it with all valid signatures, including this node's.
     fn merge_checkpoint(&self, mut note: Note) -> Result<Note, Refusal> {
         let checkpoint: Checkpoint = note.text.parse()?;
-        let (size, log) = (checkpoint.size, self.log_key(&self.history.log_certificate()?.core)?);
+        let size = checkpoint.size;
+        let log = self.log_key(&self.history.log_certificate()?.core)?;
         if checkpoint.origin != origin(&self.cx.cluster) || note.signed_by(&log).is_none() {
             return Err(Refusal::new(ErrorCode::PeerMisbehaved, "a checkpoint that the key of the log did not sign"));
         }
@@ -250,7 +253,8 @@ impl<P: Platform> Notary<P> {
         for node in self.members.current().members.keys() {
             keys.push(self.member_key(*node)?);
         }
-        let (mut signatures, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut signatures = Vec::new();
+        let mut seen = BTreeSet::new();
         for key in &keys {
             for line in note.signatures.iter().filter(|line| (&line.name, line.id) == (&key.name, key.id())) {
                 let single = Note { text: note.text.clone(), signatures: vec![line.clone()] };

@@ -108,7 +108,8 @@ impl<P: Platform> AuditQueries<P> {
     fn log_page(&self, page: &Page, wanted: &Wanted) -> Result<LogPage, Refusal> {
         let size = self.replica.history_size();
         let first = self.history.records().kept_from().or_stop(&self.cx)?;
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         for (scanned, index) in page.numbers(first, size).enumerate() {
             let full = lines.len() as u64 >= u64::from(page.limit) || bytes > PAGE_BYTES;
             if full || scanned >= SCAN_LIMIT {
@@ -134,13 +135,15 @@ impl<P: Platform> AuditQueries<P> {
     fn usage_page(&self, page: &Page, filter: &Filter, wanted: &Wanted) -> Result<UsagePage, Refusal> {
         let (last, _) = self.usage.log().end();
         let (removed, _) = self.usage.log().removed().or_stop(&self.cx)?.end();
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         for (scanned, sequence) in page.numbers(removed.saturating_add(1), last.saturating_add(1)).enumerate() {
             if lines.len() as u64 >= u64::from(page.limit) || scanned >= SCAN_LIMIT || bytes > PAGE_BYTES {
                 return Ok(UsagePage { lines, next: Some(sequence), last });
             }
             let Some(record) = self.usage.log().record(sequence).or_stop(&self.cx)? else { continue };
-            let (time_ms, body) = (record.time_ms, record.command());
+            let time_ms = record.time_ms;
+            let body = record.command();
             if page.down && wanted.is_after(time_ms) {
                 break;
             }
@@ -205,7 +208,9 @@ impl<P: Platform> AuditQueries<P> {
     }
 
     fn export_page(&self, page: &Page, size: u64) -> Result<ExportPage, Refusal> {
-        let (mut leaves, mut names, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut leaves = Vec::new();
+        let mut names = Vec::new();
+        let mut bytes = 0;
         let end = size.min(self.replica.history_size());
         for index in page.numbers(0, end).take(usize::try_from(page.limit).unwrap_or(1)) {
             let proven = self.proven(index, size)?;
@@ -224,7 +229,8 @@ impl<P: Platform> AuditQueries<P> {
 
     async fn checkpoint_since(&self, since: u64) -> Result<CheckpointAnswer, Refusal> {
         // Any client may ask, so an impossible size is refused before it can hold up others.
-        let (tables, own) = (self.cx.tables(), self.replica.history_size());
+        let tables = self.cx.tables();
+        let own = self.replica.history_size();
         if since > own {
             return Err(Refusal::new(ErrorCode::NotFound, format!("the history has {own} entries, not {since}")));
         }
@@ -235,7 +241,8 @@ impl<P: Platform> AuditQueries<P> {
     }
 
     fn place(&self, size: u64) -> Result<PlaceAnswer, Refusal> {
-        let (tables, records) = (self.cx.tables(), self.history.records());
+        let tables = self.cx.tables();
+        let records = self.history.records();
         let answer = || -> Result<_, StoreFault> {
             Ok(PlaceAnswer {
                 node: self.cx.me,
@@ -255,15 +262,19 @@ impl<P: Platform> AuditQueries<P> {
     /// meanwhile.
     async fn examine(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
         let part = || {
-            let (this, after) = (Arc::clone(self), after.clone());
+            let this = Arc::clone(self);
+            let after = after.clone();
             P::spawn_blocking(move || {
-                let (store, genesis, vault) = (&this.cx.store, &*this.cx.genesis, this.shares.vault());
+                let store = &this.cx.store;
+                let genesis = &*this.cx.genesis;
+                let vault = this.shares.vault();
                 let removable_ms = this.auditing.removable_ms(this.cx.now_ms());
                 let usage_keep_bytes = this.auditing.usage_keep_bytes;
                 Examiner { store, genesis, vault, me: this.cx.me, removable_ms, usage_keep_bytes }.part(&after)
             })
         };
-        let (before, mut examined) = (self.cx.revisions.of(None), part().await);
+        let before = self.cx.revisions.of(None);
+        let mut examined = part().await;
         if self.cx.revisions.of(None) != before {
             examined = part().await;
         }
@@ -284,7 +295,8 @@ impl<P: Platform> AuditQueries<P> {
 
     async fn revocation_list(&self) -> Result<RevocationsAnswer, Refusal> {
         let mut last = self.revocations.lock().await;
-        let (now, tables) = (self.cx.now_s(), self.cx.tables());
+        let now = self.cx.now_s();
+        let tables = self.cx.tables();
         let lines = revocations::lines(&tables, u64::MAX).or_stop(&self.cx)?;
         if let Some((signed_s, answer)) = &*last
             && answer.lines == lines

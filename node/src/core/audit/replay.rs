@@ -52,8 +52,10 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     /// Checks the last snapshot against its digest, and the digest against the voters' signatures.
     pub(super) fn snapshot(&self) -> Part {
         let found = self.read_snapshot(|snapshots, snapshot| {
-            let (head, index) = (snapshot.head()?, snapshot.last_log_id.index);
-            let (mut digest, mut read) = (StreamDigest::default(), 0);
+            let head = snapshot.head()?;
+            let index = snapshot.last_log_id.index;
+            let mut digest = StreamDigest::default();
+            let mut read = 0;
             for number in 0..snapshot.chunks {
                 let Ok(chunk) = snapshots.chunk(SnapshotSlot::Current, index, number) else {
                     return Ok((damaged_snapshot(index, "lacks a part, or one cannot be read"), read));
@@ -84,7 +86,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     pub(super) fn state(&self) -> Part {
         let live = self.store.view();
         let base = self.read_snapshot(|snapshots, snapshot| {
-            let (index, mut rows) = (snapshot.last_log_id.index, Rows::new());
+            let index = snapshot.last_log_id.index;
+            let mut rows = Rows::new();
             for number in 0..snapshot.chunks {
                 let chunk = snapshots.chunk(SnapshotSlot::Current, index, number)?;
                 rows.extend(chunk.into_iter().map(|(key, value)| (key.0, value.0)).filter(|(key, _)| !is_history(key)));
@@ -174,7 +177,8 @@ fn damaged_snapshot(index: u64, what: &str) -> Vec<Finding> {
 }
 
 fn compare(expected: &Rows, live: &impl Tables) -> Part {
-    let (mut findings, mut read) = (Vec::new(), 0);
+    let mut findings = Vec::new();
+    let mut read = 0;
     let mut expected = expected.iter().peekable();
     for row in paged(|after| live.scan(b"", after, PART_RECORDS)) {
         let (key, value) = row?;

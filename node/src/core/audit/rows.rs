@@ -50,7 +50,8 @@ impl Run<'_> {
 impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
     /// Checks every record against its leaf.
     pub(super) fn history(&self, size: u64, from: u64) -> Part {
-        let (tables, records) = (self.tables(), self.records());
+        let tables = self.tables();
+        let records = self.records();
         let gaps = records.gaps()?;
         let end = size.min(from.saturating_add(PART_RECORDS as u64));
         let mut findings = Vec::from_iter(self.check_pruned()?.filter(|_| from == 0));
@@ -96,17 +97,20 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// Checks the inner nodes of one level against their children, from `position` on.
     pub(super) fn tree(&self, size: u64, position: u64, level: u64) -> Part {
-        let (tables, mut findings) = (self.tables(), Vec::new());
+        let tables = self.tables();
+        let mut findings = Vec::new();
         let level = u8::try_from(level.max(1)).unwrap_or(u8::MAX);
         let count = size.checked_shr(u32::from(level)).unwrap_or(0);
         let end = count.min(position.saturating_add(PART_RECORDS as u64));
         let child = |position| read::<Digest>(&tables, &schema::tree(level - 1, position));
         for position in position..end {
             let node: Option<Digest> = read(&tables, &schema::tree(level, position))?;
-            let (left, right) = (child(2 * position)?, child(2 * position + 1)?);
+            let left = child(2 * position)?;
+            let right = child(2 * position + 1)?;
             let computed = left.zip(right).map(|(left, right)| node_hash(&left, &right));
             if node.is_none() || computed.is_some_and(|computed| Some(computed) != node) {
-                let (first, span) = (position << level, 1u64 << level);
+                let first = position << level;
+                let span = 1u64 << level;
                 let changed = |node: Digest| format!("{:.8} is not the hash of what is below", node.to_string());
                 let what = node.map_or_else(|| "is missing".to_owned(), changed);
                 findings.push(Finding::new(LEAF, format!("node over entries {first} to {}", first + span - 1), what));
@@ -119,7 +123,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// Checks the stored roots against the tree.
     pub(super) fn roots(&self, size: u64, from: u64) -> Part {
-        let (tables, mut findings) = (self.tables(), Vec::new());
+        let tables = self.tables();
+        let mut findings = Vec::new();
         let first = from.max(size.saturating_sub(HEADS_KEPT));
         let end = size.min(first.saturating_add(PART_ROOTS));
         for index in first..end {
@@ -139,7 +144,9 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
 
     /// Checks the applied part of the Raft log against the records.
     pub(super) fn log(&self, size: u64, from: u64) -> Part {
-        let (mut findings, mut at, mut read) = (Vec::new(), from, 0);
+        let mut findings = Vec::new();
+        let mut at = from;
+        let mut read = 0;
         let fault = |error: std::io::Error| StoreFault(error.to_string());
         let log = RaftLog::new(self.store.clone());
         let entries = log.page(from, size, PART_RECORDS).map_err(fault)?;
@@ -149,7 +156,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         let mut missing = Run { kind: LOG, what: "is missing", open: None };
         for (index, entry) in entries {
             (at.max(first)..index).for_each(|index| missing.add(&mut findings, index));
-            (at, read) = (index + 1, read + 1);
+            at = index + 1;
+            read = read + 1;
             let Some(record) = self.records().get(index).ok().flatten() else { continue };
             let digest = match entry.as_ref().map(|entry| &entry.payload) {
                 Some(EntryPayload::Blank) => Some(LogEntry::Blank.digest()),

@@ -70,7 +70,8 @@ impl<P: Platform> UsageTrimmer<P> {
 
     /// The numbers of the last removed record, and of the last that is removed or archived.
     fn removed_and_archived(&self) -> Result<(u64, u64), StoreFault> {
-        let (log, end) = (self.usage.log(), archived_of(&self.cx.tables(), self.cx.me)?);
+        let log = self.usage.log();
+        let end = archived_of(&self.cx.tables(), self.cx.me)?;
         let Some(end) = end else { return log.removed().map(|removed| (removed.end().0, removed.end().0)) };
         // After a rollback, these numbers would be those of other records than the archive has.
         let matches = log.record(end.sequence)?.is_some_and(|record| record.digest() == end.digest);
@@ -81,12 +82,14 @@ impl<P: Platform> UsageTrimmer<P> {
     /// Removes the records that may go, in small steps and for at most `budget`.
     pub(super) async fn prune(&self, budget: Duration) -> Result<(), Refusal> {
         // A clock that is ahead must not drop what the replay window still needs.
-        let (log, now_ms) = (self.usage.log(), self.cx.now_ms().min(self.replica.clocks()?.state_ms));
-        let (oldest_ms, keep_bytes) =
-            (self.auditing.removable_ms(self.cx.settled_ms()?), self.auditing.usage_keep_bytes);
+        let log = self.usage.log();
+        let now_ms = self.cx.now_ms().min(self.replica.clocks()?.state_ms);
+        let oldest_ms = self.auditing.removable_ms(self.cx.settled_ms()?);
+        let keep_bytes = self.auditing.usage_keep_bytes;
         let mut retention = Retention::read(&self.cx.tables(), self.cx.me, oldest_ms, keep_bytes).or_stop(&self.cx)?;
         (_, retention.archived) = self.removed_and_archived().or_stop(&self.cx)?;
-        let (started, mut removed) = (P::now(), 0);
+        let started = P::now();
+        let mut removed = 0;
         while started.elapsed() < budget {
             let count = log.prune(&retention, now_ms).or_stop(&self.cx)?;
             if count + log.forget_recent(now_ms).or_stop(&self.cx)? == 0 {
@@ -118,9 +121,12 @@ impl<P: Platform> UsageTrimmer<P> {
 
     /// A page of records for an archive, from number `from` or, with 0, from the oldest that is not archived.
     pub(crate) async fn records(&self, from: u64, limit: u32) -> Result<UsageRecords, Refusal> {
-        let (log, (removed, archived)) = (self.usage.log(), self.removed_and_archived().or_stop(&self.cx)?);
-        let (first, (newest, _)) = (if from == 0 { archived.saturating_add(1) } else { from }, log.end());
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let log = self.usage.log();
+        let (removed, archived) = self.removed_and_archived().or_stop(&self.cx)?;
+        let first = if from == 0 { archived.saturating_add(1) } else { from };
+        let (newest, _) = log.end();
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for sequence in first..=newest {
             if records.len() as u64 >= u64::from(limit) || bytes > PAGE_BYTES {
                 break;

@@ -57,7 +57,8 @@ pub(crate) struct Escrow<P: Platform> {
 impl<P: Platform> Escrow<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Arc<Self> {
         let Consensus { cx, lease, replica, .. } = consensus.clone();
-        let (shares, usage) = (Arc::clone(&holder.shares), Arc::clone(&holder.usage));
+        let shares = Arc::clone(&holder.shares);
+        let usage = Arc::clone(&holder.usage);
         Arc::new(Self { cx, lease, shares, usage, replica, views: HeldViews::new() })
     }
 
@@ -101,7 +102,8 @@ impl<P: Platform> Escrow<P> {
         page: impl FnOnce(&OpenBackup<'_, View<P>>) -> Answer<SnapshotPage> + Send + 'static,
     ) -> Result<Vec<u8>, Refusal> {
         self.read(request, backup, |_| Ok(())).await?;
-        let (held, body) = (self.views.get(&backup)?, request.body().clone());
+        let held = self.views.get(&backup)?;
+        let body = request.body().clone();
         let work = move || match OpenBackup::of(&held.tables, &backup, &body)? {
             Ok(open) => page(&open),
             Err(refusal) => Ok(Err(refusal)),
@@ -138,8 +140,10 @@ impl<P: Platform> Escrow<P> {
     ) -> Result<(), Refusal> {
         self.await_applied(index).await;
         self.read(request, backup, |_| Ok(())).await?;
-        let (held, body) = (self.views.get(&backup)?, request.body().clone());
-        let (records, genesis) = (Records::of(self.cx.store.clone()), self.cx.genesis.clone());
+        let held = self.views.get(&backup)?;
+        let body = request.body().clone();
+        let records = Records::of(self.cx.store.clone());
+        let genesis = self.cx.genesis.clone();
         let work = move || {
             let Some(tables) = held.advance((&records, &genesis), index)? else {
                 let message = format!("this node cannot rebuild its state at entry {index}");
@@ -169,7 +173,8 @@ impl<P: Platform> Escrow<P> {
         let Permit { recipients, threshold, sharings } = self.permit(request, backup, versions).await?;
         let with_share = |core: CertificateCore| Some((self.shares.read(&core).ok()?, core));
         let shares: Vec<_> = sharings.into_iter().map(|core| core.and_then(with_share)).collect();
-        let (me, mut rng) = (self.cx.me, self.cx.surroundings.rng());
+        let me = self.cx.me;
+        let mut rng = self.cx.surroundings.rng();
         let deal = move |held: Option<(ShareSecret, CertificateCore)>| {
             held.and_then(|(share, core)| Dealing::new(&core, (me, &share), (&recipients, threshold), &mut rng))
         };
@@ -188,7 +193,9 @@ impl<P: Platform> Escrow<P> {
         versions: &[(VersionId, Epoch)],
     ) -> Result<Permit, Refusal> {
         self.lease.await_fresh(request).await;
-        let (evidence, view, body) = (self.lease.evidence(), self.cx.store.view(), request.body());
+        let evidence = self.lease.evidence();
+        let view = self.cx.store.view();
+        let body = request.body();
         let client =
             records::client_of(&view, &body.client).or_stop(&self.cx)?.ok_or_else(|| unknown_client(request))?;
         decide_right(&view, &client, request).or_stop(&self.cx)??;
@@ -211,7 +218,8 @@ impl<P: Platform> Escrow<P> {
         backup: Digest,
         read: impl FnOnce(&OpenBackup<'_, View<P>>) -> Result<R, StoreFault> + Send + 'static,
     ) -> Result<R, Refusal> {
-        let (view, body) = (self.cx.store.view(), request.body().clone());
+        let view = self.cx.store.view();
+        let body = request.body().clone();
         let work = move || match OpenBackup::of(&view, &backup, &body)? {
             Ok(open) => read(&open).map(Ok),
             Err(refusal) => Ok(Err(refusal)),

@@ -92,7 +92,8 @@ impl<P: Platform> Intake<P> {
             return wrong_state("another attempt of the restore was begun meanwhile");
         }
         self.check_awaited(&resharings)?;
-        let (key, me) = (self.opening_key(&record.id)?, self.cx.me);
+        let key = self.opening_key(&record.id)?;
+        let me = self.cx.me;
         let target =
             Target { context: record.id, cluster: self.cx.cluster, membership, epoch, roster: record.terms.roster };
         let receive = move || Ok(resharings.iter().map(|resharing| resharing.receive(&target, me, &key)).collect());
@@ -132,14 +133,16 @@ impl<P: Platform> Intake<P> {
             None => self.shares.stage(&core, &share).await?,
             Some(_) => self.shares.read(&core)?,
         };
-        let (cx, mut rng) = (Arc::clone(&self.cx), self.cx.surroundings.rng());
+        let cx = Arc::clone(&self.cx);
+        let mut rng = self.cx.surroundings.rng();
         let vote = move || Ok(ready_vote(&core, (cx.me, &cx.identity), &stored, &mut rng));
         Ok((in_background(&self.cx, vote).await?, Vec::new()))
     }
 
     /// Once the import has ended, erases the one-time key and the shares of versions that were never activated.
     pub(crate) async fn erase_leftovers(&self) -> Result<(), Refusal> {
-        let (cx, store) = (&self.cx, &self.cx.store);
+        let cx = &self.cx;
+        let store = &self.cx.store;
         let is_over = || {
             restore::record(&cx.tables()).map(|record| record.is_some_and(|record| record.stage != Stage::Importing))
         };
@@ -149,7 +152,8 @@ impl<P: Platform> Intake<P> {
         let _turn = self.turn.lock().await;
         // While a snapshot is being installed, the tables lack versions that exist.
         let is_installing = || SnapshotStore::new(store.clone()).is_installing().or_stop(cx);
-        let (was_installing, view) = (is_installing()?, store.view());
+        let was_installing = is_installing()?;
+        let view = store.view();
         if was_installing || is_installing()? || !is_over().or_stop(cx)? {
             return Ok(());
         }

@@ -57,7 +57,8 @@ impl<P: Platform> HeldViews<P> {
 
     pub(super) fn hold(self: &Arc<Self>, backup: Digest, held: Held<P::Store>) {
         let held = Arc::new(held);
-        let (views, this) = (Arc::downgrade(self), Arc::downgrade(&held));
+        let views = Arc::downgrade(self);
+        let this = Arc::downgrade(&held);
         lock(&self.0).insert(backup, held);
         P::spawn(async move {
             P::sleep(LIFETIME).await;

@@ -131,12 +131,15 @@ impl<W: Write> FrameWriter<W> {
 /// The store belongs to another node, cannot be read, or lacks records.
 pub fn export<S: Store>(store: &S, genesis: &Genesis, me: NodeId, to: impl Write) -> Result<u64, String> {
     check_owner(store, genesis.cluster_id(), me)?;
-    let (log, records) = (RaftLog::new(store.clone()), Records::of(store.clone()));
+    let log = RaftLog::new(store.clone());
+    let records = Records::of(store.clone());
     let (applied, membership) = applied_state(store).map_err(text)?;
     let snapshot = SnapshotStore::new(store.clone()).current().map_err(text)?;
-    let (purged, last) = (log.purged().map_err(text)?, log.last().map_err(text)?);
+    let purged = log.purged().map_err(text)?;
+    let last = log.last().map_err(text)?;
     let count = |id: Option<RaftLogId>| id.map_or(0, |id| id.index.saturating_add(1));
-    let (cut, entries) = (count(purged), count(applied.max(last)));
+    let cut = count(purged);
+    let entries = count(applied.max(last));
     // These are the only purged entries whose log ids are still known, or needed.
     let members = snapshot.as_ref().map(|snapshot| &snapshot.membership).into_iter().chain([&membership]);
     let known: Vec<RaftLogId> = members.filter_map(|members| *members.log_id()).chain(purged).collect();
@@ -265,9 +268,13 @@ fn examine<S: Store>(
 ) -> Result<(Difference, Digest), String> {
     check_owner(store, genesis.cluster_id(), me)?;
     let mut history = HistoryReader::open(file, genesis)?;
-    let (records, log) = (Records::of(store.clone()), RaftLog::new(store.clone()));
-    let (mut index, mut theirs, mut last) = (None, BTreeSet::new(), None);
-    let (mut term, latest) = (0, log.term().map_err(text)?.saturating_add(limits::TERM_AHEAD));
+    let records = Records::of(store.clone());
+    let log = RaftLog::new(store.clone());
+    let mut index = None;
+    let mut theirs = BTreeSet::new();
+    let mut last = None;
+    let mut term = 0;
+    let latest = log.term().map_err(text)?.saturating_add(limits::TERM_AHEAD);
     while let Some(entry) = history.next()? {
         check_entry(&entry, history.preamble.applied, &mut term, latest)?;
         let content = content_of(&entry)?;
@@ -347,7 +354,8 @@ fn dropped<S: Store>(
     (mut next, end): (u64, u64),
     theirs: &BTreeSet<Intent>,
 ) -> Result<Vec<String>, StoreFault> {
-    let (tables, mut dropped) = (StateTables(store.clone()), Vec::new());
+    let tables = StateTables(store.clone());
+    let mut dropped = Vec::new();
     while next < end {
         let page = records.page(next, PAGE)?;
         let Some((last, _)) = page.last() else { break };
@@ -407,7 +415,8 @@ pub async fn adopt<S: Store>(
     store.sync().await.map_err(text)?;
 
     let unsigned = replay(store, genesis, (me, rules), HistoryReader::open(file, genesis)?).map_err(text)?;
-    (adoption.unfinished, adoption.forged) = (None, unsigned.is_some());
+    adoption.unfinished = None;
+    adoption.forged = unsigned.is_some();
     store.put(Column::Private, &private::adoption(), &adoption).map_err(text)?;
     store.sync().await.map_err(text)?;
     unsigned.map_or(Ok(difference), |index| {
@@ -428,7 +437,9 @@ fn replay<S: Store>(
 ) -> io::Result<Option<u64>> {
     let (events, _) = mpsc::unbounded_channel();
     let mut machine = StateMachine::open(store.clone(), Arc::clone(genesis), events, Arc::default(), rules)?;
-    let (log, applied, cut) = (RaftLog::new(store.clone()), history.preamble.applied, history.preamble.cut);
+    let log = RaftLog::new(store.clone());
+    let applied = history.preamble.applied;
+    let cut = history.preamble.cut;
     let mut unsigned = None;
     while let Some(entry) = history.next().map_err(io::Error::other)? {
         let number = entry.log_id.index.saturating_add(1);

@@ -102,7 +102,8 @@ impl<P: Platform> Barriers<P> {
             return;
         }
         for node in self.members.others() {
-            let (this, call) = (Arc::clone(self), WorkCall::Withdrawn(request.clone()));
+            let this = Arc::clone(self);
+            let call = WorkCall::Withdrawn(request.clone());
             P::spawn(async move {
                 // Best effort: the barrier covers nodes that miss this.
                 let _ = this.peers.call(node, &call, this.cx.timing.call).await;
@@ -148,15 +149,18 @@ impl<P: Platform> Barriers<P> {
         }
         let report = {
             let barrier = lock(&barrier);
-            let (positions, holders) = (barrier.positions(), barrier.holders());
-            let (index, staleness_ms) = (barrier.index(), barrier.staleness_ms());
+            let positions = barrier.positions();
+            let holders = barrier.holders();
+            let index = barrier.index();
+            let staleness_ms = barrier.staleness_ms();
             let confirmed = positions.iter().map(|signed| signed.position.node).collect();
             let endorsements = links::endorsements_beside(&self.cx.tables(), index, &confirmed).or_stop(&self.cx)?;
             Report { index, enforced, positions, holders, staleness_ms, place: None, began: None, endorsements }
         };
         let applied = || report.positions.iter().map(|signed| signed.position.applied);
-        let place = |entry: &Placed| entry.place(&self.cx.tables(), applied()).or_stop(&self.cx);
-        let (place, began) = (place(&scope.entry)?, scope.began.as_ref().map(place).transpose()?.flatten());
+        let place_of = |entry: &Placed| entry.place(&self.cx.tables(), applied()).or_stop(&self.cx);
+        let place = place_of(&scope.entry)?;
+        let began = scope.began.as_ref().map(place_of).transpose()?.flatten();
         let index = report.index;
         tracing::info!(request = %request.body().request_id, index, enforced = enforced.name(), "permission withdrawn");
         // The request's index comes from the local log, not from the leader.
@@ -187,7 +191,8 @@ impl<P: Platform> Barriers<P> {
             return self.scope_of_rotation(request.digest(), ordered).await;
         }
         let Some(entry) = self.placed(request.digest()).await else { return Ok(None) };
-        let (this, outcome) = (Arc::clone(self), ordered.outcome.clone());
+        let this = Arc::clone(self);
+        let outcome = ordered.outcome.clone();
         let companion = self.companion(request)?.map(|key| Outcome::KeyChanged { key, versions: Vec::new() });
         let find = move || {
             let members: Vec<_> = this.members.current().members.keys().copied().collect();

@@ -137,7 +137,8 @@ impl<S: Store> PeerBoots<S> {
         throttle: &PositionThrottle,
         (now, urgent): (u64, bool),
     ) -> Result<bool, StoreFault> {
-        let (peer, entries) = (position.node, position.applied.saturating_add(1));
+        let peer = position.node;
+        let entries = position.applied.saturating_add(1);
         if !throttle.is_due(peer, entries, now, urgent)
             || self.position(peer)?.is_some_and(|stored| stored.entries >= entries)
         {
@@ -229,7 +230,8 @@ impl<S: Store> PeerBoots<S> {
     }
 
     async fn check_boot(&self, peer: NodeId, arrival: Arrival, before: Option<BootId>) -> Result<(), BootRefused> {
-        let (known, Arrival { boot, entries, .. }) = (self.known(peer)?, arrival);
+        let known = self.known(peer)?;
+        let Arrival { boot, entries, .. } = arrival;
         let highest = known.map_or(boot, |known| known.highest);
         let is_rollback_of = |other: BootId| boot.counter <= other.counter && boot != other;
         let is_rolled_back = before.is_some_and(is_rollback_of) || self.is_rolled_back(peer, &arrival, highest)?;
@@ -272,13 +274,15 @@ mod tests {
     }
 
     fn position(counter: u64, applied: u64) -> Position {
-        let (boot, head) = (arrival(counter, 0).boot, Digest::from_bytes([2; 32]));
+        let boot = arrival(counter, 0).boot;
+        let head = Digest::from_bytes([2; 32]);
         Position { node: node(2), boot, nonce: [3; 16], applied, head, membership: 0 }
     }
 
     #[tokio::test]
     async fn a_later_boot_must_keep_every_signed_entry() {
-        let (boots, throttle) = (PeerBoots::new(MemoryStore::default()), PositionThrottle::default());
+        let boots = PeerBoots::new(MemoryStore::default());
+        let throttle = PositionThrottle::default();
         let greet = async |counter, entries| boots.dialled_us(node(2), arrival(counter, entries)).await.is_ok();
         assert!(greet(3, 10).await);
         assert!(boots.note(&position(3, 99), &throttle, (0, false)).unwrap());
@@ -302,7 +306,8 @@ mod tests {
 
     /// A node that has accepted two boots of a peer, which signed for 100 entries in the second.
     async fn after_two_boots() -> (PeerBoots<MemoryStore>, Arrival, Arrival) {
-        let (boots, first) = (PeerBoots::new(MemoryStore::default()), arrival(1, 0));
+        let boots = PeerBoots::new(MemoryStore::default());
+        let first = arrival(1, 0);
         let second = restart(first, 10, 1);
         assert!(dial(&boots, first).await && dial(&boots, second).await);
         boots.note(&position(2, 99), &PositionThrottle::default(), (0, true)).unwrap();
@@ -354,7 +359,8 @@ mod tests {
 
     #[test]
     fn recording_positions_is_throttled() {
-        let (boots, throttle) = (PeerBoots::new(MemoryStore::default()), PositionThrottle::default());
+        let boots = PeerBoots::new(MemoryStore::default());
+        let throttle = PositionThrottle::default();
         let note = |applied, now, urgent| boots.note(&position(3, applied), &throttle, (now, urgent)).unwrap();
         assert!(note(5, 0, false));
         assert!(

@@ -40,7 +40,8 @@ fn reason_to_follow(jump: Jump, evidence: &Evidence) -> Option<&'static str> {
 
 /// Runs until the node stops.
 pub(crate) async fn run<P: Platform>(replica: Arc<Replica<P>>) {
-    let (clock, mut reported) = (&replica.cx.clock, false);
+    let clock = &replica.cx.clock;
+    let mut reported = false;
     loop {
         let Ok(clocks) = replica.clocks() else { return };
         clock.note_state_time(clocks.state_ms);
@@ -86,7 +87,8 @@ mod tests {
             let jump = Jump { wall_ms: NOW + ahead_ms, now_ms: NOW, lasted_ms };
             reason_to_follow(jump, &Evidence { state_ms, confirmed_ms: 0, peers_agree }).is_some()
         };
-        let (pause, far) = (CLOCK_PAUSE_MS, CLOCK_PAUSE_MS + 1);
+        let pause = CLOCK_PAUSE_MS;
+        let far = CLOCK_PAUSE_MS + 1;
         assert!(!follows(far, u64::MAX, NOW, false));
         assert!(follows(far, 0, NOW, true));
         assert!(!follows(pause, CLOCK_SETTLE_MS - 1, NOW, false) && follows(pause, CLOCK_SETTLE_MS, NOW, false));

@@ -30,7 +30,8 @@ impl<P: Platform> Replica<P> {
             let detail = format!("replicated state time is {} ahead of this node's clock", span(ahead_ms));
             causes.push(Problem::new(Condition::StateTimeAhead, detail));
         }
-        let (membership, me) = (self.members.current(), self.cx.me);
+        let membership = self.members.current();
+        let me = self.cx.me;
         if membership.ever.contains(&me) && !membership.members.contains_key(&me) {
             causes.push(Problem::new(Condition::Removed, "this node was removed from the cluster"));
         } else if self.live_leader().is_none() {
@@ -88,7 +89,8 @@ impl<P: Platform> Replica<P> {
     fn leaderless(&self, has_started: bool) -> Problem {
         let voters = self.members.voters();
         let down: Vec<NodeId> = voters.iter().copied().filter(|node| !self.peers.is_reachable(*node)).collect();
-        let (reachable, needed) = (voters.len() - down.len(), majority(voters.len()));
+        let reachable = voters.len() - down.len();
+        let needed = majority(voters.len());
         if reachable < needed {
             let detail = format!(
                 "no majority of the voters answers: {reachable} reachable of {needed} needed, without {}",
@@ -105,7 +107,8 @@ impl<P: Platform> Replica<P> {
     /// Quarantines in either direction. They are causes only without a leader: otherwise one peer's claim could make a
     /// working node unready.
     fn quarantines(&self) -> Result<Vec<Problem>, Refusal> {
-        let (theirs, rejecting) = (self.peers.quarantined()?, self.peers.quarantined_by()?);
+        let theirs = self.peers.quarantined()?;
+        let rejecting = self.peers.quarantined_by()?;
         let mut causes = Vec::new();
         if !rejecting.is_empty() {
             let detail = format!("{} is quarantined by {}", self.members.name_of(self.cx.me), self.names(&rejecting));

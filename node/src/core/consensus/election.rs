@@ -63,7 +63,8 @@ impl Elections {
         electorates: Vec<Voters>,
         clock: &Arc<Clock<impl Surroundings>>,
     ) -> Self {
-        let (boot, wall) = (Arc::clone(clock), Arc::clone(clock));
+        let boot = Arc::clone(clock);
+        let wall = Arc::clone(clock);
         Self {
             me,
             cluster,
@@ -136,7 +137,8 @@ impl Elections {
     /// The highest term that is plausible whatever the time: this node's own, plus one per millisecond since it had that
     /// term. Elections thus continue after terms were raised under clocks that have since been set back.
     pub(super) fn term_floor(&self, own: u64) -> u64 {
-        let (now, mut floor) = ((self.boot_ms)(), lock(&self.term_floor));
+        let now = (self.boot_ms)();
+        let mut floor = lock(&self.term_floor);
         *floor = (floor.0.saturating_add(now.saturating_sub(floor.1)).max(own), now);
         floor.0
     }

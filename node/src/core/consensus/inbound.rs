@@ -155,7 +155,8 @@ impl<P: Platform> RaftInbound<P> {
         if self.replica.metrics(|m| *vote <= m.vote) {
             return Ok(());
         }
-        let (term, elections) = (vote.leader_id.term, &self.elections);
+        let term = vote.leader_id.term;
+        let elections = &self.elections;
         let ballot = Ballot { term, leader: from };
         if elections.elects(ballot, grants) {
             return Ok(());
@@ -186,7 +187,8 @@ impl<P: Platform> RaftInbound<P> {
         if self.lease.equivocators().contains(&from) {
             return Err(misbehaved(format!("node {from} signed two histories: it makes none any more")));
         }
-        let (now, mut stalls) = (self.cx.boot_ms(), lock(&self.stalls));
+        let now = self.cx.boot_ms();
+        let mut stalls = lock(&self.stalls);
         stalls.observe(now, self.replica.clocks()?);
         let has_started = || records::cluster(&self.cx.tables()).is_ok_and(|cluster| cluster.started);
         let node = vote.leader_id.voted_for;

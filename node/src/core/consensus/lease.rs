@@ -171,7 +171,8 @@ impl<P: Platform> LeaseKeeper<P> {
         if question.seen.len() > limits::POSITIONS_TOLD {
             return Err(Refusal::new(ErrorCode::TooLarge, "a question that tells of more positions than there can be"));
         }
-        let (applied, tables) = (self.replica.applied_index(), self.cx.tables());
+        let applied = self.replica.applied_index();
+        let tables = self.cx.tables();
         self.with_lease(|lease, now| Ok(((), lease.compare(now, from, &question.seen, applied, &tables)?)));
         if question.at_least > 0 {
             self.replica.wait_applied(question.at_least, APPLY_TIMEOUT).await;
@@ -242,7 +243,8 @@ impl<P: Platform> LeaseKeeper<P> {
         };
         let ahead: Vec<String> = tally.ahead.iter().map(|node| self.members.name_of(*node)).collect();
         let behind = if ahead.is_empty() { String::new() } else { format!("; it is behind {}", ahead.join(", ")) };
-        let (answered, me) = (tally.counted.len(), self.members.name_of(self.cx.me));
+        let answered = tally.counted.len();
+        let me = self.members.name_of(self.cx.me);
         let message = format!("{me} is not fresh: {answered} of {needed} needed voters find its state current{behind}");
         Refusal::new(ErrorCode::NotFresh, message)
             .with("answered", Detail::Number(answered as u64))
@@ -258,7 +260,8 @@ impl<P: Platform> LeaseKeeper<P> {
     /// Verifies an uncommitted withdrawal and suspends the permission until the request is applied locally or expires.
     /// False if it withdraws nothing that is in use.
     pub(crate) fn withhold(&self, request: &SignedRequest) -> Result<bool, Refusal> {
-        let (tables, now_ms) = (self.cx.tables(), self.cx.now_ms());
+        let tables = self.cx.tables();
+        let now_ms = self.cx.now_ms();
         let checked = Subject::withdrawn_by(&tables, &self.cx.cluster, now_ms, request).or_stop(&self.cx)?;
         let Some((verified, subject)) = checked? else { return Ok(false) };
         let mut withdrawn = lock(&self.withdrawn);
@@ -303,7 +306,8 @@ impl<P: Platform> LeaseKeeper<P> {
         let Some(question) = question else { return };
         let call = encode(&WorkCall::Position(question));
         for node in others {
-            let (this, call) = (Arc::clone(self), call.clone());
+            let this = Arc::clone(self);
+            let call = call.clone();
             P::spawn(async move {
                 if let Ok(WorkAnswer::Position(answer)) = this.peers.call_encoded(node, call, REPLY_TIMEOUT).await {
                     this.on_position(node, &answer);
@@ -340,7 +344,8 @@ impl<P: Platform> LeaseKeeper<P> {
     }
 
     fn on_position(self: &Arc<Self>, from: NodeId, answer: &SignedPosition) {
-        let (applied, tables) = (self.replica.applied_index(), self.cx.tables());
+        let applied = self.replica.applied_index();
+        let tables = self.cx.tables();
         let Ok(voters) = self.electorate().or_stop(&self.cx) else { return };
         let highest = self.with_lease(|lease, now| {
             lease.set_voters(voters);
@@ -356,7 +361,8 @@ impl<P: Platform> LeaseKeeper<P> {
     fn report(self: &Arc<Self>, notice: &Notice) {
         match notice {
             Notice::Equivocates(proof) => {
-                let (peer, index) = (self.members.name_of(proof.node()), proof.index());
+                let peer = self.members.name_of(proof.node());
+                let index = proof.index();
                 self.cx.counters.blame.count(proof.node());
                 tracing::error!(%peer, index, "excluding equivocating voter: it signed two histories");
                 let stored = self.cx.store.put(Column::Private, &private::equivocation(proof.node()), &**proof);
@@ -385,14 +391,16 @@ impl<P: Platform> LeaseKeeper<P> {
         let question = Question { nonce: self.cx.new_nonce(), at_least: 0, seen: vec![proof.first, proof.second] };
         let call = encode(&WorkCall::Position(question));
         for node in self.members.others() {
-            let (this, call) = (Arc::clone(self), call.clone());
+            let this = Arc::clone(self);
+            let call = call.clone();
             // The reply is irrelevant.
             P::spawn(async move { drop(this.peers.call_encoded::<WorkAnswer>(node, call, REPLY_TIMEOUT).await) });
         }
     }
 
     fn sync_soon(&self) {
-        let (cx, synced) = (Arc::clone(&self.cx), self.cx.store.sync());
+        let cx = Arc::clone(&self.cx);
+        let synced = self.cx.store.sync();
         P::spawn(async move { drop(synced.await.or_stop(&cx)) });
     }
 
@@ -401,7 +409,8 @@ impl<P: Platform> LeaseKeeper<P> {
         if self.min_staleness_ms.load(Ordering::Relaxed) <= key.policy.max_staleness_ms.into() {
             return Ok(());
         }
-        let (tables, purpose) = (self.cx.tables(), key.id.purpose());
+        let tables = self.cx.tables();
+        let purpose = key.id.purpose();
         let versions: Vec<VersionRecord> = match key.current {
             Some(_) if purpose.protects_data() => records::versions(&tables, &key.id)?,
             Some(current) => {
@@ -464,7 +473,8 @@ impl<P: Platform> LeaseKeeper<P> {
             after = key;
         }
         let membership = records::cluster(&view)?.membership;
-        let (node, boot) = (self.cx.me, self.cx.boot);
+        let node = self.cx.me;
+        let boot = self.cx.boot;
         Ok(newest.map(|(applied, head)| Position { node, boot, nonce, applied, head, membership }))
     }
 

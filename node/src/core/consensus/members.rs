@@ -38,7 +38,8 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn read(tables: &impl Tables) -> Result<Self, StoreFault> {
-        let (members, sets) = (records::members(tables)?, members::voter_sets(tables)?);
+        let members = records::members(tables)?;
+        let sets = members::voter_sets(tables)?;
         let keys = |set: &BTreeMap<NodeId, Member>| set.iter().map(|(id, member)| (*id, member.key)).collect();
         Ok(Self {
             version: records::cluster(tables)?.membership,
@@ -53,7 +54,8 @@ impl Membership {
     fn newest(tables: &impl Tables, chain: Option<&Followed>) -> Result<Self, StoreFault> {
         let applied = Self::read(tables)?;
         let Some(chain) = chain.filter(|chain| chain.version() > applied.version) else { return Ok(applied) };
-        let (newest, voters) = (chain.newest(), chain.newest().voters());
+        let newest = chain.newest();
+        let voters = chain.newest().voters();
         // Raft may still use the previous voter set, but no older one.
         let mut earlier = (0..newest.version).rev().filter_map(|version| Some(chain.at(version)?.voters()));
         let before = earlier.find(|before| *before != voters);

@@ -80,14 +80,16 @@ impl<P: Platform> Consensus<P> {
         machine: StateMachine<P::Store>,
         config: Config,
     ) -> Result<Self, StartError> {
-        let (log, applied) = (RaftLog::new(cx.store.clone()), machine.applied_index());
+        let log = RaftLog::new(cx.store.clone());
+        let applied = machine.applied_index();
         let log_end = log.last()?.map(|id| id.index);
         let membership = Membership::read(&cx.tables())?;
         let elections = Arc::new(Elections::new(cx.me, cx.cluster, membership.electorates.clone(), &cx.clock));
         let members = Members::new(&cx, membership);
         let peers = Peers::new(&cx, &members, transport.clone(), &elections);
 
-        let (voters, append) = (cx.genesis.voters().len(), (cx.timing.election, Arc::clone(&cx.round_trips)));
+        let voters = cx.genesis.voters().len();
+        let append = (cx.timing.election, Arc::clone(&cx.round_trips));
         let network = RaftNetwork::new(cx.me, transport, cx.store.clone(), voters, append, elections.clone());
         let raft = Raft::new(raft_id(cx.me), Arc::new(config), network, log, machine).await?;
         let replica = Replica::new(&cx, &members, &peers, raft, applied);

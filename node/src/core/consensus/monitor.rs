@@ -46,7 +46,9 @@ enum Contact {
 fn eligibility(others: &[Contact]) -> Eligibility {
     let limit = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let majority = majority(others.len() + 1);
-    let (mut answering, mut accepting, mut ahead) = (1, 1, 0);
+    let mut answering = 1;
+    let mut accepting = 1;
+    let mut ahead = 0;
     for contact in others {
         answering += usize::from(!matches!(contact, Contact::Unreachable));
         if let Contact::Reachable { ahead_ms } = *contact {
@@ -94,7 +96,8 @@ impl<P: Platform> PeerMonitor<P> {
     /// Polls a peer until it is no longer watched.
     async fn poll(self: Arc<Self>, node: NodeId) {
         while lock(&self.watched).contains(&node) {
-            let (asked, asked_ms) = (P::now(), self.cx.now_ms());
+            let asked = P::now();
+            let asked_ms = self.cx.now_ms();
             let answer = self.peers.call(node, &WorkCall::Status, Duration::from_millis(1_500)).await;
             let rejected =
                 matches!(&answer, Ok(WorkAnswer::Refused(refusal)) if refusal.code == ErrorCode::Quarantined);
@@ -129,7 +132,8 @@ impl<P: Platform> PeerMonitor<P> {
 
     /// Stops heartbeats and candidacy while this node cannot lead, so that another is elected.
     fn update_eligibility(&self) {
-        let (voters, me) = (self.members.voters(), self.cx.me);
+        let voters = self.members.voters();
+        let me = self.cx.me;
         if !voters.contains(&me) {
             return;
         }
@@ -158,7 +162,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_refuses_at_once_only_when_a_majority_is_far_ahead() {
         let voter = voter(1).await;
-        let (replica, peers) = (&voter.0.consensus.replica, &voter.0.consensus.peers);
+        let replica = &voter.0.consensus.replica;
+        let peers = &voter.0.consensus.peers;
         let after_report = |from, applied_index| {
             let status = PeerStatus { applied_index, ..replica.status() };
             peers.record_report(
@@ -174,7 +179,8 @@ mod tests {
     #[tokio::test]
     async fn the_last_clock_reading_of_a_stopped_voter_is_ignored() {
         let voter = voter(1).await;
-        let (replica, peers) = (&voter.0.consensus.replica, &voter.0.consensus.peers);
+        let replica = &voter.0.consensus.replica;
+        let peers = &voter.0.consensus.peers;
         let at = openraft::async_runtime::Instant::now();
         peers.record_report(node(2), StatusReport { status: replica.status(), at, ahead_ms: 3_600_000 });
         let monitor = PeerMonitor::new(replica);

@@ -96,7 +96,8 @@ impl<P: Platform> Peers<P> {
 
     /// Sends a call without awaiting the reply, for messages that are repeated until they take effect.
     pub(crate) fn send(&self, to: NodeId, call: Vec<u8>) {
-        let (called, timeout) = (self.transport.call(to, Lane::Work, call), self.cx.timing.call);
+        let called = self.transport.call(to, Lane::Work, call);
+        let timeout = self.cx.timing.call;
         P::spawn(async move { drop(P::timeout(timeout, called).await) });
     }
 
@@ -149,7 +150,8 @@ impl<P: Platform> Peers<P> {
 
     /// The highest index that a majority of the voters, not counting this node, have reported as applied.
     pub(super) fn applied_by_majority(&self) -> Option<u64> {
-        let (voters, reports) = (self.members.voters(), lock(&self.reports));
+        let voters = self.members.voters();
+        let reports = lock(&self.reports);
         let mut applied =
             Vec::from_iter(voters.iter().filter_map(|node| Some(reports.get(node)?.status.applied_index)));
         applied.sort_unstable();

@@ -85,7 +85,8 @@ impl<S: Store> RaftLog<S> {
 
     /// Raises the vote to an entry's term, so that this node cannot vote for another in that term or an earlier one.
     pub(super) fn raise_term(&self, last: RaftLogId, me: u64) -> io::Result<()> {
-        let (vote, term): (Option<RaftVote>, u64) = (self.read(VOTE)?, last.committed_leader_id().term);
+        let vote: Option<RaftVote> = self.read(VOTE)?;
+        let term: u64 = last.committed_leader_id().term;
         if vote.is_some_and(|vote| vote.leader_id.term >= term) {
             return Ok(());
         }
@@ -112,7 +113,9 @@ impl<S: Store> RaftLog<S> {
     }
 
     fn entries(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
-        let (mut list, mut bytes, mut next) = (Vec::new(), 0, from);
+        let mut list = Vec::new();
+        let mut bytes = 0;
+        let mut next = from;
         while next < to {
             let limit = usize::try_from((to - next).min(256)).unwrap_or(256);
             // Indices have no gaps, so scan from the preceding key.

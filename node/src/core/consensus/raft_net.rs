@@ -57,7 +57,8 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         append: (Duration, Arc<RoundTrips>),
         elections: Arc<Elections>,
     ) -> Self {
-        let (snapshots, boots) = (SnapshotStore::new(store.clone()), PeerBoots::new(store));
+        let snapshots = SnapshotStore::new(store.clone());
+        let boots = PeerBoots::new(store);
         Self { me: raft_id(me), transport, snapshots, voters, append, elections, acknowledged: Arc::default(), boots }
     }
 

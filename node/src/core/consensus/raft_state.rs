@@ -129,7 +129,8 @@ impl<S: Store> StateMachine<S> {
                 position
             }
         };
-        let (cluster, due) = (genesis.cluster_id(), Arc::new(Mutex::new(None)));
+        let cluster = genesis.cluster_id();
+        let due = Arc::new(Mutex::new(None));
         check_version(&StateTables(store.clone()), max_version)?;
         Ok(Self { store, genesis, cluster, events, applied, membership, due, revisions, max_version, apply })
     }
@@ -167,7 +168,8 @@ impl<S: Store> StateMachine<S> {
         self.revisions.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
         self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, placed, recorded });
         if snapshot::is_due(index, self.genesis.checkpoint_entries) {
-            let (view, membership) = (self.store.view(), self.membership.clone());
+            let view = self.store.view();
+            let membership = self.membership.clone();
             *lock(&self.due) = Some(DueSnapshot { view, last_log_id: entry.log_id, membership, root: applied.root });
             self.emit(Event::CheckpointDue);
         }
@@ -254,7 +256,8 @@ pub(crate) fn apply_log_tail<S: Store, T: Tables>(
     tables: &mut Overlay<'_, T>,
 ) -> io::Result<u64> {
     const PAGE: usize = 256;
-    let (log, mut last) = (RaftLog::new(store.clone()), applied_state(store).map_err(io_fault)?.0);
+    let log = RaftLog::new(store.clone());
+    let mut last = applied_state(store).map_err(io_fault)?.0;
     loop {
         let next = |last: Option<RaftLogId>| last.map_or(0, |id| id.index + 1);
         let page = log.page(next(last), u64::MAX, PAGE)?;

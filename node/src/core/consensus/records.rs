@@ -108,7 +108,8 @@ impl<S: Store> Records<S> {
 
     /// Stores fetched records in a gap. Whatever is still missing remains a gap.
     pub(crate) fn fill(&self, (from, to): (u64, u64), records: &[Record]) -> Result<(), StoreFault> {
-        let (mut batch, mut next) = (Batch::default(), from);
+        let mut batch = Batch::default();
+        let mut next = from;
         batch.remove(Column::Audit, indexed_key(GAP, from));
         for record in records {
             Self::add_gap(&mut batch, next, record.index);
@@ -132,7 +133,8 @@ impl<S: Store> Records<S> {
     /// and are pruned with the next entry that has one.
     pub(crate) fn prune(&self, before: u64, is_old: impl Fn(u64) -> bool) -> Result<u64, StoreFault> {
         let begin = self.kept_from()?;
-        let (mut old, mut dated) = (Vec::new(), 0);
+        let mut old = Vec::new();
+        let mut dated = 0;
         'pages: while dated == 0 {
             let page = self.page(old.last().map_or(begin, |last: &Record| last.index.saturating_add(1)), PRUNE_PAGE)?;
             if page.is_empty() {
@@ -151,7 +153,8 @@ impl<S: Store> Records<S> {
         }
         old.truncate(dated);
         let Some(last) = old.last() else { return Ok(0) };
-        let (mut batch, kept) = (Batch::default(), last.index.saturating_add(1));
+        let mut batch = Batch::default();
+        let kept = last.index.saturating_add(1);
         for record in &old {
             if let Some(request) = record.request_id() {
                 batch.remove(Column::Audit, request_row(&request, record.index));

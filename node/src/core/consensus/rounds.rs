@@ -38,7 +38,8 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_gets_the_result_of_a_round_that_began_earlier() {
-        let (rounds, (finish, finished)) = (Rounds::default(), oneshot::channel());
+        let rounds = Rounds::default();
+        let (finish, finished) = oneshot::channel();
         let mut first = Box::pin(rounds.join(ready(()), finished.map(|_| true)));
         assert_eq!((&mut first).now_or_never(), None);
         // The second runs the next round, and the third shares it.
@@ -50,7 +51,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_cancelled_round_is_repeated() {
-        let (rounds, (resume, resumed)) = (Rounds::default(), oneshot::channel());
+        let rounds = Rounds::default();
+        let (resume, resumed) = oneshot::channel();
         assert!(!rounds.join(ready(()), ready(false)).await);
         let mut first = Box::pin(rounds.join(resumed.map(drop), pending()));
         let mut second = Box::pin(rounds.join(ready(()), ready(true)));

@@ -68,7 +68,8 @@ impl StallDetector {
 
     pub(super) fn voted(&mut self, node: u64, now: u64) {
         let (count, at) = self.votes.entry(node).or_default();
-        (*count, *at) = (count.saturating_add(1), now);
+        *count = count.saturating_add(1);
+        *at = now;
     }
 
     /// Whether a candidate has used up its votes for now.

@@ -46,7 +46,8 @@ pub(super) fn max_term(own: u64, now_ms: u64) -> u64 {
 
 /// Whether two log ids can belong to one log, in which terms never decrease.
 fn is_consistent(a: RaftLogId, b: RaftLogId) -> bool {
-    let (one, other) = (a.leader_id.term, b.leader_id.term);
+    let one = a.leader_id.term;
+    let other = b.leader_id.term;
     (one <= other && a.index <= b.index) || (one >= other && a.index >= b.index)
 }
 
@@ -290,7 +291,8 @@ mod tests {
 
     fn append(leader: u64, term: u64, entries: Vec<RaftEntry>) -> AppendEntriesRequest<Types> {
         let first = entries.first().map_or(4, |e| e.log_id.index);
-        let (vote, prev_log_id) = (Vote::new_committed(term, leader), Some(id(5, first - 1)));
+        let vote = Vote::new_committed(term, leader);
+        let prev_log_id = Some(id(5, first - 1));
         AppendEntriesRequest { vote, prev_log_id, entries, leader_commit: None }
     }
 
@@ -320,7 +322,8 @@ mod tests {
     #[test]
     fn only_the_steps_of_a_signed_change_pass() {
         // Applied: node 4 replaces node 1. Raft still has the previous voters.
-        let (before, after) = (BTreeSet::from([1u64, 2, 3]), BTreeSet::from([2u64, 3, 4]));
+        let before = BTreeSet::from([1u64, 2, 3]);
+        let after = BTreeSet::from([2u64, 3, 4]);
         let changing = || Validator { sets: vec![before.clone(), after.clone()], ..validator() };
         let passes = |payload| changing().accepts(2, vec![entry(4, payload)]);
         assert!(passes(joint(&[&[1, 2, 3]], &[1, 2, 3, 4])), "with the new one as a learner");
@@ -416,7 +419,8 @@ mod tests {
         assert!(refused(&|rpc| rpc.leader_commit = Some(id(4, 9))), "a higher index with an earlier term");
         // A heartbeat to an empty node.
         let mut beat = append(1, 5, vec![]);
-        (beat.prev_log_id, beat.leader_commit) = (None, Some(id(5, 9)));
+        beat.prev_log_id = None;
+        beat.leader_commit = Some(id(5, 9));
         let new = Validator { applied: None, ..validator() };
         assert!(new.check_append(node(1), &mut beat, |_| Ok(None)).is_ok());
         let granted = VoteRequest::<Types>::new(Vote::new_committed(6, 1), None);

@@ -80,7 +80,8 @@ impl<P: Platform> Attempts<P> {
 
     /// Joins attempts as soon as they begin. A full scan is expensive with many operations, so it runs only periodically.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut scanned, mut cursor) = (None, None);
+        let mut scanned = None;
+        let mut cursor = None;
         loop {
             if self.members.is_admitted() {
                 let is_due = scanned.is_none_or(|at: InstantOf<P::Raft>| at.elapsed() >= self.cx.timing.reconcile);
@@ -132,7 +133,8 @@ impl<P: Platform> Attempts<P> {
 
     /// Starts a task for an attempt, unless it has one or does not concern this node.
     fn join(self: &Arc<Self>, ceremony: Ceremony) {
-        let (operation, digest) = (ceremony.operation, ceremony.digest());
+        let operation = ceremony.operation;
+        let digest = ceremony.digest();
         let mut joined = lock(&self.joined);
         joined.known.insert(operation);
         let attempt = Attempt::join(ceremony, self.cx.me).filter(|_| !joined.tasks.contains_key(&digest));
@@ -190,7 +192,8 @@ impl<P: Platform> Attempts<P> {
 
     /// Alternates between ticks and the inbox, so that neither can starve the other.
     async fn drive(&self, mut attempt: Attempt, mut inputs: mpsc::Receiver<Input>) -> Result<(), Refusal> {
-        let (digest, started) = (attempt.ceremony().digest(), P::now());
+        let digest = attempt.ceremony().digest();
+        let started = P::now();
         let now_ms = || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         loop {
             if attempt.next_tick_ms().is_some_and(|tick_ms| tick_ms <= now_ms()) {
@@ -222,7 +225,8 @@ impl<P: Platform> Attempts<P> {
         while let Some(input) = next {
             let step;
             if attempt.ceremony().key.suite() == KeySuite::Rsa {
-                let (now_ms, mut rng) = (now_ms(), self.cx.surroundings.rng());
+                let now_ms = now_ms();
+                let mut rng = self.cx.surroundings.rng();
                 let handle = move |host: &DealingHost<P>| (attempt.handle(input, host, now_ms, &mut rng), attempt);
                 (step, attempt) = self.host.on_worker(handle).await?;
             } else {

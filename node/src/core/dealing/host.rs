@@ -96,7 +96,8 @@ impl<P: Platform> DealingHost<P> {
         self: &Arc<Self>,
         compute: impl FnOnce(&Self) -> R + Send + 'static,
     ) -> Result<R, Refusal> {
-        let (_turn, this) = (self.worker.lock().await, Arc::clone(self));
+        let _turn = self.worker.lock().await;
+        let this = Arc::clone(self);
         self.cx.compute(Priority::Normal, move || compute(&this)).await
     }
 

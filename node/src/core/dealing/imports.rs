@@ -45,7 +45,8 @@ impl<P: Platform> Imports<P> {
         if MessageDigest::of(attachment).digest != *digest {
             return Err(Refusal::new(ErrorCode::BadSignature, "the share is not the one that the client signed for"));
         }
-        let (delivery, (key, version, &client)): (Delivery, _) = (decode(attachment)?, asked);
+        let delivery: Delivery = decode(attachment)?;
+        let (key, version, &client): _ = asked;
         let mut keys = Arc::clone(&self.keys).lock_owned().await;
         let receive = move |host: &DealingHost<P>| (keys.receive(host, (key, version, &client), &delivery), keys);
         let (received, keys) = self.host.on_worker(receive).await?;

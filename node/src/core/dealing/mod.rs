@@ -28,8 +28,8 @@ pub(crate) struct Dealing<P: Platform> {
 impl<P: Platform> Dealing<P> {
     pub(super) fn new(consensus: &Consensus<P>, holder: &Holder<P>) -> Self {
         let host = DealingHost::new(consensus, holder);
-        let (attempts, reconciler) =
-            (Attempts::new(consensus, host.clone()), Reconciler::new(consensus, holder, &host));
+        let attempts = Attempts::new(consensus, host.clone());
+        let reconciler = Reconciler::new(consensus, holder, &host);
         Self {
             attempts,
             imports: Imports::new(consensus, holder, &host),

@@ -142,7 +142,8 @@ impl<P: Platform> Reconciler<P> {
 
     /// Erases shares of failed key generations. They are rare among many shares, so each search examines only a few.
     pub(crate) async fn erase_orphans(&self) -> Result<(), Refusal> {
-        let (now, (last, mut cursor)) = (self.cx.boot_ms(), lock(&self.orphans).clone());
+        let now = self.cx.boot_ms();
+        let (last, mut cursor) = lock(&self.orphans).clone();
         if last != 0 && now.saturating_sub(last) < ORPHANS_MS {
             return Ok(());
         }
@@ -170,7 +171,8 @@ impl<P: Platform> Reconciler<P> {
                 }
             };
             requests += 1;
-            let (key, version) = (need.key, need.version);
+            let key = need.key;
+            let version = need.version;
             match self.replica.propose(&Payload::Need(need), Duration::from_secs(1)).await {
                 Ok((_, Outcome::Redistributing { .. })) => {
                     tracing::info!(%key, %version, "requested healing of a missing share");

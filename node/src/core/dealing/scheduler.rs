@@ -112,7 +112,8 @@ impl<P: Platform> Scheduler<P> {
 
     /// The refreshes that are due by `now_ms` and whose turn it is.
     fn paced_refreshes(&self, now_ms: u64) -> Result<Vec<(KeyId, KeyVersion)>, Refusal> {
-        let (mut pacer, boot_ms) = (lock(&self.pacer), self.cx.boot_ms());
+        let mut pacer = lock(&self.pacer);
+        let boot_ms = self.cx.boot_ms();
         let allowance =
             pacer.allowance(self.replica.is_leader(), self.cx.counters.uses.load(Ordering::Relaxed), boot_ms);
         let due = due_refreshes(&self.cx.tables(), now_ms, allowance).or_stop(&self.cx)?;
@@ -129,7 +130,8 @@ impl<P: Platform> Scheduler<P> {
 
     /// As the leader, expires overdue attempts and advances state time.
     pub(crate) async fn tick(&self) -> Result<(), Refusal> {
-        let (tables, now) = (self.cx.tables(), self.cx.now_ms());
+        let tables = self.cx.tables();
+        let now = self.cx.now_ms();
         let cluster = records::cluster(&tables).or_stop(&self.cx)?;
         let after = *lock(&self.expired);
         let running = next_operations(&tables, after.as_ref(), ATTEMPTS).or_stop(&self.cx)?;
@@ -138,7 +140,8 @@ impl<P: Platform> Scheduler<P> {
         }
         for operation in running.into_iter().chain(pending_imports(&tables).or_stop(&self.cx)?) {
             if now > operation.deadline_ms {
-                let (operation, epoch) = (operation.ceremony.operation, operation.ceremony.epoch);
+                let epoch = operation.ceremony.epoch;
+                let operation = operation.ceremony.operation;
                 let _ = self.replica.propose_as_leader(&Payload::Expire { operation, epoch }).await;
             }
         }

@@ -76,7 +76,8 @@ impl<P: Platform> AlarmMonitor<P> {
             }
             logged.checked_ms = now;
         }
-        let (summaries, now_ms) = (self.inventory.keys().await?, self.cx.now_ms());
+        let summaries = self.inventory.keys().await?;
+        let now_ms = self.cx.now_ms();
         let mut current = BTreeSet::new();
         for key in &summaries.keys {
             for warning in key.due.warnings(now_ms) {
@@ -120,7 +121,8 @@ fn proposal_alarms(tables: &impl Tables) -> Result<Vec<Alarm>, StoreFault> {
 }
 
 fn log(event: &Event) {
-    let (kind, text) = (event.kind.name(), event.text());
+    let kind = event.kind.name();
+    let text = event.text();
     match event.severity() {
         Severity::Info => tracing::info!(kind, "{text}"),
         Severity::Warning => tracing::warn!(kind, "{text}"),

@@ -30,7 +30,8 @@ impl Vitals {
 }
 
 fn lease(vitals: &Vitals) -> Option<Problem> {
-    let (lease, allowed_ms) = (&vitals.lease, vitals.lease.staleness_ms?);
+    let lease = &vitals.lease;
+    let allowed_ms = vitals.lease.staleness_ms?;
     // A recently expired lease is renewed on demand.
     let is_recent = lease.age_ms.is_some_and(|age_ms| age_ms < allowed_ms.saturating_mul(LEASE_FAIL_FACTOR));
     Some(Problem::new(Condition::LeaseExpired, lease.not_fresh.clone()?).failing_if(!is_recent))
@@ -102,7 +103,8 @@ fn login_roles(vitals: &Vitals) -> Option<Problem> {
 }
 
 fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
-    let (name, me) = (&peer.name, &vitals.name);
+    let name = &peer.name;
+    let me = &vitals.name;
     let failure = |condition, detail: String| Problem::new(condition, detail).failing_if(true);
     let all = [
         (!peer.reachable).then(|| failure(Condition::MemberUnreachable, format!("{name} cannot be reached from {me}"))),
@@ -111,7 +113,8 @@ fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
             failure(Condition::MemberQuarantined, detail)
         }),
         peer.blamed.map(|blamed| {
-            let (kind, times) = (blamed.kind, blamed.count);
+            let kind = blamed.kind;
+            let times = blamed.count;
             let detail = format!("{name} provably broke the signing protocol, {times} times so far; last: {kind}");
             Problem { weight: times, ..Problem::new(Condition::MemberBlamed, detail) }
         }),

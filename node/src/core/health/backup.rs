@@ -43,7 +43,8 @@ impl BackupHealth {
         authorities: &BTreeSet<Name>,
         now_ms: u64,
     ) -> Result<Self, StoreFault> {
-        let (backlog, enabled) = (Backlog::of(tables)?, enabled_settings(tables)?);
+        let backlog = Backlog::of(tables)?;
+        let enabled = enabled_settings(tables)?;
         let is_overdue = |since_ms: u64| backlog.is_none() || since_ms.saturating_add(GRACE_MS) <= now_ms;
         let is_off = |setting: &Setting| setting.is_recommended() && !enabled.contains(setting);
         let mut health = Self {

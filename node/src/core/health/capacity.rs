@@ -82,7 +82,8 @@ impl<P: Platform> Capacities<P> {
 pub(super) fn problems(node: NodeId, name: &str, capacity: &Capacity) -> Vec<Problem> {
     let &Capacity { disk_free_bytes: free, usage_log_bytes: used, usage_log_max_bytes: max, .. } = capacity;
     let disk_low = (free < DISK_WARN_BYTES).then(|| {
-        let (free_mib, reserve_mib) = (free >> 20, DISK_RESERVE_BYTES >> 20);
+        let free_mib = free >> 20;
+        let reserve_mib = DISK_RESERVE_BYTES >> 20;
         let detail = format!("{name} has {free_mib} MiB of free disk space, and stops signing below {reserve_mib} MiB");
         let is_urgent = free < DISK_FAIL_BYTES;
         Problem { weight: is_urgent.into(), ..Problem::new(Condition::DiskLow, detail).failing_if(is_urgent) }

@@ -58,7 +58,8 @@ impl<P: Platform> Doctor<P> {
 
     /// CPU time.
     fn spent(&self) -> Spent {
-        let (storage, all) = (self.cx.surroundings.storage_time(), self.cx.surroundings.process_time());
+        let storage = self.cx.surroundings.storage_time();
+        let all = self.cx.surroundings.process_time();
         let records = storage + Duration::from_nanos(self.cx.counters.usage_ns.load(Ordering::Relaxed));
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         Spent { all_us: us(all), records_us: us(records) }
@@ -82,7 +83,8 @@ impl<P: Platform> Doctor<P> {
     /// Checks that this node's shares are present and can be unsealed.
     async fn own_shares(&self) -> Result<Check, Refusal> {
         let me = self.cx.me;
-        let (summaries, now_ms) = (self.inventory.keys().await?, self.cx.now_ms());
+        let summaries = self.inventory.keys().await?;
+        let now_ms = self.cx.now_ms();
         let mut all: Vec<(&KeySummary, &Sharing)> = Vec::new();
         for key in summaries.in_use(now_ms) {
             all.extend(key.sharings.iter().map(|sharing| (key, sharing)));
@@ -96,7 +98,8 @@ impl<P: Platform> Doctor<P> {
         let (stale, lost): (Vec<_>, Vec<_>) =
             missed.partition(|(_, sharing)| sharing.holders.len() >= sharing.threshold);
         let stale: Vec<String> = stale.iter().map(named).collect();
-        let (mut opened, lost) = (0, Vec::from_iter(lost.iter().map(named)));
+        let mut opened = 0;
+        let lost = Vec::from_iter(lost.iter().map(named));
         all.retain(|(_, sharing)| sharing.holders.contains(&me));
         for (tried, (key, sharing)) in (1..=limits::DOCTOR_SHARES).zip(all) {
             // A failure becomes the problem `shares_unreadable`.

@@ -132,7 +132,8 @@ impl<P: Platform> EventFeed<P> {
         limit: usize,
         select: Select<'_>,
     ) -> Result<(Vec<Event>, u64), Refusal> {
-        let (mut events, mut at) = (Vec::new(), after);
+        let mut events = Vec::new();
+        let mut at = after;
         while at < until {
             let page = self.history.records().page(at.saturating_add(1), SCAN_BATCH).or_stop(&self.cx)?;
             let before = at;

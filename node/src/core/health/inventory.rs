@@ -239,7 +239,8 @@ impl<P: Platform> KeyInventory<P> {
         let members = self.members.current();
         let reachable: BTreeSet<NodeId> =
             members.members.keys().copied().filter(|node| self.peers.is_reachable(*node)).collect();
-        let (for_keys, for_log_key) = (&reachable - &stopped.for_keys, &reachable - &stopped.for_log_key);
+        let for_keys = &reachable - &stopped.for_keys;
+        let for_log_key = &reachable - &stopped.for_log_key;
         let count = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         keys.filter_map(move |key| {
             let serving = if key.name.as_str() == LOG_KEY { &for_log_key } else { &for_keys };
@@ -255,7 +256,8 @@ impl<P: Platform> KeyInventory<P> {
     /// All keys. The first [`limits::MARGIN_KEYS`] are those with the smallest margins, in order, where keys that are not in use
     /// come last. Sorting the rest would hold up signing.
     pub(super) async fn by_margin<'a>(&self, keys: &'a KeySummaries, stopped: &Stopped) -> Vec<Ranked<'a>> {
-        let (mut ranked, mut pace) = (Vec::with_capacity(keys.keys.len()), Pace::default());
+        let mut ranked = Vec::with_capacity(keys.keys.len());
+        let mut pace = Pace::default();
         for one in self.margins(keys.all(), stopped) {
             ranked.push(one);
             pace.spend(1).await;
@@ -272,9 +274,12 @@ impl<P: Platform> KeyInventory<P> {
         custody: Option<Digest>,
         pace: &mut Pace,
     ) -> Result<Shard, Refusal> {
-        let (prefix, revisions) = ([schema::KEYS, &[first]].concat(), &self.cx.revisions);
-        let (revision, time_ms) = (revisions.of_keys(first), self.cx.cluster_record()?.time_ms);
-        let (mut keys, mut after) = (Vec::<Arc<KeySummary>>::new(), Vec::new());
+        let prefix = [schema::KEYS, &[first]].concat();
+        let revisions = &self.cx.revisions;
+        let revision = revisions.of_keys(first);
+        let time_ms = self.cx.cluster_record()?.time_ms;
+        let mut keys = Vec::<Arc<KeySummary>>::new();
+        let mut after = Vec::new();
         loop {
             let page = self.cx.tables().scan(&prefix, &after, KEYS_PER_YIELD).or_stop(&self.cx)?;
             let Some((last, _)) = page.last() else {
@@ -302,7 +307,8 @@ impl<P: Platform> KeyInventory<P> {
     fn summarise(&self, id: KeyId, custody: Option<Digest>) -> Result<Option<KeySummary>, StoreFault> {
         let revision = self.cx.revisions.of_key(&id);
         let Some(key) = read::<KeyRecord>(&self.cx.tables(), &schema::key_record(&id))? else { return Ok(None) };
-        let (name, version) = (key.name.clone(), key.current.unwrap_or(key.latest));
+        let name = key.name.clone();
+        let version = key.current.unwrap_or(key.latest);
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
         let purpose = id.purpose();
@@ -332,7 +338,8 @@ impl<P: Platform> KeyInventory<P> {
         }
         let mut stale_ms = u64::MAX;
         if !purpose.protects_data() && version != KeyVersion::FIRST {
-            let (rule, time_ms) = (earlier::of(&self.cx.tables(), &id)?, records::cluster(&self.cx.tables())?.time_ms);
+            let rule = earlier::of(&self.cx.tables(), &id)?;
+            let time_ms = records::cluster(&self.cx.tables())?.time_ms;
             for version in earlier::covered(&self.cx.tables(), &id)? {
                 let end_ms = rule.until_ms(version.number).into_iter().chain(version.expiry_ms()).min();
                 if let Some(end_ms) = end_ms.filter(|end_ms| time_ms < *end_ms) {

@@ -49,7 +49,8 @@ pub(crate) struct Health<P: Platform> {
 impl<P: Platform> Health<P> {
     pub(super) fn open(consensus: &Consensus<P>, holder: &Holder<P>, audit: &Audit<P>) -> Result<Self, StoreFault> {
         let findings = Arc::new(Findings::open(consensus.cx.store.clone())?);
-        let (inventory, capacities) = (KeyInventory::new(consensus), Capacities::new(consensus, holder));
+        let inventory = KeyInventory::new(consensus);
+        let capacities = Capacities::new(consensus, holder);
         let readiness = Readiness::new(consensus, inventory.clone(), capacities.clone());
         let vitals = VitalsReader::new(consensus, holder, inventory.clone(), capacities, readiness.clone());
         let doctor = Doctor::new(consensus, holder, inventory.clone(), vitals.clone());

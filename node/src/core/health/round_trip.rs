@@ -13,7 +13,8 @@ pub(super) fn longest(vitals: &Vitals) -> Option<(u64, String)> {
 }
 
 pub(super) fn problem(vitals: &Vitals) -> Option<Problem> {
-    let ((longest, measured), limit) = (longest(vitals)?, vitals.max_round_trip_ms);
+    let (longest, measured) = longest(vitals)?;
+    let limit = vitals.max_round_trip_ms;
     // Commits and leases wait for the nearest majority, in which a voter counts itself.
     let voters = vitals.peers.iter().filter(|peer| peer.reachable && peer.is_voter);
     let mut voters: Vec<u64> =

@@ -88,7 +88,8 @@ fn conditions(out: &mut Exposition, vitals: &Vitals) {
     let family = ("symbolon_not_ready", "gauge", "The current causes for which this node is not ready.");
     out.many(family, &["cause"], causes);
     let all = Condition::ALL.iter().map(|condition| {
-        let (spec, holds) = (condition.spec(), problems.iter().any(|problem| problem.condition == *condition));
+        let spec = condition.spec();
+        let holds = problems.iter().any(|problem| problem.condition == *condition);
         (vec![spec.code.to_owned(), spec.impact.to_string()], u8::from(holds))
     });
     out.many(("symbolon_condition", "gauge", "Whether a health condition holds."), &["condition", "impact"], all);
@@ -176,7 +177,8 @@ mod tests {
     fn parse(text: &str) -> BTreeMap<String, f64> {
         let mut series = BTreeMap::new();
         let mut families = BTreeSet::new();
-        let (mut family, mut kind) = (String::new(), String::new());
+        let mut family = String::new();
+        let mut kind = String::new();
         assert!(text.ends_with('\n'));
         for line in text.lines() {
             if let Some(rest) = line.strip_prefix("# HELP ") {
@@ -258,7 +260,8 @@ mod tests {
 
     #[test]
     fn work_in_flight_counts_until_it_ends() {
-        let (counters, mut vitals) = (Counters::new(0), healthy());
+        let counters = Counters::new(0);
+        let mut vitals = healthy();
         vitals.behind = Some(7);
         let shown = || {
             let series = parse(&text(&counters, &vitals, 100));
@@ -278,8 +281,10 @@ mod tests {
     #[test]
     fn unknown_values_are_omitted() {
         let mut vitals = healthy();
-        (vitals.behind, vitals.leader) = (None, None);
-        (vitals.lease.age_ms, vitals.lease.staleness_ms) = (None, None);
+        vitals.behind = None;
+        vitals.leader = None;
+        vitals.lease.age_ms = None;
+        vitals.lease.staleness_ms = None;
         let series = parse(&text(&Counters::new(0), &vitals, 100));
         assert!(!series.contains_key("symbolon_applied_lag_entries"));
         assert!(!series.keys().any(|name| name.starts_with("symbolon_lease")));

@@ -59,7 +59,8 @@ impl<P: Platform> StatusReporter<P> {
         if with_keys {
             self.vitals.add_keys(&mut vitals, &visible).await?;
         }
-        let (cluster, (warnings, problems)) = (self.cx.cluster_record()?, reported(vitals.problems()));
+        let cluster = self.cx.cluster_record()?;
+        let (warnings, problems) = reported(vitals.problems());
         let key_count = u64::try_from(visible.len()).unwrap_or(u64::MAX);
         let margins: Vec<Margin> = visible.iter().take(limits::STATUS_KEYS).map(Ranked::to_margin).collect();
         let status = StatusView {
@@ -90,7 +91,8 @@ impl<P: Platform> StatusReporter<P> {
         if keys.is_empty() || viewer.sees_all().or_stop(&self.cx)? {
             return Ok((keys, true));
         }
-        let (mut visible, is_complete) = (Vec::new(), keys.len() <= limits::MARGIN_KEYS);
+        let mut visible = Vec::new();
+        let is_complete = keys.len() <= limits::MARGIN_KEYS;
         for (examined, ranked) in (1..=limits::MARGIN_KEYS).zip(keys) {
             if viewer.sees(ranked.key.facts.clone()).or_stop(&self.cx)? {
                 visible.push(ranked);
@@ -110,7 +112,9 @@ impl<P: Platform> StatusReporter<P> {
             if let Some(PeerStatus { role, release, applied_index, .. }) = self.status_of(member.id)
                 && member.reachable
             {
-                (member.raft, member.release, member.applied) = (role, release, Some(applied_index));
+                member.raft = role;
+                member.release = release;
+                member.applied = Some(applied_index);
             }
         }
         Ok(view)
@@ -121,7 +125,8 @@ impl<P: Platform> StatusReporter<P> {
         let (count, blame) = self.blames.show(accused, number).or_stop(&self.cx)?;
         let equivocation = self.lease.view().equivocations.into_iter().find(|proof| proof.node() == accused);
         if blame.is_none() && equivocation.is_none() {
-            let (me, other) = (self.members.name_of(self.cx.me), self.members.name_of(accused));
+            let me = self.members.name_of(self.cx.me);
+            let other = self.members.name_of(accused);
             let message = format!("{me} can prove nothing of this kind against {other}");
             return Err(Refusal::new(ErrorCode::NotFound, message));
         }
@@ -134,7 +139,8 @@ impl<P: Platform> StatusReporter<P> {
     }
 
     fn node_view(&self, id: NodeId) -> Result<NodeView, Refusal> {
-        let (status, reachable) = (self.status_of(id), self.peers.is_reachable(id));
+        let status = self.status_of(id);
+        let reachable = self.peers.is_reachable(id);
         let role = status.as_ref().filter(|_| reachable).map_or("unknown", |status| &status.role).to_owned();
         let name = self.members.current().members.get(&id).map(|member| member.name.clone());
         Ok(NodeView {

@@ -168,7 +168,9 @@ impl<P: Platform> VitalsReader<P> {
         readiness: Arc<Readiness<P>>,
     ) -> Arc<Self> {
         let Consensus { cx, members, peers, replica, lease, .. } = consensus.clone();
-        let (blames, shares, rejections) = (Arc::clone(&holder.blames), Arc::clone(&holder.shares), Mutex::default());
+        let blames = Arc::clone(&holder.blames);
+        let shares = Arc::clone(&holder.shares);
+        let rejections = Mutex::default();
         Arc::new(Self {
             cx,
             members,
@@ -188,7 +190,8 @@ impl<P: Platform> VitalsReader<P> {
 
     /// With all keys.
     pub(crate) async fn read(&self) -> Result<Vitals, Refusal> {
-        let (mut vitals, summaries) = (self.without_keys().await?, self.inventory.keys().await?);
+        let mut vitals = self.without_keys().await?;
+        let summaries = self.inventory.keys().await?;
         let keys = self.inventory.by_margin(&summaries, &vitals.stopped()).await;
         self.add_keys(&mut vitals, &keys).await?;
         Ok(vitals)
@@ -215,7 +218,9 @@ impl<P: Platform> VitalsReader<P> {
 
     pub(super) async fn without_keys(&self) -> Result<Vitals, Refusal> {
         let readiness = self.readiness.problems().await?;
-        let (tables, cluster, voters) = (self.cx.tables(), self.cx.cluster_record()?, self.members.voters());
+        let tables = self.cx.tables();
+        let cluster = self.cx.cluster_record()?;
+        let voters = self.members.voters();
         let lease @ LeaseView { age_ms, fresh, staleness_ms, .. } = self.lease.view();
         let not_fresh = staleness_ms.filter(|_| !fresh).map(|staleness_ms| self.lease.not_fresh(staleness_ms).message);
         let read = || -> Result<Vitals, StoreFault> {
@@ -258,7 +263,8 @@ impl<P: Platform> VitalsReader<P> {
     }
 
     fn is_overloaded(&self) -> bool {
-        let (count, now_ms) = (self.cx.counters.turned_away.load(Ordering::Relaxed), self.cx.boot_ms());
+        let count = self.cx.counters.turned_away.load(Ordering::Relaxed);
+        let now_ms = self.cx.boot_ms();
         let mut seen = lock(&self.rejections);
         if count > seen.count {
             *seen = Rejections { count, rose_ms: Some(now_ms) };
@@ -300,9 +306,11 @@ impl<P: Platform> VitalsReader<P> {
     }
 
     fn departed(&self) -> Result<Vec<Departed>, StoreFault> {
-        let (tables, mut all) = (self.cx.tables(), Vec::new());
+        let tables = self.cx.tables();
+        let mut all = Vec::new();
         for (id, gone) in members::departed(&tables)?.into_iter().filter(|(_, gone)| gone.leaked > 0) {
-            let (name, open) = (gone.name.to_string(), members::needed_shares(&tables, id)?);
+            let name = gone.name.to_string();
+            let open = members::needed_shares(&tables, id)?;
             all.extend((open > 0).then(|| Departed { id, name, leaked: gone.leaked, open, keys: BTreeSet::new() }));
         }
         Ok(all)
@@ -345,8 +353,9 @@ pub(crate) mod tests {
             diverged_at: None,
         };
         let mut capacity = Capacity::default();
-        (capacity.disk_free_bytes, capacity.usage_log_bytes, capacity.usage_log_max_bytes) =
-            (1 << 40, 1 << 20, 1 << 30);
+        capacity.disk_free_bytes = 1 << 40;
+        capacity.usage_log_bytes = 1 << 20;
+        capacity.usage_log_max_bytes = 1 << 30;
         Vitals {
             me: NodeId::new(1).unwrap(),
             name: "node1".to_owned(),

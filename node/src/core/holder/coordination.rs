@@ -63,7 +63,8 @@ pub(super) struct Coordination<P: Platform> {
 
 impl<P: Platform> Coordination<P> {
     pub(super) fn new(consensus: &Consensus<P>, usage: Arc<UsageRecorder<P>>, signer: Arc<Signer<P>>) -> Arc<Self> {
-        let (Consensus { cx, members, peers, replica, .. }, serials) = (consensus.clone(), SerialPool::new(consensus));
+        let Consensus { cx, members, peers, replica, .. } = consensus.clone();
+        let serials = SerialPool::new(consensus);
         Arc::new(Self { cx, members, peers, replica, usage, signer, serials, latencies: Mutex::default() })
     }
 
@@ -230,7 +231,8 @@ impl<P: Platform> Coordination<P> {
                 Some(Detail::List(names)) if !names.is_empty() => format!("; unreachable: {}", names.join(", ")),
                 _ => String::new(),
             };
-            let (needed, left) = (number("needed"), number("reachable"));
+            let needed = number("needed");
+            let left = number("reachable");
             refusal.message = match refusal.details.get("refused") {
                 Some(Detail::List(refused)) if !refused.is_empty() => {
                     let refused = Vec::from_iter(refused.iter().map(|entry| self.describe_refusal(entry))).join(", ");

@@ -91,7 +91,8 @@ pub(crate) struct Evaluations<P: Platform> {
 impl<P: Platform> Evaluations<P> {
     pub(super) fn new(consensus: &Consensus<P>, signer: Arc<Signer<P>>, shared: Arc<Coordination<P>>) -> Arc<Self> {
         let Consensus { cx, peers, replica, .. } = consensus.clone();
-        let (scheme, last_uses) = (Evaluator::new(Arc::clone(signer.frost.keyring())), LastUses::new(cx.store.clone()));
+        let scheme = Evaluator::new(Arc::clone(signer.frost.keyring()));
+        let last_uses = LastUses::new(cx.store.clone());
         Arc::new(Self { cx, peers, replica, signer, shared, scheme, ticker: Ticker::new(consensus), last_uses })
     }
 
@@ -167,7 +168,8 @@ impl<P: Platform> Evaluations<P> {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let (mut claim, mut retries) = (Claim::default(), 0);
+        let mut claim = Claim::default();
+        let mut retries = 0;
         loop {
             let core = match self.admit(job, &mut claim).await {
                 Ok(core) => core,
@@ -191,7 +193,10 @@ impl<P: Platform> Evaluations<P> {
     }
 
     fn attempt(&self, job: &Job, core: &Arc<CertificateCore>, claim: &Claim, random: [u8; 16]) -> Attempt {
-        let (version, epoch, session, [chance, ..]) = (core.version, core.epoch, claim.session(random), random);
+        let version = core.version;
+        let epoch = core.epoch;
+        let session = claim.session(random);
+        let [chance, ..] = random;
         let own = core.holders.contains(&self.cx.me).then_some(self.cx.me);
         Attempt {
             caller: job.caller.clone(),
@@ -225,8 +230,11 @@ impl<P: Platform> Evaluations<P> {
     /// Drives the collector. Calls that are still open at the end are dropped.
     async fn collect(&self, attempt: Attempt) -> Result<Evaluated, Refusal> {
         let Attempt { caller, call, core, preference, excluded, .. } = attempt;
-        let (caller, call, mut collector) = (&caller, &call, Collector::new(Arc::clone(&core), preference, excluded));
-        let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
+        let caller = &caller;
+        let call = &call;
+        let mut collector = Collector::new(Arc::clone(&core), preference, excluded);
+        let mut answers = FuturesUnordered::new();
+        let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
         loop {
             match collector.progress() {
                 Progress::Ask(nodes) => answers.extend(nodes.into_iter().map(|node| self.ask(node, caller, call))),

@@ -72,7 +72,8 @@ impl<P: Platform> Holder<P> {
         backend: Backend,
     ) -> Result<Self, StoreFault> {
         let cx = &consensus.cx;
-        let (frost, blames) = (Arc::new(Frost::new(cx.me, cx.boot, backend)), Arc::new(Blames::new(cx.store.clone())));
+        let frost = Arc::new(Frost::new(cx.me, cx.boot, backend));
+        let blames = Arc::new(Blames::new(cx.store.clone()));
         let usage = UsageRecorder::new(consensus, log);
         let shares = ShareStore::new(consensus, vault, frost.clone());
         let host = NodeHost {

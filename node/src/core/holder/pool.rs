@@ -52,7 +52,8 @@ impl<P: Platform> CommitmentPool<P> {
             match from_stock(&[self.cx.me], 1) {
                 Some(own) => drawn.extend(own),
                 None => {
-                    let (frost, mut rng) = (&self.signer.frost, self.cx.surroundings.rng());
+                    let frost = &self.signer.frost;
+                    let mut rng = self.cx.surroundings.rng();
                     drawn.push(frost.draw_own(&self.cx.identity, demand.pairs, demand.now_ms, &mut rng).ok()?);
                 }
             }

@@ -152,7 +152,8 @@ impl<P: Platform> UsageRecorder<P> {
 
     /// Counts the CPU time spent on the usage log.
     fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
-        let (begun, done) = (self.cx.surroundings.thread_time(), work());
+        let begun = self.cx.surroundings.thread_time();
+        let done = work();
         let took = self.cx.surroundings.thread_time().saturating_sub(begun);
         self.cx.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         done
@@ -206,7 +207,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_flush_is_shared_only_until_it_begins() {
-        let (group, flushes) = (GroupCommit::default(), Arc::new(AtomicU32::new(0)));
+        let group = GroupCommit::default();
+        let flushes = Arc::new(AtomicU32::new(0));
         let join = || {
             let flushes = Arc::clone(&flushes);
             group.join(tokio::task::yield_now(), move || {
@@ -215,7 +217,8 @@ mod tests {
                 tokio::task::yield_now().map(Ok)
             })
         };
-        let (first, second) = (join(), join());
+        let first = join();
+        let second = join();
         drop(first);
         let under_way = tokio::spawn(second);
         while flushes.load(Ordering::SeqCst) == 0 {

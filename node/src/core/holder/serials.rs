@@ -135,7 +135,10 @@ impl<P: Platform> SerialPool<P> {
             // Another request may have fetched a block meanwhile.
             if !block.has(core, count) {
                 let given = self.next_block(core, count).await?;
-                let (version, next, end, epoch) = (core.version, given.first, given.end(), given.epoch);
+                let version = core.version;
+                let next = given.first;
+                let end = given.end();
+                let epoch = given.epoch;
                 *lock(&block.left) = Some(Remainder { version, next, end, epoch });
             }
         }
@@ -144,10 +147,13 @@ impl<P: Platform> SerialPool<P> {
     }
 
     async fn next_block(&self, core: &CertificateCore, count: usize) -> Result<Serials, Refusal> {
-        let (key, version, node) = (core.key, core.version, self.cx.me);
+        let key = core.key;
+        let version = core.version;
+        let node = self.cx.me;
         let given = || serials_of(&self.cx.tables(), &key, version, node).or_stop(&self.cx);
         let before = given()?;
-        let (end, least) = (before.map_or(0, |before| before.end()), u32::try_from(count).unwrap_or(u32::MAX));
+        let end = before.map_or(0, |before| before.end());
+        let least = u32::try_from(count).unwrap_or(u32::MAX);
         let payload = SerialsWanted::payload(&key, version, node, end, least);
         let signature = self.cx.identity.sign(Domain::Serials, &self.cx.cluster, &payload);
         let wanted = Payload::Serials(SerialsWanted { key, version, node, least, signature });

@@ -64,7 +64,9 @@ pub fn check_shares<S: Store>(
     store: &S,
     vault: &(impl Vault + ?Sized),
 ) -> Result<(usize, Vec<UnreadableShare>), StoreFault> {
-    let (mut opened, mut shut, mut after) = (0, Vec::new(), Vec::new());
+    let mut opened = 0;
+    let mut shut = Vec::new();
+    let mut after = Vec::new();
     loop {
         let page = store.scan(Column::Private, private::SHARES, &after, 256)?;
         let Some((last, _)) = page.last() else { return Ok((opened, shut)) };
@@ -177,7 +179,8 @@ impl<P: Platform> ShareStore<P> {
 
     /// The keys for which a share has failed to unseal, and for which this node still lacks one that does.
     pub(crate) fn unreadable(&self) -> Result<BTreeSet<Name>, Refusal> {
-        let (failed, mut names) = (std::mem::take(&mut *lock(&self.failed)), BTreeSet::new());
+        let failed = std::mem::take(&mut *lock(&self.failed));
+        let mut names = BTreeSet::new();
         for (key, version) in failed {
             let record = self.cx.version_record(&key, version).or_stop(&self.cx)?;
             let is_maintained =
@@ -292,7 +295,9 @@ mod tests {
 
     /// Stages a share, as far as its slot and, if told, its record. Returns the slot's name.
     fn stage(vault: &FileVault, store: &MemoryStore, epoch: u32, recorded: bool) -> [u8; 32] {
-        let (key, version, epoch) = (KeyId::from_bytes([3; 32]), KeyVersion::FIRST, Epoch::new(epoch).unwrap());
+        let key = KeyId::from_bytes([3; 32]);
+        let version = KeyVersion::FIRST;
+        let epoch = Epoch::new(epoch).unwrap();
         let id = record_id(&key, version, epoch);
         let sealed = vault.seal(id, &[5; 32]).unwrap();
         if recorded {

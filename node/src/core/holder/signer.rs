@@ -42,8 +42,10 @@ pub(crate) struct Signer<P: Platform> {
 
 impl<P: Platform> Signer<P> {
     pub(super) fn new(consensus: &Consensus<P>, host: NodeHost<P>, gate: Gate, frost: &Arc<Frost>) -> Arc<Self> {
-        let (cx, replica) = (Arc::clone(&consensus.cx), Arc::clone(&consensus.replica));
-        let (arrivals, reply_keys) = (Arrivals::new(cx.cluster), ReplyKeys::default());
+        let cx = Arc::clone(&consensus.cx);
+        let replica = Arc::clone(&consensus.replica);
+        let arrivals = Arrivals::new(cx.cluster);
+        let reply_keys = ReplyKeys::default();
         Arc::new(Self { cx, replica, host, gate, frost: Arc::clone(frost), arrivals, reply_keys })
     }
 
@@ -73,7 +75,9 @@ impl<P: Platform> Signer<P> {
         let Self { host, gate, .. } = self;
         let (callers, inputs): (Vec<_>, Vec<_>) = inputs.into_iter().unzip();
         self.await_fresh(callers.iter().collect()).await;
-        let (mut results, mut recorded, mut unsynced) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut results = BTreeMap::new();
+        let mut recorded = Vec::new();
+        let mut unsynced = Vec::new();
         for (index, (caller, input)) in callers.iter().zip(inputs).enumerate() {
             match gate.begin(host, scheme, caller, &input) {
                 Ok(Begun::Recorded(granted, record)) => {

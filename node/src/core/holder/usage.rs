@@ -95,7 +95,8 @@ pub struct UsageLog<S> {
 impl<S: Store> UsageLog<S> {
     /// Opens the log, which may grow to `bytes_max`.
     pub fn open(store: S, bytes_max: u64) -> Result<Self, StoreFault> {
-        let (mut end, mut bytes) = (removed_in(&store)?.end(), 0);
+        let mut end = removed_in(&store)?.end();
+        let mut bytes = 0;
         if let Some((_, value)) = store.last(Column::Usage, &[RECORD])? {
             let last: UsageRecord = decode(&value)?;
             end = (last.sequence, last.digest());
@@ -135,7 +136,8 @@ impl<S: Store> UsageLog<S> {
 
     /// Rebuilds the replay window from the newest records.
     pub(crate) fn replay_window(&self) -> Result<ReplayWindow, StoreFault> {
-        let (removed, last) = (self.removed()?.end().0, self.end().0);
+        let removed = self.removed()?.end().0;
+        let last = self.end().0;
         let recent = self.store.scan(Column::Usage, &[RECENT], b"", 1)?;
         let oldest_recent = recent.first().and_then(|(key, _)| key.last_chunk().copied()).map(u64::from_be_bytes);
         let before_recent = oldest_recent.map_or(removed, |oldest| oldest.saturating_sub(1));
@@ -219,8 +221,10 @@ impl<S: Store> UsageLog<S> {
     pub(crate) fn prune(&self, retention: &Retention, now_ms: u64) -> Result<usize, StoreFault> {
         let mut stored = lock(&self.stored);
         self.write_locked(&mut stored)?;
-        let (mut removed, mut left) = (removed_in(&self.store)?, stored.bytes);
-        let (mut batch, mut count) = (Batch::default(), 0);
+        let mut removed = removed_in(&self.store)?;
+        let mut left = stored.bytes;
+        let mut batch = Batch::default();
+        let mut count = 0;
         for (key, bytes) in self.store.scan(Column::Usage, &[RECORD], &record_key(removed.end().0), PAGE)? {
             let record: UsageRecord = decode(&bytes)?;
             if !retention.allows(&record, left.saturating_sub(bytes.len() as u64)) {
@@ -248,7 +252,8 @@ impl<S: Store> UsageLog<S> {
 
     /// Drops a page of the removed records that the replay window no longer needs, and returns their number.
     pub(crate) fn forget_recent(&self, now_ms: u64) -> Result<usize, StoreFault> {
-        let (mut batch, mut count) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut count = 0;
         for (key, bytes) in self.store.scan(Column::Usage, &[RECENT], b"", PAGE)? {
             let record = decode(&bytes)?;
             if is_recent(&record, now_ms) {

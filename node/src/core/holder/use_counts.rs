@@ -106,7 +106,8 @@ impl<P: Platform> UseCounter<P> {
     }
 
     async fn prune(&self) -> Result<(), StoreFault> {
-        let (kept, mut after) = ([private::USE_COUNTS, &self.first_day().to_be_bytes()].concat(), Vec::new());
+        let kept = [private::USE_COUNTS, &self.first_day().to_be_bytes()].concat();
+        let mut after = Vec::new();
         loop {
             let mut batch = Batch::default();
             let page = self.cx.store.scan(Column::Private, private::USE_COUNTS, &after, PAGE)?;
@@ -124,7 +125,8 @@ impl<P: Platform> UseCounter<P> {
 
     pub(crate) async fn summary(&self, key: &KeyId) -> Result<UsageSummary, StoreFault> {
         self.flush_where(|pending| pending == key).await?;
-        let (this_hour, mut summary) = (self.cx.now_ms() / HOUR_MS, UsageSummary::default());
+        let this_hour = self.cx.now_ms() / HOUR_MS;
+        let mut summary = UsageSummary::default();
         let since_ms = self.cx.store.read(Column::Private, &private::counted_since())?;
         summary.since_ms = since_ms.unwrap_or(self.cx.counters.started_ms);
         // Newest first, so that the clients that are left out are those of longest ago.

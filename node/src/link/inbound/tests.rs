@@ -298,7 +298,9 @@ async fn answers_share_a_frame_up_to_its_size() {
 async fn a_message_of_a_generation_is_as_large_as_any_and_no_larger() {
     let voter = voter(1).await;
     let call = |package: usize| {
-        let (ceremony, from, signature) = (Digest::from_bytes([1; 32]), node(2), Signature::from_bytes([0; 64]));
+        let ceremony = Digest::from_bytes([1; 32]);
+        let from = node(2);
+        let signature = Signature::from_bytes([0; 64]);
         let body = Body::Round1 { package: Bytes(vec![7; package]) };
         encode(&WorkCall::Generate(SignedMessage { ceremony, from, to: None, signature, body }))
     };

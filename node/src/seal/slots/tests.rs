@@ -85,7 +85,8 @@ fn assert_both_sides_equal(bench: &Bench) {
     let bytes = bench.bytes();
     for position in 0..slots.header.capacity {
         let side = |side| slots.keys.open_slot(side, position, &bytes[range(side, position)]).unwrap();
-        let (a, b) = (side(Side::A), side(Side::B));
+        let a = side(Side::A);
+        let b = side(Side::B);
         assert_eq!(a.generation, b.generation, "slot {position}");
         assert!(a.content.same(&b.content), "slot {position}");
     }

@@ -39,7 +39,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         }
         let _signing = self.core.counters().signing_open.enter();
         let signed = Vec::from_iter(requests.iter().map(|one| one.request.clone()));
-        let (mut admitted, mut jobs) = (Vec::new(), Vec::new());
+        let mut admitted = Vec::new();
+        let mut jobs = Vec::new();
         for (enclosed, verified) in requests.into_iter().zip(SignedRequest::verify_all(&signed, &cluster)) {
             admitted.push(self.admit(&offer, enclosed, verified).map(|(admitted, job)| {
                 jobs.push(job);
@@ -65,8 +66,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
         // So all places that an envelope takes count as one client's.
         let verified = verified.and_then(|verified| offer.check_request(verified.body()).map(|()| verified));
         let verified = verified.or_else(|refusal| self.note(&place, "sign", &request, Err(refusal)))?;
-        let (share, what) = (self.share(verified.body(), items.len())?, verified.body().action.name());
-        let (excluded, delivery) = (excluded.into_iter().collect(), Delivery::enclosed(asks_everyone));
+        let share = self.share(verified.body(), items.len())?;
+        let what = verified.body().action.name();
+        let excluded = excluded.into_iter().collect();
+        let delivery = Delivery::enclosed(asks_everyone);
         let job = self.core.evaluations().job((request.clone(), verified), items, excluded, delivery);
         let job = job.or_else(|refusal| self.note(&place, what, &request, Err(refusal)))?;
         Ok((Admitted { place, _share: share, what, request, known_certificate }, job))

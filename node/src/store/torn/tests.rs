@@ -55,7 +55,8 @@ impl Written {
 
     /// The log up to the end of a write, with that write damaged in various ways.
     fn tears(&self, write: usize) -> Vec<Vec<u8>> {
-        let (begin, end) = (self.ends[write - 1], self.ends[write]);
+        let begin = self.ends[write - 1];
+        let end = self.ends[write];
         let middle = begin.midpoint(end);
         let fills = [(begin + 40..end, 0), (begin + 7..end, 0xff), (middle..middle + 8, 0), (end - 1..end, 6)];
         let tear = |(range, byte): (std::ops::Range<usize>, u8)| {

@@ -78,7 +78,8 @@ impl Event {
 
     fn payload(&mut self, payload: &Payload) {
         let mut node = |action, node, key: Option<&KeyId>| {
-            (self.action, self.node) = (action, node);
+            self.action = action;
+            self.node = node;
             self.key = key.copied().or(self.key);
         };
         match payload {
@@ -107,13 +108,15 @@ impl Event {
     }
 
     fn request(&mut self, body: RequestBody<Command>) {
-        (self.client, self.request) = (Some(body.client), Some(body.request_id));
+        self.client = Some(body.client);
+        self.request = Some(body.request_id);
         self.action = body.action.name();
         self.key = body.key.or(self.key);
         // An approval is itself complete, even if the change needs more of them.
         self.waits &= body.action.proposal().is_none();
         let description = body.describe();
-        (self.detail, self.named) = (description.detail().to_owned(), description.named);
+        self.detail = description.detail().to_owned();
+        self.named = description.named;
         match body.action {
             Command::Evaluate(_) | Command::Secret(_) | Command::Lease(_) => {
                 self.detail = data_detail(&body.action, &body.context).unwrap_or_default();

@@ -159,8 +159,8 @@ impl Note {
             }
             KeyKind::Cosigner => {
                 let (time, signature) = line.bytes.split_first_chunk()?;
-                let (time_s, signature) =
-                    (u64::from_be_bytes(*time), Signature::from_bytes(signature.try_into().ok()?));
+                let time_s = u64::from_be_bytes(*time);
+                let signature = Signature::from_bytes(signature.try_into().ok()?);
                 key.key.verifies_raw(cosigned(time_s, &self.text).as_bytes(), &signature).then_some(time_s)
             }
         })

@@ -61,7 +61,8 @@ impl Logged {
     }
 
     fn log(&mut self, entry: LogEntry<'_>) {
-        let (index, mut overlay) = (self.size(), Overlay::new(&self.world.tables));
+        let index = self.size();
+        let mut overlay = Overlay::new(&self.world.tables);
         let applied = apply(&mut overlay, &self.world.genesis, index, entry).unwrap();
         self.records.push(Record::new(index, entry, &applied.outcome, applied.writes));
         let writes = overlay.into_writes();
@@ -133,7 +134,8 @@ fn a_proof_holds_for_its_record_and_no_other() {
 #[test]
 fn a_checkpoint_continues_an_older_one() {
     let logged = Logged::new(9);
-    let (old, new) = (3, logged.size());
+    let old = 3;
+    let new = logged.size();
     let path = consistency(&logged.world.tables, old, new).unwrap().unwrap();
     let file = ConsistencyFile { old, path, checkpoint: logged.signed(new) };
     let again: ConsistencyFile = file.to_string().parse().unwrap();
@@ -148,7 +150,8 @@ fn a_checkpoint_continues_an_older_one() {
 #[test]
 fn every_changed_byte_of_a_note_is_noticed() {
     let logged = Logged::new(2);
-    let (note, key) = (logged.signed(2), logged.key());
+    let note = logged.signed(2);
+    let key = logged.key();
     let text = note.to_string();
     for at in 0..text.len() {
         let mut bytes = text.clone().into_bytes();
@@ -181,7 +184,8 @@ fn a_checkpoint_has_one_form() {
 #[test]
 fn a_cosignature_is_of_its_time_text_and_signer() {
     let logged = Logged::new(2);
-    let (cluster, witness) = (logged.world.genesis.cluster_id(), Identity::from_seed(&[5; 32]));
+    let cluster = logged.world.genesis.cluster_id();
+    let witness = Identity::from_seed(&[5; 32]);
     let key = VerifierKey::of_member(&cluster, "node1", witness.public());
     assert_eq!(key.to_string().parse::<VerifierKey>().unwrap(), key);
     let mut note = logged.signed(2);
@@ -279,7 +283,8 @@ fn what_somebody_looks_for_is_found_and_nothing_else() {
 
 #[test]
 fn a_request_that_waits_for_approvals_is_not_done() {
-    let (mut world, proposal) = (World::new(3), Digest::from_bytes([1; 32]));
+    let mut world = World::new(3);
+    let proposal = Digest::from_bytes([1; 32]);
     let mut word = |action: Action| {
         let entry = encode(&Entry { time_ms: 2_000, payload: Payload::Request(world.signed(100, action)) });
         let outcome = Outcome::Waiting { proposal };

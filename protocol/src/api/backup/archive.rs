@@ -119,7 +119,8 @@ impl Archive {
     /// # Errors
     /// `verification_failed`, naming the dealer if one is at fault.
     pub fn verify(&self, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
-        let (followed, manifest) = (self.lineage.follow()?, &self.signed.manifest);
+        let followed = self.lineage.follow()?;
+        let manifest = &self.signed.manifest;
         self.signed.verify(&followed, &self.snapshot)?;
         if encode(&self.snapshot).len() > SNAPSHOT_BYTES {
             return unverified(format!(
@@ -226,7 +227,8 @@ impl<'a> VerifiedArchive<'a> {
         &self,
         key: &Identity,
     ) -> Result<impl Iterator<Item = Result<(&'a Part, CertificateCore, ShareSecret), Refusal>>, Refusal> {
-        let (number, opening) = (self.custodian(key)?.0, OpeningKey::from_seed(key.expose_seed()));
+        let number = self.custodian(key)?.0;
+        let opening = OpeningKey::from_seed(key.expose_seed());
         Ok(self.archive.parts.iter().map(move |part| {
             let received = part.resharing().receive_in_custody(&self.target, number, &opening);
             received.map(|(sharing, share)| (part, sharing, share)).map_err(|bad| self.blame(part, &bad))

@@ -81,14 +81,17 @@ impl Chain {
     pub fn extend(&mut self, part: StateFile) -> Result<(), Refusal> {
         part.verify()?;
         let StateFile { lineage, manifest, increment, .. } = part;
-        let (at, IncrementManifest { since, origin, membership, .. }) = (self.origin, manifest);
+        let at = self.origin;
+        let IncrementManifest { since, origin, membership, .. } = manifest;
         if origin.cluster != at.cluster || membership < self.membership || origin.index < at.index {
             return unverified("it does not continue the files before it");
         }
         if since != Some(at.index) {
             return unverified(format!("the part that follows entry {} is missing", at.index));
         }
-        (self.lineage, self.origin, self.membership) = (lineage, origin, membership);
+        self.lineage = lineage;
+        self.origin = origin;
+        self.membership = membership;
         self.state.update(increment);
         Ok(())
     }
@@ -136,7 +139,8 @@ impl Dealings {
     /// `verification_failed` with the cause.
     pub fn verify(&self, followed: &Followed, state: &Increment) -> Result<(), Refusal> {
         let Self { custody, part, .. } = self;
-        let (core, label) = (&part.certificate.core, part.label());
+        let core = &part.certificate.core;
+        let label = part.label();
         let members = |version| followed.at(version).map(|membership| &membership.members);
         if let Err(error) = part.certificate.verify_under(&followed.cluster(), members) {
             return unverified(format!("{label}: {error}"));
@@ -188,7 +192,9 @@ impl<'a> CustodianKey<'a> {
     #[must_use]
     pub fn seat(&self, custody: &Custody) -> Option<Seat> {
         let (number, name, fingerprint) = custody.numbered().find(|(_, name, fingerprint)| {
-            let (name, identity, sealing) = (Name::clone(name), self.identity.public(), self.sealing.clone());
+            let name = Name::clone(name);
+            let identity = self.identity.public();
+            let sealing = self.sealing.clone();
             Custodian { name, identity, sealing }.fingerprint() == **fingerprint
         })?;
         Some(Seat { number, name: name.clone(), fingerprint: *fingerprint })
@@ -197,7 +203,8 @@ impl<'a> CustodianKey<'a> {
     /// The holders whose subshare for this custodian is invalid.
     #[must_use]
     pub fn bad_dealers(&self, Dealings { session, custody, part }: &Dealings, seat: &Seat) -> BadDealers {
-        let (core, me) = (&part.certificate.core, (seat.number, &self.opening));
+        let core = &part.certificate.core;
+        let me = (seat.number, &self.opening);
         let roster = Vec::from_iter(custody.numbered().map(|(number, ..)| number));
         let bad = part.dealings.iter().filter(|(dealer, dealing)| {
             dealing.open(session, (core, **dealer), me, (&roster, custody.threshold)).is_none()

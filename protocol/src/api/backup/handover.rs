@@ -145,7 +145,8 @@ impl Accepted<'_> {
         rng: &mut (impl RngCore + CryptoRng),
         progress: &mut dyn FnMut(),
     ) -> Result<Handover, Refusal> {
-        let (archive, dealer) = (verified.archive(), verified.custodian(key)?.0);
+        let archive = verified.archive();
+        let dealer = verified.custodian(key)?.0;
         let mut dealings = Vec::new();
         for share in verified.shares(key)? {
             let (part, sharing, share) = share?;

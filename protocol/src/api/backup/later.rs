@@ -27,12 +27,14 @@ impl Withdrawal {
     /// The withdrawal of a later version counts too: the restored key would serve with its predecessor.
     fn between(before: &KeyEntry, after: &KeyEntry) -> Option<Self> {
         use KeyState::{Destroyed, Destroying, Revoked, Suspended};
-        let (before, after) = (&before.saved, &after.saved);
+        let before = &before.saved;
+        let after = &after.saved;
         let version = after.versions.iter().rev().find(|(number, new)| {
             matches!(new.state, Suspended | Revoked | Destroying | Destroyed)
                 && before.versions.get(number).map(|old| old.state) != Some(new.state)
         });
-        let (old, new) = (&before.controls, &after.controls);
+        let old = &before.controls;
+        let new = &after.controls;
         version
             .map(|(number, version)| Self::Version(*number, version.state))
             .or((new.suspended && !old.suspended).then_some(Self::Suspended))
@@ -87,7 +89,8 @@ impl LaterChanges {
     /// Adds the differences between the restored state and the next later file.
     pub fn add(&mut self, restored: &Increment, later: &Increment) {
         for (id, key) in &later.keys {
-            let (name, before) = (&key.saved.record.name, restored.keys.get(id));
+            let name = &key.saved.record.name;
+            let before = restored.keys.get(id);
             let is_known = |number| before.is_some_and(|old| old.live_versions().any(|(one, _)| one == number));
             if !key.live_versions().all(|(number, _)| is_known(number)) {
                 self.extended_keys.insert(name.clone());
@@ -115,7 +118,8 @@ impl LaterChanges {
         self.has_other_settings = (&old.settings, &old.snapshot.classes) != (&new.settings, &new.snapshot.classes)
             || !old.tenancy.is_same_apart_from_roles(&new.tenancy);
         self.changed_login_roles = old.tenancy.roles_changed_in(&new.tenancy);
-        let (old, new) = (&old.snapshot, &new.snapshot);
+        let old = &old.snapshot;
+        let new = &new.snapshot;
         self.has_other_custodians = old.custody != new.custody;
         let policies = old.policies.keys().chain(new.policies.keys());
         self.changed_policies =

@@ -76,7 +76,8 @@ impl SavedState {
         };
         let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
         let mut supplement = Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata };
-        let (mut all_staged, mut losses) = (BTreeMap::new(), Vec::new());
+        let mut all_staged = BTreeMap::new();
+        let mut losses = Vec::new();
         for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
             let name = &saved.record.name;
             losses.extend(schedules.iter().map(|(at_ms, planned)| {
@@ -119,7 +120,8 @@ impl SavedState {
     /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.
     fn leave_out(&mut self, later: LaterChanges) {
         let known = self.snapshot.keys.iter().filter(|key| !key.versions.is_empty()).map(|key| &key.record.name);
-        let (known, index) = (known.collect::<BTreeSet<_>>(), self.origin.index);
+        let known = known.collect::<BTreeSet<_>>();
+        let index = self.origin.index;
         self.losses.extend(later.undone(index));
         self.supplement.tenancy.login_roles.retain(|name, _| !later.changed_login_roles.contains(name));
         for name in later.extended_keys {
@@ -165,7 +167,8 @@ impl SavedState {
     fn give_up_undealt(&mut self, dealt: &BTreeSet<VersionId>) {
         for SavedKey { record, versions, included, .. } in &mut self.snapshot.keys {
             for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
-                let (id, name) = ((record.id, *number), &record.name);
+                let id = (record.id, *number);
+                let name = &record.name;
                 self.losses.push(match &self.provenance {
                     _ if dealt.contains(&id) => continue,
                     Provenance::File { omitted, .. } if omitted.contains(&id) => continue,
@@ -199,7 +202,8 @@ pub fn choose(
     let candidates =
         states.iter().enumerate().filter(|(_, (_, state))| state.term().is_none() || state.term() == last_term);
     let (position, _) = candidates.max_by_key(|(_, (_, state))| (state.origin.index, state.term().is_none()))?;
-    let ((name, mut chosen), mut notes) = (states.remove(position), Vec::new());
+    let (name, mut chosen) = states.remove(position);
+    let mut notes = Vec::new();
     if chosen.term().is_some() {
         let own = chosen.snapshot.clone();
         for (other, SavedState { snapshot, .. }) in &states {

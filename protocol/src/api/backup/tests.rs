@@ -55,9 +55,13 @@ fn custody(threshold: usize, numbers: &[u16]) -> Custody {
 
 /// Every command of the two areas that has a row of its own, for the tests of roles.
 pub(crate) fn commands() -> Vec<Command> {
-    let (digest, cluster) = (Digest::from_bytes([3; 32]), ClusterId::from_bytes([4; 32]));
+    let digest = Digest::from_bytes([3; 32]);
+    let cluster = ClusterId::from_bytes([4; 32]);
     let origin = Origin { cluster, index: 1, root: digest, time_ms: 0 };
-    let (snapshot, contents, parts, omitted) = (digest, digest, digest, BTreeSet::new());
+    let snapshot = digest;
+    let contents = digest;
+    let parts = digest;
+    let omitted = BTreeSet::new();
     let manifest = Manifest { backup: digest, origin, membership: 0, snapshot, contents, parts, omitted };
     let receipt = Receipt { signature: manifest.sign(&identity(1)), manifest: manifest.clone(), custodian: node(1) };
     let backups = [
@@ -222,10 +226,8 @@ impl Cluster {
             .unwrap();
         for node in core.holders.iter().copied() {
             let sign = |domain, payload: &[u8]| Some(identity(node.get()).sign(domain, &core.cluster, payload));
-            let (activated, head) = (
-                sign(Domain::Activated, core.digest().as_bytes()),
-                sign(Domain::Head, &encode(&certificate.activation.head)),
-            );
+            let activated = sign(Domain::Activated, core.digest().as_bytes());
+            let head = sign(Domain::Head, &encode(&certificate.activation.head));
             let witness = Witness { key: core.key, version: core.version, epoch: core.epoch, node, activated, head };
             self.order(Payload::Witness(witness)).unwrap();
         }
@@ -249,7 +251,8 @@ impl Cluster {
         let (backup, _) = self.ask(BackupCommand::Begin).unwrap();
         let mut rng = ChaCha20Rng::from_seed(*backup.as_bytes());
         let open = self.open(&backup).unwrap();
-        let ((recipients, threshold), mut parts) = (open.recipients().unwrap(), Vec::new());
+        let (recipients, threshold) = open.recipients().unwrap();
+        let mut parts = Vec::new();
         for (id, certificate) in open.certificates(None).unwrap().0 {
             let core = open.dealable(id, Epoch::FIRST).unwrap().unwrap();
             let deal = |dealer| {

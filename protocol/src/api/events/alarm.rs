@@ -96,7 +96,8 @@ impl Alarms {
             !over
         });
         for (event, number) in news.iter_mut().zip(next.number..) {
-            (event.place, event.time_ms) = (Place { number, ..next }, now_ms);
+            event.place = Place { number, ..next };
+            event.time_ms = now_ms;
         }
         news
     }
@@ -104,7 +105,8 @@ impl Alarms {
 
 impl AlarmState {
     fn unreported(alarm: &Alarm) -> Self {
-        let (kind, says) = (alarm.kind, alarm.says.clone());
+        let kind = alarm.kind;
+        let says = alarm.says.clone();
         Self { kind, says, keys: BTreeSet::new(), weight: 0, reported_ms: None, since_ms: None }
     }
 
@@ -127,8 +129,11 @@ impl AlarmState {
         let (old, mut keys): (Vec<Name>, Vec<Name>) =
             alarm.keys.iter().cloned().partition(|key| self.keys.contains(key));
         keys.extend(old);
-        (self.keys, self.weight, self.says) = (alarm.keys.clone(), alarm.weight, alarm.says.clone());
-        (self.reported_ms, self.since_ms) = (Some(now_ms), None);
+        self.keys = alarm.keys.clone();
+        self.weight = alarm.weight;
+        self.says = alarm.says.clone();
+        self.reported_ms = Some(now_ms);
+        self.since_ms = None;
         Some(keys)
     }
 }
@@ -143,7 +148,8 @@ fn finding(alarm: String, state: &AlarmState, mut keys: Vec<Name>, over: bool) -
         details.insert("proposal".to_owned(), Detail::Text(proposal.to_owned()));
     }
     keys.truncate(limits::EVENT_KEYS);
-    let (kind, says) = (state.kind, state.says.clone());
+    let kind = state.kind;
+    let says = state.says.clone();
     Event { place: Place::of_entry(0), time_ms: 0, kind, over, alarm, keys, says, details }
 }
 

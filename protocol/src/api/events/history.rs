@@ -134,14 +134,17 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
     }
     // The leader chose the entry's time, so the client's signed `not_before_ms` is used as a lower bound.
     let asked_ms = asked.as_ref().map_or(0, |asked| asked.body.not_before_ms);
-    let (place, time_ms) = (Place::of_entry(record.index), entry.time_ms.max(asked_ms));
+    let place = Place::of_entry(record.index);
+    let time_ms = entry.time_ms.max(asked_ms);
     Ok(Some(Event { place, time_ms, kind, over: false, alarm: String::new(), keys, says, details }))
 }
 
 /// The machine-readable details of a scheduled action.
 fn details_of(appointment: Appointment) -> impl Iterator<Item = (String, Detail)> {
     let Appointment { client, planned, at_ms } = appointment;
-    let (by, at, action) = (client.to_string(), rfc3339(at_ms), planned.verb().to_owned());
+    let by = client.to_string();
+    let at = rfc3339(at_ms);
+    let action = planned.verb().to_owned();
     let reason = planned.reason().map(|reason| ("reason", reason.to_owned()));
     let all = [("scheduled_by", by), ("scheduled_for", at), ("scheduled_action", action)].into_iter().chain(reason);
     all.map(|(name, value)| (name.to_owned(), Detail::Text(value)))

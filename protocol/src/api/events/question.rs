@@ -61,7 +61,8 @@ impl<'a> Reader<'a> {
         body: &'a RequestBody<impl AsCommand>,
     ) -> Result<Self, StoreFault> {
         let viewer = Viewer::of(tables, client, body)?;
-        let (sees_all, sees_nodes) = (viewer.audits()?, viewer.examines()?);
+        let sees_all = viewer.audits()?;
+        let sees_nodes = viewer.examines()?;
         let own = if sees_all { Vec::new() } else { proposals::list(tables, client, false)? };
         let proposals = own.iter().map(|view| view.request.digest());
         Ok(Self { viewer, sees_all, sees_nodes, proposals: proposals.collect() })
@@ -89,7 +90,8 @@ impl<'a> Reader<'a> {
         if self.sees_nodes && ["member.*", "cluster.*"].iter().any(|kind| event.kind.is_like(kind)) {
             return Ok(Some(event));
         }
-        let (all, mut seen) = (event.keys.len(), Vec::new());
+        let all = event.keys.len();
+        let mut seen = Vec::new();
         for name in std::mem::take(&mut event.keys) {
             if self.viewer.sees(KeyFacts::named(tables, &name)?)? {
                 seen.push(name);

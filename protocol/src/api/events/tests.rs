@@ -112,7 +112,8 @@ fn a_change_that_waits_is_told_when_it_is_asked_for_and_when_it_is_made() {
 #[test]
 fn a_state_of_a_key_is_told_by_what_was_asked() {
     let mut world = World::new(3);
-    let (bytes, key) = (b"no entry".as_slice(), KeyId::from_bytes([5; 32]));
+    let bytes = b"no entry".as_slice();
+    let key = KeyId::from_bytes([5; 32]);
     let record = |outcome: &Outcome| Record::new(9, LogEntry::Normal(bytes), outcome, Digest::from_bytes([0; 32]));
     let told = |state| {
         let tick = encode(&Entry { time_ms: 7, payload: Payload::Tick });
@@ -164,7 +165,8 @@ fn what_comes_and_goes_is_told_when_it_lasts_and_when_it_is_over() {
 
 #[test]
 fn a_key_below_its_threshold_hides_nothing_about_another() {
-    let (mut alarms, mut now_ms) = (Alarms::default(), 0);
+    let mut alarms = Alarms::default();
+    let mut now_ms = 0;
     let mut told = |at_risk: &[&str], lost: &[&str]| {
         let all = [at_margin(at_risk), Alarm { kind: Kind::KeyBelowThreshold, ..at_margin(lost) }];
         let all = Vec::from_iter(all.into_iter().filter(|alarm| !alarm.keys.is_empty()));
@@ -231,9 +233,10 @@ fn others_see_what_concerns_their_keys() {
         let reader = Reader::of(&world.tables, &client, &body).unwrap();
         reader.shown(&world.tables, event.clone()).unwrap()
     };
-    let (mut other, question) =
-        (World::new(3), Action::ReadEvents { after: None, limit: 1, filter: Filter::default() });
-    let (root, builder) = (other.signed(100, question.clone()), other.signed(110, question.clone()));
+    let mut other = World::new(3);
+    let question = Action::ReadEvents { after: None, limit: 1, filter: Filter::default() };
+    let root = other.signed(100, question.clone());
+    let builder = other.signed(110, question.clone());
     let down =
         Alarms::default().look(0, NEXT, &[Alarm::new(Kind::MemberQuarantined, "node3", "back in time")]).pop().unwrap();
     assert_eq!(shown(111, other.signed(111, question), &down), Some(down.clone()), "who looks after the nodes");

@@ -68,8 +68,9 @@ fn a_forged_link_would_be_taken_with_an_administrator_and_a_majority_only() {
     let mut world = world();
     let link = world.links()[2].clone();
     let action = || add(9, MemberRole::Voter);
-    let (by_root, by_new, by_gone) =
-        (world.signed(100, action()), world.signed(102, action()), world.signed(101, action()));
+    let by_root = world.signed(100, action());
+    let by_new = world.signed(102, action());
+    let by_gone = world.signed(101, action());
     let by_nobody = world.signed(77, action());
     let walk = |request: &SignedRequest, voters: &[u16]| {
         let forged = forge(&world, &link, request.clone(), voters);
@@ -145,7 +146,8 @@ fn every_part_of_a_link_is_bound() {
 
 #[test]
 fn another_cluster_is_another_chain() {
-    let (world, mut other) = (world(), World::new(3));
+    let world = world();
+    let mut other = World::new(3);
     other.genesis.salt = [8; 16];
     let mut followed = Followed::genesis(&other.genesis);
     assert!(matches!(followed.take(world.links()[0].clone()), Err(ChainError::Request(_))));

@@ -151,8 +151,9 @@ impl Area for BackupCommand {
             Self::Register(custodian) => format!("`{}`, fingerprint {}", custodian.name, custodian.fingerprint()),
             Self::SetCustodians(custody) => {
                 let each: Vec<_> = custody.custodians.iter().map(|(name, print)| format!("`{name}` {print}")).collect();
-                let (threshold, each, delay) =
-                    (custody.threshold, each.join(", "), crate::base::date::span(custody.delay_ms));
+                let threshold = custody.threshold;
+                let each = each.join(", ");
+                let delay = crate::base::date::span(custody.delay_ms);
                 format!(
                     "any {threshold} of these can restore every included key: {each}; changes are delayed by {delay}"
                 )

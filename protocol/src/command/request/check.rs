@@ -25,7 +25,8 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) ->
     let is_direct = !is_in_log && body.action.as_action() == Some(&Action::Sign);
     let is_later = is_direct && [payload::TLS13_SERVER, payload::DIGEST].contains(&body.payload_type.as_str());
     if !is_later && !types.contains(&body.payload_type.as_str()) {
-        let (named, known) = (&body.payload_type, types.join(", "));
+        let named = &body.payload_type;
+        let known = types.join(", ");
         let message = format!("payload type `{named}` is not supported by this version for this; known: {known}");
         return Err(Refusal::new(ErrorCode::Unsupported, message));
     }
@@ -192,7 +193,8 @@ fn check_context(context: &BTreeMap<String, String>) -> Result<(), Refusal> {
     if context.len() <= limits::CONTEXT && context.iter().all(|(k, v)| !k.is_empty() && fits(k) && fits(v)) {
         return Ok(());
     }
-    let (most, bytes) = (limits::CONTEXT, limits::TAG_BYTES);
+    let most = limits::CONTEXT;
+    let bytes = limits::TAG_BYTES;
     let message = format!("a request has at most {most} attributes, names and values of at most {bytes} bytes");
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
 }

@@ -129,7 +129,8 @@ impl Command {
             _ => (DeletionRules::default(), false, None, false),
         };
         let origin = if matches!(self, Self::Import(_)) { KeyOrigin::Imported } else { KeyOrigin::Generated };
-        let (expires_ms, ceremony) = (*expires_ms, ceremony.as_ref());
+        let expires_ms = *expires_ms;
+        let ceremony = ceremony.as_ref();
         Some(CreateKey {
             name,
             kind,

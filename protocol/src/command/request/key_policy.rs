@@ -82,7 +82,8 @@ impl KeyPolicy {
     pub fn check(&self) -> Result<(), Refusal> {
         let staleness = limits::STALENESS_MIN_MS..=limits::STALENESS_MAX_MS;
         if !staleness.contains(&self.max_staleness_ms) {
-            let (low, high) = (limits::STALENESS_MIN_MS, limits::STALENESS_MAX_MS / 1000);
+            let low = limits::STALENESS_MIN_MS;
+            let high = limits::STALENESS_MAX_MS / 1000;
             let message = format!("the longest staleness is between {low} ms and {high} s");
             return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }

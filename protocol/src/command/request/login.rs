@@ -92,7 +92,9 @@ impl LoginRole {
     fn describe(&self) -> String {
         let mut parts = vec![format!("login role `{}` for {}", self.name, self.method.name())];
         if let Some(rule) = self.method.token_rule() {
-            let (issuer, audience, subject) = (&rule.issuer, &rule.audience, &rule.subject_claim);
+            let issuer = &rule.issuer;
+            let audience = &rule.audience;
+            let subject = &rule.subject_claim;
             parts.push(format!("issuer {issuer:?}, audience {audience:?}, subject from {subject:?}"));
             parts.extend(rule.claims.iter().map(|(claim, patterns)| format!("claim {claim:?} in {patterns:?}")));
         }

@@ -50,7 +50,8 @@ impl MountCommand {
 
 impl Mount {
     pub(crate) fn check(&self) -> Result<(), Refusal> {
-        let (path, labels) = (self.path.as_str(), self.labels.iter().map(|(name, value)| name.len() + value.len() + 8));
+        let path = self.path.as_str();
+        let labels = self.labels.iter().map(|(name, value)| name.len() + value.len() + 8);
         let problem = if path.len() > limits::MOUNT_PATH_BYTES {
             format!("the path of a mount has at most {} bytes", limits::MOUNT_PATH_BYTES)
         } else if path.split('/').any(|segment| matches!(segment, "" | "." | "..")) {

@@ -56,7 +56,8 @@ fn a_good_request_passes_and_binds_its_messages() {
 
 #[test]
 fn in_a_batch_each_request_is_told_what_it_is_told_alone() {
-    let (identity, cluster) = (Identity::from_seed(&[3; 32]), ClusterId::from_bytes([7; 32]));
+    let identity = Identity::from_seed(&[3; 32]);
+    let cluster = ClusterId::from_bytes([7; 32]);
     let good = SignedRequest::sign(&body(&identity), &identity);
     let mut requests = vec![SignedRequest::sign(&RequestBody { messages: Vec::new(), ..body(&identity) }, &identity)];
     for at in 0..good.body.0.len() {

@@ -125,7 +125,8 @@ impl UsageSummary {
 
 impl Area for UsageCommand {
     fn properties(&self) -> Properties {
-        let (about, effect) = (About::Cluster, Effect::Neutral);
+        let about = About::Cluster;
+        let effect = Effect::Neutral;
         match self {
             Self::Read { .. } | Self::Summarise(_) => {
                 row("read usage log", Path::Read, about, effect, Access::Roles(&[Role::Auditor])).decided_as("audit")

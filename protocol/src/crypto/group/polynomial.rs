@@ -11,7 +11,8 @@ use crate::base::id::{NodeId, Threshold};
 
 /// Evaluates a polynomial at a node's id, by Horner's rule. The constant term comes first.
 pub(crate) fn evaluate<G: Group>(coefficients: &[G::Point], node: NodeId) -> G::Point {
-    let (x, zero) = (abscissa(node), G::Scalar::ZERO);
+    let x = abscissa(node);
+    let zero = G::Scalar::ZERO;
     coefficients.iter().rev().fold(G::Point::identity(), |sum, c| G::vartime_double_mul(&x, &sum, &zero) + c)
 }
 

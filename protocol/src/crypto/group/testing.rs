@@ -160,8 +160,10 @@ pub(crate) fn signs<G: Tested>(
     let points: Vec<_> =
         [public.public_key].into_iter().chain(public.shares.into_iter().map(|(_, share)| share)).collect();
     let key = VerifyingKey::<G::Reference>::deserialize(points[0].as_ref()).unwrap();
-    let (t, id) = (u16::try_from(core.threshold.get()).unwrap(), |i: &NodeId| Identifier::try_from(i.get()).unwrap());
-    let (mut packages, mut commitments) = (Vec::new(), BTreeMap::new());
+    let t = u16::try_from(core.threshold.get()).unwrap();
+    let id = |i: &NodeId| Identifier::try_from(i.get()).unwrap();
+    let mut packages = Vec::new();
+    let mut commitments = BTreeMap::new();
     for (i, share) in signers {
         let share = SigningShare::deserialize(share.expose()).unwrap();
         let (nonces, commitment) = round1::commit(&share, rng);

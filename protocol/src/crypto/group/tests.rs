@@ -34,9 +34,10 @@ fn known_encodings() {
 
 #[test]
 fn only_the_holder_of_the_share_proves_it() {
-    let (share, rng) = (secret(Scalar::from(77u64)), &mut ChaCha20Rng::from_seed([0; 32]));
-    let (verifying, pop) =
-        (commit::<G>(&77u64.into()), Pop::prove_in::<G>(share.expose(), b"transcript", rng).unwrap());
+    let share = secret(Scalar::from(77u64));
+    let rng = &mut ChaCha20Rng::from_seed([0; 32]);
+    let verifying = commit::<G>(&77u64.into());
+    let pop = Pop::prove_in::<G>(share.expose(), b"transcript", rng).unwrap();
     assert_vector::<G>("possession", &encode(&pop)[1..]);
     assert!(pop.verifies_in::<G>(&verifying, b"transcript"));
     assert!(!pop.verifies_in::<G>(&verifying, b"another"));

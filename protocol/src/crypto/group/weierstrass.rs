@@ -66,8 +66,10 @@ mod tests {
 
     #[test]
     fn a_compact_point_is_refused() {
-        let (mut p256, mut secp256k1) = (commit::<P256>(&1u64.into()), commit::<Secp256k1>(&1u64.into()));
-        (p256[0], secp256k1[0]) = (5, 5);
+        let mut p256 = commit::<P256>(&1u64.into());
+        let mut secp256k1 = commit::<Secp256k1>(&1u64.into());
+        p256[0] = 5;
+        secp256k1[0] = 5;
         assert_eq!((P256::decompress(&p256), Secp256k1::decompress(&secp256k1)), (None, None));
     }
 }

@@ -87,7 +87,8 @@ impl Modulus {
 
     /// The product of `base^exponent` over public terms; none if it divides by a number that is not a unit.
     pub(crate) fn product<'a>(&self, terms: impl IntoIterator<Item = (&'a Element, Integer)>) -> Option<Element> {
-        let (mut numerator, mut denominator) = (Element::one(&self.params), Element::one(&self.params));
+        let mut numerator = Element::one(&self.params);
+        let mut denominator = Element::one(&self.params);
         for (base, exponent) in terms {
             let (is_negative, magnitude) = exponent.sign_and_magnitude();
             let side = if is_negative.to_bool() { &mut denominator } else { &mut numerator };

@@ -60,7 +60,8 @@ pub(crate) fn pkcs1(hash: Hash, digest: &[u8], modulus_bits: u32) -> Option<Vec<
 
 /// EMSA-PSS, as long as the modulus.
 pub(crate) fn pss(hash: Hash, digest: &[u8], salt: &[u8], modulus_bits: u32) -> Option<Vec<u8>> {
-    let (seed, length) = (hash.digest(&[&[0; 8], digest, salt].concat()), bytes_for(modulus_bits - 1));
+    let seed = hash.digest(&[&[0; 8], digest, salt].concat());
+    let length = bytes_for(modulus_bits - 1);
     let mut block = [&vec![0; length.checked_sub(seed.len() + salt.len() + 2)?], [1].as_slice(), salt].concat();
     hash.mask(&mut block, &seed, modulus_bits);
     let leading = vec![0; bytes_for(modulus_bits) - length];

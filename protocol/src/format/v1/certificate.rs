@@ -262,7 +262,8 @@ impl KeyCertificate {
             return Err(CertificateError::Foreign);
         }
         let at = |version: u64| members(version).ok_or(CertificateError::Membership(version));
-        let (begun, activated) = (at(core.membership)?, at(activated)?);
+        let begun = at(core.membership)?;
+        let activated = at(activated)?;
         let roster: BTreeSet<NodeId> = core.roster.iter().copied().collect();
         let shape = roster.len() == core.roster.len()
             && core.has_all_words()

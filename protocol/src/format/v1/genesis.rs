@@ -256,8 +256,8 @@ impl StartCertificate {
             return Err(WireError::Invalid("a start certificate: it must hold exactly the voters of genesis"));
         }
         let is_signed = |answer: &NewStore, version| {
-            let (member, payload) =
-                (genesis.members.get(&answer.node), NewStore::payload_for(answer.node, answer.store, version));
+            let member = genesis.members.get(&answer.node);
+            let payload = NewStore::payload_for(answer.node, answer.store, version);
             member.is_some_and(|member| member.key.verifies(Domain::Start, &cluster, &payload, &answer.signature))
         };
         let mut versions = (FIRST_STATE_VERSION..=STATE_VERSION).rev();

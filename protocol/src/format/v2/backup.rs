@@ -143,7 +143,8 @@ impl Terms {
     /// # Errors
     /// `invalid_argument` with the rule that is broken.
     pub fn check(&self) -> Result<(), Refusal> {
-        let (count, most) = (self.roster.len(), limits::ROSTER_NODES);
+        let count = self.roster.len();
+        let most = limits::ROSTER_NODES;
         let message = if !(2..=most).contains(&count) || !self.roster.is_sorted_by(|a, b| a < b) {
             format!("keys are restored to 2 to {most} different nodes")
         } else if self.threshold.is_some_and(|threshold| threshold.get() > count) {

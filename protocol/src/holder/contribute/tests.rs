@@ -76,7 +76,8 @@ fn ask(
 #[test]
 fn who_is_refused_for_another_reason_is_not_asked_for_evidence() {
     let active = standing(KeyState::Active, None);
-    let (own, other) = (request(active.core().key), request(KeyId::from_bytes([9; 32])));
+    let own = request(active.core().key);
+    let other = request(KeyId::from_bytes([9; 32]));
     let clocks = |now_ms, state_ms| Clocks { now_ms, state_ms };
     let behind = clocks(NOW, NOW - limits::STATE_BEHIND_MS - 1);
     let suspended = standing(KeyState::Suspended, None);

@@ -80,7 +80,8 @@ impl Attempt {
     #[must_use]
     pub fn join(ceremony: Ceremony, me: NodeId) -> Option<Self> {
         let takes_part = ceremony.holders.contains(&me) || deals(&ceremony, me);
-        let (state, pause_ms) = (State::New, RESEND_MS);
+        let state = State::New;
+        let pause_ms = RESEND_MS;
         takes_part.then_some(Self { ceremony, state, started_ms: None, poll_ms: 0, resend_ms: u64::MAX, pause_ms })
     }
 
@@ -160,7 +161,9 @@ impl Attempt {
         host: &impl Host,
         rng: &mut impl CryptoRngCore,
     ) -> Result<Step<Effect>, StoreFault> {
-        let (ceremony, me, id) = (self.ceremony.clone(), host.me(), self.share());
+        let ceremony = self.ceremony.clone();
+        let me = host.me();
+        let id = self.share();
         let own = own_votes(host, &ceremony)?;
         let mut keys = BTreeMap::new();
         for node in ceremony.roster.iter().chain(record.moved.iter().flat_map(|moved| &moved.base.roster)) {
@@ -211,7 +214,8 @@ impl Attempt {
         host: &impl Host,
         rng: &mut impl CryptoRngCore,
     ) -> Step<Effect> {
-        (self.state, self.pause_ms) = (State::Resumed(own), LONGEST_RESEND_MS);
+        self.state = State::Resumed(own);
+        self.pause_ms = LONGEST_RESEND_MS;
         self.resend(record, host, rng).effect(Effect::Report(self.share(), Event::Resumed))
     }
 

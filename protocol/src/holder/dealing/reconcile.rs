@@ -36,13 +36,15 @@ fn version_record(host: &impl Host, key: &KeyId, version: KeyVersion) -> Result<
 /// The votes that this node owes for the committed epoch of a version: ACTIVATED as a holder, and its signature over
 /// the head as a voter. It votes ACTIVATED only if it can unseal the share, and records the vote before sending it.
 pub fn witness(host: &impl Host, key: KeyId, version: KeyVersion) -> Result<Step<Effect>, StoreFault> {
-    let (state, node) = (host.state(), host.me());
+    let state = host.state();
+    let node = host.me();
     let certificate = match version_record(host, &key, version)? {
         Some(record) if owes_witness(&state, &key, version, node)? => records::certificate(&state, &key, &record)?,
         _ => None,
     };
     let Some(certificate) = certificate else { return Ok(Step::default()) };
-    let (core, head) = (&certificate.core, &certificate.activation.head);
+    let core = &certificate.core;
+    let head = &certificate.activation.head;
     let is_voter = members::voters_at(&state, head.membership)?.is_some_and(|voters| voters.contains_key(&node));
     let signs_head = is_voter && !certificate.heads.contains_key(&node);
     let head = signs_head.then(|| host.identity().sign(Domain::Head, &core.cluster, &encode(head)));
@@ -76,7 +78,8 @@ pub fn erase(host: &impl Host, OwedErasure { key, version, below }: OwedErasure)
         let share = ShareId::from_record_key(&record_key)?;
         step = step.effects((share.epoch < below).then_some(Effect::Erase(share)));
     }
-    let (node, cluster) = (host.me(), records::cluster(&host.state())?.cluster);
+    let node = host.me();
+    let cluster = records::cluster(&host.state())?.cluster;
     let signature = host.identity().sign(Domain::Erased, &cluster, &Erasure::payload(&key, version, below, node));
     Ok(step.effect(Effect::Propose(Payload::Erased(Erasure { key, version, below, node, signature }))))
 }
@@ -171,7 +174,8 @@ impl Healing {
     pub fn poll(&mut self, host: &impl Host, now_ms: u64) -> Result<Option<Heal>, StoreFault> {
         let due: Vec<_> =
             self.0.iter().filter(|(_, at_ms)| **at_ms <= now_ms).map(|(id, at_ms)| (*id, *at_ms)).collect();
-        let (node, again_ms) = (host.me(), now_ms.saturating_add(NEED_MS));
+        let node = host.me();
+        let again_ms = now_ms.saturating_add(NEED_MS);
         for ((key, version), at_ms) in due {
             let record = version_record(host, &key, version)?;
             let Some((epoch, record)) = record.and_then(|record| Some((missing_share(host, &record)?, record))) else {
@@ -204,7 +208,9 @@ mod tests {
 
     #[test]
     fn a_late_share_is_kept_only_while_a_later_erasure_will_cover_it() {
-        let (me, epoch, threshold) = (NodeId::new(1).unwrap(), Epoch::new(2).unwrap(), Threshold::new(2, 2).unwrap());
+        let me = NodeId::new(1).unwrap();
+        let epoch = Epoch::new(2).unwrap();
+        let threshold = Threshold::new(2, 2).unwrap();
         let share = ShareId { key: KeyId::from_bytes([3; 32]), version: KeyVersion::FIRST, epoch };
         let cluster = ClusterRecord {
             cluster: ClusterId::from_bytes([1; 32]),

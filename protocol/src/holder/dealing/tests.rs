@@ -50,7 +50,9 @@ impl Host for Node {
 
 fn cluster() -> BTreeMap<NodeId, Node> {
     let member = |node| {
-        let (name, key, text) = (Name::new("node").unwrap(), identity(node).public(), String::new);
+        let name = Name::new("node").unwrap();
+        let key = identity(node).public();
+        let text = String::new;
         Member { name, key, peer_address: text(), client_address: text(), zone: text(), role: MemberRole::Voter }
     };
     let all = nodes(&[1, 2, 3, 4]);
@@ -66,16 +68,20 @@ fn operation(roster: &[u16], threshold: usize, base: Option<&CertificateCore>) -
         ..generation::<G>(nodes(roster), threshold)
     };
     let moved = base.map(|base| Moved { base: base.clone(), dealings: Dealings::default() });
-    let (trigger, spares, ready) = (Trigger::Generate, Vec::new(), BTreeMap::new());
+    let trigger = Trigger::Generate;
+    let spares = Vec::new();
+    let ready = BTreeMap::new();
     OperationRecord { trigger, ceremony, spares, attempt: 1, begun_ms: 0, deadline_ms: 0, ready, moved }
 }
 
 /// Runs an attempt until every holder has voted READY. Node `crashing` restarts as its first READY leaves, and that vote is lost.
 fn run(cluster: &mut BTreeMap<NodeId, Node>, mut record: OperationRecord, crashing: u16) -> CertificateCore {
-    let (ceremony, mut rng) = (record.ceremony.clone(), ChaCha20Rng::seed_from_u64(1));
+    let ceremony = record.ceremony.clone();
+    let mut rng = ChaCha20Rng::seed_from_u64(1);
     let join = |node| Attempt::join(ceremony.clone(), node);
     let mut attempts: BTreeMap<_, _> = cluster.keys().filter_map(|node| Some((*node, join(*node)?))).collect();
-    let (mut crashed, mut resumed) = (false, Vec::new());
+    let mut crashed = false;
+    let mut resumed = Vec::new();
     for now_ms in (0..3_000).step_by(100) {
         let due = attempts.iter().filter(|(_, attempt)| attempt.next_tick_ms() <= Some(now_ms));
         let mut inputs: VecDeque<_> = due.map(|(node, _)| (*node, Input::Tick)).collect();
@@ -146,9 +152,11 @@ fn a_key_is_generated_and_reshared_across_restarts() {
 
 #[test]
 fn early_messages_are_bounded_per_peer_and_expire() {
-    let (peers, attempt) = (nodes(&[1, 2]), Digest::from_bytes([0; 32]));
+    let peers = nodes(&[1, 2]);
+    let attempt = Digest::from_bytes([0; 32]);
     let subshare = |from| {
-        let (cluster, secret) = (ClusterId::from_bytes([1; 32]), ShareSecret::new(&[3; 32]));
+        let cluster = ClusterId::from_bytes([1; 32]);
+        let secret = ShareSecret::new(&[3; 32]);
         SubshareMessage::sign(&cluster, attempt, from, from, attempt, &secret, &identity(from))
     };
     assert!(Message::subshare(peers[0], subshare(peers[1])).is_none());

@@ -302,7 +302,8 @@ impl Report {
         let versions = (0..).zip(1..).take(before(self.index).saturating_add(1));
         let stayed = followed.at(before(self.index.saturating_add(1)) as u64);
         let electorate = |(version, next): (u64, u64)| {
-            let (then, stayed) = (followed.at(version)?, stayed?);
+            let then = followed.at(version)?;
+            let stayed = stayed?;
             let members: BTreeMap<_, _> = then.members.iter().map(|(node, member)| (*node, member.key)).collect();
             let lessees = members.keys().copied().filter(|node| stayed.members.contains_key(node)).collect();
             let voters = then.voters().into_keys().collect();
@@ -335,7 +336,8 @@ impl Report {
         let place = place.ok_or("without a place in the history")?;
         let leaf = claim.leaf(place).hash();
         let holds = |signed: &SignedPosition| {
-            let (applied, head) = (signed.position.applied, &signed.position.head);
+            let applied = signed.position.applied;
+            let head = &signed.position.head;
             let path = place.paths.get(&applied).zip(applied.checked_add(1));
             path.is_some_and(|(path, size)| history::includes(&leaf, claim.index(), size, path, head))
         };

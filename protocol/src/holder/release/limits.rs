@@ -97,10 +97,16 @@ fn serials(
 ) -> Result<Option<(Numbered, Option<Serials>)>, Refusal> {
     let Context { host, caller, permit } = context;
     let Some(most) = permit.limits().uses else { return Ok(None) };
-    let (key, version, epoch, coordinator) = (permit.key(), permit.version(), permit.epoch(), caller.coordinator);
+    let key = permit.key();
+    let version = permit.version();
+    let epoch = permit.epoch();
+    let coordinator = caller.coordinator;
     let given = serials_of(&host.tables(), &key, version, coordinator).map_err(|e| host.fail(&e))?;
-    let (request, body) = (caller.request.verified().digest(), caller.request.verified().body());
-    let (first, count, expires_ms) = (session.serial(), body.messages.len(), body.expires_ms);
+    let request = caller.request.verified().digest();
+    let body = caller.request.verified().body();
+    let first = session.serial();
+    let count = body.messages.len();
+    let expires_ms = body.expires_ms;
     let used = Numbered { key, version, epoch, coordinator, first, count, request, expires_ms };
     Ok(Some((used, given.map(|given| given.below(most)))))
 }

@@ -63,7 +63,8 @@ impl Gate {
     /// through `revisions`.
     #[must_use]
     pub fn new(me: NodeId, applied: Option<u64>, revisions: Arc<Revisions>, replays: ReplayWindow) -> Self {
-        let (permissions, limits) = (Permissions::new(revisions), Limits::after(applied));
+        let permissions = Permissions::new(revisions);
+        let limits = Limits::after(applied);
         Self { me, permissions, replays: Mutex::new(replays), sessions: Mutex::default(), limits }
     }
 
@@ -96,7 +97,8 @@ impl Gate {
     fn permit(&self, host: &dyn Host, request: &impl UseRequest) -> Result<Permit, Refusal> {
         // Both come first, so that the state read below is at least as new: a pending withdrawal is dropped once it is
         // applied.
-        let (evidence, veto) = (host.evidence(), host.veto(request.use_body()));
+        let evidence = host.evidence();
+        let veto = host.veto(request.use_body());
         let standing = request.standing(self, host)?;
         let clocks = self.clocks(host)?;
         veto?;
@@ -155,7 +157,8 @@ impl Gate {
 
     /// Counts a session against what its request allows its coordinator.
     pub(crate) fn count_session(&self, context: &Context<'_, impl UseRequest>) -> Result<(), Refusal> {
-        let (request, clocks) = (context.caller.request.verified(), self.clocks(context.host)?);
+        let request = context.caller.request.verified();
+        let clocks = self.clocks(context.host)?;
         let past_ms = clocks.now_ms.min(clocks.state_ms);
         lock(&self.sessions).count((request.digest(), request.body().expires_ms), context.caller.coordinator, past_ms)
     }
@@ -203,7 +206,8 @@ impl Gate {
         used: Use,
     ) -> Result<(), Refusal> {
         let Context { host, caller, permit } = context;
-        let (clocks, body) = (self.clocks(*host)?, caller.request.verified().body());
+        let clocks = self.clocks(*host)?;
+        let body = caller.request.verified().body();
         // The replay window relies on the time of a grant, and the clock may have jumped since the permit.
         clocks.check_behind()?;
         let now_ms = clocks.now_ms;
@@ -242,7 +246,8 @@ fn append_refusal(
     request: &SignedRequest,
     refusal: &Refusal,
 ) -> Result<(), Refusal> {
-    let (now_ms, coordinator) = (host.now_ms(), caller.coordinator);
+    let now_ms = host.now_ms();
+    let coordinator = caller.coordinator;
     host.append(
         caller.request.use_body(),
         &Decision { now_ms, request, coordinator, refused: Some(refusal), used: None },

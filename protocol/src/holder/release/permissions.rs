@@ -137,7 +137,8 @@ impl Permissions {
         host: &dyn Host,
         request: &evaluation::Request,
     ) -> Result<Arc<evaluation::Standing>, Refusal> {
-        let (body, time_ms) = (request.verified().body(), self.state_ms(host)?.max(host.now_ms()));
+        let body = request.verified().body();
+        let time_ms = self.state_ms(host)?.max(host.now_ms());
         let look_up =
             || request.look_up(&host.tables(), self.state_ms(host)?.max(time_ms)).map_err(|e| host.fail(&e))?;
         match request.operation() {
@@ -325,7 +326,8 @@ mod tests {
 
     #[test]
     fn a_lookup_never_sees_half_of_a_write() {
-        let (revisions, rows) = (Revisions::default(), [0, 0].map(AtomicU64::new));
+        let revisions = Revisions::default();
+        let rows = [0, 0].map(AtomicU64::new);
         let each_row = |act: fn(&AtomicU64) -> u64| {
             rows.each_ref().map(|row| {
                 std::thread::yield_now();
@@ -359,7 +361,8 @@ mod tests {
         assert_eq!(after(schema::root(7)), [false; 3]);
         assert_eq!(after(schema::key_record(&one)), [true, false, false]);
         assert_eq!(after(schema::version(&other, KeyVersion::FIRST)), [false, true, false]);
-        let (client, wanted) = (Identity::from_seed(&[2; 32]).public(), Digest::from_bytes([2; 32]));
+        let client = Identity::from_seed(&[2; 32]).public();
+        let wanted = Digest::from_bytes([2; 32]);
         assert_eq!(after(schema::consent(&one, &client, &wanted)), [true, false, false], "approved, or over");
         assert_eq!(after([schema::POLICIES, b"x"].concat()), [true; 3]);
         assert_eq!(after(schema::settings()), [true; 3], "the proof of an import needs a setting");

@@ -57,7 +57,10 @@ impl ReplayWindow {
         newest_first: impl IntoIterator<Item = Result<UsageRecord, StoreFault>>,
         most: usize,
     ) -> Result<Self, StoreFault> {
-        let (mut window, mut state_ms, mut grants, mut refusals) = (Self::default(), None, 0, 0);
+        let mut window = Self::default();
+        let mut state_ms = None;
+        let mut grants = 0;
+        let mut refusals = 0;
         for record in newest_first {
             let record = record?;
             let Some(body) = record.refused.is_none().then(|| record.command()).flatten() else {
@@ -169,7 +172,8 @@ mod tests {
     #[test]
     fn a_granted_id_is_taken_until_its_request_expires_even_across_a_restart() {
         let record = |id, now_ms, refused| {
-            let (request, coordinator) = (&request(id, "raw").1, NodeId::MIN);
+            let request = &request(id, "raw").1;
+            let coordinator = NodeId::MIN;
             Ok(Decision { now_ms, request, coordinator, refused, used: None }.record((0, NO_RECORD)))
         };
         let used = |id, payload_type| {

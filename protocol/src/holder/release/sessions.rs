@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn each_coordinator_has_its_own_allowance_until_the_request_expires() {
-        let (mut counts, request) = (SessionCounts::default(), (Digest::from_bytes([1; 32]), 100));
+        let mut counts = SessionCounts::default();
+        let request = (Digest::from_bytes([1; 32]), 100);
         let mut granted =
             |coordinator| (0..200).filter(|_| counts.count(request, node(coordinator), 99).is_ok()).count();
         assert_eq!([1, 2, 1].map(&mut granted), [32, 32, 0]);

@@ -105,7 +105,8 @@ impl Typed for Jws {
     }
     fn admit(&self, signer: &Signer<'_>, payload: &[u8]) -> Checked {
         let mut parts = payload.split(|byte| *byte == b'.');
-        let (header, claims) = (part(parts.next(), "the header")?, part(parts.next(), "the claims")?);
+        let header = part(parts.next(), "the header")?;
+        let claims = part(parts.next(), "the claims")?;
         if parts.next().is_some() {
             return Err(Violation::from("there is more behind the claims"));
         }

@@ -161,7 +161,8 @@ impl Signer<'_> {
         if length_ms <= max_ms {
             return Ok(());
         }
-        let (length_s, max_s) = (length_ms / 1000, (max_ms - limits::VALIDITY_SLACK_MS) / 1000);
+        let length_s = length_ms / 1000;
+        let max_s = (max_ms - limits::VALIDITY_SLACK_MS) / 1000;
         let from = "from its start, or from now if that is earlier";
         Err(Violation::from(format!("it is valid for {length_s} s {from}; allowed: {max_s} s")))
     }

@@ -50,7 +50,8 @@ pub(super) fn own_key(r: &mut Reader<'_>, what: &'static str, signer: &Signer<'_
 
 /// Reads an exponent and a modulus, and returns them as X.509 encodes them.
 fn rsa_key(r: &mut Reader<'_>, what: &'static str) -> Checked<Vec<u8>> {
-    let (exponent, modulus) = (positive(r, what)?, positive(r, what)?);
+    let exponent = positive(r, what)?;
+    let modulus = positive(r, what)?;
     let key = VerifyingKey::from_bytes(KeySuite::Rsa, modulus).ok();
     let key = key.filter(|key| key.as_bytes() == modulus && exponent == VerifyingKey::RSA_EXPONENT);
     Ok(key.map(|key| key.uncompressed()).unwrap_or_default())

@@ -66,7 +66,8 @@ fn read<T: for<'a> Decode<'a, Error = der::Error> + Encode>(bytes: &[u8], what: 
 
 /// Formats an attribute as rules match it, such as `CN=www.example.org`.
 fn attribute(attribute: &AttributeTypeAndValue) -> Checked<String> {
-    let (oid, value) = (attribute.oid, &attribute.value);
+    let oid = attribute.oid;
+    let value = &attribute.value;
     let utf8 = Utf8StringRef::try_from(value).map(|text| text.as_str().to_owned());
     let printable = || PrintableStringRef::try_from(value).map(|text| text.as_str().to_owned());
     let ascii = || Ia5StringRef::try_from(value).map(|text| text.as_str().to_owned());

@@ -127,7 +127,8 @@ fn a_digest_takes_its_own_right_and_an_ecdsa_key_without_a_rule() {
         ("schnorr", KeySuite::Bip340, ContentRule::Raw),
     ]
     .map(|(called, suite, content)| create(&mut cluster, called, suite, content));
-    let (signer, digester) = (signer(&mut cluster), cluster.grant(111, DataRole::DigestSigner, "*"));
+    let signer = signer(&mut cluster);
+    let digester = cluster.grant(111, DataRole::DigestSigner, "*");
     for (by, key, payload_type, expected) in [
         (signer, raw, RAW, Ok(())),
         (signer, raw, DIGEST, Err(PermissionDenied)),
@@ -167,7 +168,8 @@ fn a_migration_statement_takes_the_right_to_rotate_and_opens_nothing_else() {
     });
     let statement =
         Statement { cluster: cluster.world.genesis.cluster_id(), from, to, overlap_ends_ms: 1 }.to_message();
-    let ([old, new, other], signer) = (keys, signer(&mut cluster));
+    let [old, new, other] = keys;
+    let signer = signer(&mut cluster);
     for (by, key, is_migration, message, expected) in [
         (ROOT, old, true, &statement[..], Ok(())),
         (ROOT, new, true, &statement, Ok(())),

@@ -97,7 +97,8 @@ impl Unwrapped {
     /// Masks the seed with a key version's output for [`Unwrapped::item`].
     #[must_use]
     pub fn wrap_seed(&self, (key, version): (KeyId, KeyVersion), not_before_ms: u64, output: &Output) -> Ciphertext {
-        let (commitment, wrapped) = (self.commitment, *xor(&self.seed.0, output.expose()));
+        let commitment = self.commitment;
+        let wrapped = *xor(&self.seed.0, output.expose());
         let header = Header { key, version, not_before_ms, nonce: output.nonce, commitment, wrapped };
         Ciphertext { header, body: self.body.clone() }
     }

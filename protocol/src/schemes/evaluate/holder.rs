@@ -53,7 +53,8 @@ impl Evaluator {
         context: &Context<'_, Request>,
         call: &Call,
     ) -> Result<(Arc<LoadedKey>, Points), Refusal> {
-        let (core, request) = (context.permit.core(), &context.caller.request);
+        let core = context.permit.core();
+        let request = &context.caller.request;
         if (core.version, core.epoch) != (call.version, call.epoch) {
             let message = format!("key `{}` is at version {} epoch {} here", core.name, core.version, core.epoch);
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
@@ -119,7 +120,8 @@ fn contribute_to(
     identity: &Identity,
     request: &Request,
 ) -> Result<Contribution, Refusal> {
-    let (core, digest) = (share.group().core(), request.digest());
+    let core = share.group().core();
+    let digest = request.digest();
     check_single(core)?;
     let unsealed = Contribution {
         node: share.node(),

@@ -46,7 +46,8 @@ pub(super) struct Statement<'a, G: Target> {
 
 impl<G: Target> Statement<'_, G> {
     fn challenge(&self, partials: &[[u8; 32]], base: &EdwardsPoint, combined: &G::Point) -> Scalar {
-        let (base, combined) = (Ed25519::encode(base), Zeroizing::new(G::encode(combined)));
+        let base = Ed25519::encode(base);
+        let combined = Zeroizing::new(G::encode(combined));
         let parts = [self.context, self.encoded.as_flattened(), partials.as_flattened(), &base, combined.as_slice()];
         G::reduce(&hash64("symbolon/evaluate/challenge/v1", &parts))
     }
@@ -85,7 +86,8 @@ impl<G: Target> Statement<'_, G> {
     /// The partials in a proof, if it holds.
     pub(super) fn verify(&self, verifying_share: &EdwardsPoint, proof: &[u8]) -> Option<Vec<G::Point>> {
         let ([c, z, encoded @ ..], []) = proof.as_chunks() else { return None };
-        let (c, z) = (scalar::<G>(c)?, scalar::<G>(z)?);
+        let c = scalar::<G>(c)?;
+        let z = scalar::<G>(z)?;
         if encoded.len() != self.points.len() {
             return None;
         }
@@ -107,7 +109,9 @@ mod tests {
     #[test]
     fn no_false_partial_hides_in_the_combination() {
         let point = |number: u64| RistrettoPoint::mul_base(&Scalar::from(number));
-        let (share, k, points) = (Scalar::from(77_u64), Scalar::from(5_u64), [2, 3, 4].map(point));
+        let share = Scalar::from(77_u64);
+        let k = Scalar::from(5_u64);
+        let points = [2, 3, 4].map(point);
         let encoded = points.map(|point| Ristretto255::encode(&point));
         let statement = Statement::<Ristretto255> { context: b"test", points: &points, encoded: &encoded };
         let partials = |errors: [Scalar; 3]| {
@@ -120,7 +124,8 @@ mod tests {
             let proof = [c.as_bytes(), (k + c * share).as_bytes(), partials.as_flattened()].concat();
             statement.verify(&EdwardsPoint::mul_base(&share), &proof).is_some()
         };
-        let (zero, one) = (Scalar::ZERO, Scalar::ONE);
+        let zero = Scalar::ZERO;
+        let one = Scalar::ONE;
         assert!(is_accepted([zero; 3]));
         let honest = statement.weights(&partials([zero; 3]));
         for errors in

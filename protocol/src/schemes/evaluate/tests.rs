@@ -40,7 +40,10 @@ pub(crate) const ROOT: u16 = 100;
 
 /// One command for each row that these areas have in the table of properties, except for evaluations.
 pub(crate) fn commands() -> Vec<Command> {
-    let (path, client, version, grace_ms) = (SecretPath::new("a").unwrap(), name("client"), 1, 0);
+    let path = SecretPath::new("a").unwrap();
+    let client = name("client");
+    let version = 1;
+    let grace_ms = 0;
     let grant = DataGrant { role: DataRole::Deriver, pattern: "*".to_owned() };
     let create = create_key_with("team/one", plan(2, 3), KeyPolicy::default(), None);
     vec![
@@ -73,10 +76,8 @@ pub(crate) fn commands() -> Vec<Command> {
 /// A request for every operation, to run it and to have it approved.
 pub(crate) fn evaluations() -> Vec<Command> {
     let secret = SecretId { path: SecretPath::new("a").unwrap(), generation: 0, version: 1 };
-    let (derive, read) = (
-        Operation::Derive { path: "a".to_owned() },
-        Operation::ReadSecret { secret: secret.clone(), as_current: true },
-    );
+    let derive = Operation::Derive { path: "a".to_owned() };
+    let read = Operation::ReadSecret { secret: secret.clone(), as_current: true };
     let plain = [Operation::Encrypt, Operation::Decrypt, Operation::Agree, Operation::MacKey, Operation::Mac];
     let reply_key = contribution::ReplySecret::generate(&mut ChaCha20Rng::seed_from_u64(0)).1;
     let both = |operation: Operation| {
@@ -174,7 +175,8 @@ impl Cluster {
 
     /// Registers client `cNUMBER` with a role, and returns the number.
     pub(crate) fn grant(&mut self, number: u16, role: DataRole, pattern: &str) -> u16 {
-        let (name, grant) = (name(&format!("c{number}")), DataGrant { role, pattern: pattern.to_owned() });
+        let name = name(&format!("c{number}"));
+        let grant = DataGrant { role, pattern: pattern.to_owned() };
         self.ask(ROOT, None, GrantCommand::Add { name, key: identity(number).public(), grant }).unwrap();
         number
     }

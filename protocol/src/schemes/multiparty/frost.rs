@@ -62,7 +62,8 @@ impl<C: Ciphersuite> Signing<C> {
         commitments: &BTreeMap<NodeId, Vec<Bytes>>,
         mut rng: &mut dyn CryptoRngCore,
     ) -> Result<Step<Vec<Bytes>>, Refusal> {
-        let (mut packages, mut shares) = (Vec::new(), Vec::new());
+        let mut packages = Vec::new();
+        let mut shares = Vec::new();
         for (at, (Bytes(message), nonces)) in self.messages.iter().zip(nonces).enumerate() {
             let commitments = column(commitments, at, |one| SigningCommitments::deserialize(&one.0))?;
             let package = SigningPackage::new(commitments, message);
@@ -112,7 +113,8 @@ impl<C: Ciphersuite> Packages<C> {
     }
 
     fn read<G: Group>(seat: &Seat, signer: &Signer) -> Option<Self> {
-        let (public, t) = (signer.core.public_shares::<G>()?, u16::try_from(seat.signers.len()).ok()?);
+        let public = signer.core.public_shares::<G>()?;
+        let t = u16::try_from(seat.signers.len()).ok()?;
         let key = frost_core::VerifyingKey::deserialize(public.public_key.as_ref()).ok()?;
         let verifying = |node: &NodeId| {
             let share = VerifyingShare::deserialize(public.of(*node)?.as_ref()).ok()?;

@@ -86,7 +86,8 @@ pub struct Seat {
 impl Seat {
     /// The opening round, in which the parties exchange random bytes.
     pub fn open(id: Digest, me: NodeId, signers: &[NodeId], rng: &mut dyn CryptoRngCore) -> Step<Self> {
-        let (seat, mut random) = (Self { me, signers: signers.to_vec(), execution: id }, [0; 32]);
+        let seat = Self { me, signers: signers.to_vec(), execution: id };
+        let mut random = [0; 32];
         rng.fill_bytes(&mut random);
         Step::send(seat.to_all(&random), move |received, _| {
             let randoms = seat.gather(random, &received)?;

@@ -17,7 +17,8 @@ use crate::sharing::rsa::weights;
 const E: i128 = EXPONENT as i128;
 /// The number a for which e divides 1 + a·Δ⁴.
 const BEZOUT: i128 = {
-    let (step, mut a) = ((DELTA % E).pow(4) % E, 1);
+    let step = (DELTA % E).pow(4) % E;
+    let mut a = 1;
     while (1 + a * step) % E != 0 {
         a += 1;
     }
@@ -38,7 +39,8 @@ impl RsaJob {
     /// # Errors
     /// `invalid_argument` for an unknown scheme, a digest of another length, or a key that is not RSA.
     pub fn new(core: &CertificateCore, request: &VerifiedRequest, messages: &[Bytes]) -> Result<Self, Refusal> {
-        let (body, digest) = (request.body(), request.digest());
+        let body = request.body();
+        let digest = request.digest();
         let scheme = RsaScheme::of_request(&body.context)?;
         let build = || {
             let sharing = core.rsa_sharing()?;
@@ -164,7 +166,8 @@ mod tests {
     fn the_largest_key_and_roster_give_the_signature_of_the_whole_key() {
         let shared = Shared::import(3, &Vec::from_iter(1..=15), 8);
         let signature = sign(&shared, &request("pkcs1-sha256", payload::RAW, 1), MESSAGE, &[1, 3, 5, 7, 9, 11, 13, 15]);
-        let (modulus, exponent) = (Modulus::new(&key(3)[0]).unwrap(), Integer::from_bytes(&key(3)[1]).unwrap());
+        let modulus = Modulus::new(&key(3)[0]).unwrap();
+        let exponent = Integer::from_bytes(&key(3)[1]).unwrap();
         let padded = RsaScheme::default().encode(&RsaScheme::default().digest(MESSAGE), &[], 4096).unwrap();
         let expected = Modulus::secret_power(&modulus.decode(&padded).unwrap(), &exponent, 4096).unwrap();
         assert_eq!(signature, modulus.encode(&expected));
@@ -202,9 +205,11 @@ mod tests {
 
     #[test]
     fn a_false_stale_or_missing_partial_gives_no_signature() {
-        let (shared, request) = (Shared::import(0, &[1, 2, 3], 2), request("pkcs1-sha256", payload::RAW, 1));
+        let shared = Shared::import(0, &[1, 2, 3], 2);
+        let request = request("pkcs1-sha256", payload::RAW, 1);
         let job = |shared: &Shared| RsaJob::new(&shared.core, &request, &[Bytes(MESSAGE.to_vec())]).unwrap();
-        let (honest, refreshed) = (contributions(&job(&shared), &shared, &[1, 2]), shared.reshare(&[1, 2, 3], 2));
+        let honest = contributions(&job(&shared), &shared, &[1, 2]);
+        let refreshed = shared.reshare(&[1, 2, 3], 2);
         let lies = [vec![], vec![vec![0; 256]], vec![vec![1; 256]], vec![vec![0xff; 256]], vec![vec![1; 256]; 2]];
         let lies = lies.map(|partials| Bytes(encode(&Vec::from_iter(partials.into_iter().map(Bytes)))));
         let stale = contributions(&job(&refreshed), &refreshed, &[2]).remove(0).1;

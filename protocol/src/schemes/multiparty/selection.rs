@@ -118,7 +118,8 @@ impl Selection {
     /// The task for signers that were chosen.
     #[must_use]
     pub fn task(&self, signers: &[NodeId], messages: &[Bytes]) -> Task {
-        let (set, messages) = (signers.to_vec(), messages.to_vec());
+        let set = signers.to_vec();
+        let messages = messages.to_vec();
         match self.preparation {
             Preparation::None | Preparation::Paillier => Task::Sign(set, messages),
             Preparation::Pairwise => {

@@ -62,7 +62,8 @@ fn run<T: Send>(
     let wires: Vec<Wires> = wires.collect();
     drop(senders);
     let signer = |mut wires: Wires| {
-        let (me, rng) = (wires.me, &mut ChaCha20Rng::seed_from_u64(wires.me.get().into()));
+        let me = wires.me;
+        let rng = &mut ChaCha20Rng::seed_from_u64(wires.me.get().into());
         protocol(me, Session::open(Digest::from_bytes([1; 32]), (me, signers), &mut wires, rng)?, rng)
     };
     std::thread::scope(|scope| {
@@ -136,13 +137,13 @@ fn bip340_keys_of_both_parities_sign_with_any_threshold_of_holders() {
 #[test]
 fn a_hybrid_signature_needs_both_halves_and_distinct_holders() {
     let key = Key::new(KeySuite::Ed25519MlDsa65, (2, 3), 1);
-    let (public, good, other) = (
-        key.public(),
-        key.signature(&[1, 3], payload::RAW, b"message"),
-        key.signature(&[1, 3], payload::RAW, b"other"),
-    );
+    let public = key.public();
+    let good = key.signature(&[1, 3], payload::RAW, b"message");
+    let other = key.signature(&[1, 3], payload::RAW, b"other");
     assert!(public.verifies(b"message", &good));
-    let (ed25519, first, second) = (&good[..64], &good[64..64 + PART_BYTES], &good[64 + PART_BYTES..]);
+    let ed25519 = &good[..64];
+    let first = &good[64..64 + PART_BYTES];
+    let second = &good[64 + PART_BYTES..];
     let stranger = crate::model::suite::quorum::HolderKey::of(&identity(node(9)), &key.core.key, key.core.version);
     let stranger = stranger.sign(&public, b"message", &mut ChaCha20Rng::seed_from_u64(1));
     let bad: [&[&[u8]]; 8] = [
@@ -189,7 +190,8 @@ fn primes() -> Vec<Prime> {
 /// One test, because the set-up is slow.
 #[test]
 fn one_paillier_set_up_serves_both_curves_and_survives_sealing() {
-    let (signers, primes) = (nodes(&[1, 3]), Mutex::new(primes()));
+    let signers = nodes(&[1, 3]);
+    let primes = Mutex::new(primes());
     let setups = run(&signers, (HONEST, true), |_, session, rng| {
         let own = Primes(primes.lock().unwrap().drain(..4).collect());
         session.set_up(&own, rng)
@@ -244,8 +246,9 @@ fn numbers_that_would_panic_or_stall_the_library_are_refused() {
 
 #[test]
 fn primes_are_replaced_when_old_and_stay_in_use_meanwhile() {
-    let (mut material, mut primes, month_ms) =
-        (Material::default(), primes().into_iter(), crate::base::limits::DEFAULT_REFRESH_MS);
+    let mut material = Material::default();
+    let mut primes = primes().into_iter();
+    let month_ms = crate::base::limits::DEFAULT_REFRESH_MS;
     for found in 0..PRIMES {
         assert!(material.needs_prime(0) && material.primes().is_none() && material.found() == found);
         material.add_prime(primes.next().unwrap(), 0);

@@ -199,7 +199,8 @@ impl Coordinator {
 
     /// The round 1 message of the next session, or `None` if no session id is left.
     fn next_round1(&self) -> Option<Arc<Round1>> {
-        let (plan, core) = (&self.plan, self.plan.group.core());
+        let plan = &self.plan;
+        let core = self.plan.group.core();
         Some(Arc::new(Round1 {
             session: *plan.sessions.get(self.sessions.len())?,
             key: core.key,
@@ -223,7 +224,8 @@ impl Coordinator {
 
     /// Asks more holders, until t and a spare have committed or are still expected to in time.
     fn ask_more(&mut self, at: usize, effects: &mut Vec<Effect>) {
-        let (wanted, eligible) = (self.threshold() + SPARES, self.eligible());
+        let wanted = self.threshold() + SPARES;
+        let eligible = self.eligible();
         let Some(Session { round1, asked, stage: Stage::Forming(got) }) = self.sessions.get_mut(at) else { return };
         let expected = got.len() + asked.values().filter(|slow| !**slow).count();
         let others = eligible.into_iter().filter(|node| !got.contains_key(node) && !asked.contains_key(node));
@@ -285,7 +287,8 @@ impl Coordinator {
     fn start_signing(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(session) = self.sessions.get_mut(at) else { return };
         let Stage::Forming(got) = std::mem::replace(&mut session.stage, Stage::Over) else { return };
-        let (mut signers, mut points) = (Vec::with_capacity(got.len()), Vec::with_capacity(got.len()));
+        let mut signers = Vec::with_capacity(got.len());
+        let mut points = Vec::with_capacity(got.len());
         for (node, (commitments, decoded)) in got {
             signers.push(commitments);
             points.push((node, decoded));
@@ -358,7 +361,8 @@ impl Coordinator {
         }
         let Stage::Signing(signing) = &mut session.stage else { return };
         signing.stalled = true;
-        let (plan, mut violations) = (&self.plan, Vec::new());
+        let plan = &self.plan;
+        let mut violations = Vec::new();
         for (node, (shares, decoded)) in &signing.got {
             if let Some(bad) = batch::first_bad(&signing.signers.packages, *node, decoded) {
                 violations.push((*node, plan.invalid_share(*node, &signing.signers, shares, bad)));
@@ -371,7 +375,9 @@ impl Coordinator {
     fn aggregate(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(Session { stage, .. }) = self.sessions.get_mut(at) else { return };
         let Stage::Signing(Signing { signers, got, .. }) = std::mem::replace(stage, Stage::Over) else { return };
-        let (plan, mut replies, mut decoded) = (&self.plan, Vec::new(), BTreeMap::new());
+        let plan = &self.plan;
+        let mut replies = Vec::new();
+        let mut decoded = BTreeMap::new();
         for (node, (shares, scalars)) in got {
             replies.push((node, shares));
             decoded.insert(node, scalars);

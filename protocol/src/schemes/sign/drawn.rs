@@ -55,7 +55,8 @@ impl OneRound {
         request: Digest,
     ) -> Result<CheckedSigners, Refusal> {
         let refuse = |what: String| Err(misbehaved(coordinator, &what));
-        let (core, signers) = (share.group().core(), &self.signers);
+        let core = share.group().core();
+        let signers = &self.signers;
         if signers.len() < core.threshold.get() || signers.len() > core.holders.len() {
             return refuse(format!("named {} signers; the key needs {}", signers.len(), core.threshold));
         }
@@ -77,7 +78,8 @@ impl OneRound {
         if own.is_some() {
             return refuse("sent a package that this node is no signer of".to_owned());
         }
-        let (round1, signers) = (Arc::clone(&self.round1), Signers::Drawn(self.clone()));
+        let round1 = Arc::clone(&self.round1);
+        let signers = Signers::Drawn(self.clone());
         Ok(CheckedSigners::assemble(share.group(), round1, signers, request, decoded))
     }
 }

@@ -23,7 +23,9 @@ use crate::holder::release::{Caller, Context, Gate, Host, Scheme, Validated};
 impl LoadedKey {
     fn context<'a>(&'a self, context: &'a Context<'_>) -> Result<holder::Context<'a>, Refusal> {
         let Context { host, caller, permit } = context;
-        let (now_ms, coordinator, identity) = (host.now_ms(), caller.coordinator, host.identity());
+        let now_ms = host.now_ms();
+        let coordinator = caller.coordinator;
+        let identity = host.identity();
         Ok(holder::Context { now_ms, coordinator, permit, share: self.share()?, identity })
     }
 
@@ -222,7 +224,8 @@ impl Scheme for Frost {
     }
 
     fn validate(&self, context: &Context<'_>, package: &Package) -> Result<Validated<Self>, Refusal> {
-        let (permit, request) = (&context.permit, &context.caller.request);
+        let permit = &context.permit;
+        let request = &context.caller.request;
         if let Signers::Drawn(_) = package.signers() {
             permit.takes_lots()?;
         }

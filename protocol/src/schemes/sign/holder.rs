@@ -157,7 +157,8 @@ impl Pending {
                 if signer.node == share.node() { self.own.clone() } else { self.check_other(core, members, signer)? };
             decoded.push((signer.node, pairs));
         }
-        let (round1, signers) = (Arc::clone(&self.round1), Signers::Committed(Arc::clone(message)));
+        let round1 = Arc::clone(&self.round1);
+        let signers = Signers::Committed(Arc::clone(message));
         Ok(CheckedSigners::assemble(share.group(), round1, signers, self.request, decoded))
     }
 

@@ -47,7 +47,8 @@ impl KeyGroup {
         }
         let public = decode_point(&core.public_key).zip(PublicKey::from_bytes(&core.public_key).ok());
         let (public_point, public_key) = public.ok_or_else(|| refuse("its public key is no point of prime order"))?;
-        let (verifying, lagrange) = (OnceLock::new(), LagrangeCache::default());
+        let verifying = OnceLock::new();
+        let lagrange = LagrangeCache::default();
         Ok(Self { core: core.clone(), backend, public_key, public_point, verifying, lagrange })
     }
     /// The core.
@@ -153,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_share_must_belong_to_its_holder() {
-        let (one, two) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
+        let one = NodeId::new(1).unwrap();
+        let two = NodeId::new(2).unwrap();
         let core = core_of(verifying(4), 2, &[(one, verifying(5)), (two, verifying(6))]);
         let new = |node, secret| HolderShare::new(node, Zeroizing::new(secret), &core);
         assert!(new(one, secret(5)).is_ok());

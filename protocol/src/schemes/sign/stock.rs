@@ -60,7 +60,8 @@ struct HolderPool {
 
 impl Default for HolderPool {
     fn default() -> Self {
-        let (pooled, asked) = (VecDeque::new(), VecDeque::new());
+        let pooled = VecDeque::new();
+        let asked = VecDeque::new();
         Self { pooled, next: FIRST_PAIRS, wanted_ms: None, reserve: 0, asked, received_ms: 0 }
     }
 }
@@ -78,7 +79,8 @@ impl HolderPool {
     }
 
     fn shrink(&mut self) {
-        (self.next, self.reserve) = ((self.next / 2).max(FIRST_PAIRS), self.reserve / 2);
+        self.next = (self.next / 2).max(FIRST_PAIRS);
+        self.reserve = self.reserve / 2;
     }
 
     /// How many pairs are recent enough for a demand. They are the last ones.

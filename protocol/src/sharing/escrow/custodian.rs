@@ -54,7 +54,8 @@ impl Custody {
     /// # Errors
     /// `invalid_argument` with the rule that is broken.
     pub fn check(&self) -> Result<(), Refusal> {
-        let (count, most) = (self.custodians.len(), limits::ROSTER_NODES);
+        let count = self.custodians.len();
+        let most = limits::ROSTER_NODES;
         let message = if !(2..=most).contains(&count) {
             format!("a backup needs 2 to {most} custodians, not {count}")
         } else if self.threshold.get() > count {
@@ -94,7 +95,8 @@ impl_fmt!(Display for Custody, |this| "{} of {}", this.threshold, {
 
 impl Receipt {
     pub(crate) fn is_signed_by(&self, custodian: &Custodian) -> bool {
-        let (cluster, digest) = (self.manifest.origin.cluster, self.manifest.digest());
+        let cluster = self.manifest.origin.cluster;
+        let digest = self.manifest.digest();
         custodian.identity.verifies_tagged(RECEIPT, &cluster, digest.as_bytes(), &self.signature)
     }
 }

@@ -254,7 +254,8 @@ impl Resharing {
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret, Subshares), BadDealers> {
         let core = self.result(target)?;
-        let (mut good, mut bad) = (Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut bad = Vec::new();
         for (dealer, dealing) in &self.dealings {
             match dealing.open(&target.context, (&self.base, *dealer), (me, key), (&core.roster, core.threshold)) {
                 Some(subshare) => good.push((*dealer, subshare)),

@@ -76,8 +76,8 @@ impl Dealt for WithPrf<dyn Dealt> {
         round1: &Digest,
         subshares: &Subshares,
     ) -> Result<(CertificateCore, ShareSecret), Box<FaultReport>> {
-        let (mut plain, mut contributions) =
-            (Subshares::new(), BTreeMap::from([(self.me, self.contribution.expose())]));
+        let mut plain = Subshares::new();
+        let mut contributions = BTreeMap::from([(self.me, self.contribution.expose())]);
         for (node, package) in subshares {
             let (subshare, contribution) = split_subshare(package).ok_or_else(|| malformed(*node))?;
             if self.commitments.get(node) != Some(&commitment(ceremony, *node, contribution)) {

@@ -69,7 +69,8 @@ impl Bench {
     }
 
     fn sign(&self, from: u16, to: Option<u16>, body: Body) -> SignedMessage {
-        let (cluster, digest) = (&self.ceremony.cluster, self.ceremony.digest());
+        let cluster = &self.ceremony.cluster;
+        let digest = self.ceremony.digest();
         SignedMessage::sign(cluster, digest, node(from), to.map(node), body, &identity(node(from)))
     }
 
@@ -183,7 +184,8 @@ fn a_bad_proof_of_knowledge_names_its_maker() {
     let puppet = bench.puppets.get_mut(&node(2)).unwrap();
     puppet.package = round1::Package::new(puppet.package.commitment().clone(), proof);
     let (bench, _) = bench.all(Kind::Round1);
-    let (first, last) = (bench.echo(2), bench.echo(3));
+    let first = bench.echo(2);
+    let last = bench.echo(3);
     assert_eq!(bench.well(2, first).0.fault(3, last), (FaultKind::BadProof, vec![2]));
 }
 
@@ -203,7 +205,8 @@ fn a_package_of_another_session_is_refused() {
     let stolen = bench.puppets[&node(2)].package.clone();
     bench.puppets.get_mut(&node(3)).unwrap().package = stolen;
     let (bench, _) = bench.all(Kind::Round1);
-    let (first, last) = (bench.echo(2), bench.echo(3));
+    let first = bench.echo(2);
+    let last = bench.echo(3);
     assert_eq!(bench.well(2, first).0.fault(3, last), (FaultKind::BadProof, vec![3]));
     // The same message with the digest of this attempt written over the old one.
     let mut replayed = sign();
@@ -254,7 +257,8 @@ fn garbage_names_its_sender() {
     bad.push(bench().sign(2, Some(1), Body::Round1 { package }));
     // In another's name; signed by somebody else; said by somebody else; this node's own words thrown back at it.
     let Body::Round1 { package } = bench().round1(2).body else { unreachable!() };
-    let (cluster, digest) = (bench().ceremony.cluster, bench().ceremony.digest());
+    let cluster = bench().ceremony.cluster;
+    let digest = bench().ceremony.digest();
     bad.push(SignedMessage::sign(&cluster, digest, node(3), None, Body::Round1 { package }, &identity(node(2))));
     let mut forged = bench().round1(2);
     forged.signature = bench().round1(3).signature;
@@ -415,7 +419,8 @@ fn ready_comes_out_only_against_the_receipt_of_its_write() {
 
 #[test]
 fn layouts_and_sizes_are_those_of_the_specification() {
-    let (n, t) = (15, 8);
+    let n = 15;
+    let t = 8;
     let bench = Bench::new(n, t);
     let sizes = [Kind::Round1, Kind::Echo, Kind::Round2].map(|kind| bench.genuine(kind, 2).to_bytes().len());
     assert_eq!(sizes, [144 + POINT * (t + 1), 105 + 98 * usize::from(n), 144]);
@@ -451,12 +456,14 @@ fn nothing_of_another_group_is_accepted() {
     let fault = Vote::fault(&bench.ceremony, node(2), FaultReport::new(FaultKind::Restarted, []), &identity(node(2)));
     assert_eq!(fault.verify(&other, key_of).unwrap_err().code, ErrorCode::BadSignature);
     for kind in [Kind::Round1, Kind::Round2] {
-        let (ours, SignedMessage { to, body, .. }) = (bench.genuine(kind, 2), bench.genuine(kind, 2));
+        let ours = bench.genuine(kind, 2);
+        let SignedMessage { to, body, .. } = bench.genuine(kind, 2);
         let resigned = SignedMessage::sign(&other.cluster, other.digest(), node(2), to, body, &identity(node(2)));
         for (message, expected) in
             [(ours, (Some(Ignored::OtherCeremony), Phase::Round1)), (resigned, (None, Phase::Ended))]
         {
-            let (me, rng) = (identity(node(1)), &mut bench.rng);
+            let me = identity(node(1));
+            let rng = &mut bench.rng;
             let machine = Generate::start(start(&other, node(1), OwnVotes::default()), &me, rng).unwrap().0;
             let advance = machine.handle(Input::Message { from: node(2), message }, &me, rng);
             assert_eq!((advance.ignored, advance.next.waiting_for().0), expected);

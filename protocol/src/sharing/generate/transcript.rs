@@ -115,7 +115,8 @@ impl Session {
             Kind::Round2 => Some(self.me),
         };
         let addressed = message.from == from && message.to == to;
-        let (seen, first) = (message.seen(), self.inbox.get(&(kind, from)).map(|first| first.seen));
+        let seen = message.seen();
+        let first = self.inbox.get(&(kind, from)).map(|first| first.seen);
         // An exact duplicate was already verified.
         if addressed && first == Some(seen) {
             return Err(Refused::Ignored(Ignored::Repeat));

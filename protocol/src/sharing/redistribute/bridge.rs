@@ -77,7 +77,8 @@ pub(crate) fn combine<G: Group>(subshares: &[(NodeId, &ShareSecret)], threshold:
     }
     let mut list = Wiped::<G>(Vec::with_capacity(subshares.len()));
     for (node, share) in subshares {
-        let (x, y) = (abscissa(*node), scalar::<G>(share.expose())?);
+        let x = abscissa(*node);
+        let y = scalar::<G>(share.expose())?;
         list.0.push(Share::<G>::with_identifier_and_value(IdentifierPrimeField(x), IdentifierPrimeField(y)));
     }
     let mut sum = IdentifierPrimeField::ZERO;

@@ -92,7 +92,8 @@ impl Collect {
     /// Signs a new acknowledgement if there is anything to add. Returns it if it must be proposed at once: on the t-th
     /// valid subshare, and on every complaint. Other additions wait for the next retransmission.
     pub(super) fn update_acknowledgement(&mut self, attempt: &Attempt, identity: &Identity) -> Option<DealingVote> {
-        let (good, mut bad) = (self.dealers_with_verdict(true), self.dealers_with_verdict(false));
+        let good = self.dealers_with_verdict(true);
+        let mut bad = self.dealers_with_verdict(false);
         // An acknowledgement from before a restart cannot be retracted.
         bad.retain(|dealer| !attempt.log.acknowledges(attempt.me, *dealer));
         let before = match &self.acknowledgement {
@@ -111,7 +112,8 @@ impl Collect {
 
     /// The acknowledgement, unless the log already has all of it or the dealing set is fixed.
     pub(super) fn pending_acknowledgement(&self, attempt: &Attempt) -> Option<&DealingVote> {
-        let (log, me) = (&attempt.log, attempt.me);
+        let log = &attempt.log;
+        let me = attempt.me;
         self.acknowledgement.as_ref().filter(|acknowledgement| match acknowledgement {
             DealingVote::Acknowledged { dealers, accused, .. } => {
                 let good = dealers.iter().all(|dealer| log.acknowledges(me, *dealer));

@@ -453,7 +453,8 @@ impl Dealer {
     }
 
     fn retransmissions(&self, attempt: &Attempt) -> Vec<Effect> {
-        let (log, me) = (&attempt.log, attempt.me);
+        let log = &attempt.log;
+        let me = attempt.me;
         let commit = log.commitments(me).is_none().then(|| Effect::Deal(self.vote.clone()));
         let needed = |to: NodeId| log.result.is_some() || !log.acknowledges(to, me);
         let messages = self.messages.iter().filter(|message| needed(message.to));

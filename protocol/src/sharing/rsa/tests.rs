@@ -36,7 +36,8 @@ impl Shared {
     pub(crate) fn import(number: usize, roster: &[u16], threshold: usize) -> Self {
         let ceremony = generation::<Ed25519>(nodes(roster), threshold);
         let ceremony = Ceremony { key: KeySuite::Rsa.mark(ceremony.key), ..ceremony };
-        let (opening, sealing) = (OpeningKey::from_seed(&[1; 32]), OpeningKey::from_seed(&[1; 32]).public());
+        let opening = OpeningKey::from_seed(&[1; 32]);
+        let sealing = OpeningKey::from_seed(&[1; 32]).public();
         let holders = Vec::from_iter(ceremony.roster.iter().map(|node| (*node, &sealing)));
         let deliveries = whole(number).deal(&ceremony, &holders, &mut rng(1)).unwrap();
         let core = deliveries[0].core(&ceremony).unwrap();
@@ -54,7 +55,8 @@ impl Shared {
 
     /// The last t holders deal. The new shares are not verified.
     pub(crate) fn reshare(&self, roster: &[u16], threshold: usize) -> Self {
-        let (ceremony, rng) = (self.attempt(roster, threshold), &mut rng(self.core.epoch.get().into()));
+        let ceremony = self.attempt(roster, threshold);
+        let rng = &mut rng(self.core.epoch.get().into());
         let vss = Vss::of(&ceremony, &self.core);
         let dealers = self.shares.iter().rev().take(self.core.threshold.get());
         let dealt =
@@ -100,7 +102,8 @@ fn a_key_survives_every_change_of_shape() {
 #[test]
 fn shares_do_not_grow() {
     let mut shared = Shared::import(0, &[1, 2, 3], 2).reshare(&[1, 2, 3], 2);
-    let (bits, mut signs) = (shared.share_bits(), [false; 2]);
+    let bits = shared.share_bits();
+    let mut signs = [false; 2];
     for _ in 0..30 {
         shared = shared.reshare(&[1, 2, 3], 2);
         assert_eq!(shared.share_bits(), bits);
@@ -117,7 +120,8 @@ fn the_masks_cover_every_coalition() {
     let product = |set: u16, term: &dyn Fn(i128) -> i128| -> i128 {
         (1..=15).filter(|j| set & (1 << (j - 1)) != 0).map(term).product()
     };
-    let (mut largest_value, mut largest_coefficient) = (0, 0);
+    let mut largest_value = 0;
+    let mut largest_coefficient = 0;
     for coalition in 0..(1u16 << 15) - 1 {
         // Δ times the polynomial that is 1 at 0, and 0 at the coalition's positions.
         let denominator = product(coalition, &|j| j);
@@ -181,7 +185,8 @@ fn a_holder_accepts_no_false_dealing() {
     let ceremony = shared.attempt(&[1, 2, 3], 2);
     let vss = Vss::of(&ceremony, &shared.core);
     let deal = |share| vss.deal(share, vss.roster, &mut rng(1)).unwrap();
-    let (honest, me) = (deal(&shared.shares[&node(1)]), node(2));
+    let honest = deal(&shared.shares[&node(1)]);
+    let me = node(2);
     let verdict = |words: &[Word], subshare| (vss.admits(words, node(1)), vss.accepts(words, node(1), (me, subshare)));
     let changed = |change: &dyn Fn(&mut RsaDealing)| {
         let mut dealing = from_words(&honest.commitments).unwrap();
@@ -219,7 +224,8 @@ fn a_holder_accepts_no_false_dealing() {
 #[test]
 fn a_subshare_beyond_its_bound_is_refused_although_it_matches_the_commitments() {
     let shared = Shared::import(0, &[1, 2, 3], 2);
-    let (base, roster) = (Sharing::of(&shared.core).unwrap(), &shared.core.roster);
+    let base = Sharing::of(&shared.core).unwrap();
+    let roster = &shared.core.roster;
     let polynomial = Polynomial([0, 40].map(|extra| Integer::random(2048 + MASK_BITS + extra, &mut rng(1))).into());
     let commit = |one: &Integer| Modulus::secret_power(&base.modulus.generator(), one, Integer::BITS).unwrap();
     let dealing = to_words(&RsaDealing {
@@ -235,7 +241,8 @@ fn a_subshare_beyond_its_bound_is_refused_although_it_matches_the_commitments() 
 
 #[test]
 fn only_the_private_exponent_can_be_imported() {
-    let ([modulus, mut exponent], ceremony) = (key(0), generation::<Ed25519>(nodes(&[1, 2]), 2));
+    let [modulus, mut exponent] = key(0);
+    let ceremony = generation::<Ed25519>(nodes(&[1, 2]), 2);
     *exponent.last_mut().unwrap() ^= 2;
     assert!(WholeKey::rsa(whole(0).public_key().clone(), &exponent).is_none());
 
@@ -311,11 +318,13 @@ fn a_core_is_valid_only_with_its_own_modulus_and_degree() {
 fn custodians_and_a_new_cluster_get_the_key_and_name_a_false_dealer() {
     let opening = |number: NodeId| OpeningKey::from_seed(identity(number).expose_seed());
     let hand_over = |from: &Shared, roster: &[u16], is_honest: bool| {
-        let (roster, context) = (nodes(roster), Digest::from_bytes([5; 32]));
+        let roster = nodes(roster);
+        let context = Digest::from_bytes([5; 32]);
         let recipients =
             Recipients { context, keys: roster.iter().map(|one| (*one, opening(*one).public())).collect() };
         let deal = |(dealer, share): (&NodeId, _)| {
-            let (to, rng) = ((&recipients, from.core.threshold), &mut rng(dealer.get().into()));
+            let to = (&recipients, from.core.threshold);
+            let rng = &mut rng(dealer.get().into());
             (*dealer, dealing::Dealing::new(&from.core, (*dealer, share), to, rng).unwrap())
         };
         let mut dealings = BTreeMap::from_iter(from.shares.iter().skip(1).map(deal));
@@ -338,7 +347,8 @@ fn custodians_and_a_new_cluster_get_the_key_and_name_a_false_dealer() {
 #[test]
 fn a_subshare_message_has_its_stated_size() {
     let Shared { core, shares } = Shared::import(3, &[1, 2], 2);
-    let (digest, share) = (core.digest(), &shares[&node(1)]);
+    let digest = core.digest();
+    let share = &shares[&node(1)];
     let message = SubshareMessage::sign(&core.cluster, digest, node(1), node(2), digest, share, &identity(node(1)));
     assert_eq!(encode(&message).len(), RSA_MESSAGE_BYTES);
     assert!(ShareSecret::from_bytes(message.subshare.expose()).unwrap().is_share_of(&core, node(1)));

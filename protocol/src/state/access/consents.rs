@@ -162,7 +162,8 @@ pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, groups: &BTreeSet<N
 
 /// Removes expired consents, then checks the client's quota and the cluster's.
 fn make_room<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64, client: &PublicKey) -> Result<(), Stop> {
-    let (mut left, mut own) = (0, 0);
+    let mut left = 0;
+    let mut own = 0;
     for (row, consent) in tables.scan(schema::CONSENTS, b"", limits::CONSENTS)? {
         let consent: Consent = decode(&consent).map_err(StoreFault::from)?;
         if time_ms < consent.until_ms {

@@ -134,7 +134,10 @@ impl Standing {
             let state_ms = records::cluster(tables)?.time_ms;
             case.judge_at(&Circumstances { with_factor: true, ..Circumstances::of(body, state_ms) }, operation.path())?;
         }
-        let (key, mut cases, mut stored, mut outdated_ms) = (key_of(tables, body.key)?, vec![case], None, None);
+        let key = key_of(tables, body.key)?;
+        let mut cases = vec![case];
+        let mut stored = None;
+        let mut outdated_ms = None;
         operation.check_key(&key.id, &key.name)?;
         let Some(mut version) = select_versions(tables, &key, body.version)?.pop() else {
             return refuse(ErrorCode::Internal, "a request to evaluate names no version");
@@ -163,7 +166,8 @@ impl Standing {
             true => Consents::default(),
             false => Consents::of(tables, &key.id, &client.key)?,
         };
-        let (controls, credentials) = (Controls::of(tables, &key.id)?, client.credentials.clone());
+        let controls = Controls::of(tables, &key.id)?;
+        let credentials = client.credentials.clone();
         let is_unconfirmed = controls.suspended && restore::unconfirmed(tables, &key.id)?.is_some();
         let core = Arc::new(certificate.core);
         Ok(Self {
@@ -210,7 +214,8 @@ impl Standing {
     /// The refusal, naming the first rule that is broken.
     pub fn allows(&self, clocks: Clocks, request: &Request) -> Result<&Arc<CertificateCore>, Refusal> {
         let Request { verified, operation, items, .. } = request;
-        let (body, latest_ms) = (verified.body(), clocks.state_ms.max(clocks.now_ms));
+        let body = verified.body();
+        let latest_ms = clocks.state_ms.max(clocks.now_ms);
         // State time lags, so it is used only to check for expiry.
         verified.check_time(clocks.now_ms)?;
         verified.check_time(clocks.state_ms.max(body.not_before_ms))?;
@@ -266,7 +271,8 @@ impl Standing {
         if state == KeyState::Active || (selector != VersionSelector::Active && !operation.encrypts()) {
             return Ok(());
         }
-        let (number, name) = (self.version.number, &self.key.name);
+        let number = self.version.number;
+        let name = &self.key.name;
         let message =
             format!("version {number} of key `{name}` is {state}: it serves existing data only; rotate the key");
         Err(Refusal::new(ErrorCode::WrongState, message))

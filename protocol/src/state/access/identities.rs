@@ -74,7 +74,8 @@ pub(super) fn set<T: Tables>(
         }
         seats::check_some_can_sign(tables, &members::membership(tables)?, Some(name))?;
     }
-    let (mut former, until_ms) = (former(tables, name)?, cx.cluster.time_ms.saturating_add(overlap_ms));
+    let mut former = former(tables, name)?;
+    let until_ms = cx.cluster.time_ms.saturating_add(overlap_ms);
     let until_ms = Some(until_ms).filter(|_| overlap_ms > 0);
     former.iter_mut().for_each(|former| former.until_ms = former.until_ms.min(until_ms));
     if client.key != *key {

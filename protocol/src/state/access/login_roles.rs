@@ -218,7 +218,8 @@ fn set_secret_id<T: Tables>(
 /// The roles after a name that the requester brokers, or all if it may list clients.
 fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRoleRecord>, StoreFault> {
     let sees_all = cx.viewer(tables)?.lists_clients()?;
-    let (start, mut records) = ([schema::LOGIN_ROLES, after.as_bytes()].concat(), Vec::new());
+    let start = [schema::LOGIN_ROLES, after.as_bytes()].concat();
+    let mut records = Vec::new();
     for row in paged(|last| tables.scan(schema::LOGIN_ROLES, last.max(start.as_slice()), PAGE)) {
         let record: LoginRoleRecord = decode(&row?.1)?;
         records.extend(Some(record).filter(|record| sees_all || record.valid_after.contains_key(&cx.client.key)));

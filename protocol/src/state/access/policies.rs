@@ -172,7 +172,8 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
     if tables.get(&schema::policy_set())?.is_none() {
         return Ok(());
     }
-    let (policies, subject) = (Policies::of(tables)?, Subject::Cluster(cluster.name.clone()));
+    let policies = Policies::of(tables)?;
+    let subject = Subject::Cluster(cluster.name.clone());
     for (_, identity) in tables.scan(schema::ADMINISTRATORS, b"", limits::ADMINISTRATORS)? {
         let identity: PublicKey = decode(&identity).map_err(StoreFault::from)?;
         let Some(client) = crate::state::records::client_of(tables, &identity)? else { continue };

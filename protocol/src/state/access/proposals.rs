@@ -150,7 +150,8 @@ fn make_room<T: Tables>(
     command: &Command,
 ) -> Result<(), Stop> {
     let uses_key = |command: &Command| command.plans_use() || command.secret().is_some();
-    let (mut waiting, mut ended) = (Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut ended = Vec::new();
     for (row, record) in all(tables)? {
         let is_use = uses_key(&record.request.unverified_body().map_err(StoreFault::from)?.action);
         match record.state_at(time_ms) {
@@ -353,10 +354,12 @@ type Tally = BTreeMap<Approval, u8>;
 /// Counts the votes for and against a proposal, and drops those that no longer count. The votes of ceremony
 /// participants are always kept.
 fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result<(Tally, Tally), StoreFault> {
-    let (mut yes, mut no) = (Tally::new(), Tally::new());
+    let mut yes = Tally::new();
+    let mut no = Tally::new();
     let ceremony = ceremonies::of_request(&record.request)?;
     for (client, voice) in std::mem::take(&mut record.voices) {
-        let (groups, is_requester) = (groups_of(tables, &client, record)?, acts_for(tables, &record.client, &client)?);
+        let groups = groups_of(tables, &client, record)?;
+        let is_requester = acts_for(tables, &record.client, &client)?;
         if ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
             record.voices.insert(client, voice);
         }

@@ -161,7 +161,8 @@ fn find_cases(
     if let Command::Mount(command) = &body.action
         && let Some(key) = command.new_authority()
     {
-        let (principal, key) = (Principal::of(tables, client)?, Subject::Key(KeyFacts::named(tables, key)?));
+        let principal = Principal::of(tables, client)?;
+        let key = Subject::Key(KeyFacts::named(tables, key)?);
         cases.extend([principal.case_on_key("set key policy", &key)?, principal.case_on_key(SIGN, &key)?]);
     }
     // A change to a secret must pass the rules of every key that protects a version of it, whichever key the request
@@ -211,7 +212,8 @@ impl Principal {
         let (Some((path, record, time_ms)), Subject::Key(key)) = (secret, subject) else {
             return self.case_on_key(verb, subject);
         };
-        let (current, default) = (secrets::key_facts(tables, path, record)?.name, secrets::default_key(tables, path)?);
+        let current = secrets::key_facts(tables, path, record)?.name;
+        let default = secrets::default_key(tables, path)?;
         let keys = SecretKeys { requested: &key.name, current: &current, default: &default };
         let case = self.policies.case_with(
             (&self.asker, &self.grants.on_secret(keys, path, record, time_ms)),
@@ -351,7 +353,8 @@ fn check_policies(
     body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let (command, mut approvals) = (&body.action, BTreeSet::new());
+    let command = &body.action;
+    let mut approvals = BTreeSet::new();
     if let Command::Evaluate(_) = command {
         return evaluation::approvals_of(tables, client, body, circumstances);
     }

@@ -24,7 +24,8 @@ pub(crate) fn is_requested<A>(tables: &impl Tables, body: &RequestBody<A>) -> Re
 
 /// Takes a former identity out of the membership.
 pub(super) fn vacate<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
-    let (client, membership) = (clients::named(tables, name)?, members::membership(tables)?);
+    let client = clients::named(tables, name)?;
+    let membership = members::membership(tables)?;
     if [&membership.administrators, &membership.operators]
         .iter()
         .all(|seats| seats.get(name).is_none_or(|key| *key == client.key))

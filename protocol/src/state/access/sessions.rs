@@ -130,13 +130,18 @@ fn valid(
 ) -> Result<Option<(SessionRecord, Session)>, StoreFault> {
     let Some(own) = store::session(tables, identity)? else { return Ok(None) };
     let Some(principal) = principals::record(tables, &own.principal)? else { return Ok(None) };
-    let (mut root, mut depth, mut ends_ms, mut limit_ms) = (own, 0, own.expires_ms, own.limit_ms);
+    let mut root = own;
+    let mut depth = 0;
+    let mut ends_ms = own.expires_ms;
+    let mut limit_ms = own.limit_ms;
     while let Origin::Parent(parent) = root.origin {
         // An identity that is used again is not the parent.
         let parent = store::session(tables, &parent)?.filter(|parent| parent.opened_index < root.opened_index);
         let Some(parent) = parent else { return Ok(None) };
-        (root, depth) = (parent, depth + 1);
-        (ends_ms, limit_ms) = (ends_ms.min(root.expires_ms), limit_ms.min(root.limit_ms));
+        root = parent;
+        depth = depth + 1;
+        ends_ms = ends_ms.min(root.expires_ms);
+        limit_ms = limit_ms.min(root.limit_ms);
     }
     let valid_after = match (principal.owner.source(tables)?, root.origin) {
         (Some(RightsSource::Role(LoginRoleRecord { role, valid_after, .. })), Origin::Broker(broker)) => {
@@ -147,7 +152,8 @@ fn valid(
         _ => None,
     };
     let is_revoked = valid_after.is_none_or(|after| root.opened_index <= after.max(principal.valid_after));
-    let (ends_ms, SessionRecord { opened_ms, ttl_ms, .. }) = (ends_ms.min(limit_ms), own);
+    let ends_ms = ends_ms.min(limit_ms);
+    let SessionRecord { opened_ms, ttl_ms, .. } = own;
     let session = Session { identity: *identity, owner: principal.owner, depth, opened_ms, ttl_ms, ends_ms, limit_ms };
     Ok((!is_revoked && time_ms < ends_ms).then_some((own, session)))
 }
@@ -215,7 +221,9 @@ fn open<T: Tables>(
     // A former identity opens nothing that outlives it.
     let overlap_end = identities::overlap_end(tables, &cx.client.name, &cx.body().client)?;
     let max_ttl_ms = overlap_end.map_or(max_ttl_ms, |end_ms| max_ttl_ms.min(end_ms.saturating_sub(cx.cluster.time_ms)));
-    let (identity, opened_ms, ttl_ms) = (key.public, cx.cluster.time_ms, ttl_ms.min(max_ttl_ms));
+    let identity = key.public;
+    let opened_ms = cx.cluster.time_ms;
+    let ttl_ms = ttl_ms.min(max_ttl_ms);
     let session = SessionRecord {
         identity,
         principal: owner.id()?,
@@ -278,7 +286,8 @@ fn page(
     after: Option<&PublicKey>,
     now_ms: u64,
 ) -> Result<Vec<Session>, StoreFault> {
-    let (start, mut sessions) = (after.map(schema::session).unwrap_or_default(), Vec::new());
+    let start = after.map(schema::session).unwrap_or_default();
+    let mut sessions = Vec::new();
     for row in paged(|last| tables.scan(schema::SESSIONS, last.max(start.as_slice()), PAGE)) {
         let session = valid(tables, &decode::<SessionRecord>(&row?.1)?.identity, now_ms)?.map(|(_, session)| session);
         sessions.extend(session.filter(|session| role.is_none() || session.owner.role() == role));
@@ -349,7 +358,8 @@ impl Handler for SessionCommand {
                 Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))
             }
             Self::CheckOwn { actions, target } => {
-                let (viewer, mut permitted) = (cx.viewer(tables)?, BTreeSet::new());
+                let viewer = cx.viewer(tables)?;
+                let mut permitted = BTreeSet::new();
                 for action in actions {
                     permitted.extend(viewer.is_permitted(tables, action, target)?.then(|| action.clone()));
                 }

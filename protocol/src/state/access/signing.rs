@@ -336,7 +336,8 @@ impl Standing {
         // A payload rule cannot be checked against a digest.
         let takes_digests = self.core.key.suite().spec().signs_digests && *self.content == ContentRule::Raw;
         if body.payload_type != self.content.name() && !(takes_digests && body.payload_type == payload::DIGEST) {
-            let (signs, asked) = (self.content.name(), &body.payload_type);
+            let signs = self.content.name();
+            let asked = &body.payload_type;
             let message = format!("key `{name}` signs `{signs}`, and the request is for `{asked}`");
             return Err(Refusal::new(ErrorCode::PayloadRefused, message));
         }

@@ -96,7 +96,8 @@ pub fn path<T: Tables>(tables: &T, index: u64, size: u64) -> Result<Option<Vec<D
         return Ok(None);
     }
     let mut path = Vec::new();
-    let (mut start, mut count) = (0u64, size);
+    let mut start = 0u64;
+    let mut count = size;
     while count > 1 {
         // The largest power of two below `count`.
         let level = 63 - (count - 1).leading_zeros();

@@ -99,7 +99,8 @@ fn check_no_expiry(expires_ms: Option<u64>) -> Result<(), Stop> {
 }
 
 fn check_plan(plan: &RosterPlan) -> Result<(), Stop> {
-    let (holders, least) = (plan.roster.len(), least_threshold(plan.roster.len()));
+    let holders = plan.roster.len();
+    let least = least_threshold(plan.roster.len());
     if plan.threshold.get() >= least {
         return Ok(());
     }
@@ -142,7 +143,8 @@ mod tests {
     #[test]
     fn two_quorums_share_more_than_the_liars() {
         for holders in 2..=15 {
-            let (least, byzantine) = (least_threshold(holders), (holders - 1) / 3);
+            let least = least_threshold(holders);
+            let byzantine = (holders - 1) / 3;
             assert!(2 * least > holders + byzantine && least + byzantine <= holders, "{holders}");
         }
         assert_eq!([2, 3, 4, 5, 6, 7].map(least_threshold), [2, 2, 3, 4, 4, 5]);

@@ -46,7 +46,8 @@ pub(crate) fn record<T: Tables>(
         let public_key = version.as_ref().and_then(VersionRecord::core).map(|core| core.public_key);
         // A repeated revocation keeps the first record and its reason.
         if let (None, Some(public_key)) = (tables.get(&row)?, public_key) {
-            let (name, reason) = (record.name.clone(), reason.to_owned());
+            let name = record.name.clone();
+            let reason = reason.to_owned();
             let time_ms = cluster.time_ms;
             tables.put(row, &Revocation { index, time_ms, key: *key, name, version: number, public_key, reason });
         }

@@ -129,7 +129,8 @@ pub(crate) fn by_key<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec
 
 /// The versions of a key that a backup should hold: not destroyed, and with enough holders left to deal them.
 pub(super) fn due_records(tables: &impl Tables, key: &KeyId) -> Result<Vec<VersionRecord>, StoreFault> {
-    let (cluster, mut due) = (records::cluster(tables)?, Vec::new());
+    let cluster = records::cluster(tables)?;
+    let mut due = Vec::new();
     for version in records::versions(tables, key)? {
         if is_due(tables, &cluster, &version)? {
             due.push(version);
@@ -190,7 +191,8 @@ pub(crate) fn approvals(
         _ => return Ok(BTreeSet::new()),
     };
     let is_begin = body.action == Command::Backup(BackupCommand::Begin);
-    let (asker, mut approvals) = (Asker::of(tables, client)?, BTreeSet::new());
+    let asker = Asker::of(tables, client)?;
+    let mut approvals = BTreeSet::new();
     for key in keys {
         match reshare_approvals(tables, &asker, key, circumstances)? {
             Ok(mut more) => approvals.append(&mut more),
@@ -285,7 +287,8 @@ impl Handler for BackupCommand {
 
 /// Shifts the stored times when state time is changed.
 pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift) -> Result<(), StoreFault> {
-    let (from_ms, to_ms) = (shift.from_ms, shift.to_ms);
+    let from_ms = shift.from_ms;
+    let to_ms = shift.to_ms;
     let map = |at_ms| shift.apply(at_ms);
     custody::retime(tables, from_ms, map)?;
     service::close_sessions(tables, |session| session.begun_ms > to_ms)?;
@@ -308,12 +311,16 @@ pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift
 /// Begins a backup, and records the versions that holders may deal for it. An unattended one has no key's approvals.
 fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
-    let (id, custody) = (request.digest(), custody::required(tables, cluster.time_ms)?.current);
-    let (asker, circumstances) =
-        (Asker::of(tables, client)?, Circumstances::of_request(request, &client.credentials, cluster.time_ms));
-    let (mut count, mut forbidden) = (0, None);
+    let id = request.digest();
+    let custody = custody::required(tables, cluster.time_ms)?.current;
+    let asker = Asker::of(tables, client)?;
+    let circumstances = Circumstances::of_request(request, &client.credentials, cluster.time_ms);
+    let mut count = 0;
+    let mut forbidden = None;
     for key in included_keys(tables, cluster.time_ms)? {
-        let (key_id, name, mut versions) = (key.id, key.name.clone(), due_versions(tables, &key.id)?);
+        let key_id = key.id;
+        let name = key.name.clone();
+        let mut versions = due_versions(tables, &key.id)?;
         // A snapshot of the released format cannot say that a version is staged.
         let staged = staging::version(tables, &key_id)?;
         versions.retain(|number| Some(*number) != staged);
@@ -411,7 +418,9 @@ fn confirm<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, rece
         versions.retain(|version| !manifest.omitted.contains(&(key, *version)));
         let mut inclusion = inclusion(tables, &key)?;
         if !versions.is_empty() && inclusion.saved.as_ref().is_none_or(|saved| saved.index < record.index) {
-            let (index, time_ms, custody) = (record.index, manifest.origin.time_ms, record.custody.digest());
+            let index = record.index;
+            let time_ms = manifest.origin.time_ms;
+            let custody = record.custody.digest();
             inclusion.saved = Some(Saved { index, time_ms, custody, versions });
             tables.put(schema::inclusion(&key), &inclusion);
         }

@@ -170,7 +170,8 @@ impl Exposure {
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &impl Tables, key: &KeyId, custody: Option<Digest>) -> Result<Self, StoreFault> {
-        let (inclusion, is_excluded) = (backups::inclusion(tables, key)?, inclusions::is_excluded(tables, key)?);
+        let inclusion = backups::inclusion(tables, key)?;
+        let is_excluded = inclusions::is_excluded(tables, key)?;
         let mut exposure = Self {
             needs_backup: inclusion.from_ms.is_some() || (key.purpose().protects_data() && !is_excluded),
             is_excluded,

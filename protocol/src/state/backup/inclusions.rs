@@ -86,7 +86,8 @@ pub(crate) fn include_data_keys<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Exe
     let asker = Asker::of(tables, cx.client)?;
     for (_, key) in rows(tables, schema::KEYS).collect::<Result<Vec<_>, _>>()? {
         let key: KeyRecord = decode(&key).map_err(StoreFault::from)?;
-        let (row, stored) = (schema::inclusion(&key.id), inclusion(tables, &key.id)?);
+        let row = schema::inclusion(&key.id);
+        let stored = inclusion(tables, &key.id)?;
         let from_ms = Some(time_ms.saturating_add(custody.delay_for(key.created_ms)));
         if stored.from_ms.is_none()
             && needs_inclusion(tables, &key)?
@@ -138,7 +139,8 @@ pub(super) fn change<T: Tables>(
     key: &KeyRecord,
     command: &BackupCommand,
 ) -> Result<(), Stop> {
-    let (mut inclusion, name) = (inclusion(tables, &key.id)?, &key.name);
+    let mut inclusion = inclusion(tables, &key.id)?;
+    let name = &key.name;
     let pending = inclusion.from_ms.filter(|from_ms| *from_ms > cluster.time_ms);
     let records_exclusions = Rules::of(cluster.state_version)?.has_backup_service;
     // A session covers every included key without naming it.

@@ -162,7 +162,8 @@ impl Increment {
         items: impl Iterator<Item = Result<Item, StoreFault>>,
         which: Secrets,
     ) -> Result<Self, StoreFault> {
-        let (cluster, mut increment) = (records::cluster(tables)?, Self::default());
+        let cluster = records::cluster(tables)?;
+        let mut increment = Self::default();
         for item in items {
             match item? {
                 Item::Rules => {

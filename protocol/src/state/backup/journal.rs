@@ -172,7 +172,8 @@ pub(crate) fn record<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Resu
     }
     let time_ms = records::cluster(tables)?.time_ms;
     for item in items {
-        let (name, mut since_ms) = (encode(&item), time_ms);
+        let name = encode(&item);
+        let mut since_ms = time_ms;
         if let Some(before) = read::<u64>(tables, &schema::journal_place(&name))? {
             let row = schema::journal(before, &name);
             if let Some(unwritten) = read::<Changed>(tables, &row)?.filter(|_| before > head.written) {

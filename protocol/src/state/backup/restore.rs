@@ -285,7 +285,8 @@ fn schedule_refreshes<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterR
 
 /// Whether a key with this current version is suspended only because it was restored.
 fn awaits_confirmation(tables: &impl Tables, saved: &SavedKey, version: &VersionRecord) -> Result<bool, StoreFault> {
-    let (id, was) = (&saved.record.id, saved.versions.get(&version.number).map(|saved| saved.state));
+    let id = &saved.record.id;
+    let was = saved.versions.get(&version.number).map(|saved| saved.state);
     if DeletionStatus::of(tables, id)?.deleted.is_some() {
         return Ok(false);
     }

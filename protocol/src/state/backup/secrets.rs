@@ -111,7 +111,8 @@ impl SavedSecret {
 
     /// Adds a version as the cluster did when it executed the command in `cx`.
     pub(crate) fn put(&mut self, number: u32, value: &Ciphertext, cx: &Executed<'_>, grace_ms: u64) {
-        let (by, time_ms) = (cx.body.client, cx.time_ms);
+        let by = cx.body.client;
+        let time_ms = cx.time_ms;
         let oldest = self.values.keys().copied().find(|number| *number != self.record.current);
         if let Some(oldest) = oldest.filter(|_| self.values.len() >= limits::SECRET_VERSIONS) {
             self.remove(oldest);
@@ -127,7 +128,9 @@ impl SavedSecret {
 
     pub(crate) fn rewrap(&mut self, number: u32, header: Header) -> Option<()> {
         let (version, value) = self.record.versions.get_mut(&number).zip(self.values.get_mut(&number))?;
-        (version.key, version.key_version, value.header) = (header.key, header.version, header);
+        version.key = header.key;
+        version.key_version = header.version;
+        value.header = header;
         Some(())
     }
 

@@ -201,7 +201,8 @@ pub(super) fn close_sessions<T: Tables>(
 
 fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
-    let (id, custody) = (request.digest(), custody::required(tables, cluster.time_ms)?.current);
+    let id = request.digest();
+    let custody = custody::required(tables, cluster.time_ms)?.current;
     close_sessions(tables, |session| session.begun_ms.saturating_add(WINDOW_MS) <= cluster.time_ms)?;
     let open = sessions(tables)?;
     let oldest = open.iter().map(|session| session.index).min().filter(|_| open.len() >= SESSIONS);

@@ -78,7 +78,8 @@ impl Origin {
         // The roots are consecutive, so a binary search finds the last.
         for step in (0..=limits::HEADS_KEPT.ilog2()).rev().map(|bit| 1 << bit) {
             if let Some(later) = root_at(tables, index.saturating_add(step))? {
-                (index, root) = (index.saturating_add(step), later);
+                index = index.saturating_add(step);
+                root = later;
             }
         }
         let cluster = records::cluster(tables)?;
@@ -169,7 +170,9 @@ impl Wire for SavedKey {
     }
 
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (record, included, versions) = (KeyRecord::take(r)?, Wire::take(r)?, Wire::take(r)?);
+        let record = KeyRecord::take(r)?;
+        let included = Wire::take(r)?;
+        let versions = Wire::take(r)?;
         let controls = if record.id.purpose().protects_data() { Controls::take(r)? } else { Controls::default() };
         Ok(Self { record, included, versions, controls })
     }
@@ -232,7 +235,8 @@ impl Snapshot {
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &impl Tables, ids: impl IntoIterator<Item = KeyId>) -> Result<Self, StoreFault> {
-        let (cluster, mut keys) = (records::cluster(tables)?, Vec::new());
+        let cluster = records::cluster(tables)?;
+        let mut keys = Vec::new();
         for id in ids {
             keys.extend(SavedKey::of(tables, &cluster, &id)?);
         }
@@ -278,7 +282,8 @@ impl Snapshot {
     }
 
     pub(crate) fn forget_custodians(&mut self) {
-        (self.custody, self.custodians) = (None, Vec::new());
+        self.custody = None;
+        self.custodians = Vec::new();
     }
 
     /// Each custodian with its number.

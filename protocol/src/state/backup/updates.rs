@@ -109,7 +109,8 @@ impl<'a> Updater<'a> {
         let mut seen = BTreeSet::new();
         for record in records {
             let Some(Entry { time_ms, payload }) = record.entry() else { continue };
-            let (mut body, is_scheduled) = (None, matches!(payload, Payload::Scheduled { .. }));
+            let mut body = None;
+            let is_scheduled = matches!(payload, Payload::Scheduled { .. });
             if let Payload::Request(request) = payload {
                 if matches!(record.outcome, Outcome::Refused(_)) || !seen.insert(request.digest()) {
                     continue;
@@ -217,7 +218,8 @@ impl<'a> Updater<'a> {
         }
         if state == KeyState::Revoked || (state == KeyState::Destroying && reason.is_some()) {
             let reason = reason.unwrap_or("revoked after the backup").to_owned();
-            let (key, public_key) = (*key, saved.public_key);
+            let key = *key;
+            let public_key = saved.public_key;
             return self.revoke(Revocation { index: 0, time_ms, key, name, version, public_key, reason });
         }
         self.changes.push(format!("version {version} of key `{name}` became {state}"));

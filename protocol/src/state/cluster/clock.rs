@@ -271,7 +271,9 @@ impl Handler for TimeCommand {
             clock.token = request.digest().to_string().chars().take(16).collect();
         }
         rewind::schedules(tables, time_ms)?;
-        (clock.sequence, clock.confirmed_ms, clock.unconfirmed_ms) = (sequence.saturating_add(1), time_ms, 0);
+        clock.sequence = sequence.saturating_add(1);
+        clock.confirmed_ms = time_ms;
+        clock.unconfirmed_ms = 0;
         tables.put(schema::clock(), &clock);
         Ok(Change::TimeSet)
     }

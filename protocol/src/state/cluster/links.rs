@@ -156,7 +156,8 @@ pub fn endorsements_beside(
     index: u64,
     confirmed: &BTreeSet<NodeId>,
 ) -> Result<Vec<Endorsement>, StoreFault> {
-    let (mut list, lessees) = (Vec::new(), lessees(tables, index)?);
+    let mut list = Vec::new();
+    let lessees = lessees(tables, index)?;
     for version in 0..=version_at(tables, index.saturating_sub(1))? {
         let electorate = electorate(tables, version, &lessees)?;
         let alone = Electorate { passed: BTreeSet::new(), ..electorate };

@@ -228,7 +228,8 @@ fn update_voter_sets<T: Tables>(
     after: &Membership,
     action: &Action,
 ) -> Result<(), Stop> {
-    let (old, new) = (voting_members(before), voting_members(after));
+    let old = voting_members(before);
+    let new = voting_members(after);
     let mut transition = voter_sets(tables)?;
     if old.keys().eq(new.keys()) {
         // Address changes apply at once, because a wrong address may be why a voter is unreachable.

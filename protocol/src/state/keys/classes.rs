@@ -84,7 +84,8 @@ pub(crate) fn check_plan(
     placement: &Placement,
     before: &VersionRecord,
 ) -> Result<(), Stop> {
-    let (threshold, holders) = (placement.plan.threshold, placement.intended_holders());
+    let threshold = placement.plan.threshold;
+    let holders = placement.intended_holders();
     if threshold >= before.threshold && holders <= before.intended_holders() {
         return Ok(());
     }

@@ -53,7 +53,8 @@ impl Controls {
 
     /// Like [`Self::opens`], but returns the reason for a refusal.
     pub(crate) fn check_open(self, key: &KeyRecord, version: &VersionRecord) -> Result<(), Refusal> {
-        let (name, number) = (&key.name, version.number);
+        let name = &key.name;
+        let number = version.number;
         let message = match version.state {
             _ if self.opens(version) => return Ok(()),
             KeyState::Destroying => format!(
@@ -97,7 +98,8 @@ pub fn view(
     key: &KeyId,
     last_use: impl Fn(KeyVersion) -> Result<Option<u64>, StoreFault>,
 ) -> Result<ControlsView, StoreFault> {
-    let (mut secrets, mut last_used) = (BTreeMap::new(), BTreeMap::new());
+    let mut secrets = BTreeMap::new();
+    let mut last_used = BTreeMap::new();
     for VersionRecord { number, .. } in records::versions(tables, key)? {
         secrets.extend(Some((number, secrets::count(tables, key, number)?)).filter(|(_, count)| *count > 0));
         last_used.extend(last_use(number)?.map(|time_ms| (number, time_ms)));
@@ -225,7 +227,8 @@ pub(crate) fn set_suspended<T: Tables>(
     selector: VersionSelector,
     suspended: bool,
 ) -> Result<Change, Stop> {
-    let (name, controls) = (&key.name, Controls::of(tables, &key.id)?);
+    let name = &key.name;
+    let controls = Controls::of(tables, &key.id)?;
     check_whole(key, selector)?;
     if controls.suspended == suspended {
         let state = if suspended { "suspended already" } else { "not suspended" };

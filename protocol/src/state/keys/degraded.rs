@@ -60,9 +60,11 @@ pub(crate) fn absent_from_generation<A>(
 /// `below_threshold` when fewer nodes than the threshold remain.
 pub fn reduced(plan: &RosterPlan, absent: &BTreeSet<NodeId>) -> Result<RosterPlan, Refusal> {
     let present = |nodes: &[NodeId]| nodes.iter().copied().filter(|node| !absent.contains(node)).collect::<Vec<_>>();
-    let (roster, threshold) = (present(&plan.roster), plan.threshold);
+    let roster = present(&plan.roster);
+    let threshold = plan.threshold;
     if roster.len() < threshold.get() {
-        let (left, all) = (roster.len(), plan.roster.len());
+        let left = roster.len();
+        let all = plan.roster.len();
         let message =
             format!("only {left} of the {all} nodes of the roster can take part, and the threshold is {threshold}");
         return Err(Refusal::new(ErrorCode::BelowThreshold, message));

@@ -24,7 +24,9 @@ use crate::state::{Stop, key_of, operation_id, refuse};
 
 /// Creates a key and begins the generation of its first version.
 pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
-    let (cluster, body, id) = (cx.cluster, cx.body(), cx.request.key_id());
+    let cluster = cx.cluster;
+    let body = cx.body();
+    let id = cx.request.key_id();
     let Some(asked) = body.action.creates_key() else {
         return refuse(ErrorCode::Internal, "the request creates no key");
     };

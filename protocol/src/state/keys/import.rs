@@ -137,7 +137,8 @@ fn rotate<T: Tables>(
     }
     // Otherwise a revoked or destroyed private key would sign again. A restore
     // keeps only the revocation of a destroyed version.
-    let (versions, revoked) = (records::versions(tables, &key.id)?, revocations::of_key(tables, &key.id)?);
+    let versions = records::versions(tables, &key.id)?;
+    let revoked = revocations::of_key(tables, &key.id)?;
     let held = versions.iter().filter_map(|version| Some((version.number, version.core()?.public_key)));
     let mut earlier = held.chain(revoked.iter().map(|revoked| (revoked.version, revoked.public_key)));
     if let Some((number, _)) = earlier.find(|(_, public_key)| *public_key == record.public_key.short()) {

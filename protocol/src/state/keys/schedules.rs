@@ -273,7 +273,8 @@ fn check_retry(
     if scheduled.due_ms == scheduled.at_ms || newest.state != KeyState::Failed {
         return Ok(());
     }
-    let (number, name) = (newest.number, &key.name);
+    let number = newest.number;
+    let name = &key.name;
     let is_own = read::<u32>(tables, &schema::appointed(&key.id, number))? == Some(scheduled.number);
     // An attempt that a client aborted leaves no record in `attempts`.
     if is_own && newest.attempts.last().is_none_or(|attempt| attempt.epoch != newest.epoch) {

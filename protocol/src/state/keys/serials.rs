@@ -100,7 +100,8 @@ pub(crate) fn grant<T: Tables>(
         return Err(limit_reached(&key, &version, most).into());
     }
     let count = (left / limits::SERIALS_PART).clamp((*least).into(), limits::SERIALS);
-    let (first, had_few_left) = (version.uses, few_uses_left(&key, &version));
+    let first = version.uses;
+    let had_few_left = few_uses_left(&key, &version);
     version.uses = first.saturating_add(count);
     // Bring an automatic rotation forward, so that it happens before the uses run out.
     if !had_few_left && few_uses_left(&key, &version) {

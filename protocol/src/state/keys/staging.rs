@@ -73,8 +73,8 @@ pub(super) fn abandon<T: Tables>(
     let Some(number) = version(tables, &key.id)? else { return Ok(()) };
     tables.remove(schema::staged(&key.id));
     if let Some(mut staged) = read::<VersionRecord>(tables, &schema::version(&key.id, number))? {
-        (staged.state, staged.reason) =
-            (KeyState::Revoked, Some("the key was withdrawn while it was staged".to_owned()));
+        staged.state = KeyState::Revoked;
+        staged.reason = Some("the key was withdrawn while it was staged".to_owned());
         if !key.id.purpose().maintains(staged.state) {
             redistributions::withdraw(tables, cluster, &key.id, &mut staged)?;
         }

@@ -89,7 +89,8 @@ fn version_1_is_frozen() {
 
 #[test]
 fn version_2_is_frozen() {
-    let (digest, rules) = (|text: &str| hex::encode(Sha256::digest(text)), &v2::RULES);
+    let digest = |text: &str| hex::encode(Sha256::digest(text));
+    let rules = &v2::RULES;
     assert_eq!(
         digest(&format!("{:?}", rules.tags)),
         "3074e04fb7d46214d8a23cad51aa4e20014371648e76e044972f4142cc07523f"
@@ -190,13 +191,15 @@ fn a_later_tag_at_any_depth_is_refused_exactly_as_an_unreadable_one() {
     let entry = |payload| encode(&Entry { time_ms: 2_000, payload });
     let mut request = |action| world.signed(100, action);
     let known = request(Action::SetClass { class: KeyClass::Master, rules: None });
-    let (action, class) = (request(Action::Status), request(Action::SetClass { class: KeyClass::Api, rules: None }));
+    let action = request(Action::Status);
+    let class = request(Action::SetClass { class: KeyClass::Api, rules: None });
     let mut role = known.clone();
     role.signatures.iter_mut().for_each(|signature| signature.role = SignatureRole::SecondFactor);
     assert!(!matches!(applied(&world, &entry(Payload::Request(known.clone()))).0, Outcome::Refused(_)));
 
     // Each entry with the offset of its later tag, and the rows written: a readable entry still advances the state time.
-    let (body, action_tag) = (14, 97);
+    let body = 14;
+    let action_tag = 97;
     for (later, offset, rows) in [
         (entry(Payload::Tick), 9, vec![]),
         (entry(Payload::Request(role)), body + known.body.0.len() + 4, vec![]),
@@ -205,7 +208,8 @@ fn a_later_tag_at_any_depth_is_refused_exactly_as_an_unreadable_one() {
     ] {
         let mut unreadable = later.clone();
         *unreadable.get_mut(offset).unwrap() = 250;
-        let ((outcome, writes), (expected, expected_writes)) = (applied(&world, &later), applied(&world, &unreadable));
+        let (outcome, writes) = applied(&world, &later);
+        let (expected, expected_writes) = applied(&world, &unreadable);
         assert_eq!((outcome.digest(), &writes), (expected.digest(), &expected_writes));
         assert_eq!(outcome.without_words(), Outcome::Refused(Refusal::new(ErrorCode::InvalidArgument, "")));
         assert_eq!(writes.into_keys().collect::<Vec<_>>(), rows);
@@ -245,7 +249,8 @@ fn a_stored_policy_survives_an_upgrade_and_permits_nothing_new() {
     let permitted = |world: &World, role| {
         let asker =
             Asker { name: name("app"), groups: [].into(), grants: [Grant { role, keys: "*".to_owned() }].into() };
-        let (policies, key) = (Policies::of(&world.tables).unwrap(), Subject::Key(KeyFacts::missing(name("key"))));
+        let policies = Policies::of(&world.tables).unwrap();
+        let key = Subject::Key(KeyFacts::missing(name("key")));
         let decide = |verb| policies.case(&asker, verb, &key).unwrap().always(false);
         ["sign", "later"].map(|verb| decide(verb).is_some_and(|decision| decision.permitted))
     };
@@ -328,7 +333,8 @@ fn version_1_refuses_handshakes_as_its_release_does() {
     assert_eq!(refusal(&world, SignedRequest { signatures: other.signatures, ..set }), (BadSignature, 1));
 
     let mut sign: RequestBody = decode(&world.signed_about(100, key, Action::Sign).body.0).unwrap();
-    (sign.payload_type, sign.version) = (payload::TLS13_SERVER.to_owned(), VersionSelector::Active);
+    sign.payload_type = payload::TLS13_SERVER.to_owned();
+    sign.version = VersionSelector::Active;
     sign.messages = vec![MessageDigest::of(b"handshake")];
     let sign = SignedRequest::sign(&sign, &identity(100));
     assert!(sign.verify(&world.genesis.cluster_id()).is_ok());

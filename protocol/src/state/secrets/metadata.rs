@@ -87,8 +87,8 @@ pub(super) fn start_lifetime<T: Tables>(
     versions: &BTreeSet<u32>,
     time_ms: u64,
 ) -> Result<(), StoreFault> {
-    let (before, lifetime_ms) =
-        (of(tables, &record.path)?.unwrap_or_default(), rules_in_force(tables, &record.path)?.lifetime_ms);
+    let before = of(tables, &record.path)?.unwrap_or_default();
+    let lifetime_ms = rules_in_force(tables, &record.path)?.lifetime_ms;
     let mut metadata = before.clone();
     metadata.set_expiries(record, versions, lifetime_ms.map(|lifetime_ms| time_ms.saturating_add(lifetime_ms)));
     if metadata == before { Ok(()) } else { store::set(tables, schema::secret_metadata(&record.path), Some(&metadata)) }
@@ -108,7 +108,8 @@ pub(super) fn change<T: Tables>(
         metadata.labels.remove(label);
         metadata.labels.extend(value.clone().map(|value| (label.clone(), value)));
     }
-    (metadata.rules, metadata.changed_ms) = (rules.unwrap_or(metadata.rules), Some(time_ms));
+    metadata.rules = rules.unwrap_or(metadata.rules);
+    metadata.changed_ms = Some(time_ms);
     import(tables, path, &metadata)?;
     store::check_quota(tables)
 }

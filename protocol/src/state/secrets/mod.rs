@@ -226,7 +226,8 @@ pub(crate) fn header_to_read(
 /// The next time after `time_ms` at which a secret's access changes without an entry: a grace period begins or ends, a share
 /// ends, or a version expires.
 pub(crate) fn next_change_ms(tables: &impl Tables, path: &SecretPath, time_ms: u64) -> Result<Option<u64>, Stop> {
-    let (record, metadata) = (existing(tables, path)?, metadata::of(tables, path)?.unwrap_or_default());
+    let record = existing(tables, path)?;
+    let metadata = metadata::of(tables, path)?.unwrap_or_default();
     let graces = record.versions.values().filter_map(|version| version.grace).flat_map(<[u64; 2]>::from);
     let times = graces.chain(record.shares.values().copied()).chain(metadata.expiries.into_values());
     Ok(times.filter(|at_ms| *at_ms > time_ms).min())
@@ -245,7 +246,8 @@ pub(super) fn check_unused(
     key: &KeyRecord,
     version: KeyVersion,
 ) -> Result<Result<(), Refusal>, StoreFault> {
-    let (name, count) = (&key.name, count(tables, &key.id, version)?);
+    let name = &key.name;
+    let count = count(tables, &key.id, version)?;
     if count == 0 {
         return Ok(Ok(()));
     }
@@ -257,7 +259,8 @@ pub(super) fn check_unused(
 
 impl Handler for SecretCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let (key, time_ms) = (cx.body().key, cx.cluster.time_ms);
+        let key = cx.body().key;
+        let time_ms = cx.cluster.time_ms;
         match self {
             Self::Put { secret, ciphertext, grace_ms, chose_key } => {
                 check_header(tables, key, *chose_key, &secret.path, &ciphertext.header)?;
@@ -326,8 +329,10 @@ fn put<T: Tables>(
     ciphertext: &Ciphertext,
     grace_ms: u64,
 ) -> Result<(), Stop> {
-    let (client, time_ms) = (cx.client, cx.cluster.time_ms);
-    let (path, version) = (&secret.path, secret.version);
+    let client = cx.client;
+    let time_ms = cx.cluster.time_ms;
+    let path = &secret.path;
+    let version = secret.version;
     if next_id(tables, path)? != *secret {
         return Err(conflict(path).into());
     }
@@ -377,7 +382,8 @@ fn rewrap<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretId, header: &He
     if before.header.commitment != header.commitment {
         return refuse(ErrorCode::InvalidArgument, format!("the new header of {secret} commits to another value"));
     }
-    (version.key, version.key_version) = (header.key, header.version);
+    version.key = header.key;
+    version.key_version = header.version;
     store_value(tables, &secret.path, secret.version, &Ciphertext { header: *header, ..before })?;
     Ok(save(tables, &record)?)
 }

@@ -19,8 +19,10 @@ pub(super) fn share<T: Tables>(
     with: &Name,
     until_ms: u64,
 ) -> Result<(), Stop> {
-    let (by, time_ms) = (cx.client, cx.cluster.time_ms);
-    let (mut record, with) = (existing(tables, path)?, clients::named(tables, with)?);
+    let by = cx.client;
+    let time_ms = cx.cluster.time_ms;
+    let mut record = existing(tables, path)?;
+    let with = clients::named(tables, with)?;
     if with.key == by.key {
         return refuse(ErrorCode::PermissionDenied, format!("client `{}` cannot share a secret with itself", by.name));
     }

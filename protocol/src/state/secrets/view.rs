@@ -102,7 +102,8 @@ pub fn answer(
 }
 
 fn details(tables: &impl Tables, path: &SecretPath) -> Result<SecretDetails, StoreFault> {
-    let (record, rules) = (super::record(tables, path)?, metadata::rules_in_force(tables, path)?);
+    let record = super::record(tables, path)?;
+    let rules = metadata::rules_in_force(tables, path)?;
     Ok(SecretDetails { record, metadata: metadata::of(tables, path)?, rules })
 }
 
@@ -115,7 +116,8 @@ fn sealed(tables: &impl Tables, path: &SecretPath, version: Option<u32>, now_ms:
 }
 
 fn named(tables: &impl Tables, record: SecretRecord) -> Result<SecretView, StoreFault> {
-    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
+    let mut keys = BTreeMap::new();
+    let mut clients = BTreeMap::new();
     for version in record.versions.values() {
         if !keys.contains_key(&version.key) {
             keys.extend(read::<KeyRecord>(tables, &schema::key_record(&version.key))?.map(|key| (key.id, key.name)));
@@ -130,7 +132,9 @@ fn named(tables: &impl Tables, record: SecretRecord) -> Result<SecretView, Store
 /// A page of visible secrets. Scans until the page is full, because a cursor at a hidden path would reveal that path.
 fn page(tables: &impl Tables, viewer: &Viewer<'_>, prefix: &str, after: &str) -> Result<SecretPage, StoreFault> {
     let row = |path: &str| [schema::SECRETS, path.as_bytes()].concat();
-    let (mut sees, mut cursor, mut secrets) = (viewer.sees_secrets(tables), row(after), Vec::new());
+    let mut sees = viewer.sees_secrets(tables);
+    let mut cursor = row(after);
+    let mut secrets = Vec::new();
     loop {
         let rows = tables.scan(&row(prefix), &cursor, PAGE)?;
         if rows.is_empty() {

@@ -104,7 +104,8 @@ pub(crate) fn begin<T: Tables>(
     mut version: VersionRecord,
     target: RedistributionPlan<'_>,
 ) -> Result<Change, Stop> {
-    let (name, state) = (&key.name, version.state_at(cluster.time_ms));
+    let name = &key.name;
+    let state = version.state_at(cluster.time_ms);
     if !key.id.purpose().redistributes(version.pending_state(cluster).unwrap_or(state)) {
         return refuse(ErrorCode::WrongState, format!("key `{name}` is {state}: its shares are not moved"));
     }

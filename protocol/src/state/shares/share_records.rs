@@ -93,7 +93,8 @@ impl ShareSet {
     /// With a threshold of leaked shares the epoch never closes.
     #[must_use]
     pub fn is_closed(&self, left: impl Fn(NodeId) -> bool) -> bool {
-        let (owing, threshold) = (self.owing(), self.threshold.get());
+        let owing = self.owing();
+        let threshold = self.threshold.get();
         owing.len() < threshold && (owing.len().saturating_add(FALSE_PROOFS) < threshold || owing.into_iter().all(left))
     }
 }

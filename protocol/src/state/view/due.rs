@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn the_next_comes_first() {
-        let (expires, rotates) = (Some(10 + 5 * DAY_MS), Some(10 + 3 * DAY_MS));
+        let expires = Some(10 + 5 * DAY_MS);
+        let rotates = Some(10 + 3 * DAY_MS);
         let mut due =
             Due::new(&KeyPolicy::default(), KeyState::Active, Dates { expires_ms: expires, rotate_ms: rotates });
         assert_eq!(told(&due, 10, limits::WARN_MS), ["rotates in 3 days", "expires in 5 days"]);

@@ -32,7 +32,8 @@ impl Cluster {
         remains: &mut Remains,
         file: &[u8],
     ) -> Result<Difference, String> {
-        let (store, rules) = (self.store_of(me, remains), (STATE_VERSION, apply as _));
+        let store = self.store_of(me, remains);
+        let rules = (STATE_VERSION, apply as _);
         let difference = adopt::adopt(&store, &self.genesis, (me, rules), &mut Cursor::new(file)).await?;
         remains.disk = store.image();
         self.trace.note("a history is taken over", &remains.disk.digest());

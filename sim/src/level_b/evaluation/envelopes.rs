@@ -175,7 +175,9 @@ impl User<'_> {
         served: Served,
         opened: &mut [(Opened, Reply)],
     ) -> Result<Verdict, Failure> {
-        let (cluster, digest, mut partials) = (self.cluster(), request.digest(), Vec::new());
+        let cluster = self.cluster();
+        let digest = request.digest();
+        let mut partials = Vec::new();
         let lies = |node: &NodeId| self.library.envelope_liars.borrow().contains_key(node);
         for index in served.replies {
             let (opened, reply) = opened.get_mut(usize::from(index)).ok_or_else(|| bad_reply("a reply is missing"))?;

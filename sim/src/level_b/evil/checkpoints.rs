@@ -132,7 +132,8 @@ impl Corrupts {
     /// A head for the forged content, in the head's own place too.
     fn fit(&self, meta: &Bytes, mut head: Head) -> Option<(Bytes, Head)> {
         let (vote, (last, membership, _, chunks)): (RaftVote, Stored) = unpack(&meta.0).ok()?;
-        let (prefix, mut digest) = ([CHUNKS, &head.index.to_be_bytes()].concat(), StreamDigest::default());
+        let prefix = [CHUNKS, &head.index.to_be_bytes()].concat();
+        let mut digest = StreamDigest::default();
         for (_, chunk) in self.store.scan(Column::Snapshot, &prefix, b"", usize::MAX).ok()? {
             let mut pairs: Pairs = decode(&chunk).ok()?;
             let _ = self.bend(&mut pairs);

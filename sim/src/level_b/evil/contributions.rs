@@ -139,7 +139,8 @@ impl Liar {
         reply: &mut Evaluated,
     ) -> Result<(), String> {
         let request = self.parse(request, items)?;
-        let (before, contributions) = (reply.contributions.clone(), &mut reply.contributions);
+        let before = reply.contributions.clone();
+        let contributions = &mut reply.contributions;
         match (self.lie, contributions.as_mut_slice()) {
             (Lie::Own(spoil) | Lie::Relayed(spoil), all) => {
                 if let Some(one) = all.iter_mut().find(|one| (one.node == self.me) == self.lie.is_holders()) {
@@ -151,7 +152,8 @@ impl Liar {
             (Lie::Duplicate, [first, rest @ ..]) => rest.fill(first.clone()),
             (Lie::ForeignKey, all) => {
                 // Equal shares are a valid sharing of that same value.
-                let (share, core) = (self.any_share(), Arc::make_mut(&mut reply.core));
+                let share = self.any_share();
+                let core = Arc::make_mut(&mut reply.core);
                 core.public_key = verifying(&share);
                 core.verifying_shares.fill(core.public_key);
                 for one in all {

@@ -50,7 +50,9 @@ impl OldState {
         voters: &BTreeMap<NodeId, Identity>,
         (request, time_ms): (&SignedRequest, u64),
     ) -> Result<(u64, Outcome, Report), String> {
-        let (mut tables, index, cluster) = (self.tables.clone(), self.index + 1, genesis.cluster_id());
+        let mut tables = self.tables.clone();
+        let index = self.index + 1;
+        let cluster = genesis.cluster_id();
         let entry = encode(&Entry { time_ms, payload: Payload::Request(request.clone()) });
         let mut overlay = Overlay::new(&tables);
         let applied =

@@ -55,8 +55,8 @@ impl Sessions {
         disk: &SimStore,
         Message { session, body }: &Message,
     ) -> Result<Option<&SignedRequest>, Violation> {
-        let (digest, sent) =
-            (tagged_hash("symbolon/sim/message", &body.0), self.sent.entry((*session, from, to)).or_default());
+        let digest = tagged_hash("symbolon/sim/message", &body.0);
+        let sent = self.sent.entry((*session, from, to)).or_default();
         // An opening is repeated until its recipient has joined.
         if sent.last() != Some(&digest) {
             sent.push(digest);

@@ -91,9 +91,12 @@ impl DataWorld {
         threshold: usize,
         (policy, expires_ms): (KeyPolicy, Option<u64>),
     ) -> Result<KeyId, String> {
-        let (name, plan, tags) = (name(key)?, plan(self.cluster.members(), threshold)?, BTreeMap::new());
+        let name = name(key)?;
+        let plan = plan(self.cluster.members(), threshold)?;
+        let tags = BTreeMap::new();
         let action = Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms, policy, ceremony: None };
-        let (on, command) = (self.any_member()?, Command::from(KeyCommand::Create { purpose, action }));
+        let on = self.any_member()?;
+        let command = Command::from(KeyCommand::Create { purpose, action });
         let view = self.client.generate(on, key, || self.client.command(command.clone())).await?;
         self.certify(on, &view).await?;
         Ok(view.id)
@@ -118,8 +121,8 @@ impl DataWorld {
     /// Verifies the certificates of a key's versions, up to its current one.
     pub(super) async fn certify_all(&self, key: &str) -> Result<(), String> {
         let certify = async || {
-            let (on, request) =
-                (self.any_member()?, self.client.request(Action::ShowKey { name: name(key)? }, None, &[]));
+            let on = self.any_member()?;
+            let request = self.client.request(Action::ShowKey { name: name(key)? }, None, &[]);
             let shown = self.cluster.served(on, "a key", async |core| core.show_key(&request, Duration::ZERO).await);
             let (_, view) = shown.await?.map_err(|refusal| refusal.to_string())?;
             for version in view.versions.iter().filter(|version| Some(version.number) <= view.current) {
@@ -140,7 +143,8 @@ impl DataWorld {
     }
 
     pub(super) async fn set(&self, setting: Setting, is_enabled: bool) -> Result<(), String> {
-        let (chosen, none) = ([setting].into(), [].into());
+        let chosen = [setting].into();
+        let none = [].into();
         let (enable, disable) = if is_enabled { (chosen, none) } else { (none, chosen) };
         self.order(SettingsCommand::Change { enable, disable }, None).await.map(drop)
     }
@@ -186,7 +190,8 @@ impl DataWorld {
     }
 
     async fn reshare(&self, version: (KeyId, KeyVersion), plan: &RosterPlan) -> Result<(), String> {
-        let (on, action) = (self.any_member()?, Action::ReshareKey { plan: plan.clone(), absent: Vec::new() });
+        let on = self.any_member()?;
+        let action = Action::ReshareKey { plan: plan.clone(), absent: Vec::new() };
         let record = || numbered_version_on(&self.cluster, on, &version.0, version.1);
         for _ in 0..RESHARE_TRIES {
             let before = record()?.core().map(|core| core.epoch);
@@ -280,7 +285,8 @@ impl<'a> Archive<'a> {
     }
 
     pub(super) async fn add_ciphertext(&mut self, user: User<'_>) -> Result<(), String> {
-        let (plaintext, context) = (user.plaintext(), tenant(&self.ciphertexts.len().to_string()));
+        let plaintext = user.plaintext();
+        let context = tenant(&self.ciphertexts.len().to_string());
         let ciphertext = user.encrypt(self.encrypt, &plaintext, &context, 0).await?;
         self.ciphertexts.push((
             Ciphertext::from_bytes(&ciphertext.to_bytes()).map_err(|e| e.to_string())?,
@@ -348,7 +354,8 @@ impl<'a> Archive<'a> {
         let recipient = public_key.as_ref().and_then(Ed25519::decode).ok_or("the public key is no point")?;
         let ephemeral = Ed25519::reduce(&self.world.chance.bytes());
         let x25519 = |point| x25519_public_key(&Ed25519::encode(&point)).ok_or("a point has no X25519 form");
-        let (sender, shared) = (x25519(Ed25519::mul_base(&ephemeral))?, x25519(recipient * ephemeral)?);
+        let sender = x25519(Ed25519::mul_base(&ephemeral))?;
+        let shared = x25519(recipient * ephemeral)?;
         expect(SAME_OUTPUT, "key agreement", user.agree(self.agree, version, sender).await, &shared)
     }
 }

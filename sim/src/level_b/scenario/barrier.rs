@@ -113,7 +113,8 @@ pub(super) fn draw_minority(
 
 pub(super) fn set_clocks(World { cluster, chance, .. }: &World, minority: &[NodeId], clocks: Clocks) {
     for me in cluster.members() {
-        let (drawn, begins_ms) = (chance.between(RATES.0, RATES.1), chance.between(BEGINNINGS_MS.0, BEGINNINGS_MS.1));
+        let drawn = chance.between(RATES.0, RATES.1);
+        let begins_ms = chance.between(BEGINNINGS_MS.0, BEGINNINGS_MS.1);
         let slow = clocks == Clocks::HalfSpeed && minority.contains(&me);
         cluster.set_clock(me, Clock { per_mille: if slow { HALF } else { drawn }, begins_ms });
     }
@@ -132,7 +133,8 @@ pub(super) async fn revoke_without(
     if (checked.enforced, &checked.missing) == (expected, &missing) {
         return Ok(());
     }
-    let (name, expected) = (checked.enforced.name(), expected.name());
+    let name = checked.enforced.name();
+    let expected = expected.name();
     Err(format!("`{name}` without {:?}, not `{expected}` without {missing:?}", checked.missing))
 }
 

@@ -68,7 +68,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let World { client, cluster, .. } = &world;
     cluster.network.lose(1);
     let crowd = Crowd::new(seed, client, PAUSE_MS, None);
-    let (signed, over) = (Cell::new(0), Cell::new(false));
+    let signed = Cell::new(0);
+    let over = Cell::new(false);
     let happening = try_join(steps(&world, &signed, &over), keep_signing(&world, &signed, &over));
     crowd.during(happening).await?;
     cluster.report()
@@ -232,7 +233,8 @@ pub(super) async fn replace_member<K>(world: &World<K>, old: NodeId) -> Result<(
 
 /// A refresh is committed, and one node dies before anybody heard that it activated its share.
 async fn die_in_between(world: &Keyed, victim: NodeId) -> Result<(), String> {
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let others = cluster.others(&[victim]);
     let on = world.chance.pick(&others)?;
     let before = epoch_on(cluster, on, &key)?;
@@ -278,7 +280,8 @@ pub(super) async fn drain(world: &Keyed, victim: NodeId) -> Result<(), String> {
 async fn relocate(world: &Keyed, moved: NodeId) -> Result<(), String> {
     let on = world.any_member()?;
     let address = |port| format!("elsewhere{moved}-{}:{port}", world.cluster.now_ms());
-    let (peer_address, client_address) = (address(7000), address(7001));
+    let peer_address = address(7000);
+    let client_address = address(7001);
     let action = Action::MoveMember { id: moved, peer_address: peer_address.clone(), client_address };
     let followed = world.client.change_members(on, action).await?;
     let known = followed.newest().members.get(&moved).map(|member| member.peer_address.clone());
@@ -290,7 +293,8 @@ async fn relocate(world: &Keyed, moved: NodeId) -> Result<(), String> {
 
 /// As many as can sign miss a refresh: the epoch before is open until they are back, or for ever where they are lost.
 async fn miss(world: &Keyed) -> Result<(), String> {
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let mut away = world.chance.shuffled(&roster(world, world.any_member()?)?);
     away.truncate(THRESHOLD);
     away.sort_unstable();
@@ -356,7 +360,8 @@ async fn until_followed<K>(world: &World<K>) -> Result<(), String> {
 /// Everybody there, everybody with a share, voters vote and learners do not, each node serves.
 async fn peace(world: &Keyed) -> Result<(), String> {
     until_followed(world).await?;
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let on = world.any_member()?;
     until_reshared(&world.cluster, on, &world.key.core.key).await?;
     world.refresh(on, &key).await?;
@@ -368,7 +373,8 @@ async fn peace(world: &Keyed) -> Result<(), String> {
 
 /// Whether no member owes a proof of erasure for an epoch that signs no more.
 fn is_erased(world: &Keyed, cluster: &Cluster, on: NodeId) -> Result<bool, String> {
-    let (version, members) = (version_on(cluster, on, &world.key.core.key)?, cluster.members());
+    let version = version_on(cluster, on, &world.key.core.key)?;
+    let members = cluster.members();
     let signs = version.core().map(|core| core.epoch);
     let old = version.shares.iter().filter(|set| Some(set.epoch) != signs);
     Ok(old.flat_map(ShareSet::owing).all(|node| !members.contains(&node)))
@@ -376,7 +382,8 @@ fn is_erased(world: &Keyed, cluster: &Cluster, on: NodeId) -> Result<bool, Strin
 
 /// Waits until voters vote in Raft and learners do not, by what they say of themselves.
 async fn until_roles(world: &Keyed, on: NodeId) -> Result<(), String> {
-    let (begun, version) = (Instant::now(), world.client.followed().version());
+    let begun = Instant::now();
+    let version = world.client.followed().version();
     loop {
         let view = world.client.follow(on, version).await?;
         let votes = |raft: &str| matches!(raft, "leader" | "follower");

@@ -63,7 +63,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     steps.extend([Step::Replace; VOTERS as usize]);
     for (number, step) in world.chance.shuffled(&steps).into_iter().enumerate() {
         world.cluster.trace.note("step", format!("{step:?}").as_bytes());
-        let (over, keys, encrypt) = (Cell::new(false), archive.keys(), archive.encrypt);
+        let over = Cell::new(false);
+        let keys = archive.keys();
+        let encrypt = archive.encrypt;
         let taken = async {
             match step {
                 Step::Rotate => {
@@ -124,14 +126,16 @@ fn any_threshold(world: &DataWorld) -> usize {
 }
 
 async fn reshare(world: &DataWorld) -> Result<(), String> {
-    let (mut roster, threshold) = (world.chance.shuffled(&world.cluster.members()), any_threshold(world));
+    let mut roster = world.chance.shuffled(&world.cluster.members());
+    let threshold = any_threshold(world);
     roster.truncate(threshold + 1);
     world.reshare_all(&plan(roster, threshold)?).await
 }
 
 async fn refresh(world: &DataWorld, fault: Fault) -> Result<(), String> {
     let World { cluster, chance, .. } = world;
-    let (on, version) = (world.any_member()?, chance.pick(&world.versions())?);
+    let on = world.any_member()?;
+    let version = chance.pick(&world.versions())?;
     world.begin(on, &Action::RefreshKey { absent: Vec::new() }, version).await?;
     sleep(chance.time(MIDDLE_MS)).await;
     match fault {
@@ -159,8 +163,11 @@ pub(super) async fn power_cycle(world: &DataWorld, victims: &[NodeId]) -> Result
 
 /// The new node is asked as soon as it runs. It has not applied the log yet, and must not refuse for good because of that.
 async fn replace(world: &DataWorld, key: KeyId) -> Result<(), String> {
-    let (cluster, admin, before) = (&world.cluster, world.admin(), world.cluster.members());
-    let (plaintext, context) = (admin.plaintext(), tenant("newcomer"));
+    let cluster = &world.cluster;
+    let admin = world.admin();
+    let before = world.cluster.members();
+    let plaintext = admin.plaintext();
+    let context = tenant("newcomer");
     let ciphertext = admin.encrypt(key, &plaintext, &context, 0).await?;
     let oldest = *before.first().ok_or("there are no members")?;
     cluster.take_down(oldest).await?;

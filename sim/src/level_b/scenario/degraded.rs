@@ -26,7 +26,10 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let absent = world.any_member()?;
     let remains = cluster.take_down(absent).await?;
     let on = world.any_except(&[absent])?;
-    let (name, suite, tags, policy) = (name("release")?, Suite::Ed25519, BTreeMap::new(), KeyPolicy::default());
+    let name = name("release")?;
+    let suite = Suite::Ed25519;
+    let tags = BTreeMap::new();
+    let policy = KeyPolicy::default();
     let create = Action::CreateKey { name, suite, plan: plan.clone(), tags, expires_ms: None, policy, ceremony: None };
     let view = order_without(&world, (on, absent), create, None).await?.ok_or("no key was created")?;
     let key = client.certified(on, &view).await?;

@@ -25,7 +25,8 @@ const SHORT_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    let (cluster, admin) = (&world.cluster, world.admin());
+    let cluster = &world.cluster;
+    let admin = world.admin();
     let mut archive = Archive::create(&world, 2, None).await?;
     let key = archive.derive;
     world.set(Setting::PostQuantum, true).await?;
@@ -48,7 +49,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     tokio::time::sleep_until(erased_at + SHORT_WAIT).await;
     archive.check(admin).await?;
 
-    let (shares, away) = (cluster.shares()?.len(), world.any_member()?);
+    let shares = cluster.shares()?.len();
+    let away = world.any_member()?;
     delete(&world, key, SHORT_WAIT).await?;
     let remains = cluster.crash(away).await?;
     sleep(SHORT_WAIT * 2).await;

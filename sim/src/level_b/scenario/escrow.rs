@@ -29,7 +29,8 @@ pub(super) fn staged(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<Optio
 
 /// Rotates a key under `backup-require`, and gives up on the answer once the new version is staged.
 pub(super) async fn stage(world: &DataWorld, key: KeyId) -> Result<KeyVersion, String> {
-    let (cluster, on) = (&world.cluster, world.any_member()?);
+    let cluster = &world.cluster;
+    let on = world.any_member()?;
     let rotate = Action::RotateKey { plan: plan(cluster.members(), 2)?, expires_ms: None };
     let rotation = Box::pin(world.client.change(on, rotate, Some(key)));
     let is_staged = |cluster: &Cluster| cluster.all(|on, _| Ok(staged(cluster, on, &key)?.is_some()));
@@ -78,7 +79,8 @@ impl<'a> Service<'a> {
             None => Chain::new(file),
             Some(mut chain) => chain.extend(file).map(|()| chain),
         };
-        let (chain, mut dealings) = (chain.map_err(|refusal| refusal.to_string())?, Vec::new());
+        let chain = chain.map_err(|refusal| refusal.to_string())?;
+        let mut dealings = Vec::new();
         for (key, entry) in &chain.state.keys {
             for id in entry.live_versions().map(|(number, _)| (*key, number)) {
                 if self.dealings.get(&id).is_none_or(|set| !set.report().is_complete) {
@@ -96,8 +98,10 @@ impl<'a> Service<'a> {
 
     async fn read_state(&self) -> Result<StateFile, String> {
         let Self { world, session, .. } = *self;
-        let (voters, since) = (world.cluster.running(), self.chain.as_ref().map(|chain| chain.origin.index));
-        let (source, mut at_least) = (world.chance.pick(&voters)?, world.cluster.applied());
+        let voters = world.cluster.running();
+        let since = self.chain.as_ref().map(|chain| chain.origin.index);
+        let source = world.chance.pick(&voters)?;
+        let mut at_least = world.cluster.applied();
         for on in voters.iter().chain([&source]) {
             at_least = at_least.max(world.query(*on, BackupCommand::Hold { backup: session, at_least }, &[]).await?);
         }
@@ -116,7 +120,8 @@ impl<'a> Service<'a> {
 
     async fn collect(&self, id: VersionId) -> Result<Dealings, String> {
         let Self { world, session, .. } = *self;
-        let (holders, offers) = (world.cluster.running(), ServiceCommand::Offers { session, versions: vec![id] });
+        let holders = world.cluster.running();
+        let offers = ServiceCommand::Offers { session, versions: vec![id] };
         let mut offers: Vec<Offer> = world.query(world.chance.pick(&holders)?, offers, &[]).await?;
         let Some(Offer::Dealable { certificate, .. }) = offers.pop() else {
             return Err(format!("version {} of key {} is not offered", id.1, id.0));

@@ -162,7 +162,8 @@ impl Run<'_> {
 
     /// Of the leader there is a proof where it said two things, and everybody hears of another history. Nobody else is accused.
     async fn operators_are_told(&self, face: Face) -> Result<(), String> {
-        let (cluster, leader) = (&self.world.cluster, self.leader);
+        let cluster = &self.world.cluster;
+        let leader = self.leader;
         let key = super::liars::key_of(cluster, leader)?;
         for on in cluster.others(&[leader]) {
             let proofs = cluster.core(on)?.lease_view().equivocations;

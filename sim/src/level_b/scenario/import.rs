@@ -38,11 +38,14 @@ impl<K> World<K> {
         key: &WholeKey,
         attributes: BTreeMap<String, String>,
     ) -> Result<KeyCertificate, String> {
-        let (on, holders) = (self.any_member()?, self.cluster.members());
+        let on = self.any_member()?;
+        let holders = self.cluster.members();
         let allow = SettingsCommand::Change { enable: [Setting::KeyImport].into(), disable: [].into() };
         self.client.change_by(on, "allow imports", || self.client.command(allow.clone().into())).await?;
-        let (name, plan, tags, policy) =
-            (name(called)?, plan(holders.clone(), 2)?, BTreeMap::new(), KeyPolicy::default());
+        let name = name(called)?;
+        let plan = plan(holders.clone(), 2)?;
+        let tags = BTreeMap::new();
+        let policy = KeyPolicy::default();
         let begin = ImportCommand::Begin {
             public_key: key.public_key().clone(),
             token: Digest::from_bytes([0; 32]),

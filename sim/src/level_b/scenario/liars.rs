@@ -166,7 +166,8 @@ async fn withhold(world: &Keyed, expected: Enforced) -> Result<(), String> {
 }
 
 async fn usurp(world: &Keyed) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let deceit = Arc::new(Usurps { only: [u64::from(leader.get())].into(), ..Usurps::default() });
     cluster.network.deceive(leader, Arc::<Usurps>::clone(&deceit));
     let other = world.chance.pick(&without(&voters(world), &[leader]))?;
@@ -183,7 +184,8 @@ async fn usurp(world: &Keyed) -> Result<(), String> {
 }
 
 async fn impersonate(world: &Keyed) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let others = without(&voters(world), &[leader]);
     let evil = world.chance.pick(&others)?;
     let number = |node: NodeId| u64::from(node.get());
@@ -197,7 +199,8 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
     let bytes = |packed: std::io::Result<Vec<u8>>| packed.map(Bytes).map_err(|e| e.to_string());
     for to in cluster.others(&[evil]) {
         let name = number(world.chance.pick(&without(&voters(world), &[evil]))?);
-        let (own, far) = (number(evil), u64::MAX);
+        let own = number(evil);
+        let far = u64::MAX;
         let calls = [
             RaftCall::Vote(bytes(pack(&vote(500, name)))?),
             RaftCall::PreVote(bytes(pack(&vote(500, name)))?),
@@ -232,7 +235,8 @@ async fn impersonate(world: &Keyed) -> Result<(), String> {
 }
 
 async fn corrupt(world: &Keyed, forges: bool) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let victim = world.any_except(&[leader])?;
     let remains = cluster.take_down(victim).await?;
     let before = cluster.applied();

@@ -88,7 +88,8 @@ impl<'a> Mixed<'a> {
     }
 
     async fn create(&self, on: NodeId) -> Result<(), String> {
-        let (key, threshold) = (format!("key-{}", self.asked), self.world.key.core.threshold.get());
+        let key = format!("key-{}", self.asked);
+        let threshold = self.world.key.core.threshold.get();
         self.world.client.create_key(on, &key, threshold, KeyPolicy::default()).await.map(drop)
     }
 

@@ -78,7 +78,8 @@ async fn trouble(world: &Keyed) -> Result<(), String> {
 }
 
 async fn cause(world: &Keyed, fault: Fault) -> Result<(), String> {
-    let (cluster, members) = (&world.cluster, world.cluster.members());
+    let cluster = &world.cluster;
+    let members = world.cluster.members();
     let network = &cluster.network;
     // While nobody leads it is somebody.
     let leader = cluster.leader().or_else(|_| world.any_member())?;

@@ -52,7 +52,8 @@ async fn repeat_without_the_asked_node(world: &World) -> Result<(), String> {
         policy: KeyPolicy::default(),
         ceremony: None,
     };
-    let (request, asked) = (client.request(action, None, &[]), world.any_member()?);
+    let request = client.request(action, None, &[]);
+    let asked = world.any_member()?;
     let first = client.order(asked, &request).await?.map_err(|e| e.to_string())?;
     cluster.settle().await?;
     let remains = cluster.take_down(asked).await?;

@@ -108,7 +108,8 @@ async fn restore(world: &DataWorld, mut service: Service<'_>) -> Result<(), Stri
 }
 
 async fn invite(world: &DataWorld, terms: Terms) -> Result<Invitation, String> {
-    let (restore, mut keys) = (world.order(RestoreCommand::Begin(terms.clone()), None).await?, BTreeMap::new());
+    let restore = world.order(RestoreCommand::Begin(terms.clone()), None).await?;
+    let mut keys = BTreeMap::new();
     for on in &terms.roster {
         keys.insert(
             *on,
@@ -121,7 +122,8 @@ async fn invite(world: &DataWorld, terms: Terms) -> Result<Invitation, String> {
 /// The dealings of any two custodians, each with the position of its dealer.
 fn deal(world: &DataWorld, service: &Service<'_>, invitation: &Invitation) -> Result<Vec<(usize, Dealt)>, String> {
     let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source);
-    let (accepted, mut dealt) = (accepted.map_err(|e| e.to_string())?, Vec::new());
+    let accepted = accepted.map_err(|e| e.to_string())?;
+    let mut dealt = Vec::new();
     let absent = world.chance.below(service.custodians.len());
     for (position, identity) in service.custodians.iter().enumerate().filter(|(position, _)| *position != absent) {
         let key = CustodianKey::new(identity);
@@ -129,7 +131,8 @@ fn deal(world: &DataWorld, service: &Service<'_>, invitation: &Invitation) -> Re
             let seat = key.seat(&set.custody).ok_or("a custodian is not among the recipients")?;
             let (sharing, share) =
                 key.share(set, &seat, &BTreeSet::new()).map_err(|bad| format!("bad dealers: {bad:?}"))?;
-            let (threshold, rng) = (set.part.certificate.core.threshold, &mut world.chance.clone());
+            let threshold = set.part.certificate.core.threshold;
+            let rng = &mut world.chance.clone();
             let (base, dealing) =
                 accepted.deal(sharing, (seat.number, &share), threshold, rng).map_err(|e| e.to_string())?;
             dealt.push((position, Dealt { dealer: seat.number, base, dealing }));
@@ -150,12 +153,14 @@ async fn load(
     let snapshot = supplement.digest_with(snapshot);
     world.order(RestoreCommand::LoadSupplemented { origin: *origin, snapshot, chunks }, None).await?;
     let RestoreView { record, membership, .. } = status(world).await?;
-    let (cluster, epoch) = (world.cluster.genesis.cluster_id(), record.loaded.ok_or("nothing was loaded")?.epoch);
+    let cluster = world.cluster.genesis.cluster_id();
+    let epoch = record.loaded.ok_or("nothing was loaded")?.epoch;
     Ok(Target { context: record.id, cluster, membership, epoch, roster: record.terms.roster })
 }
 
 async fn activate(world: &DataWorld, target: &Target, Choice { resharing, .. }: &Choice) -> Result<(), String> {
-    let (&Target { epoch, membership, .. }, mut ready) = (target, BTreeMap::new());
+    let &Target { epoch, membership, .. } = target;
+    let mut ready = BTreeMap::new();
     for on in &target.roster {
         let attachment = encode(&vec![resharing.for_recipient(*on)]);
         let stage = RestoreCommand::Stage { epoch, membership, attachment: MessageDigest::of(&attachment).digest };

@@ -67,7 +67,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 
     let mut retired = chance.shuffled(&voters);
     let stays = retired.pop().ok_or("there are no voters")?;
-    let (offer, state) = (Offer::of(&cluster.node(on)?.store)?, OldState::of(&cluster.node(stays)?.store)?);
+    let offer = Offer::of(&cluster.node(on)?.store)?;
+    let state = OldState::of(&cluster.node(stays)?.store)?;
     let world = world.with_key(key);
     let World { cluster, key, .. } = &world;
     churn::grow(&world).await?;

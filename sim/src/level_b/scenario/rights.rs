@@ -40,7 +40,8 @@ struct Sample {
 
 impl Sample {
     async fn new(user: User<'_>, key: KeyId, not_before_ms: u64) -> Result<Self, String> {
-        let (plaintext, mut context) = (user.plaintext(), tenant("acme"));
+        let plaintext = user.plaintext();
+        let mut context = tenant("acme");
         if user.library.has(Bug::PlaintextInContext) {
             context = tenant(&hex::encode(plaintext));
             tracing::debug!(?context, "encrypting");
@@ -64,7 +65,8 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     let key = world.create_data_key((DEFAULT_KEY, KeyPurpose::Encrypt), 2, (KeyPolicy::default(), None)).await?;
     world.cluster.settle().await?;
     if bug == Some(Bug::EarlySync) {
-        let (on, holders) = (world.any_member()?, world.cluster.members());
+        let on = world.any_member()?;
+        let holders = world.cluster.members();
         for holder in holders.into_iter().filter(|holder| *holder != on) {
             world.cluster.node(holder)?.store.acknowledge_early(WRITE_CACHE_MS);
         }
@@ -127,8 +129,8 @@ async fn encrypter(world: &DataWorld, key: KeyId) -> Result<(), String> {
         &[DataRole::Encrypter]
     };
     let encrypter = world.add_client("encrypter", roles, "*").await?;
-    let (elsewhere, stranger) =
-        (world.add_client("elsewhere", &[DataRole::Decrypter], "other-*").await?, world.client.stranger());
+    let elsewhere = world.add_client("elsewhere", &[DataRole::Decrypter], "other-*").await?;
+    let stranger = world.client.stranger();
     world.cluster.settle().await?;
     let sample = Sample::new(world.user(&encrypter), key, 0).await?;
     let decrypt = || sample.question(Operation::Decrypt);
@@ -160,12 +162,16 @@ async fn secrets(world: &DataWorld, key: KeyId) -> Result<(), String> {
     let decrypter = world.add_client("decrypter", &[DataRole::Encrypter, DataRole::Decrypter], "*").await?;
     let writer = world.add_client("writer", &[DataRole::SecretWriter, DataRole::SecretAdmin], "*").await?;
     let reader = world.add_client("reader", &[DataRole::SecretReader], "own/*").await?;
-    let (admin, own, foreign) = (world.admin(), path("own/password")?, path("foreign/password")?);
-    let (value, bare) = (admin.plaintext(), EncryptionContext::new());
+    let admin = world.admin();
+    let own = path("own/password")?;
+    let foreign = path("foreign/password")?;
+    let value = admin.plaintext();
+    let bare = EncryptionContext::new();
     admin.put_secret(&own, &value).await?;
     admin.put_secret(&foreign, &admin.plaintext()).await?;
     world.cluster.settle().await?;
-    let (own, foreign) = (admin.fetch_secret(&own).await?, admin.fetch_secret(&foreign).await?);
+    let own = admin.fetch_secret(&own).await?;
+    let foreign = admin.fetch_secret(&foreign).await?;
     let ordinary = admin.encrypt(key, &admin.plaintext(), &bare, 0).await?;
 
     let read = |secret: &SealedSecret| Operation::ReadSecret { secret: secret.id.clone(), as_current: true };
@@ -192,7 +198,8 @@ async fn secrets(world: &DataWorld, key: KeyId) -> Result<(), String> {
 
 /// One clock that is ahead opens no lock, even the leader's. Removing the lock from the header spoils the ciphertext.
 async fn time_lock(world: &DataWorld, key: KeyId) -> Result<(), String> {
-    let (cluster, admin) = (&world.cluster, world.admin());
+    let cluster = &world.cluster;
+    let admin = world.admin();
     let opens_ms = cluster.now_ms() + LOCK_MS;
     let Sample { ciphertext, context, plaintext } = Sample::new(admin, key, opens_ms).await?;
     let mut unlocked = ciphertext.clone();

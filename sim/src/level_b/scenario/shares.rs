@@ -141,7 +141,8 @@ async fn sign_with(world: &World, node: NodeId, key: &KeyCertificate) -> Result<
     world.cluster.network.part(&cut_off, &rest);
     let signed = world.client.sign(node, key, b"with the share of one who was away").await;
     world.cluster.network.heal();
-    let (signed, holds) = (signed?, core.holders.contains(&node));
+    let signed = signed?;
+    let holds = core.holders.contains(&node);
     if holds && cut_off.len() == spared && !signed.contains(&node) {
         return Err(format!("{signed:?} signed where node {node} was needed"));
     }

@@ -22,7 +22,8 @@ const ROUNDS: usize = 4;
 pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
     let (voters, threshold) = if seed.is_multiple_of(2) { (3, 2) } else { (5, 3) };
     let world = World::found(seed, Shape::of(voters))?.start_for_data(bug).await?;
-    let (World { cluster, chance, .. }, admin) = (&world, world.admin());
+    let World { cluster, chance, .. } = &world;
+    let admin = world.admin();
     // A single attempt through an honest coordinator has to succeed.
     cluster.network.lose(0);
     let mut archive = Archive::create(&world, threshold, None).await?;
@@ -49,7 +50,8 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
 }
 
 async fn endure(world: &DataWorld, archive: &mut Archive<'_>, liars: &[NodeId], lie: Lie) -> Result<(), String> {
-    let (cluster, library) = (&world.cluster, world.library());
+    let cluster = &world.cluster;
+    let library = world.library();
     for node in liars {
         let known = if library.has(Bug::StolenIdentity) { cluster.members() } else { vec![*node] };
         let identities = known.into_iter().map(|id| Ok((id, cluster.identity(id)?)));

@@ -14,7 +14,8 @@ const VOTERS: u16 = 3;
 
 pub(super) async fn play(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    let (cluster, mut service) = (&world.cluster, Service::start(&world).await?);
+    let cluster = &world.cluster;
+    let mut service = Service::start(&world).await?;
     let mut archive = Archive::create(&world, 2, None).await?;
     let key = archive.encrypt;
     archive.add_ciphertext(world.admin()).await?;

@@ -68,7 +68,8 @@ async fn stores(world: &Keyed) -> Result<(), String> {
 
 /// A node starts once without its disk, and then with it.
 async fn mount_late(world: &Keyed) -> Result<(), String> {
-    let (cluster, victim) = (&world.cluster, world.any_member()?);
+    let cluster = &world.cluster;
+    let victim = world.any_member()?;
     let intact = cluster.crash(victim).await?;
     cluster.restart(victim, Remains::default()).await?;
     until_quarantined(cluster, victim, "the others to quarantine an empty store").await?;
@@ -88,7 +89,8 @@ async fn until_quarantined(cluster: &Cluster, victim: NodeId, what: &'static str
 }
 
 async fn meet(world: &Keyed, store: Store) -> Result<(), String> {
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let victim = world.any_member()?;
     let others = cluster.others(&[victim]);
     let on = world.chance.pick(&others)?;
@@ -132,7 +134,8 @@ async fn meet(world: &Keyed, store: Store) -> Result<(), String> {
 }
 
 async fn replace(world: &Keyed, old: NodeId, on: NodeId) -> Result<(), String> {
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let (id, member, store) = cluster.enrol(MemberRole::Voter)?;
     let action = Action::ReplaceMember { old, id, member, store, lost: true };
     let followed = world.client.change_members(on, action).await?;
@@ -148,7 +151,8 @@ async fn replace(world: &Keyed, old: NodeId, on: NodeId) -> Result<(), String> {
 
 /// A node starts from an image taken while it ran. Its boot is newer than any seen, but its data is older than what it signed for.
 async fn restore_image(world: &Keyed) -> Result<(), String> {
-    let (cluster, key) = (&world.cluster, world.key.core.key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
     let victim = world.any_member()?;
     let others = cluster.others(&[victim]);
     let on = world.chance.pick(&others)?;

@@ -130,8 +130,11 @@ async fn play_with(world: Keyed, bug: Option<Bug>) -> Result<String, String> {
 }
 
 async fn create(world: World, suite: KeySuite) -> Result<Keyed, String> {
-    let (on, plan, policy) = (world.any_member()?, plan(world.cluster.members(), 2)?, KeyPolicy::default());
-    let (name, tags) = (name("release")?, BTreeMap::new());
+    let on = world.any_member()?;
+    let plan = plan(world.cluster.members(), 2)?;
+    let policy = KeyPolicy::default();
+    let name = name("release")?;
+    let tags = BTreeMap::new();
     let action =
         Action::CreateKey { name, suite: Suite::Ed25519, plan, tags, expires_ms: None, policy, ceremony: None };
     let command = KeyCommand::CreateWithSuite { suite, action };
@@ -187,7 +190,8 @@ impl Keyed {
     /// Under a use limit, signers give their partial signatures only for one and the same session.
     async fn count_uses(&self) -> Result<(), String> {
         // A coordinator gets its serials from the leader, so it must not be cut off from that.
-        let (on, key) = (self.cluster.leader()?, Some(self.key.core.key));
+        let on = self.cluster.leader()?;
+        let key = Some(self.key.core.key);
         let limit = |uses| Action::SetKeyPolicy { policy: KeyPolicy { uses, ..KeyPolicy::default() } };
         self.client.change(on, limit(Some(100_000)), key).await?;
         self.cluster.settle().await?;
@@ -210,7 +214,8 @@ impl Keyed {
 
     /// Asks one node once, verifies the signature, and returns the signers.
     async fn ask(&self, on: NodeId, request: SignedRequest) -> Result<Result<Vec<NodeId>, Refusal>, String> {
-        let (disk, sent) = (self.cluster.node(on)?.store, request.clone());
+        let disk = self.cluster.node(on)?.store;
+        let sent = request.clone();
         let asked = |core: SimCore| async move { core.coordinate_multiparty(sent, &[Bytes(MESSAGE.to_vec())]).await };
         let signed = match self.cluster.served(on, "a signature", asked).await? {
             Ok(signed) => signed,
@@ -269,7 +274,8 @@ impl Keyed {
     /// Requests that are under way when a follower fails succeed at their first try, after one short timeout.
     async fn lose_a_holder(&self, step: Step) -> Result<(), String> {
         let victim = self.any_except(&[self.cluster.leader()?])?;
-        let (on, begun) = (self.any_except(&[victim])?, Instant::now());
+        let on = self.any_except(&[victim])?;
+        let begun = Instant::now();
         let fault = async {
             sleep(self.chance.time(MIDDLE_MS)).await;
             match step {
@@ -303,7 +309,8 @@ impl Keyed {
 
     /// A holder loses its share, and gets a new one.
     async fn heal(&self) -> Result<(), String> {
-        let (key, holder) = (self.key.core.key, self.any_member()?);
+        let key = self.key.core.key;
+        let holder = self.any_member()?;
         let lost = epoch_on(&self.cluster, holder, &key)?.ok_or("the key has no shares")?;
         self.write_private(holder, |batch| {
             batch.remove(Column::Private, private::share(&key, self.key.core.version, lost))
@@ -318,9 +325,11 @@ impl Keyed {
 
     /// The key moves to two of the nodes and back, while one loses power.
     async fn reshare_through_a_crash(&self) -> Result<(), String> {
-        let (key, victim) = (self.key.core.key, self.any_member()?);
+        let key = self.key.core.key;
+        let victim = self.any_member()?;
         for roster in [self.cluster.others(&[self.any_member()?]), self.chance.shuffled(&self.cluster.members())] {
-            let (on, plan) = (self.any_except(&[victim])?, plan(roster.clone(), 2)?);
+            let on = self.any_except(&[victim])?;
+            let plan = plan(roster.clone(), 2)?;
             self.client.change(on, Action::ReshareKey { plan, absent: Vec::new() }, Some(key)).await?;
             sleep(self.chance.time(MIDDLE_MS)).await;
             self.cluster.restart(victim, self.cluster.crash(victim).await?).await?;
@@ -334,7 +343,8 @@ impl Keyed {
 
     /// One request buys a bounded number of sessions from each holder.
     async fn replay(&self) -> Result<(), String> {
-        let (on, request) = (self.any_member()?, self.signing_request());
+        let on = self.any_member()?;
+        let request = self.signing_request();
         // Each session takes two of the three holders.
         for _ in 0..=usize::from(SESSIONS_PER_REQUEST) * 3 / 2 {
             match self.ask(on, request.clone()).await? {
@@ -439,7 +449,8 @@ impl Keyed {
     }
 
     async fn write_private(&self, on: NodeId, change: impl FnOnce(&mut Batch)) -> Result<(), String> {
-        let (store, mut batch) = (self.cluster.node(on)?.store, Batch::default());
+        let store = self.cluster.node(on)?.store;
+        let mut batch = Batch::default();
         change(&mut batch);
         store.write(batch).map_err(|fault| fault.to_string())?;
         store.sync().await.map_err(|fault| fault.to_string())

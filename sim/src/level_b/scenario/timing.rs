@@ -22,7 +22,8 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     world.cluster.network.lose(0);
     world.cluster.network.delay(WAY_US);
     let world = world.start().await?.create_release_key(2).await?;
-    let (cluster, on) = (&world.cluster, world.any_member()?);
+    let cluster = &world.cluster;
+    let on = world.any_member()?;
     let set_clocks = |off_ms| cluster.members().into_iter().for_each(|node| cluster.set_day(node, off_ms));
 
     set_clocks(YEAR_MS);

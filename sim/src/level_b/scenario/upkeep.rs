@@ -71,7 +71,8 @@ async fn leader_that_hangs(world: &World) -> Result<(), String> {
 async fn damaged_share(world: &World) -> Result<(), String> {
     let World { client, cluster, .. } = world;
     let key = make(world, "worn", &cluster.members(), None).await?;
-    let (id, holders) = (key.core.key, world.chance.shuffled(&key.core.holders));
+    let id = key.core.key;
+    let holders = world.chance.shuffled(&key.core.holders);
     let [victim, other, witness] = holders.as_slice() else { return Err("the key has other holders".to_owned()) };
     cluster.node(*victim)?.vault.lose();
     client.withdraw(*witness, Action::SuspendKey, Some(id)).await?;

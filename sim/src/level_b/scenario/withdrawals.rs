@@ -100,16 +100,18 @@ async fn to_ciphertexts<'a>(
     decrypter: &'a Client,
     removed: &'a Client,
 ) -> Result<Vec<Access<'a>>, String> {
-    let (admin, second) = (world.admin(), KeyVersion::new(2).ok_or("there is no version 2")?);
+    let admin = world.admin();
+    let second = KeyVersion::new(2).ok_or("there is no version 2")?;
     let access = async |what, key, client, end: &dyn Fn(KeyId) -> SignedRequest| -> Result<Access<'a>, String> {
         let key = create_key(world, key).await?;
         let ciphertext = admin.encrypt(key, &admin.plaintext(), &EncryptionContext::new(), 0).await?;
         world.rotate(key, THRESHOLD).await?;
         Ok(Access { what, client, ciphertext, operation: Operation::Decrypt, end: End::By(end(key)) })
     };
-    let (revoke, remove) =
-        (Action::RevokeKey { reason: "leaked".to_owned() }, Action::RemoveClient { name: name("removed")? });
-    let (all, first) = (VersionSelector::All, VersionSelector::Number(KeyVersion::FIRST));
+    let revoke = Action::RevokeKey { reason: "leaked".to_owned() };
+    let remove = Action::RemoveClient { name: name("removed")? };
+    let all = VersionSelector::All;
+    let first = VersionSelector::Number(KeyVersion::FIRST);
     Ok(vec![
         access("a suspension", "suspended", decrypter, &|key| world.about(Action::SuspendKey, key, all)).await?,
         access("a revocation", "revoked", decrypter, &|key| world.about(revoke.clone(), key, first)).await?,
@@ -122,10 +124,14 @@ async fn to_ciphertexts<'a>(
 }
 
 async fn to_secrets<'a>(world: &DataWorld, reader: &'a Client) -> Result<Vec<Access<'a>>, String> {
-    let (admin, client) = (world.admin(), &world.client);
+    let admin = world.admin();
+    let client = &world.client;
     create_key(world, DEFAULT_KEY).await?;
     let [deleted, replaced, unshared, lent] = ["own/deleted", "own/replaced", "unshared", "lent"].map(path);
-    let (deleted, replaced, unshared, lent) = (deleted?, replaced?, unshared?, lent?);
+    let deleted = deleted?;
+    let replaced = replaced?;
+    let unshared = unshared?;
+    let lent = lent?;
     let mut stored = Vec::new();
     for path in [&deleted, &replaced, &unshared, &lent] {
         admin.put_secret(path, &admin.plaintext()).await?;
@@ -164,12 +170,15 @@ type Brokered = (LoginRoleRecord, Client);
 
 impl<'w> Logins<'w> {
     async fn new(world: &'w DataWorld) -> Result<Self, String> {
-        let (admin, key) = (world.admin(), create_key(world, LOGINS_KEY).await?);
+        let admin = world.admin();
+        let key = create_key(world, LOGINS_KEY).await?;
         Ok(Self { world, ciphertext: admin.encrypt(key, &admin.plaintext(), &EncryptionContext::new(), 0).await? })
     }
 
     async fn add_role(&self, called: &str) -> Result<Brokered, String> {
-        let (world, broker, called) = (self.world, self.world.client.stranger(), name(called)?);
+        let world = self.world;
+        let broker = self.world.client.stranger();
+        let called = name(called)?;
         world.order(LoginCommand::AddBroker { name: called.clone(), key: broker.public() }, None).await?;
         let mut role = LoginRole::new(called.clone(), LoginMethod::AppRole);
         role.brokers.insert(called.clone());
@@ -180,7 +189,9 @@ impl<'w> Logins<'w> {
     }
 
     async fn log_in(&self, (record, broker): &Brokered, session: &Client, limit_ms: Option<u64>) -> Result<(), String> {
-        let (role, checked, identity) = (record.role.name.clone(), record.requirements(), session.session_key());
+        let role = record.role.name.clone();
+        let checked = record.requirements();
+        let identity = session.session_key();
         let mut new = NewSession::new("job", identity);
         new.limit_ms = limit_ms;
         let open = SessionCommand::Open { role, checked, sessions: vec![new] };
@@ -193,8 +204,9 @@ impl<'w> Logins<'w> {
 
     /// Each session has a login role of its own, so that no withdrawal hides another.
     async fn withdrawn<'a>(&self, sessions: [&'a Client; 4]) -> Result<[Access<'a>; 4], String> {
-        let (world, parent, [revoked, narrowed, unbrokered, child]) =
-            (self.world, self.world.client.stranger(), sessions);
+        let world = self.world;
+        let parent = self.world.client.stranger();
+        let [revoked, narrowed, unbrokered, child] = sessions;
         let open = async |called, session| -> Result<LoginRole, String> {
             let brokered = self.add_role(called).await?;
             self.log_in(&brokered, session, None).await.map(|()| brokered.0.role)
@@ -225,10 +237,13 @@ async fn besiege(
     minority: &[NodeId],
     majority: &[NodeId],
 ) -> Result<(), String> {
-    let (cluster, what) = (&world.cluster, access.what);
-    let (ended_ms, was_open) = (Cell::new(None), Cell::new(false));
+    let cluster = &world.cluster;
+    let what = access.what;
+    let ended_ms = Cell::new(None);
+    let was_open = Cell::new(false);
     let ask = async || {
-        let (on, asked_ms) = (world.chance.pick(minority)?, cluster.now_ms());
+        let on = world.chance.pick(minority)?;
+        let asked_ms = cluster.now_ms();
         let is_over = ended_ms.get().is_some_and(|ended_ms| asked_ms >= ended_ms);
         match opens(world, access, on).await? {
             true if is_over => return Err(format!("{WITHDRAWN}: the minority {minority:?} opened data after {what}")),

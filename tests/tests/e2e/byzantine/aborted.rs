@@ -24,7 +24,8 @@ fn aborted(mut certificate: KeyCertificate) -> KeyCertificate {
 
 /// Adds what the liar can add by itself.
 fn liar_votes(certificate: &mut KeyCertificate) {
-    let (cluster, digest) = (certificate.core.cluster, certificate.core.digest());
+    let cluster = certificate.core.cluster;
+    let digest = certificate.core.digest();
     let activated = identity(LIAR).sign(Domain::Activated, &cluster, digest.as_bytes());
     certificate.activated.insert(node(LIAR), activated);
     let all = signed(&cluster, &certificate.activation.head, identity);

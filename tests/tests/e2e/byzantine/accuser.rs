@@ -20,7 +20,8 @@ const ACCUSER: u16 = 4;
 
 /// The key as a node shows it.
 fn shown(cluster: &Cluster, raw: &mut Raw) -> KeyView {
-    let (admin, name) = (cluster.administrator(), Name::new("release").unwrap());
+    let admin = cluster.administrator();
+    let name = Name::new("release").unwrap();
     let ask = body(cluster.genesis(), &admin, Action::ShowKey { name });
     decode(&raw.show_key(&SignedRequest::sign(&ask, &admin)).unwrap().key).unwrap()
 }
@@ -28,7 +29,8 @@ fn shown(cluster: &Cluster, raw: &mut Raw) -> KeyView {
 /// The attempt that runs, as its votes name it.
 fn attempt(cluster: &Cluster, key: &KeyView) -> Option<Ceremony> {
     let version = key.version(KeyVersion::FIRST)?;
-    let (running, core) = (version.running.as_ref()?, &version.certificate.as_ref()?.core);
+    let running = version.running.as_ref()?;
+    let core = &version.certificate.as_ref()?.core;
     let mut dealers = core.holders.clone();
     dealers.sort_unstable();
     Some(Ceremony {
@@ -51,9 +53,12 @@ fn attempt(cluster: &Cluster, key: &KeyView) -> Option<Ceremony> {
 fn old_words(cluster: &Cluster, hostile: &Hostile, key: &KeyView) {
     let certificate = key.version(KeyVersion::FIRST).and_then(|version| version.certificate.as_ref()).unwrap();
     let again = |of: u16| {
-        let (activated, core) = (certificate.activated.get(&node(of)).copied(), &certificate.core);
+        let activated = certificate.activated.get(&node(of)).copied();
+        let core = &certificate.core;
         assert!(activated.is_some(), "node {of} said it");
-        let (key, version, epoch) = (core.key, core.version, core.epoch);
+        let key = core.key;
+        let version = core.version;
+        let epoch = core.epoch;
         let said = Payload::Witness(Witness { key, version, epoch, node: node(of), activated, head: None });
         let leader = node(u16::try_from(cluster.leader()).unwrap());
         match hostile.work(leader, &WorkCall::Propose(said)) {

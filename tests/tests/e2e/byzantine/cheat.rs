@@ -28,7 +28,8 @@ impl Cheat {
     fn answer(&self, boot: BootId, call: WorkCall) -> Option<WorkAnswer> {
         Some(match call {
             WorkCall::Status => {
-                let (role, release) = ("follower".to_owned(), "hostile".to_owned());
+                let role = "follower".to_owned();
+                let release = "hostile".to_owned();
                 WorkAnswer::Status(PeerStatus {
                     role,
                     applied_index: 0,
@@ -41,12 +42,14 @@ impl Cheat {
             WorkCall::SignRound1(round1) => WorkAnswer::Commitments(self.commit(boot, &round1)),
             WorkCall::SignRound2(round2) => {
                 let request = self.requests.lock().unwrap()[&round2.session];
-                let (session, package) = (round2.session, round2.digest(&request));
+                let session = round2.session;
+                let package = round2.digest(&request);
                 let shares = Shares { session, package, shares: vec![[1; 32]], signature: UNSIGNED };
                 WorkAnswer::Shares(shares.signed(&self.me, &self.cluster, &request))
             }
             WorkCall::Position(question) => {
-                let (nonce, head) = (question.nonce, tagged_hash("any history", &question.nonce));
+                let nonce = question.nonce;
+                let head = tagged_hash("any history", &question.nonce);
                 let position = Position { node: node(3), boot, nonce, applied: 5, head, membership: 0 };
                 WorkAnswer::Position(position.sign(&self.me, &self.cluster))
             }
@@ -60,7 +63,9 @@ impl Cheat {
         self.requests.lock().unwrap().insert(session, request);
         let point = || *Identity::generate(&mut OsRng).public().as_bytes();
         let pairs = vec![CommitmentPair { hiding: point(), binding: point() }];
-        let (coordinator, node, signature) = (node(1), node(3), UNSIGNED);
+        let coordinator = node(1);
+        let node = node(3);
+        let signature = UNSIGNED;
         Commitments { session, coordinator, node, boot, key, version, epoch, first_sequence: 0, pairs, signature }
             .signed(&self.me, &self.cluster, &request)
     }

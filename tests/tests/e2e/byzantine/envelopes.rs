@@ -52,7 +52,8 @@ fn change_answers(liar: &Liar, change: impl Fn(&mut EnvelopeAnswer) + Send + 'st
 
 /// A client that has made enough single requests to go on with envelopes, and the ciphertexts that it got.
 async fn warmed_up(cluster: &Cluster, nodes: &[usize]) -> (Witness, Vec<Ciphertext>) {
-    let (witness, mut ciphertexts) = (Witness::connect(cluster, nodes).await, Vec::new());
+    let witness = Witness::connect(cluster, nodes).await;
+    let mut ciphertexts = Vec::new();
     for _ in 0..3 {
         ciphertexts.push(witness.encrypt().await.unwrap());
     }
@@ -65,7 +66,8 @@ fn calls_that_share_an_envelope_are_decided_and_logged_apart() {
     create(&cluster, "counted", &["--uses", "100000"]);
     create(&cluster, "off", &[]);
     cluster.cli().ok(&["key", "suspend", "off"]);
-    let (served_together, deferred) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let served_together = Arc::new(AtomicUsize::new(0));
+    let deferred = Arc::new(AtomicUsize::new(0));
     let seen = (Arc::clone(&served_together), Arc::clone(&deferred));
     change_answers(&liar, move |answer| {
         let count = |wanted: fn(&Outcome) -> bool| answer.outcomes.iter().filter(|outcome| wanted(outcome)).count();

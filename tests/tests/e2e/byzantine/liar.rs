@@ -39,11 +39,13 @@ impl Lied {
         cli.ok(&["key", "create", "alpha", "--threshold", "2"]);
         cli.ok(&["key", "create", "beta", "--threshold", "2"]);
         let pem = cli.ok(&["key", "export-public", "alpha", "--format", "pem"]).stdout;
-        let (message, file, signature) =
-            (b"what was asked for".to_vec(), cluster.scratch("file"), cluster.scratch("sig"));
+        let message = b"what was asked for".to_vec();
+        let file = cluster.scratch("file");
+        let signature = cluster.scratch("sig");
         fs::write(&file, &message).unwrap();
         cli.ok(&["sign", "alpha", file.to_str().unwrap(), "--out", signature.to_str().unwrap()]);
-        let (public, own) = (public_key(&cli, "alpha", None), cluster.identity(3));
+        let public = public_key(&cli, "alpha", None);
+        let own = cluster.identity(3);
         cluster.stop(3);
         cluster.wait_ready();
         let liar = Liar::start(cluster.genesis(), &own, &cluster.endpoint(1));
@@ -79,7 +81,8 @@ impl Lied {
         let beta = self.view("beta");
         let mut renamed = beta.clone();
         renamed.name = Name::new("alpha").unwrap();
-        let (foreign, own) = (certificate_of(&beta), self.own_certificate());
+        let foreign = certificate_of(&beta);
+        let own = self.own_certificate();
         // Good votes about another public key.
         let mut stale = certificate_of(&self.view("alpha"));
         stale.core.public_key = *self.own.public().as_bytes();
@@ -96,7 +99,8 @@ impl Lied {
         let own = sign_raw(&self.own, &self.message).to_vec();
         let certificate = encode(&self.own_certificate());
         let certified = own.clone();
-        let (beta, other) = (self.signed("beta", &self.message), self.signed("alpha", b"another message"));
+        let beta = self.signed("beta", &self.message);
+        let other = self.signed("alpha", b"another message");
         let other = other.signatures[0].to_vec();
         vec![
             ("a signature of its own", Box::new(move |_, reply| with_signature(reply, &own))),
@@ -117,7 +121,8 @@ impl Lied {
 
     /// Asks for everything that a client must be able to trust; `asked` checks each answer.
     fn ask(&self, cli: &Cli, asked: impl Fn(&str, Output)) {
-        let (file, signature) = (self.file.to_str().unwrap(), self.signature.to_str().unwrap());
+        let file = self.file.to_str().unwrap();
+        let signature = self.signature.to_str().unwrap();
         asked("export", cli.call(&["key", "export-public", "alpha", "--format", "pem"]));
         asked("sign", cli.call(&["sign", "alpha", file]));
         asked("verify", cli.call(&["verify", "alpha", file, signature]));
@@ -173,12 +178,14 @@ fn a_lying_node_cannot_have_a_file_encrypted_to_a_withdrawn_version() {
     honest.ok(&["key", "revoke", "inbox", "--version", "1", "--reason", "test"]);
     let lie = |mut view: KeyView| {
         view.versions.truncate(1);
-        (view.current, view.versions[0].state) = (Some(KeyVersion::FIRST), KeyState::Active);
+        view.current = Some(KeyVersion::FIRST);
+        view.versions[0].state = KeyState::Active;
         view
     };
     scene.liar.tell(Lies { key: Some(Box::new(lie)), ..Lies::default() });
     let sealed = scene.cluster.scratch("sealed");
-    let (file, sealed) = (scene.file.to_str().unwrap(), sealed.to_str().unwrap());
+    let file = scene.file.to_str().unwrap();
+    let sealed = sealed.to_str().unwrap();
     scene.both.ok(&["encrypt", "inbox", file, "--out", sealed]);
     assert!(scene.liar.told() > 0, "the liar was not asked");
     assert_eq!(honest.ok(&["decrypt", sealed, "--key", "inbox"]).stdout, scene.message);
@@ -219,7 +226,8 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
     for (what, lie) in scene.sign_lies() {
         scene.liar.tell(Lies { sign: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
-        let (file, out) = (scene.file.to_str().unwrap(), scene.cluster.scratch("forged"));
+        let file = scene.file.to_str().unwrap();
+        let out = scene.cluster.scratch("forged");
         let output = scene.both.call(&["sign", "alpha", file]);
         scene.check_true(what, "sign", &output);
         assert_warns(what, &output);

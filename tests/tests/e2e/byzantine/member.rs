@@ -45,7 +45,8 @@ impl Attacked {
         let public = public_key(cluster.cli(), "release", None);
         let answer = assert_signs(&signer, "release", &public, b"first");
         let number = |name: &str| u32::try_from(answer[name].as_u64().unwrap()).unwrap();
-        let (version, epoch) = (KeyVersion::new(number("version")).unwrap(), Epoch::new(number("epoch")).unwrap());
+        let version = KeyVersion::new(number("version")).unwrap();
+        let epoch = Epoch::new(number("epoch")).unwrap();
         let key = answer["key_id"].as_str().unwrap().parse().unwrap();
         let me = cluster.identity(usize::from(STOLEN));
         cluster.stop(usize::from(STOLEN));
@@ -89,7 +90,8 @@ impl Attacked {
         let Round1 { session, key, version, epoch, .. } = *round1;
         let boot = BootId { counter: 1_000_000, random: [1; 16] };
         let pairs = vec![CommitmentPair { hiding: point(), binding: point() }];
-        let (coordinator, signature) = (node(STOLEN), Signature::from_bytes([0; 64]));
+        let coordinator = node(STOLEN);
+        let signature = Signature::from_bytes([0; 64]);
         Commitments {
             session,
             coordinator,
@@ -173,7 +175,8 @@ fn strangers(scene: &Attacked) {
 /// A coordinator may be any member: what is refused elsewhere is refused for what is wrong with it.
 fn the_good_request_passes(scene: &Attacked) {
     let request = scene.request(b"good");
-    let (round1, digest) = (scene.round1(request.clone(), b"good"), scene.digest(&request));
+    let round1 = scene.round1(request.clone(), b"good");
+    let digest = scene.digest(&request);
     let genesis = scene.cluster.genesis();
     let commitments = HONEST.map(|to| scene.commit(to, &round1).unwrap());
     for to in HONEST {
@@ -214,7 +217,8 @@ fn changed_requests(scene: &Attacked) {
 
     // Something else around the request than what it asks for.
     let other = scene.cluster.cli().json(&["key", "show", "other"])["id"].as_str().unwrap().parse().unwrap();
-    let (version, epoch) = (KeyVersion::new(2).unwrap(), Epoch::new(2).unwrap());
+    let version = KeyVersion::new(2).unwrap();
+    let epoch = Epoch::new(2).unwrap();
     scene.no_commitments("another key beside it", &Round1 { key: other, ..plain() }, ErrorCode::NotFresh);
     scene.no_commitments("another version beside it", &Round1 { version, ..plain() }, ErrorCode::EpochChanged);
     scene.no_commitments("another epoch beside it", &Round1 { epoch, ..plain() }, ErrorCode::EpochChanged);
@@ -268,14 +272,16 @@ fn in_the_name_of_the_history(scene: &Attacked) {
 
 /// It has seen what another member asked of the log key, and cannot use up with that what the other may have.
 fn statements_of_others(scene: &Attacked) {
-    let (cluster, other) = (&scene.cluster, scene.cluster.identity(1));
+    let cluster = &scene.cluster;
+    let other = scene.cluster.identity(1);
     cluster.cli().ok(&["audit", "init", "--roster", "node1,node2"]);
     let key = cluster.cli().json(&["key", "show", "audit-log"])["id"].as_str().unwrap().parse().unwrap();
     let note = cluster.cli().ok(&["audit", "checkpoint"]).text();
     let text: String = note.split_inclusive('\n').take(3).collect();
     let size = text.lines().nth(1).unwrap().parse().unwrap();
     let [own, seen] = [&scene.me, &other].map(|member| {
-        let (purpose, context) = (Purpose::Checkpoint, Statement::Checkpoint { size }.context());
+        let purpose = Purpose::Checkpoint;
+        let context = Statement::Checkpoint { size }.context();
         let body = RequestBody { purpose, context, ..sign_body(cluster.genesis(), member, key, text.as_bytes()) };
         Round1 { key, ..scene.round1(SignedRequest::sign(&body, member), text.as_bytes()) }
     });
@@ -326,7 +332,8 @@ fn reused_requests(scene: &Attacked) {
 /// A package is answered once, and only when every statement in it is its signer's.
 fn bent_packages(scene: &Attacked) {
     let request = scene.request(b"bent");
-    let (round1, digest) = (scene.round1(request.clone(), b"bent"), scene.digest(&request));
+    let round1 = scene.round1(request.clone(), b"bent");
+    let digest = scene.digest(&request);
     let elsewhere = scene.round1(request, b"bent");
     let session = round1.session;
     let [first, second] = HONEST.map(|to| scene.commit(to, &round1).unwrap());
@@ -370,7 +377,8 @@ fn a_request_id_in_flight(scene: &Attacked) {
     let second = RequestBody { messages: vec![MessageDigest::of(b"two")], ..first.clone() };
     let [first, second] = [(first, b"one"), (second, b"two")].map(|(body, message)| {
         let request = SignedRequest::sign(&body, &scene.client);
-        let (round1, digest) = (scene.round1(request.clone(), message), scene.digest(&request));
+        let round1 = scene.round1(request.clone(), message);
+        let digest = scene.digest(&request);
         let own = scene.own_commitments(&round1, &digest);
         (scene.commit(1, &round1), round1.session, own)
     });

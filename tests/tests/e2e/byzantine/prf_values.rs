@@ -42,14 +42,16 @@ fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, factor: u8, 
 
 #[test]
 fn a_false_prf_value_or_partial_causes_no_undecryptable_ciphertext() {
-    let (mut cluster, runtime) = (Cluster::start(4), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(4);
+    let runtime = Runtime::new().unwrap();
     let create = "key create data --purpose encrypt --post-quantum --threshold 2 --roster node1,node2,node3";
     cluster.cli().ok(&Vec::from_iter(create.split(' ')));
     let key = runtime.block_on(async { cluster.cli().library().await.show_key(&Name::new("data").unwrap()).await });
     let core = key.unwrap().any_current().unwrap().core.clone();
     cluster.stop(1);
     let share = stopped::share(&cluster.config(1), &core).unwrap();
-    let (prf_key, stolen) = (*share.prf_key(&core).unwrap(), Arc::new((core, share)));
+    let prf_key = *share.prf_key(&core).unwrap();
+    let stolen = Arc::new((core, share));
     cluster.rejoin(1);
     cluster.stop(LIAR);
     cluster.wait_ready();

@@ -28,8 +28,10 @@ pub(crate) fn raft_door(scene: &Attacked) {
     let last =
         status["nodes"].as_array().unwrap().iter().filter_map(|one| one["applied_index"].as_u64()).max().unwrap();
     // Ahead of every term that elections on this machine can have reached, and well within what the door lets pass.
-    let (term, far) = (500, 2 * symbolon_tests::now_ms());
-    let (tail, next) = ((term, last + 1_000), (term, last + 1_001));
+    let term = 500;
+    let far = 2 * symbolon_tests::now_ms();
+    let tail = (term, last + 1_000);
+    let next = (term, last + 1_001);
     let others: Vec<u64> = HONEST.iter().map(|to| u64::from(*to)).collect();
     let tick = |time_ms: u64| encode(&Entry { time_ms, payload: Payload::Tick });
     let with = |entry: Vec<u8>| append(term, me, Some(tail), &[entry]);

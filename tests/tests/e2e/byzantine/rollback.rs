@@ -37,7 +37,9 @@ fn assert_left_out(cluster: &Cluster, public: &PublicKey) {
 fn a_node_that_went_back_in_time_takes_no_part() {
     let mut cluster = Cluster::start(3);
     let (cli, public) = cluster.release_key(2);
-    let (directory, old, new) = (cluster.node_directory(3), cluster.scratch("old"), cluster.scratch("new"));
+    let directory = cluster.node_directory(3);
+    let old = cluster.scratch("old");
+    let new = cluster.scratch("new");
     cluster.stop(3);
     copy(&directory, &old);
     cluster.rejoin(3);
@@ -84,7 +86,8 @@ fn a_node_that_went_back_in_time_takes_no_part() {
 fn a_store_that_lost_its_tail_does_not_start() {
     let mut cluster = Cluster::start(3);
     let (cli, public) = cluster.release_key(2);
-    let (store, old) = (cluster.node_directory(3).join("store"), cluster.scratch("old"));
+    let store = cluster.node_directory(3).join("store");
+    let old = cluster.scratch("old");
     cluster.stop(3);
     copy(&store, &old);
     cluster.rejoin(3);

@@ -88,7 +88,8 @@ fn the_library_reports_spoiled_contributions_and_accepts_none() {
     // Node 1 coordinates for the liar, so it contributes unless it is excluded.
     let liar = Liar::start(cluster.genesis(), &cluster.identity(LIAR), &cluster.endpoint(1));
     let tell = |lie| liar.tell(Lies { sign: Some(lie), ..Lies::default() });
-    let (accomplice, cluster_id) = (cluster.identity(1), cluster.genesis().cluster_id());
+    let accomplice = cluster.identity(1);
+    let cluster_id = cluster.genesis().cluster_id();
 
     Runtime::new().unwrap().block_on(async {
         let truthful = Witness::connect(&cluster, &[LIAR]).await;

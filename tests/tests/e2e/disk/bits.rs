@@ -28,7 +28,8 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
     let mut random = Random::from_environment("flipped bits");
 
     // What stands behind the last write that is known to be durable was never acknowledged and may be lost without a word.
-    let (log, durable) = (newest_log(&hurt), synced(&hurt));
+    let log = newest_log(&hurt);
+    let durable = synced(&hurt);
     let records: Vec<LogRecord> =
         log_records(&log).into_iter().filter(|record| record.last_write() <= durable).collect();
     let end = records.last().unwrap().end;
@@ -67,7 +68,8 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
 fn flipped(directory: &Path, well: &str, path: &Path, bit: u64) -> bool {
     let before = fs::read(path).unwrap();
     flip_bit(path, bit);
-    let (output, what) = (check_store(directory), format!("bit {bit} of {}", path.display()));
+    let output = check_store(directory);
+    let what = format!("bit {bit} of {}", path.display());
     match output.code {
         0 => assert_eq!(output.text(), well, "{what}: not noticed, and something else is read"),
         _ => assert!(output.stderr.len() > 40, "{what}: refused without a word\n{output}"),

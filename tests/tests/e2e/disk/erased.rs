@@ -13,7 +13,8 @@ use super::cluster;
 fn an_earlier_store_gives_no_erased_share_with_the_slots_of_today() {
     let (mut cluster, _, _) = cluster();
     let cli = cluster.cli().clone();
-    let (directory, earlier) = (cluster.node_directory(3), cluster.scratch("earlier"));
+    let directory = cluster.node_directory(3);
+    let earlier = cluster.scratch("earlier");
     // All at one moment, within one start of the node: an older store would be refused for that alone.
     cluster.signal(3, Signal::SIGSTOP);
     copy(&directory, &earlier);

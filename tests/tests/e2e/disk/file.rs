@@ -45,10 +45,13 @@ fn a_log_that_ends_too_early_is_noticed() {
     }
     cluster.kill(3);
 
-    let (directory, hurt) = (cluster.node_directory(3), cluster.scratch("hurt"));
+    let directory = cluster.node_directory(3);
+    let hurt = cluster.scratch("hurt");
     copy(&directory, &hurt);
     let log = newest_log(&hurt);
-    let (whole, records, synced) = (fs::read(&log).unwrap(), log_records(&log), synced(&hurt));
+    let whole = fs::read(&log).unwrap();
+    let records = log_records(&log);
+    let synced = synced(&hurt);
     // The record of the share that left last is among what counts as synced, or the cuts below mean nothing.
     let id = hex::decode(&last).unwrap();
     let share = records.iter().rfind(|record| record.bytes.windows(id.len()).any(|part| part == id)).unwrap();
@@ -59,7 +62,8 @@ fn a_log_that_ends_too_early_is_noticed() {
     // In the middle of each, and where it begins.
     let last = records.iter().rev().take(RECORDS);
     let ends = last.flat_map(|record| [record.begin + 1 + random.below(record.end - record.begin - 1), record.begin]);
-    let (mut refused, mut opened) = (0, 0);
+    let mut refused = 0;
+    let mut opened = 0;
     for end in ends {
         cut(&log, end);
         let left = records.iter().rfind(|record| record.end <= end).map_or(0, |record| record.last_write());
@@ -120,7 +124,9 @@ fn a_log_that_is_hurt_in_its_middle_is_refused() {
 fn a_slot_file_that_is_not_the_one_is_refused_or_healed() {
     let (mut cluster, two, three) = cluster();
     let directory = cluster.node_directory(3);
-    let (slots, yesterday, today) = (directory.join("slots"), cluster.scratch("yesterday"), cluster.scratch("today"));
+    let slots = directory.join("slots");
+    let yesterday = cluster.scratch("yesterday");
+    let today = cluster.scratch("today");
     cluster.stop(3);
     fs::copy(&slots, &yesterday).unwrap();
     cluster.rejoin(3);

@@ -89,7 +89,8 @@ fn a_disk_that_fails_to_sync_stops_the_node() {
     let cli = cluster.cli().clone();
     cli.ok(&["key", "create", "two", "--threshold", "2"]);
     cli.ok(&["key", "create", "three", "--threshold", "3"]);
-    let (two, three) = (public_key(&cli, "two", None), public_key(&cli, "three", None));
+    let two = public_key(&cli, "two", None);
+    let three = public_key(&cli, "three", None);
     assert_signs(&cli, "three", &three, b"while the disk is well");
 
     // Below the file system there is no room: it takes writes and cannot keep them.

@@ -13,9 +13,11 @@ use crate::startup::symbolond;
 fn a_torn_write_is_repaired_and_damage_to_acknowledged_writes_is_not() {
     let (mut cluster, _, three) = cluster();
     cluster.stop(3);
-    let (directory, config) = (cluster.node_directory(3), cluster.config(3));
+    let directory = cluster.node_directory(3);
+    let config = cluster.config(3);
     let log = newest_log(&directory);
-    let (whole, records) = (fs::read(&log).unwrap(), log_records(&log));
+    let whole = fs::read(&log).unwrap();
+    let records = log_records(&log);
     let kept = || files(&directory, "store.torn-", "");
 
     let mut damaged = whole.clone();

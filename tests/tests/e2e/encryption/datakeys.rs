@@ -14,7 +14,8 @@ use super::start;
 async fn a_data_key_reaches_only_those_it_is_meant_for() {
     let (cluster, sh) = start();
     let made = sh.ok("symbolon datakey new data --bytes 64 --context tenant=a -o json").json();
-    let (ciphertext, plaintext) = (made["ciphertext"].as_str().unwrap(), made["plaintext"].as_str().unwrap());
+    let ciphertext = made["ciphertext"].as_str().unwrap();
+    let plaintext = made["plaintext"].as_str().unwrap();
     assert_eq!(sh.ok(&format!("symbolon datakey unwrap {ciphertext} --context tenant=a")).text(), plaintext);
     sh.fails(6, "another context", &format!("symbolon datakey unwrap {ciphertext}"));
     sh.fails(
@@ -58,10 +59,13 @@ async fn a_data_key_reaches_only_those_it_is_meant_for() {
     sh.fails(5, "no OpenSSH form", "symbolon key export-public inbox --format ssh");
 
     // A cache serves its uses even after a suspension, and no more.
-    let (client, key) = (cluster.cli().library().await, Name::new("data").unwrap());
+    let client = cluster.cli().library().await;
+    let key = Name::new("data").unwrap();
     let cache = DataKeyCache::new(&client, CacheLimits::new(Duration::from_secs(3600), 2));
-    let (unbound, tenant) = (EncryptOptions::default(), [("tenant".to_owned(), "a".to_owned())]);
-    let (expected, other) = (DecryptOptions::default(), DecryptOptions::default().with_context(tenant.clone().into()));
+    let unbound = EncryptOptions::default();
+    let tenant = [("tenant".to_owned(), "a".to_owned())];
+    let expected = DecryptOptions::default();
+    let other = DecryptOptions::default().with_context(tenant.clone().into());
     let first = cache.new_data_key(&key, 32, &unbound).await.unwrap();
     let bound = cache.new_data_key(&key, 32, &unbound.clone().with_context(tenant.into())).await.unwrap();
     assert_ne!(first.plaintext, bound.plaintext);

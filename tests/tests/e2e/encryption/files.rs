@@ -20,7 +20,8 @@ fn temporaries(sh: &Shell) -> usize {
 #[test]
 fn a_file_decrypts_whole_or_not_at_all() {
     let (cluster, sh) = start();
-    let (encrypter, decrypter) = (client(&cluster, "encrypter"), client(&cluster, "decrypter"));
+    let encrypter = client(&cluster, "encrypter");
+    let decrypter = client(&cluster, "decrypter");
     let made = sh.ok(&format!("{encrypter} symbolon encrypt data plain --out f --context tenant=a -o json")).json();
     assert_eq!((&made["version"], &made["bytes"]), (&1.into(), &140_000.into()));
     sh.ok(&format!(
@@ -81,14 +82,16 @@ fn a_file_decrypts_whole_or_not_at_all() {
 async fn every_byte_of_a_file_is_authenticated() {
     let cluster = Cluster::start(3);
     cluster.cli().ok(&["key", "create", "data", "--purpose", "encrypt"]);
-    let (client, key) = (cluster.cli().library().await, Name::new("data").unwrap());
+    let client = cluster.cli().library().await;
+    let key = Name::new("data").unwrap();
     let encryptor = client.file_encryptor(&key, &EncryptOptions::default()).await.unwrap();
     let mut writer = encryptor.writer(Vec::new(), Encoding::Binary).unwrap();
     writer.write_all(b"payload").unwrap();
     let file = writer.finish().unwrap();
 
     let decrypt = async |bytes: Vec<u8>| {
-        let (file, mut plaintext) = (EncryptedFile::open(bytes.as_slice()).ok()?, Vec::new());
+        let file = EncryptedFile::open(bytes.as_slice()).ok()?;
+        let mut plaintext = Vec::new();
         let key = client.unlock_file(file.header(), &DecryptOptions::default()).await.ok()?;
         file.decrypt(&key).ok()?.read_to_end(&mut plaintext).ok().map(|_| plaintext)
     };

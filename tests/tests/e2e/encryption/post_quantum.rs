@@ -252,7 +252,8 @@ fn deal_false_prf_keys(sh: &Shell, node: usize, identity: &Identity) {
     let (rest, length) = file.split_last_chunk().unwrap();
     let index = &rest[rest.len() - u64::from_be_bytes(*length) as usize..rest.len() - 64];
     let (_, (source, places)): (Digest, (Dealer, Places)) = decode(index).unwrap();
-    let (mut forged, mut writer) = (HANDOVER_HEADER.to_vec(), HandoverWriter::default());
+    let mut forged = HANDOVER_HEADER.to_vec();
+    let mut writer = HandoverWriter::default();
     for place in places.into_values().flatten() {
         let Dealt { dealer, base, .. } = place.decode(&file[place.offset as usize..][..place.length as usize]).unwrap();
         let share = stopped::share(&sh.path(&format!("node{node}/symbolond.toml")), &base).unwrap();

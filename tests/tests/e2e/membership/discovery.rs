@@ -57,7 +57,8 @@ fn a_client_that_missed_a_change_finds_the_new_node() {
     unaware().ok(&["audit", "archive", "create", "--node", "node4", "--out", archive.to_str().unwrap()]);
     assert!(archive.exists());
     Runtime::new().unwrap().block_on(async {
-        let (node, page) = (Name::new("node4").unwrap(), Page { from: u64::MAX, down: true, limit: 1 });
+        let node = Name::new("node4").unwrap();
+        let page = Page { from: u64::MAX, down: true, limit: 1 };
         let client = cluster.cli().library().await;
         assert_eq!(client.usage_log(&node, page, &Filter::default()).await.unwrap().lines.len(), 1);
         let unknown = client.usage_log(&Name::new("node9").unwrap(), page, &Filter::default()).await.unwrap_err();
@@ -66,7 +67,8 @@ fn a_client_that_missed_a_change_finds_the_new_node() {
         assert_eq!(client.archive_usage_log(&node, 1, &mut Vec::new()).await.unwrap(), 1);
     });
 
-    let (id, place) = (cluster.genesis().cluster_id(), Place::of_entry(1));
+    let id = cluster.genesis().cluster_id();
+    let place = Place::of_entry(1);
     let event = json!({ "id": place.id(&id), "cluster_id": id.to_string(), "text": "news" }).to_string();
     let identity = keyfile::load(&fourth.directory.join("identity")).unwrap();
     let signature = webhook::sign((place, &id), (1, event.as_bytes()), &[], &identity);
@@ -120,14 +122,17 @@ fn an_idle_client_creates_rotates_and_imports_keys_after_a_replacement() {
 
 #[test]
 fn a_running_client_finds_a_node_that_moved() {
-    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     // Shorter than the timeout for connecting, so that a silent address causes a timeout and no connection error.
     let client = runtime.block_on(cluster.cli().library()).with_deadline(Duration::from_secs(2));
-    let (node, page) = (Name::new("node3").unwrap(), Page { from: 0, down: false, limit: 1 });
+    let node = Name::new("node3").unwrap();
+    let page = Page { from: 0, down: false, limit: 1 };
     let read_log = || runtime.block_on(client.usage_log(&node, page, &Filter::default()));
     wait_until("the log at the first address", PATIENCE, || read_log().is_ok());
 
-    let (config, moved) = (cluster.config(3), cluster.free_address());
+    let config = cluster.config(3);
+    let moved = cluster.free_address();
     cluster.stop(3);
     fs::write(&config, fs::read_to_string(&config).unwrap().replace(&cluster.endpoint(3), &moved)).unwrap();
     cluster.start_node(3);
@@ -162,7 +167,8 @@ fn a_store_check_fails_if_no_node_confirms_the_membership() {
         Liar::start_at(&endpoints[node - 1], cluster.genesis(), &cluster.identity(node), &cluster.endpoint(node))
     });
     let withhold = |liar: &Liar| liar.tell(Lies { withholds_members: true, ..Lies::default() });
-    let (cli, verify) = (cluster.cli().endpoints(&endpoints), ["audit", "verify", "--cluster"]);
+    let cli = cluster.cli().endpoints(&endpoints);
+    let verify = ["audit", "verify", "--cluster"];
     liars[..2].iter().for_each(withhold);
     assert_eq!(nodes_in(&cli.json(&verify)), ALL[..3]);
     withhold(&liars[2]);

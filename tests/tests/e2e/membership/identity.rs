@@ -24,14 +24,16 @@ fn restart_elsewhere(cluster: &mut Cluster, node: usize) -> String {
 
 #[test]
 fn one_node_cannot_answer_for_the_others() {
-    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     let [moved, _] = [2, 3].map(|node| restart_elsewhere(&mut cluster, node));
     for node in [2, 3] {
         let listener = runtime.block_on(TcpListener::bind(cluster.endpoint(node))).unwrap();
         let open = || Switch::new(Line::default());
         drop(runtime.spawn(Forward { to: cluster.endpoint(1), there: open(), back: open() }.run(listener)));
     }
-    let (alias, node2) = (Name::new("payments").unwrap(), Name::new("node2").unwrap());
+    let alias = Name::new("payments").unwrap();
+    let node2 = Name::new("node2").unwrap();
     let advertised = || Vec::from([1, 2, 3].map(|node| cluster.endpoint(node)));
     let cli = cluster.cli();
     runtime.block_on(async {
@@ -57,7 +59,8 @@ fn one_node_cannot_answer_for_the_others() {
 
 #[test]
 fn voters_are_found_through_endpoints_when_their_advertised_addresses_fail() {
-    let (mut cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let mut cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     // After a membership change, a client adds the advertised addresses to its endpoints.
     let _administrator = cluster.new_client("second", "admin", "*");
     let [second, third] = [2, 3].map(|node| restart_elsewhere(&mut cluster, node));
@@ -79,11 +82,13 @@ fn the_search_for_full_nodes_ignores_a_reply_in_another_nodes_name() {
         is_full(status);
         status.asked = NodeId::new(2).unwrap();
     }
-    let (cluster, runtime) = (Cluster::start(3), Runtime::new().unwrap());
+    let cluster = Cluster::start(3);
+    let runtime = Runtime::new().unwrap();
     let address = cluster.free_address();
     let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
     let status = runtime.block_on(async { cluster.cli_at(1).library().await.node_status().await });
-    let (status, client) = (status.unwrap(), runtime.block_on(cluster.cli().endpoints(&[address]).library()));
+    let status = status.unwrap();
+    let client = runtime.block_on(cluster.cli().endpoints(&[address]).library());
     let reported_full = |lie| {
         liar.tell(Lies { status: Some(lie), ..Lies::default() });
         Vec::from_iter(runtime.block_on(client.full_nodes(&status)).unwrap().into_iter().map(|(node, _)| node.get()))

@@ -100,7 +100,8 @@ fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
     });
 
     let mut fourth = Newcomer::init(&cluster, "node4");
-    let (ticket, line) = (fourth.ticket(), fourth.line.clone());
+    let ticket = fourth.ticket();
+    let line = fourth.line.clone();
     let replace = ["member", "replace", "node3", &line, "--id", "4", "--lost", "--ticket", ticket.to_str().unwrap()];
     let waiting = scope(|scope| {
         let replacing = scope.spawn(|| cli.refused(5, "approval_needed", &replace).says("key `a-root`").error());
@@ -135,7 +136,8 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     fs::remove_dir_all(&first.directory).unwrap();
 
     let replace = |old: &str, successor: &mut Newcomer, id: &str| {
-        let (ticket, line) = (successor.ticket(), successor.line.clone());
+        let ticket = successor.ticket();
+        let line = successor.line.clone();
         let path = ticket.to_str().unwrap();
         let replace = ["member", "replace", old, &line, "--id", id, "--lost", "--confirm", "spare", "--ticket", path];
         scope(|scope| {
@@ -162,7 +164,8 @@ fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     };
     add("6");
     let mut last = Newcomer::init(&cluster, "node7");
-    let (line, ticket) = (last.line.clone(), last.ticket());
+    let line = last.line.clone();
+    let ticket = last.ticket();
     let by_name =
         ["member", "replace", "spare", &line, "--id", "7", "--wait", "1s", "--ticket", ticket.to_str().unwrap()];
     wait_until("the last change", PATIENCE, || members(&cli)["settled"] == true);
@@ -187,7 +190,8 @@ fn an_earlier_namesakes_keys_move_while_the_leaving_node_waits_for_approval() {
     let cli = cluster.cli();
     let _approver = cluster.new_client("approver", "auditor", "*");
     cli.ok(&["group", "add", "custodians", "approver"]);
-    let (mut earlier, mut successor) = (Newcomer::init(&cluster, "spare"), Newcomer::init(&cluster, "node5"));
+    let mut earlier = Newcomer::init(&cluster, "spare");
+    let mut successor = Newcomer::init(&cluster, "node5");
     join(&cluster, &mut earlier, "4");
     join(&cluster, &mut successor, "5");
     cli.ok(&["key", "create", "narrow", "--roster", "node1,node2,spare", "--threshold", "2"]);

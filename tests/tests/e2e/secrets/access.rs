@@ -113,7 +113,8 @@ fn records(sh: &Shell) {
 
     let events =
         |client: &str| json(sh, &format!("symbolon {client} events --kind key.changed,policy.changed")).to_string();
-    let (all, own) = (events(""), events("--identity billing"));
+    let all = events("");
+    let own = events("--identity billing");
     assert!(all.contains(r#""secret":"shop/db""#) && all.contains("unshare secret by keeper"), "{all}");
     assert!(own.contains("billing/db") && !own.contains("shop/root"), "{own}");
     assert!(!events("--identity custodian").contains("/db"), "seeing the key reveals no path");

@@ -41,7 +41,8 @@ fn capped(seconds: u64) -> String {
 
 /// The lease is recorded before its user exists, so no failure leaves a user that nobody knows of.
 pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_name: &Name) -> Result<Reply> {
-    let (Mounted { engines, call, .. }, mount) = (mounted, &mounted.mount.path);
+    let Mounted { engines, call, .. } = mounted;
+    let mount = &mounted.mount.path;
     let path = LeaseTerms::path(mount, role_name);
     let caller = call.backend.authorise("read secret", &path).await?;
     let role = engines
@@ -64,7 +65,8 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
 
     let borrowed = database.pool.session().await?;
     borrowed.session.begin_creation(&user).await?;
-    let ([ttl_ms, max_ttl_ms], now_ms) = (lifetimes_ms(mounted, &role, None), now_ms());
+    let [ttl_ms, max_ttl_ms] = lifetimes_ms(mounted, &role, None);
+    let now_ms = now_ms();
     let terms = LeaseTerms::new(role_name.clone(), connection, &(now_ms + ttl_ms..=now_ms + max_ttl_ms));
     let holder = call.backend.client().identity();
     deputy.client().change_leases(LeaseCommand::Open { mount: mount.clone(), id, holder, terms }).await.map_err(own)?;
@@ -88,7 +90,9 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
 
 /// Every lease of a mount, according to a majority of the voters.
 async fn all(client: &Client, mount: &Name) -> Result<Vec<Lease>> {
-    let (client, mut leases, mut after) = (client.by_majority(), Vec::new(), None);
+    let client = client.by_majority();
+    let mut leases = Vec::new();
+    let mut after = None;
     loop {
         let mut page = client.list_leases(mount, after, false).await?;
         leases.append(&mut page.leases);
@@ -109,7 +113,8 @@ impl Engines {
         {
             by_connection.entry(lease.terms.connection.clone()).or_default().push(lease);
         }
-        let (mut dropped, mut failures) = (BTreeSet::new(), Vec::new());
+        let mut dropped = BTreeSet::new();
+        let mut failures = Vec::new();
         for (lease, result) in
             futures::future::join_all(by_connection.into_values().map(|leases| self.drop_users(mount, leases)))
                 .await
@@ -234,7 +239,8 @@ fn live(found: Vec<Lease>, role: &Name) -> Result<Lease> {
 
 /// For those who may use its role, or list the mount's leases.
 async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
-    let (caller, mount) = (mounted.call.backend, &mounted.mount.path);
+    let caller = mounted.call.backend;
+    let mount = &mounted.mount.path;
     let reader = if caller.authorise("read secret", &LeaseTerms::path(mount, role)).await.is_ok() {
         &mounted.engines.backend
     } else {
@@ -248,7 +254,8 @@ async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: Str
 }
 
 async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
-    let (Mounted { engines, call, .. }, mount) = (mounted, &mounted.mount.path);
+    let Mounted { engines, call, .. } = mounted;
+    let mount = &mounted.mount.path;
     let path = LeaseTerms::path(mount, role_name);
     let deputy = engines.deputy(&path, &call.backend.authorise("read secret", &path).await?).await?;
     let lease = live(deputy.client().leases(mount, [id].into()).await.map_err(own)?, role_name)?;
@@ -257,7 +264,8 @@ async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: 
     let database = engines.open_database(mount, &lease.terms.connection).await?;
     let borrowed = database.pool.session().await?;
 
-    let (asked, now_ms) = (mounted.seconds("increment")?, now_ms());
+    let asked = mounted.seconds("increment")?;
+    let now_ms = now_ms();
     let [ttl_ms, max_ttl_ms] = lifetimes_ms(mounted, &role, asked);
     let expires_ms = (now_ms + ttl_ms).min(lease.terms.limit_ms).min(lease.opened_ms.saturating_add(max_ttl_ms));
     if expires_ms <= now_ms {

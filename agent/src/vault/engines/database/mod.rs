@@ -89,7 +89,8 @@ impl Folder {
 
     /// The names that an identity may see, and whether those are all.
     async fn names(self, backend: &Backend, mount: &Name) -> Result<(Vec<String>, bool)> {
-        let (prefix, mut names) = (self.prefix(mount), Vec::new());
+        let prefix = self.prefix(mount);
+        let mut names = Vec::new();
         let note = |path: &str| {
             names.extend(path.strip_prefix(&prefix).map(str::to_owned));
             true
@@ -148,7 +149,8 @@ impl Mounted<'_> {
 }
 
 pub(super) async fn dispatch(mounted: &Mounted<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
-    let (verb, mount) = (mounted.call.verb, &mounted.mount.path);
+    let verb = mounted.call.verb;
+    let mount = &mounted.mount.path;
     match (verb, path) {
         (Verb::Read, ["creds", role]) => leases::open(mounted, namespace, &named("", role)?).await,
         (_, ["creds", _]) => Err(Error::unsupported_operation()),

@@ -103,8 +103,10 @@ impl Sweeper {
 
     /// Ends the leases that a node lists as ended. Returns how long it took to list them.
     async fn sweep(&mut self, node: &Client) -> Result<Duration> {
-        let (mut after, mut listing) = (None, Duration::ZERO);
-        let (mut ids, mut is_revoked) = (BTreeSet::new(), true);
+        let mut after = None;
+        let mut listing = Duration::ZERO;
+        let mut ids = BTreeSet::new();
+        let mut is_revoked = true;
         self.postponed.retain(|_, until| Instant::now() < *until);
         for _ in 0..PAGES {
             let started = Instant::now();

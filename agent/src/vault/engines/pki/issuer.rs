@@ -127,7 +127,8 @@ impl Issuer {
     async fn load(engines: &Engines, mount: &Mount) -> Result<Self> {
         let missing = || Error::bad("no default issuer currently configured");
         let key = engines.key_of(mount, Age::Recent).await?.ok_or_else(missing)?;
-        let (labels, entry) = (labels(engines, mount, Age::Fresh).await?, entry_name(mount)?);
+        let labels = labels(engines, mount, Age::Fresh).await?;
+        let entry = entry_name(mount)?;
         let chain = labels.get(&format!("{CHAIN}{}", key.name())).filter(|chain| !chain.is_empty());
         let hidden = || {
             Error::bad(format!("the mount has no CA certificate; or the agent's own identity has no role on `{entry}`"))

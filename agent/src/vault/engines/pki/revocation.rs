@@ -110,7 +110,8 @@ impl Lists {
         };
         let read = async { self.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own) };
         let (read_ms, revocations) = outage.attempt(age, read).await?.unwrap_or_default();
-        let (now_s, lifetime_s) = (now_s(), issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S)));
+        let now_s = now_s();
+        let lifetime_s = issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S));
         let is_valid =
             |last: &&Signed| last.issuer == issuer.pem() && last.revocations == revocations && now_s < last.expiry_s;
         let valid = signed.as_ref().filter(is_valid).filter(|_| age == Age::Recent);
@@ -119,7 +120,8 @@ impl Lists {
         }
         // On any agent, a list that lacks a revocation gets a lower number than the one signed for that revocation.
         let number = signed.as_ref().map_or(read_ms, |last| read_ms.max(last.number + 1));
-        let (renewal_s, expiry_s) = (now_s + lifetime_s.div_ceil(2), now_s + lifetime_s);
+        let renewal_s = now_s + lifetime_s.div_ceil(2);
+        let expiry_s = now_s + lifetime_s;
         let signing = async {
             Box::pin(sign(engines, issuer, &revocations, (number, expiry_s))).await.inspect_err(|error| {
                 tracing::warn!("cannot sign the revocation list of `{}`: {}", mount.path, escape::line(&error.message));
@@ -152,9 +154,11 @@ async fn sign(
         Some(RevokedCert { serial_number: serial_of(label)?, revocation_date, crl_entry_extensions: None })
     };
     let [start, end] = [now_s().saturating_sub(BACKDATE_S), expiry_s].map(|at| time(at).map_err(unencodable));
-    let (signer, entries) = ((&issuer.public_key, &issuer.certificate), revocations.iter().filter_map(entry).collect());
+    let signer = (&issuer.public_key, &issuer.certificate);
+    let entries = revocations.iter().filter_map(entry).collect();
     let list = crl::unsigned(signer, number, Validity::new(start?, end?), entries).map_err(unencodable)?;
-    let (payload, key) = (list.to_der().map_err(unencodable)?, (&issuer.key, issuer.version));
+    let payload = list.to_der().map_err(unencodable)?;
+    let key = (&issuer.key, issuer.version);
     let signature =
         authority::sign(&engines.backend.with_attributes(BTreeMap::new()), key, RsaScheme::default(), &payload).await;
     crl::signed(&issuer.public_key, list, &signature.map_err(own)?).map_err(unencodable)?.to_der().map_err(unencodable)

@@ -236,7 +236,8 @@ pub(super) fn host_name(text: &str) -> Option<GeneralName> {
 
 /// The extensions for usages with the names of Go's x509 package.
 pub(super) fn usages<'a>(basic: &[String], extended: impl Iterator<Item = &'a str>) -> Result<Vec<Extension>> {
-    let (mut flags, mut purposes) = (FlagSet::default(), Vec::new());
+    let mut flags = FlagSet::default();
+    let mut purposes = Vec::new();
     for name in basic {
         flags |= match name.to_ascii_lowercase().as_str() {
             "digitalsignature" => KeyUsages::DigitalSignature,

@@ -44,7 +44,8 @@ pub(crate) struct Version {
 
 impl Backup {
     pub(crate) fn new(archive: &Archive, node_name: impl Fn(NodeId) -> String) -> Self {
-        let (manifest, snapshot) = (&archive.signed.manifest, &archive.snapshot);
+        let manifest = &archive.signed.manifest;
+        let snapshot = &archive.snapshot;
         let keys: BTreeMap<_, _> = snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
         let versions = archive.parts.iter().filter_map(|part| {
             let core = &part.certificate.core;

@@ -68,7 +68,9 @@ impl Folder {
         (dealt, complete): (&BTreeSet<VersionId>, &BTreeSet<VersionId>),
         custodian: Option<String>,
     ) -> Self {
-        let (mut missing, mut degraded, mut not_included) = (Vec::new(), Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut degraded = Vec::new();
+        let mut not_included = Vec::new();
         for (id, key) in &chain.state.keys {
             for (number, _) in key.live_versions().filter(|(number, _)| !complete.contains(&(*id, *number))) {
                 let list = match (dealt.contains(&(*id, number)), key.included_from_ms) {

@@ -21,7 +21,8 @@ pub(crate) struct Recorded {
 impl Recorded {
     pub(crate) fn new(record: &BackupRecord) -> Self {
         let awaits = record.custody.numbered().filter(|(number, ..)| !record.receipts.contains_key(number));
-        let (id, begun) = (record.id.to_string(), rfc3339(record.begun_ms));
+        let id = record.id.to_string();
+        let begun = rfc3339(record.begun_ms);
         Self { id, begun, good: record.is_good(), awaits: texts(awaits.map(|(_, name, _)| name)) }
     }
 

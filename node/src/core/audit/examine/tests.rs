@@ -52,9 +52,12 @@ fn request(genesis: &Genesis, number: u64, action: Action, key: Option<KeyId>) -
 /// proposal.
 fn other_request(genesis: &Genesis, index: u64) -> Option<SignedRequest> {
     let create = || {
-        let (roster, threshold) = ((1..=3).map(node).collect(), Threshold::new(2, 3).unwrap());
+        let roster = (1..=3).map(node).collect();
+        let threshold = Threshold::new(2, 3).unwrap();
         let plan = RosterPlan { roster, spares: Vec::new(), threshold };
-        let (name, suite, policy) = (name("release"), Suite::Ed25519, KeyPolicy::default());
+        let name = name("release");
+        let suite = Suite::Ed25519;
+        let policy = KeyPolicy::default();
         Action::CreateKey { name, suite, plan, tags: BTreeMap::new(), expires_ms: None, policy, ceremony: None }
     };
     let action = match index {
@@ -84,7 +87,8 @@ fn payload(genesis: &Genesis, index: u64, usage: (u64, Digest)) -> Payload {
     }
     let cluster = genesis.cluster_id();
     let answer = |number: u16| {
-        let (node, store) = (node(number), StoreId::from_bytes([u8::try_from(number).unwrap(); 16]));
+        let node = node(number);
+        let store = StoreId::from_bytes([u8::try_from(number).unwrap(); 16]);
         let signature = identity(number).sign(Domain::Start, &cluster, &NewStore::payload(node, store));
         NewStore { node, store, signature }
     };
@@ -104,7 +108,8 @@ fn payload(genesis: &Genesis, index: u64, usage: (u64, Digest)) -> Payload {
 
 impl Fixture {
     async fn new() -> Self {
-        let (store, mut genesis) = (MemoryStore::default(), genesis());
+        let store = MemoryStore::default();
+        let mut genesis = genesis();
         genesis.checkpoint_entries = 16;
         let usage = UsageLog::open(store.clone(), 1 << 20).unwrap();
         for number in 1..=3 {

@@ -32,7 +32,8 @@ fn request(genesis: &Genesis, number: u64) -> Payload {
 
 fn entry(genesis: &Genesis, index: u64, other: bool) -> RaftEntry {
     let start = |number: u16| {
-        let (node, store) = (node(number), StoreId::from_bytes([u8::try_from(number).unwrap(); 16]));
+        let node = node(number);
+        let store = StoreId::from_bytes([u8::try_from(number).unwrap(); 16]);
         let signature = identity(number).sign(Domain::Start, &genesis.cluster_id(), &NewStore::payload(node, store));
         NewStore { node, store, signature }
     };
@@ -105,8 +106,8 @@ fn rows_of(store: &MemoryStore, column: Column) -> Vec<(Vec<u8>, Vec<u8>)> {
 async fn adoption_reproduces_the_other_state_and_reports_what_is_dropped() {
     let genesis = founded();
     for is_purged in [false, true] {
-        let (source, adopter) =
-            (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+        let source = store_after(&genesis, 1, ENTRIES, true).await;
+        let adopter = store_after(&genesis, 2, ENTRIES, false).await;
         if is_purged {
             purge(&source, 12).await;
         }
@@ -147,8 +148,8 @@ async fn adoption_is_refused_if_it_would_lose_acknowledged_entries() {
 #[tokio::test]
 async fn an_interrupted_adoption_resumes_only_with_the_same_file() {
     let genesis = founded();
-    let (source, adopter) =
-        (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+    let source = store_after(&genesis, 1, ENTRIES, true).await;
+    let adopter = store_after(&genesis, 2, ENTRIES, false).await;
     let file = exported(&source, &genesis, 1);
     let digest = Digest::from_bytes(*file.last_chunk().unwrap());
     let mut batch = Batch::default();
@@ -170,8 +171,8 @@ async fn an_interrupted_adoption_resumes_only_with_the_same_file() {
 #[tokio::test]
 async fn a_file_that_is_damaged_or_of_another_cluster_is_refused() {
     let genesis = founded();
-    let (source, adopter) =
-        (store_after(&genesis, 1, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+    let source = store_after(&genesis, 1, ENTRIES, true).await;
+    let adopter = store_after(&genesis, 2, ENTRIES, false).await;
     let file = exported(&source, &genesis, 1);
     let compared = |file: &[u8]| compare(&adopter, &genesis, node(2), &mut Cursor::new(file));
     for byte in (0..file.len()).step_by(61).chain([file.len() - 1]) {
@@ -180,7 +181,8 @@ async fn a_file_that_is_damaged_or_of_another_cluster_is_refused() {
         assert!(compared(&damaged).is_err(), "byte {byte}");
         assert!(compared(&file[..byte]).is_err(), "cut at {byte}");
     }
-    let (mut other, store) = ((*founded()).clone(), MemoryStore::default());
+    let mut other = (*founded()).clone();
+    let store = MemoryStore::default();
     other.salt[0] ^= 1;
     open_store(&store, other.cluster_id(), node(2), [1; 16]).await.unwrap();
     let refused = compare(&store, &other, node(2), &mut Cursor::new(&file)).unwrap_err();
@@ -205,8 +207,8 @@ async fn unauthorised_voters_block_the_start_until_another_adoption() {
             RaftEntry { payload, ..genuine }
         };
         let forger = store_with(&genesis, 1, ENTRIES + 10, forged).await;
-        let (source, adopter) =
-            (store_after(&genesis, 3, ENTRIES, true).await, store_after(&genesis, 2, ENTRIES, false).await);
+        let source = store_after(&genesis, 3, ENTRIES, true).await;
+        let adopter = store_after(&genesis, 2, ENTRIES, false).await;
         let mut file = Vec::new();
         export(&forger, &genesis, node(1), &mut file).unwrap();
         let refused = adopt_file(&adopter, &genesis, &file).await.unwrap_err();

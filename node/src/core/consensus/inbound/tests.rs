@@ -97,7 +97,8 @@ async fn a_truncated_append_that_raft_rejects_is_not_acknowledged() {
 async fn a_leader_must_prove_its_election() {
     let voter = voter(2).await;
     let first = || vec![membership(&[1, 2, 3]), tick(NOW_MS)];
-    let (leader, later) = ((1, 1), (2, 3));
+    let leader = (1, 1);
+    let later = (2, 3);
     for too_few in [vec![], vec![1]] {
         let answer = append_with(&voter, leader, grants(leader, &too_few), None, first()).await;
         assert!(matches!(answer, RaftAnswer::Refused(_)), "{answer:?}");

@@ -71,7 +71,8 @@ fn a_proof_in_a_log_of_a_million() {
     let tables = StateTables(store.clone());
     let mut index = 0;
     while index < SIZE {
-        let (mut overlay, mut batch) = (Overlay::new(&tables), Batch::default());
+        let mut overlay = Overlay::new(&tables);
+        let mut batch = Batch::default();
         for index in index..index + 10_000 {
             let record = record(index);
             append(&mut overlay, &record.leaf()).unwrap();
@@ -82,12 +83,16 @@ fn a_proof_in_a_log_of_a_million() {
         batch.state(overlay.into_writes());
         store.write(batch).unwrap();
     }
-    let (kept, root) = (Records::of(store), root_of(&tables, SIZE).unwrap().unwrap());
-    let (mut longest, begun) = (std::time::Duration::ZERO, Instant::now());
+    let kept = Records::of(store);
+    let root = root_of(&tables, SIZE).unwrap().unwrap();
+    let mut longest = std::time::Duration::ZERO;
+    let begun = Instant::now();
     for number in 0..PROOFS {
         // Spread the queries over the log.
-        let (index, one) = ((u64::from(number) * 7_919_777) % SIZE, Instant::now());
-        let (record, path) = (kept.get(index).unwrap().unwrap(), path(&tables, index, SIZE).unwrap().unwrap());
+        let index = (u64::from(number) * 7_919_777) % SIZE;
+        let one = Instant::now();
+        let record = kept.get(index).unwrap().unwrap();
+        let path = path(&tables, index, SIZE).unwrap().unwrap();
         longest = longest.max(one.elapsed());
         assert!(includes(&Leaf::hash(&record.leaf()), index, SIZE, &path, &root));
     }
@@ -105,7 +110,8 @@ fn a_proof_in_a_log_of_a_million() {
 
 #[test]
 fn undated_entries_are_pruned_with_the_next_dated_one() {
-    let (kept, dated) = (Records::of(MemoryStore::default()), 2 * PRUNE_PAGE as u64);
+    let kept = Records::of(MemoryStore::default());
+    let dated = 2 * PRUNE_PAGE as u64;
     let blank = |index| Record::new(index, LogEntry::Blank, &Outcome::Noted, Digest::from_bytes([1; 32]));
     let all: Vec<_> = (0..dated).map(blank).chain([record(dated), blank(dated + 1)]).collect();
     kept.fill((0, dated + 2), &all).unwrap();

@@ -59,7 +59,8 @@ impl Incoming {
         if !is_majority(endorsers(cluster, voters, &head, &heads).len(), voters.len()) {
             return Err(misbehaved("a checkpoint without the heads of a majority of the voters of today is not taken"));
         }
-        let (progress_ms, is_installing) = (now_ms, false);
+        let progress_ms = now_ms;
+        let is_installing = false;
         Ok(Self { from, vote, snapshot, head, next: 0, bytes: 0, last: None, progress_ms, is_installing })
     }
 
@@ -74,7 +75,8 @@ impl Incoming {
         if (self.from, self.head.index, self.next) != (from, index, number) || number >= self.snapshot.chunks {
             return Err(misbehaved("a chunk that does not come next"));
         }
-        let (mut bytes, mut last) = (self.bytes, self.last.as_ref());
+        let mut bytes = self.bytes;
+        let mut last = self.last.as_ref();
         for (key, value) in pairs {
             if last.is_some_and(|last| key.0 <= *last) {
                 return Err(misbehaved("the keys of a checkpoint do not ascend"));
@@ -86,7 +88,10 @@ impl Incoming {
             return Err(Refusal::new(ErrorCode::TooLarge, "the checkpoint is too large"));
         }
         let last = last.cloned();
-        (self.bytes, self.last, self.next, self.progress_ms) = (bytes, last, number.saturating_add(1), now_ms);
+        self.bytes = bytes;
+        self.last = last;
+        self.next = number.saturating_add(1);
+        self.progress_ms = now_ms;
         Ok(())
     }
 

@@ -78,9 +78,11 @@ impl<P: Platform> SnapshotTransfer<P> {
             let message = "a checkpoint under a membership that this node does not know";
             return Err(Refusal::new(ErrorCode::NotFresh, message));
         }
-        let (voters, equivocators) = (self.members.snapshot_voters().or_stop(&self.cx)?, self.lease.equivocators());
+        let voters = self.members.snapshot_voters().or_stop(&self.cx)?;
+        let equivocators = self.lease.equivocators();
         let signatures: Vec<_> = signatures.iter().filter(|(node, _)| !equivocators.contains(node)).copied().collect();
-        let (offer, now_ms) = ((from, vote, snapshot), self.cx.now_ms());
+        let offer = (from, vote, snapshot);
+        let now_ms = self.cx.now_ms();
         let incoming = Incoming::begin((&self.cx.cluster, &voters), offer, head, &signatures, now_ms)?;
         let is_recent = |other: &Incoming| now_ms.saturating_sub(other.progress_ms) < IDLE_TIMEOUT_MS;
         let holds_slot = |other: &Incoming| {

@@ -37,7 +37,8 @@ fn with_capacity(change: impl FnOnce(&mut Capacity)) -> Vec<Problem> {
 fn provoked(condition: Condition) -> Vitals {
     use Condition::*;
     let mut vitals = healthy();
-    let (peer, keys) = (vitals.peers.last_mut().unwrap(), &mut vitals.keys);
+    let peer = vitals.peers.last_mut().unwrap();
+    let keys = &mut vitals.keys;
     match condition {
         // These take a running node to detect; the end-to-end tests of readiness and of clocks do that.
         StateTimeAhead | StateTimeBehind | NotStarted | Removed | NoMajority | NoLeader | CannotCommit
@@ -108,7 +109,9 @@ fn a_healthy_node_has_no_problem() {
 #[test]
 fn every_condition_reaches_every_report() {
     for &condition in Condition::ALL {
-        let (vitals, problem, spec) = (provoked(condition), problem(condition), condition.spec());
+        let vitals = provoked(condition);
+        let problem = problem(condition);
+        let spec = condition.spec();
         let is_not_ready = spec.impact >= Impact::NotReady;
         assert!(problem.advice.contains("`symbolon "), "{condition:?} names no command");
         assert!(!problem.advice.contains("NODE"), "{condition:?} does not name its node");
@@ -133,7 +136,8 @@ fn every_condition_reaches_every_report() {
         assert!(metrics.contains(&series), "{condition:?}");
         assert_eq!(metrics.contains("\nsymbolon_ready 0\n"), is_not_ready, "{condition:?}");
 
-        let (mut alarms, alarm) = (Alarms::default(), [problem.into_alarm()]);
+        let mut alarms = Alarms::default();
+        let alarm = [problem.into_alarm()];
         let events = [0, limits::ALARM_LASTS_MS].map(|now_ms| alarms.look(now_ms, Place::of_entry(0), &alarm)).concat();
         assert_eq!(events.len(), 1, "{condition:?}");
         assert!(events.iter().all(|event| !event.says.contains("payroll")), "a reader may not see the key: {events:?}");
@@ -175,13 +179,15 @@ fn alarms_keep_their_released_names() {
 
 #[test]
 fn an_alarm_is_not_over_when_it_gets_worse() {
-    let (mut alarms, mut now_ms) = (Alarms::default(), 0);
+    let mut alarms = Alarms::default();
+    let mut now_ms = 0;
     let mut ended = |conditions: &[Condition]| {
         let raised = Vec::from_iter(conditions.iter().map(|condition| problem(*condition).into_alarm()));
         now_ms += limits::ALARM_LASTS_MS;
         alarms.look(now_ms, Place::of_entry(0), &raised).iter().filter(|event| event.over).count()
     };
-    let (at, below) = (&[Condition::KeysAtThreshold][..], &[Condition::KeysBelowThreshold][..]);
+    let at = &[Condition::KeysAtThreshold][..];
+    let below = &[Condition::KeysBelowThreshold][..];
     assert_eq!([at, at, below, below, &[]].map(&mut ended), [0, 0, 0, 0, 2]);
 }
 

@@ -72,7 +72,8 @@ fn releases_may_differ_and_state_versions_must_be_known() {
     let reporting = |release: &str, state_version| {
         with(|vitals| {
             let status = vitals.peers.first_mut().unwrap().status.as_mut().unwrap();
-            (status.release, status.state_version) = (release.to_owned(), state_version);
+            status.release = release.to_owned();
+            status.state_version = state_version;
         })
     };
     let known = healthy().state_version;
@@ -152,8 +153,9 @@ fn disks_logs_and_shares_have_their_limits() {
     let left = |name, free_mib: u64, percent: u64| {
         let vitals = with(|vitals| {
             let capacity = &mut vitals.capacity;
-            (capacity.disk_free_bytes, capacity.usage_log_bytes, capacity.usage_log_max_bytes) =
-                (free_mib << 20, percent, 100);
+            capacity.disk_free_bytes = free_mib << 20;
+            capacity.usage_log_bytes = percent;
+            capacity.usage_log_max_bytes = 100;
             vitals.readiness = capacity::problems(vitals.me, &vitals.name, capacity);
         });
         named(name, &vitals).level

@@ -41,7 +41,8 @@ async fn raise(voter: &Voter, alarms: &mut Alarms, about: &[&str]) {
 
 /// A node with events at 5, 10, …, 40, and findings after 12 (two), 15 and 40.
 async fn voter_with_events() -> Voter {
-    let (voter, mut alarms) = (voter(2).await, Alarms::default());
+    let voter = voter(2).await;
+    let mut alarms = Alarms::default();
     apply(&voter, 1, 12);
     raise(&voter, &mut alarms, &["a", "b"]).await;
     apply(&voter, 13, 15);

@@ -83,7 +83,8 @@ impl<P: Platform> Evaluations<P> {
         call.check(&self.cx.cluster)?;
         let HolderCall { offer, calls } = call;
         let signed = Vec::from_iter(calls.iter().map(|call| call.request.clone()));
-        let (mut uses, mut is_behind) = (Vec::with_capacity(calls.len()), false);
+        let mut uses = Vec::with_capacity(calls.len());
+        let mut is_behind = false;
         for (verified, call) in SignedRequest::verify_all(&signed, &self.cx.cluster).into_iter().zip(calls) {
             let request = Arc::new(Request::new(verified?, &call.items)?);
             is_behind = is_behind || self.is_behind(coordinator, &request, &call).await;
@@ -97,7 +98,9 @@ impl<P: Platform> Evaluations<P> {
 
     async fn contribute_all(&self, offer: &Offer, uses: Vec<Use>) -> Result<HolderAnswer, Refusal> {
         let requests = Vec::from_iter(uses.iter().map(|(caller, _)| Arc::clone(&caller.request)));
-        let (prover, mut released, mut refusals) = (Prover::new(&self.scheme, offer), Vec::new(), BTreeMap::new());
+        let prover = Prover::new(&self.scheme, offer);
+        let mut released = Vec::new();
+        let mut refusals = BTreeMap::new();
         let results = self.signer.release_all(&prover, uses).await;
         for (result, request) in results.into_iter().zip(requests) {
             self.cx.counters.share(&result);
@@ -153,8 +156,10 @@ impl<P: Platform> Evaluations<P> {
         let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
         let mut open: BTreeMap<usize, Open> =
             attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Open::new(one?)))).collect();
-        let (mut answers, mut hedge) = (FuturesUnordered::new(), pin!(P::sleep(self.shared.hedge_delay()).fuse()));
-        let (total, mut is_late) = (collected.results.len(), false);
+        let mut answers = FuturesUnordered::new();
+        let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
+        let total = collected.results.len();
+        let mut is_late = false;
         loop {
             let due = advance(&mut open, &mut collected);
             if open.is_empty() || (is_late && open.len() < total) {
@@ -195,7 +200,8 @@ impl<P: Platform> Evaluations<P> {
             return (node, indexes, Some(self.contribute_all(offer, uses).await.unwrap_or_else(HolderAnswer::Refused)));
         }
         let calls = uses.into_iter().map(|(_, call)| call).collect();
-        let (asked, call) = (P::now(), encode(&PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls })));
+        let asked = P::now();
+        let call = encode(&PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls }));
         let answer = self.peers.call_encoded(node, call, ROUND).await.ok();
         if matches!(answer, Some(HolderAnswer::Decided { reply: Some(_), .. })) {
             self.shared.record_latency(node, asked.elapsed());

@@ -43,7 +43,8 @@ impl<P: Platform> Bans<P> {
     /// Bans a node at once, and durably soon after.
     pub(super) fn add(&self, node: NodeId, applied: u64) {
         tracing::error!(peer = %node, "a peer failed a check of ECDSA signing, and is banned from it");
-        let (mut nodes, mut batch) = (lock(&self.nodes), Batch::default());
+        let mut nodes = lock(&self.nodes);
+        let mut batch = Batch::default();
         nodes.insert(node, applied);
         batch.put(Column::Private, private::ban(node), encode(&applied));
         if self.cx.store.write(batch).or_stop(&self.cx).is_ok() {

@@ -92,12 +92,14 @@ impl<P: Platform> MultipartyCoordinator<P> {
     ) -> Result<Signatures, Refusal> {
         verified.check_messages(messages)?;
         let caller = &Caller { coordinator: self.cx.me, request: Arc::new(verified) };
-        let (mut claim, mut retries) = (Claim::default(), 0);
+        let mut claim = Claim::default();
+        let mut retries = 0;
         loop {
             let admitted = self.shared.authorise_signing(&caller.request, messages).await;
             let standing = admitted.map_err(|refusal| self.shared.turn_down(caller, request, refusal))?;
             let core = standing.core();
-            let (suite, body) = (core.key.suite(), caller.request.body());
+            let suite = core.key.suite();
+            let body = caller.request.body();
             let protocol = self.signer.protocol_of(suite)?;
             protocol.check_messages(suite, body, messages)?;
             let key = core.verifying_key().ok_or_else(|| Refusal::new(ErrorCode::Internal, "the key is malformed"))?;
@@ -180,7 +182,8 @@ impl<P: Platform> MultipartyCoordinator<P> {
 
     /// Once a threshold of holders has answered the probe, the rest get only the hedging delay.
     async fn await_threshold(&self, probes: &mut (impl Stream<Item = Reply> + Unpin), selection: &mut Selection) {
-        let (mut hedge, mut is_late) = (pin!(P::sleep(self.shared.hedge_delay()).fuse()), false);
+        let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
+        let mut is_late = false;
         while !(is_late && selection.has_threshold()) {
             match select(probes.next(), hedge.as_mut()).await {
                 Either::Left((Some(probe), _)) => note_probe(selection, probe),
@@ -197,7 +200,8 @@ impl<P: Platform> MultipartyCoordinator<P> {
         (signers, claim): (&[NodeId], &Claim),
         selection: &mut Selection,
     ) -> Option<Vec<Bytes>> {
-        let (key, payload_type) = (&job.key, &job.caller.request.body().payload_type);
+        let key = &job.key;
+        let payload_type = &job.caller.request.body().payload_type;
         let is_valid =
             |(message, signature): (&Bytes, &Bytes)| multiparty::verifies(key, payload_type, &message.0, &signature.0);
         let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 4) + GRACE;
@@ -246,9 +250,10 @@ impl<P: Platform> MultipartyCoordinator<P> {
     ) -> Result<Option<Vec<Bytes>>, Refusal> {
         let rsa = RsaJob::new(job.core, &job.caller.request, job.messages)?;
         let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 1);
-        let (mut answers, mut partials) =
-            (self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout), Vec::new());
-        let (mut awaited, mut is_refused) = (signers.to_vec(), false);
+        let mut answers = self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout);
+        let mut partials = Vec::new();
+        let mut awaited = signers.to_vec();
+        let mut is_refused = false;
         while !awaited.is_empty() {
             let lost = || awaited.iter().find(|node| !self.peers.is_reachable(**node)).map(|node| (*node, None));
             let Some((node, answer)) = P::timeout(WATCH, answers.next()).await.unwrap_or_else(|_| lost()) else {
@@ -293,7 +298,9 @@ impl<P: Platform> MultipartyCoordinator<P> {
     ) -> FuturesUnordered<impl Future<Output = Reply> + use<'a, P>> {
         let mut random = [0; 16];
         self.cx.surroundings.rng().fill_bytes(&mut random);
-        let (version, epoch, session) = (job.core.version, job.core.epoch, claim.session(random));
+        let version = job.core.version;
+        let epoch = job.core.epoch;
+        let session = claim.session(random);
         let call = Arc::new(Call { request: job.request.clone(), version, epoch, session, task });
         let ask = move |node: NodeId, call: Arc<Call>| async move {
             if node == self.cx.me {

@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn a_set_up_that_is_burnt_after_its_replacement_still_names_its_peer() {
-        let (mut loans, peer) = (Loans::default(), NodeId::new(2).unwrap());
+        let mut loans = Loans::default();
+        let peer = NodeId::new(2).unwrap();
         let is_burnt = |setup: &AtomicBool| setup.load(Relaxed);
         let of_session = loans.lend(peer, &Arc::new(AtomicBool::new(false)));
         assert!(loans.cheaters(is_burnt).is_empty());

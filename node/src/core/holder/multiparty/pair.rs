@@ -69,7 +69,8 @@ impl<S> Pair<S> {
 
     /// Drops all set-ups.
     pub(super) fn clear(&mut self) {
-        (self.current, self.previous) = (None, None);
+        self.current = None;
+        self.previous = None;
     }
 
     /// Whether this node should begin an attempt.
@@ -107,7 +108,8 @@ impl<S> Pair<S> {
         };
         let replaced = self.current.replace(Held { setup, made_ms: now_ms, stale_ms });
         self.previous = replaced.map(|held| (held.setup, now_ms + OVERLAP_MS));
-        (self.failures, self.retry_ms) = (0, 0);
+        self.failures = 0;
+        self.retry_ms = 0;
     }
 }
 

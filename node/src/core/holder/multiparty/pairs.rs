@@ -60,7 +60,9 @@ pub(super) struct PairSetups<P: Platform> {
 impl<P: Platform> PairSetups<P> {
     pub(super) fn open(consensus: &Consensus<P>, sessions: Arc<Sessions<P>>) -> Result<Arc<Self>, StoreFault> {
         let Consensus { cx, members, peers, replica, .. } = consensus.clone();
-        let (bans, pairs, wake) = (Bans::open(Arc::clone(&cx))?, Mutex::default(), Notify::new());
+        let bans = Bans::open(Arc::clone(&cx))?;
+        let pairs = Mutex::default();
+        let wake = Notify::new();
         Ok(Arc::new(Self { cx, members, peers, replica, sessions, bans, pairs, lent: Mutex::default(), wake }))
     }
 
@@ -83,7 +85,8 @@ impl<P: Platform> PairSetups<P> {
 
     /// Derives the partners from the shares that this node holds.
     async fn survey(&self) -> Result<(), StoreFault> {
-        let (mut unneeded, mut after) = (BTreeSet::from_iter(lock(&self.pairs).keys().copied()), Vec::new());
+        let mut unneeded = BTreeSet::from_iter(lock(&self.pairs).keys().copied());
+        let mut after = Vec::new();
         loop {
             let page = self.cx.store.scan(Column::Private, private::SHARES, &after, SURVEY_PAGE)?;
             let Some((last, _)) = page.last() else { break };
@@ -103,7 +106,8 @@ impl<P: Platform> PairSetups<P> {
     }
 
     fn partners(&self, core: &CertificateCore) -> Vec<Partner> {
-        let (me, suite) = (self.cx.me, core.key.suite());
+        let me = self.cx.me;
+        let suite = core.key.suite();
         let others = core.holders.iter().filter(|node| **node != me && core.holders.contains(&me) && suite.is_ecdsa());
         others.map(|node| (suite, *node)).collect()
     }
@@ -133,7 +137,8 @@ impl<P: Platform> PairSetups<P> {
     /// The answer to a probe for a key.
     pub(super) fn report(&self, core: &CertificateCore) -> Pairs {
         self.ban_cheaters();
-        let (mut pairs, mut setups) = (lock(&self.pairs), BTreeMap::new());
+        let mut pairs = lock(&self.pairs);
+        let mut setups = BTreeMap::new();
         for partner @ (_, peer) in self.partners(core) {
             match pairs.entry(partner).or_default().current() {
                 Some(setup) => drop(setups.insert(peer, Digest::from_bytes(setup.id()))),
@@ -162,7 +167,8 @@ impl<P: Platform> PairSetups<P> {
 
     /// Bans the peers whose set-up a session has burnt, and stops their sessions on both curves.
     pub(super) fn ban_cheaters(&self) {
-        let (mut pairs, mut lent) = (lock(&self.pairs), lock(&self.lent));
+        let mut pairs = lock(&self.pairs);
+        let mut lent = lock(&self.lent);
         for cheater in lent.cheaters(PairSetup::is_burnt) {
             self.bans.add(cheater, self.replica.applied_index().unwrap_or(0));
             lent.recall(cheater).for_each(|setup| setup.burn());
@@ -180,7 +186,8 @@ impl<P: Platform> PairSetups<P> {
     fn tick(self: &Arc<Self>) -> Result<(), StoreFault> {
         self.ban_cheaters();
         self.bans.follow_lifts()?;
-        let (mut pairs, now_ms) = (lock(&self.pairs), self.cx.boot_ms());
+        let mut pairs = lock(&self.pairs);
+        let now_ms = self.cx.boot_ms();
         pairs.retain(|(_, peer), _| self.members.key_of(*peer).is_some());
         for (&partner, pair) in pairs.iter_mut() {
             pair.expire(now_ms);
@@ -223,7 +230,8 @@ impl<P: Platform> PairSetups<P> {
         let signers = Vec::from_iter(BTreeSet::from([self.cx.me, peer]));
         // The same for both nodes, so that they meet if both begin at once.
         let id = tagged_hash("symbolon/multiparty/pair/v1", &encode(&(self.cx.cluster, (suite, signers.clone()))));
-        let (timeout, quota) = (SETUP_TIMEOUT, SETUP_QUOTA);
+        let timeout = SETUP_TIMEOUT;
+        let quota = SETUP_QUOTA;
         let terms = Terms { id, signers, priority: Priority::Low, timeout, round_timeout: timeout, quota };
         let invitation = async { if invites { self.invite(partner).await } else { Ok(()) } };
         let session =

@@ -89,7 +89,8 @@ impl<P: Platform> Sessions<P> {
 
     /// Opens this node's mailbox for a session.
     pub(super) fn join<'a>(self: &'a Arc<Self>, terms: &'a Terms) -> Result<Link<'a, P>, Refusal> {
-        let (me, (sender, received)) = (self.cx.me, mpsc::unbounded_channel());
+        let me = self.cx.me;
+        let (sender, received) = mpsc::unbounded_channel();
         let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect();
         match lock(&self.mailboxes).entry(terms.id) {
             Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
@@ -139,7 +140,8 @@ impl<P: Platform> Sessions<P> {
 
     async fn send(&self, session: Digest, (to, body): Received, patiently: bool) -> Result<(), Refusal> {
         let call = encode(&PeerCall::Session(Message { session, body }));
-        let (mut pause, mut waited) = (RETRY, Duration::ZERO);
+        let mut pause = RETRY;
+        let mut waited = Duration::ZERO;
         loop {
             match self.peers.call_encoded(to, call.clone(), DELIVERY).await.map_err(aborted)? {
                 Answer::Taken => return Ok(()),
@@ -148,7 +150,8 @@ impl<P: Platform> Sessions<P> {
                 _ => return Err(aborted(format_args!("node {to} does not take part"))),
             }
             P::sleep(pause).await;
-            (pause, waited) = (pause * 2, waited + pause);
+            waited += pause;
+            pause *= 2;
         }
     }
 }
@@ -208,7 +211,9 @@ impl<'a, P: Platform> Link<'a, P> {
     }
 
     pub(super) fn send(&self, messages: Messages) -> impl Future<Output = Result<(), Refusal>> + use<'a, P> {
-        let (sessions, id, patiently) = (self.sessions, self.terms.id, !self.is_opened);
+        let sessions = self.sessions;
+        let id = self.terms.id;
+        let patiently = !self.is_opened;
         let sends = Vec::from_iter(messages.into_iter().map(|message| sessions.send(id, message, patiently)));
         try_join_all(sends).map(|sent| sent.map(drop))
     }

@@ -72,7 +72,8 @@ impl<P: Platform> MultipartySigner<P> {
         signer: Arc<Signer<P>>,
     ) -> Result<Arc<Self>, StoreFault> {
         let Consensus { cx, peers, replica, .. } = consensus.clone();
-        let (sessions, failures) = (Sessions::new(Arc::clone(&cx), peers), Failures::new(Arc::clone(&cx)));
+        let sessions = Sessions::new(Arc::clone(&cx), peers);
+        let failures = Failures::new(Arc::clone(&cx));
         Ok(Arc::new(Self {
             pairs: PairSetups::open(consensus, Arc::clone(&sessions))?,
             wear: Wear::new(Arc::clone(&cx)),
@@ -165,7 +166,8 @@ impl<P: Platform> MultipartySigner<P> {
             }
             _ => {
                 // In a task of its own, so that the session is closed even if the coordinator hangs up.
-                let (this, (done, result)) = (Arc::clone(self), oneshot::channel());
+                let this = Arc::clone(self);
+                let (done, result) = oneshot::channel();
                 P::spawn(async move { drop(done.send(this.sign(protocol, &caller, &call, core).await)) });
                 result.await.map_err(aborted)?.map(Answer::Signatures)
             }
@@ -181,7 +183,8 @@ impl<P: Platform> MultipartySigner<P> {
     ) -> Result<Bytes, Refusal> {
         let Signer { gate, host, .. } = &*self.signer;
         let (signers, messages) = call.task.signing().ok_or_else(|| aborted("there is nothing to sign"))?;
-        let (job, id) = (RsaJob::new(core, &caller.request, messages)?, call.session_id(caller.coordinator));
+        let job = RsaJob::new(core, &caller.request, messages)?;
+        let id = call.session_id(caller.coordinator);
         let is_limited = gate.standing(host, &caller.request)?.limits().uses.is_some();
         let leave = |_: &Refusal| self.sessions.abort(id, if is_limited { signers } else { &[] }, true);
         let slots = self.rsa_slots.take(caller.coordinator, job.cost()).inspect_err(leave)?;
@@ -197,7 +200,8 @@ impl<P: Platform> MultipartySigner<P> {
         // Partial signatures of different serials would combine. So each signer first uses up its serials, and hears
         // that the others have used the same.
         release(RsaJob::claim()).await.inspect_err(leave)?;
-        let (signers, timeout) = (signers.clone(), self.cx.round_trips.extend(2 * ROUND_TIMEOUT, 1));
+        let signers = signers.clone();
+        let timeout = self.cx.round_trips.extend(2 * ROUND_TIMEOUT, 1);
         let terms = Terms { id, signers, priority: Priority::Normal, timeout, round_timeout: timeout, quota: QUOTA };
         self.sessions.run(&terms, &no_release, |_, _| Ok(Step::Done(()))).await.result?;
         let contribution = compute.await?.0?;
@@ -277,7 +281,8 @@ impl<P: Platform> MultipartySigner<P> {
             let released = self.signer.release(&Release, caller, (Arc::clone(call), contribution));
             released.inspect(|result| self.cx.counters.share(result)).boxed()
         };
-        let (payload_type, messages) = (caller.request.body().payload_type.clone(), messages.to_vec());
+        let payload_type = caller.request.body().payload_type.clone();
+        let messages = messages.to_vec();
         let timeout = self.cx.round_trips.extend(protocol.session_timeout(signers.len()), 4);
         let terms = |priority, round_timeout| Terms {
             id,

@@ -83,7 +83,8 @@ fn archived_requests_stay_in_the_replay_window_until_they_expire() {
 fn old_records_go_and_the_anchored_one_stays() {
     let store = MemoryStore::default();
     let kept = log(&store, 10);
-    let (end, full) = (kept.end(), kept.fill().0);
+    let end = kept.end();
+    let full = kept.fill().0;
     assert_eq!(kept.prune(&expired(0, u64::MAX), u64::MAX).unwrap(), 0, "nothing is anchored");
     assert_eq!(kept.prune(&expired(8, NOW_MS + 4_000), u64::MAX).unwrap(), 3, "the others are too young");
     assert_eq!(kept.prune(&expired(8, u64::MAX), u64::MAX).unwrap(), 4);
@@ -132,7 +133,8 @@ fn a_record_ends_the_log_once_it_is_written() {
 fn a_request_that_is_repeated_is_written_down_as_refused_once() {
     let log = UsageLog::open(MemoryStore::default(), u64::MAX).unwrap();
     let refuse = |number: u32, code: ErrorCode, now_ms: u64| {
-        let ((body, signed), refusal) = (request(number), Refusal::new(code, "no"));
+        let (body, signed) = request(number);
+        let refusal = Refusal::new(code, "no");
         let decision = Decision { now_ms, request: &signed, coordinator: node(1), refused: Some(&refusal), used: None };
         log.append(&body, &decision).unwrap().unwrap();
         log.end().0
@@ -154,7 +156,8 @@ async fn what_usage_records_cost() {
     let store = RocksStore::open(directory.path()).unwrap();
     let log = UsageLog::open(store.clone(), u64::MAX).unwrap();
     let requests: Vec<_> = (0..FLUSHES * TOGETHER).map(request).collect();
-    let (begun, before) = (Instant::now(), processor_time());
+    let begun = Instant::now();
+    let before = processor_time();
     for together in requests.chunks(usize::try_from(TOGETHER).unwrap()) {
         for (body, signed) in together {
             let used = Some((KeyId::from_bytes([7; 32]), (KeyVersion::FIRST, Epoch::FIRST)));

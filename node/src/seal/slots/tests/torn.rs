@@ -21,7 +21,8 @@ fn torn(before: &[u8], after: &[u8], pieces: &[std::ops::Range<usize>], mut look
 fn a_slot_that_is_torn_at_any_byte_is_the_old_one_or_the_new_one() {
     let bench = Bench::with_records(2);
     let mut slots = bench.open().unwrap();
-    let (kept, key) = (key_bytes(&slots, record(0)), key_bytes(&slots, record(1)));
+    let kept = key_bytes(&slots, record(0));
+    let key = key_bytes(&slots, record(1));
     let used = bench.bytes();
     slots.erase(record(1)).unwrap();
     drop(slots);

@@ -50,7 +50,8 @@ fn activate(world: &mut World, key: KeyId, version: KeyVersion) {
     let row = schema::version(&key, version);
     let mut record: VersionRecord = read(&world.tables, &row).unwrap().unwrap();
     let mut core = core_of([7; 32], 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
-    (core.key, core.version) = (key, version);
+    core.key = key;
+    core.version = version;
     record.certificate =
         Some(StoredCertificate { core, ready: BTreeMap::new(), activated: BTreeMap::new(), heads: BTreeMap::new() });
     record.state = KeyState::Active;
@@ -105,8 +106,10 @@ fn only_members_ask_for_its_signature_and_only_for_statements() {
     let cluster = world.genesis.cluster_id();
     let mut ask = |by: u16, purpose, context| {
         let request = request(&mut world, by, Action::Sign, |body| {
-            (body.key, body.version, body.purpose, body.context) =
-                (Some(key), VersionSelector::Active, purpose, context);
+            body.key = Some(key);
+            body.version = VersionSelector::Active;
+            body.purpose = purpose;
+            body.context = context;
             body.messages = vec![MessageDigest::of(b"anything")];
         });
         let verified = request.verify(&cluster).map_err(|refusal| refusal.code)?;
@@ -131,9 +134,11 @@ fn a_request_for_the_history_says_nothing_of_other_keys() {
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
     let request = request(&mut world, 1, Action::Sign, |body| {
-        (body.key, body.version, body.purpose) = (Some(key), VersionSelector::Active, Purpose::Checkpoint);
-        (body.context, body.messages) =
-            (Statement::Checkpoint { size: 1 }.context(), vec![MessageDigest::of(b"anything")]);
+        body.key = Some(key);
+        body.version = VersionSelector::Active;
+        body.purpose = Purpose::Checkpoint;
+        body.context = Statement::Checkpoint { size: 1 }.context();
+        body.messages = vec![MessageDigest::of(b"anything")];
     });
     let verified = request.verify(&world.genesis.cluster_id()).unwrap();
     let standing = Standing::of(&world.tables, &verified).unwrap();

@@ -94,8 +94,8 @@ impl Cluster {
     }
 
     fn put(&mut self, at: &str, key: KeyId, version: u32) -> SecretId {
-        let (secret, ciphertext) =
-            (self.next_id(at), Ciphertext { header: header(key, version), body: vec![7; 40].into() });
+        let secret = self.next_id(at);
+        let ciphertext = Ciphertext { header: header(key, version), body: vec![7; 40].into() };
         self.on_key(key, SecretCommand::Put { secret: secret.clone(), ciphertext, grace_ms: HOUR_MS, chose_key: true });
         secret
     }
@@ -112,8 +112,8 @@ impl Cluster {
     /// The versions of a key that decrypt.
     fn open_versions(&self, key: KeyId) -> Vec<u32> {
         let tables = &self.world.tables;
-        let (controls, record) =
-            (Controls::of(tables, &key).unwrap(), read(tables, &schema::key_record(&key)).unwrap());
+        let controls = Controls::of(tables, &key).unwrap();
+        let record = read(tables, &schema::key_record(&key)).unwrap();
         let open = |version: &VersionRecord| controls.check_open(record.as_ref().unwrap(), version).is_ok();
         records::versions(tables, &key).unwrap().into_iter().filter(open).map(|version| version.number.get()).collect()
     }
@@ -222,7 +222,8 @@ fn a_client_that_is_not_confirmed_loses_its_shares() {
 fn secrets_without_their_key_are_reported_and_their_ids_are_not_used_again() {
     let (mut old, key) = Cluster::with_data();
     let other = old.create_for_data("other", false);
-    let (left_out, moved) = (old.put("left-out", other, 1), old.put("db", other, 1));
+    let left_out = old.put("left-out", other, 1);
+    let moved = old.put("db", other, 1);
     assert_eq!(old.coverage("other").secrets, [(v(1), 2)].into());
 
     let archive = old.backup();

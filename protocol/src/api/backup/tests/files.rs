@@ -31,7 +31,8 @@ fn check<F: File + PartialEq + std::fmt::Debug>(value: &F) {
 fn every_kind_round_trips_and_notices_damage() {
     let mut cluster = Cluster::with_custodians();
     cluster.create("key", true);
-    let (archive, (_, invitation)) = (cluster.backup(), invite(cluster.id()));
+    let archive = cluster.backup();
+    let (_, invitation) = invite(cluster.id());
     check(&custodian(200));
     check(&archive);
     check(&receipt(&archive, 200).unwrap());

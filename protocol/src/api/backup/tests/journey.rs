@@ -43,7 +43,9 @@ pub(super) fn load(cluster: &mut Cluster, origin: Origin, snapshot: &Snapshot) -
     }
     cluster.ask(RestoreCommand::Load { origin, snapshot: snapshot.digest(), chunks })?;
     let record = restore::record(&cluster.world.tables).unwrap().unwrap();
-    let (context, epoch, roster) = (record.id, record.loaded.unwrap().epoch, record.terms.roster);
+    let context = record.id;
+    let epoch = record.loaded.unwrap().epoch;
+    let roster = record.terms.roster;
     Ok(Target { context, cluster: cluster.id(), membership: 0, epoch, roster })
 }
 
@@ -53,7 +55,8 @@ fn stage(
     target: &Target,
     Choice { resharing, .. }: &Choice,
 ) -> (CertificateCore, RestoreCommand) {
-    let (core, mut ready) = (resharing.result(target).unwrap(), BTreeMap::new());
+    let core = resharing.result(target).unwrap();
+    let mut ready = BTreeMap::new();
     for node in &target.roster {
         let (_, share) = resharing.for_recipient(*node).receive(target, *node, &opening_key(*node)).unwrap();
         ready.insert(*node, ready_vote(&core, (*node, &identity(node.get())), &share, &mut cluster.rng).unwrap());
@@ -90,7 +93,8 @@ fn two_custodians_restore_the_same_key_into_a_larger_cluster() {
     old.ask(Action::AddClient { name: name("app"), key: identity(110).public(), grant }).unwrap();
     let mut new = import(&old.backup());
 
-    let (before, after) = (old.version(&key), new.version(&key));
+    let before = old.version(&key);
+    let after = new.version(&key);
     let certificate = records::certificate(&new.world.tables, &key, &after).unwrap().unwrap();
     certificate.verify(&new.id(), 0, &new.world.genesis.members).unwrap();
     let three = [1, 3, 5].map(|number| (node(number), &new.shares[&((key, KeyVersion::FIRST), node(number))]));
@@ -152,7 +156,8 @@ fn a_restore_cannot_be_used_to_bypass_the_policies_of_a_cluster_in_use() {
 fn votes_of_an_earlier_attempt_or_of_too_few_holders_activate_nothing() {
     let mut old = Cluster::with_custodians();
     let key = old.create("key", true);
-    let (archive, (mut new, invitation)) = (old.backup(), invite(old.id()));
+    let archive = old.backup();
+    let (mut new, invitation) = invite(old.id());
     let handovers = [200, 201].map(|custodian| deal(&archive, &invitation, custodian));
     let choice = Dealers::new(&handovers).choose(&archive.snapshot.keys[0], KeyVersion::FIRST).unwrap();
     let [first, second] = [(); 2].map(|()| {
@@ -190,7 +195,8 @@ fn a_holder_that_deals_an_invalid_subshare_is_named_by_its_victim() {
 fn an_altered_backup_or_a_strangers_key_is_refused() {
     let mut cluster = Cluster::with_custodians();
     cluster.create("key", true);
-    let (archive, other) = (cluster.backup(), cluster.backup());
+    let archive = cluster.backup();
+    let other = cluster.backup();
     assert!(receipt(&archive, 203).unwrap_err().message.contains("held by 2 of alice, bob, carol"));
     let alterations: [&dyn Fn(&mut Archive); 4] = [
         &|archive| archive.snapshot.clients.clear(),
@@ -228,7 +234,9 @@ fn dealers_accept_only_the_invitation_of_the_cluster_that_they_were_told() {
 fn handovers_of_one_custodian_or_of_two_backups_do_not_add_up() {
     let mut old = Cluster::with_custodians();
     old.create("key", true);
-    let ([one, two], (_, invitation)) = ([old.backup(), old.backup()], invite(old.id()));
+    let one = old.backup();
+    let two = old.backup();
+    let (_, invitation) = invite(old.id());
     let handovers = [deal(&one, &invitation, 200), deal(&one, &invitation, 200), deal(&two, &invitation, 201)];
     let chosen = Dealers::new(&handovers).choose(&one.snapshot.keys[0], KeyVersion::FIRST);
     assert_eq!(chosen.unwrap_err(), Shortfall { present: 1, needed: 2 });
@@ -256,7 +264,8 @@ fn the_default_threshold_is_never_lower_than_the_roster_forces() {
 fn one_directory_cannot_choose_the_custodians_of_the_new_cluster() {
     let mut old = Cluster::with_custodians();
     old.create("key", true);
-    let (archive, (_, invitation)) = (old.backup(), invite(old.id()));
+    let archive = old.backup();
+    let (_, invitation) = invite(old.id());
     let mut handovers = [200, 201].map(|custodian| deal(&archive, &invitation, custodian));
     handovers.iter_mut().for_each(|handover| handover.content.source.backup = None);
     let names = ["honest", "liar"].map(str::to_owned);
@@ -279,8 +288,10 @@ fn one_directory_cannot_choose_the_custodians_of_the_new_cluster() {
 fn a_version_that_a_backup_was_never_to_hold_is_not_missing() {
     let mut old = Cluster::with_custodians();
     old.create("key", true);
-    let (archive, (_, invitation)) = (old.backup(), invite(old.id()));
-    let (mut handover, second) = (deal(&archive, &invitation, 200), KeyVersion::new(2).unwrap());
+    let archive = old.backup();
+    let (_, invitation) = invite(old.id());
+    let mut handover = deal(&archive, &invitation, 200);
+    let second = KeyVersion::new(2).unwrap();
     let versions = &mut handover.content.source.snapshot.keys[0].versions;
     versions.insert(second, versions[&KeyVersion::FIRST].clone());
     let (source, notes) = newest(&[handover], &[String::new()]).unwrap();
@@ -295,7 +306,8 @@ fn a_version_that_a_backup_was_never_to_hold_is_not_missing() {
 fn an_rsa_version_is_not_restored_below_state_version_3() {
     let mut old = Cluster::with_custodians();
     old.create("key", true);
-    let (archive, (mut new, _)) = (old.backup(), invite(old.id()));
+    let archive = old.backup();
+    let (mut new, _) = invite(old.id());
     let Target { cluster, membership, epoch, .. } =
         load(&mut new, archive.signed.manifest.origin, &archive.snapshot).unwrap();
     let core = crate::sharing::rsa::tests::Shared::import(0, &[1, 2, 3, 4, 5], 2).core;

@@ -63,7 +63,8 @@ fn version_1_ignores_the_attribute_and_refuses_the_commands() {
 #[test]
 fn any_administrator_cancels_whatever_the_policies_say() {
     let mut cluster = Cluster::with_custodians();
-    let (_, later) = (cluster.create("first", true), cluster.create("later", false));
+    cluster.create("first", true);
+    let later = cluster.create("later", false);
     include(&mut cluster, later).unwrap();
     cluster.set_custodians(ROOT, 2, &[200, 203]).unwrap();
     cluster.policy("gag", r#"forbid (principal == Client::"second", action, resource);"#);
@@ -213,14 +214,16 @@ fn a_short_delay_applies_only_to_keys_that_are_newer_than_it() {
 #[test]
 fn a_jump_of_the_time_neither_shortens_nor_stretches_a_delay() {
     let mut cluster = Cluster::with_custodians();
-    let (_, later) = (cluster.create("first", true), cluster.create("later", false));
+    cluster.create("first", true);
+    let later = cluster.create("later", false);
     include(&mut cluster, later).unwrap();
     cluster.set_custodians(ROOT, 2, &[200, 203]).unwrap();
     let left = |cluster: &mut Cluster| {
         let next = crate::state::backup::custody::at(&cluster.world.tables, cluster.time_ms).unwrap().unwrap().next;
         [next.unwrap().0, cluster.coverage("later").inclusion.from_ms.unwrap()].map(|from_ms| from_ms - cluster.time_ms)
     };
-    let (time_ms, state_ms) = (cluster.time_ms, cluster.time_ms + 365 * DELAY_MS);
+    let time_ms = cluster.time_ms;
+    let state_ms = cluster.time_ms + 365 * DELAY_MS;
     cluster.time_ms = state_ms;
     assert!(cluster.backed_up().unwrap_err().message.contains("jumped"));
     assert_eq!(left(&mut cluster), [DELAY_MS; 2]);

@@ -50,7 +50,8 @@ impl Model {
     }
 
     fn key(&mut self, t: usize, n: u16, rng: &mut ChaCha20Rng) -> Sharing {
-        let (roster, threshold) = (plan(t, n).roster, plan(t, n).threshold);
+        let roster = plan(t, n).roster;
+        let threshold = plan(t, n).threshold;
         let dealt =
             bridge::deal::<crate::group::Ed25519>(&ShareSecret::new(&[7; 32]), threshold, &roster, rng).unwrap();
         self.unknowns.push(dealt.commitments[0]);
@@ -78,10 +79,13 @@ impl Model {
     /// The first holders of `from` deal to the group `to`, with the production code.
     fn reshare(&mut self, from: &Sharing, to: usize, (t, n): (usize, u16), rng: &mut ChaCha20Rng) -> Sharing {
         let key = |node: NodeId| OpeningKey::from_seed(identity(node.get()).expose_seed());
-        let (roster, threshold, context) = (plan(t, n).roster, plan(t, n).threshold, Digest::from_bytes([5; 32]));
+        let roster = plan(t, n).roster;
+        let threshold = plan(t, n).threshold;
+        let context = Digest::from_bytes([5; 32]);
         let recipients = Recipients { context, keys: roster.iter().map(|node| (*node, key(*node).public())).collect() };
         let dealers: Vec<NodeId> = from.shares.keys().copied().take(from.core.threshold.get()).collect();
-        let (mut dealings, mut rows) = (BTreeMap::new(), BTreeMap::<NodeId, Row>::new());
+        let mut dealings = BTreeMap::new();
+        let mut rows = BTreeMap::<NodeId, Row>::new();
         for dealer in &dealers {
             let (share, row) = &from.shares[dealer];
             let dealing = Dealing::new(&from.core, (*dealer, share), (&recipients, threshold), rng).unwrap();
@@ -123,7 +127,8 @@ impl Model {
 #[test]
 fn fewer_than_each_threshold_learn_nothing_together() {
     for (seed, (t, m, new_t)) in (0..).zip([(2, 2, 2), (3, 2, 3), (2, 3, 2), (3, 3, 4)]) {
-        let (mut model, rng) = (Model::default(), &mut ChaCha20Rng::seed_from_u64(seed));
+        let mut model = Model::default();
+        let rng = &mut ChaCha20Rng::seed_from_u64(seed);
         let key = model.key(t, 5, rng);
         let [_, backup] = [(); 2].map(|()| model.reshare(&key, 1, (m, 4), rng));
         model.reshare(&backup, 2, (new_t, 5), rng);

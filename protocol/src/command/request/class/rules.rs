@@ -29,7 +29,8 @@ impl Quorum {
     /// The minimum threshold for this number of holders.
     #[must_use]
     pub const fn of(self, holders: usize) -> usize {
-        let (half, thirds) = (holders / 2 + 1, (2 * holders).div_ceil(3));
+        let half = holders / 2 + 1;
+        let thirds = (2 * holders).div_ceil(3);
         match self {
             Self::TwoThirds if thirds > half => thirds,
             Self::Majority | Self::TwoThirds => half,

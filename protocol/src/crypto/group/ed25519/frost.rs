@@ -137,7 +137,8 @@ mod tests {
         /// With high numbers and thresholds the powers are not short.
         #[test]
         fn a_generation_is_that_of_the_reference(nodes in prop::collection::btree_set(1..=u16::MAX, 2..12), t in 2..14_u16, seed: u64) {
-            let (t, nodes) = (t.min(u16::try_from(nodes.len()).unwrap()), Vec::from_iter(nodes));
+            let t = t.min(u16::try_from(nodes.len()).unwrap());
+            let nodes = Vec::from_iter(nodes);
             prop_assert_eq!(generation::<Ed25519>(&nodes, t, seed), generation::<Ed25519Sha512>(&nodes, t, seed));
         }
 

@@ -136,7 +136,8 @@ fn voters_from_before_a_change_are_waited_for_too() {
 fn voters_from_before_a_change_are_done_with_when_all_who_stayed_know_more() {
     // 4 and 5 left; 8 does not vote. Three voters had signed the change when it began.
     let before = |passed: &[u16]| {
-        let (voters, lessees) = (nodes(1..=5), nodes([1, 2, 3, 8]));
+        let voters = nodes(1..=5);
+        let lessees = nodes([1, 2, 3, 8]);
         Electorate { voters, lessees, passed: nodes(passed.iter().copied()) }
     };
     let now = || Electorate::of([1, 2, 3, 6, 7].map(node).into());

@@ -180,7 +180,8 @@ fn who_tells_of_what_nobody_signed_is_not_listened_to() {
     let question = world.ask(1_000);
     world.hear(1_010, &honest(2, question, 10));
     let elsewhere = |of: u16| position(of, 99, 10, root(1, 10));
-    let (forged, signed) = (elsewhere(2).sign(&identity(4), &CLUSTER), elsewhere(2).sign(&identity(2), &CLUSTER));
+    let forged = elsewhere(2).sign(&identity(4), &CLUSTER);
+    let signed = elsewhere(2).sign(&identity(2), &CLUSTER);
     let told = Notice::Forged { node: node(4) };
     assert_eq!(world.told(1_011, 4, &[forged]), std::slice::from_ref(&told));
     assert!(world.told(1_012, 4, &[signed]).is_empty(), "whatever it says next");

@@ -120,7 +120,8 @@ proptest! {
         let confirm: BTreeSet<u16> = order.into_iter().filter(|number| *number <= voters).take(barrier).collect();
         // Where B takes every voter, node 1 is one of them and has the entry.
         prop_assume!(confirm.len() == barrier);
-        let (mut now, mut sealed) = (1_000, None);
+        let mut now = 1_000;
+        let mut sealed = None;
         for (round, (passed, answers)) in script.into_iter().enumerate() {
             now += passed;
             if round == confirmed_at {

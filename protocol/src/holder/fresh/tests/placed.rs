@@ -44,7 +44,8 @@ impl Scene {
     /// Orders a request at a time: whether it shows a right gone.
     fn shows(&mut self, time_ms: u64, request: &SignedRequest) -> bool {
         let entry = encode(&Entry { time_ms, payload: Payload::Request(request.clone()) });
-        let (genesis, tables) = (&self.world.genesis, &self.world.tables);
+        let genesis = &self.world.genesis;
+        let tables = &self.world.tables;
         let mut overlay = Overlay::new(tables);
         let applied = apply(&mut overlay, genesis, self.index, LogEntry::Normal(&entry)).unwrap();
         assert!(matches!(applied.outcome, Outcome::KeyChanged { .. }), "{:?}", applied.outcome);
@@ -62,7 +63,8 @@ fn a_suspension_that_comes_again_counts_until_the_key_was_resumed() {
     // While the request is remembered, and when the entry of the repeat itself forgets it.
     for again in [NOW + 2, EXPIRES] {
         let mut scene = Scene::new();
-        let (suspend, resume) = (scene.request(1, Action::SuspendKey), scene.request(2, Action::ResumeKey));
+        let suspend = scene.request(1, Action::SuspendKey);
+        let resume = scene.request(2, Action::ResumeKey);
         assert!(scene.shows(NOW, &suspend));
         assert!(scene.shows(NOW + 1, &suspend), "it is suspended still");
         assert!(!scene.shows(NOW + 1, &resume), "gives something back");

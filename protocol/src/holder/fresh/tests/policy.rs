@@ -43,7 +43,8 @@ fn a_rule_has_a_place_until_there_is_another() {
     let mut world = Members::new(3);
     let key = create(&mut world);
     let namespaces = [Pattern::new("git").unwrap()].into();
-    let (any, git) = (ContentRule::Raw, ContentRule::Sshsig(Sshsig { namespaces }));
+    let any = ContentRule::Raw;
+    let git = ContentRule::Sshsig(Sshsig { namespaces });
     let [open, tight, open_again] = [any.clone(), git, any].map(|content| signs(&mut world, key, content));
     let (index, ..) = world.place(&tight);
     assert!(place(&world, index + 1, &tight).is_some(), "said again");

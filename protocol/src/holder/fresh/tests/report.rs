@@ -48,7 +48,8 @@ impl Scene {
     fn new() -> Self {
         let genesis = genesis();
         let grant = Grant { role: Role::Signer, keys: "*".to_owned() };
-        let (bob, key) = (name("bob"), identity(101).public());
+        let bob = name("bob");
+        let key = identity(101).public();
         let record =
             ClientRecord { name: bob.clone(), key, grants: [grant].into(), added_ms: 1, credentials: [].into() };
         let rows = [(schema::client(&bob), encode(&record)), (schema::client_name(&key), encode(&bob))];
@@ -128,7 +129,8 @@ fn a_repeat_has_a_place_until_the_right_was_given_back() {
         Placed::of(&scene.genesis.cluster_id(), tables, 10, &entry, &applied.outcome, &writes).unwrap()
     };
     assert_eq!(repeated(&scene.tables).map(|placed| placed.index), Some(10));
-    let (bob, key) = (name("bob"), identity(101).public());
+    let bob = name("bob");
+    let key = identity(101).public();
     let record = ClientRecord { name: bob.clone(), key, grants: [].into(), added_ms: 2, credentials: [].into() };
     scene.tables.insert(schema::client(&bob), encode(&record));
     assert_eq!(repeated(&scene.tables), None);
@@ -214,7 +216,8 @@ fn a_request_that_was_not_ordered_is_not_believed() {
     // Where a certificate proves the entry, nothing else is asked.
     let place = good.place.clone().unwrap();
     let entry = encode(&Entry { time_ms: place.time_ms, payload: Payload::Request(scene.request.clone()) });
-    let (entry, outcome) = (LogEntry::Normal(&entry).digest(), scene.outcome.digest());
+    let entry = LogEntry::Normal(&entry).digest();
+    let outcome = scene.outcome.digest();
     let leaf = Leaf { index: INDEX, entry, outcome, writes: place.writes };
     let certified = |leaf| good.check(&Expected { cluster, followed, claim: Claim::Leaf(leaf) });
     assert!(certified(leaf).is_ok());
@@ -253,7 +256,8 @@ fn behind(
     let place = placed.place(&world.tables, [index]).unwrap();
     let nodes = confirmed.iter().map(|number| node(*number)).collect();
     let endorsements = endorsements_beside(&world.tables, index, &nodes).unwrap();
-    let (holders, enforced) = (BTreeSet::new(), Enforced::Byzantine);
+    let holders = BTreeSet::new();
+    let enforced = Enforced::Byzantine;
     let report = Report { index, enforced, positions, holders, staleness_ms: 0, place, began: None, endorsements };
     (world.followed(), report, request, outcome)
 }
@@ -283,7 +287,8 @@ fn voters_of_now_do_not_speak_for_those_from_before() {
 #[test]
 fn endorsements_that_a_client_has_not_seen_count_when_they_verify() {
     // The client walked the link when three had signed it; the fourth is in the report.
-    let (mut found, late) = (behind_a_change(&[1, 2, 3], &[1, 2, 3, 6]), behind_a_change(&[1, 2, 3, 4], &[1, 2, 3, 6]));
+    let mut found = behind_a_change(&[1, 2, 3], &[1, 2, 3, 6]);
+    let late = behind_a_change(&[1, 2, 3, 4], &[1, 2, 3, 6]);
     let mut told = late.1.endorsements.clone();
     told.retain(|endorsement| endorsement.node == node(4));
     let good = Report { endorsements: told.clone(), ..found.1.clone() };

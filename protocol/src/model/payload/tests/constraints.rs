@@ -173,7 +173,8 @@ fn untyped_tokens_and_fractional_times_each_need_their_option() {
     let expiring =
         |exp: &str| token(r#"{"alg":"EdDSA","typ":"JWT"}"#, &format!(r#"{{"iss":"joe","aud":"api","exp":{exp}}}"#));
     let untyped = token(r#"{"alg":"EdDSA"}"#, r#"{"iss":"joe","aud":"api","exp":1}"#);
-    let (may_omit, may_round) = (rule(&["at+jwt", Jws::UNTYPED]), rule(&["*", Jws::FRACTIONAL_TIME]));
+    let may_omit = rule(&["at+jwt", Jws::UNTYPED]);
+    let may_round = rule(&["*", Jws::FRACTIONAL_TIME]);
     refused(&rule(&["*", "<*>"]), &untyped, "--allow-untyped");
     refused(&may_round, &untyped, "--allow-untyped");
     assert_eq!(admit(&may_omit, &untyped), Ok(()));

@@ -137,7 +137,8 @@ impl RsaScheme {
 
     /// `RSASSA-PSS-params`: the hash, MGF1 with that hash, and the length of the salt.
     fn pss_parameters(self) -> Option<Any> {
-        let (hash, salt) = (self.hash().identifier(), self.hash().bytes());
+        let hash = self.hash().identifier();
+        let salt = self.hash().bytes();
         let mgf1 = [&[0x30, 26, 6, 9], PKCS1.as_bytes(), &[MGF1_ARC], &hash].concat();
         Any::new(Tag::Sequence, [[0xa0, 15].as_slice(), &hash, &[0xa1, 28], &mgf1, &[0xa2, 3, 2, 1, salt]].concat())
             .ok()
@@ -171,7 +172,8 @@ impl RsaScheme {
 
 /// The number that was signed, and the size of the modulus.
 fn recover(key: &VerifyingKey, signature: &[u8]) -> Option<(Vec<u8>, u32)> {
-    let (bits, modulus) = (key.rsa_bits()?, Modulus::new(key.as_bytes())?);
+    let bits = key.rsa_bits()?;
+    let modulus = Modulus::new(key.as_bytes())?;
     Some((modulus.encode(&Modulus::power(&modulus.decode(signature)?, EXPONENT.into())), bits))
 }
 

@@ -96,10 +96,12 @@ fn seal(
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Option<Reply>, Refusal> {
     let Some(first) = released.first() else { return Ok(None) };
-    let (node, cluster) = (first.key.share()?.node(), &first.key.core().cluster);
+    let node = first.key.share()?.node();
+    let cluster = &first.key.core().cluster;
     let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
     let agreed = keys.get_or_agree((offer, cluster), (node, identity), boot_ms, rng).ok_or_else(invalid)?;
-    let (mut nonce, mut random) = ([0; 12], Zeroizing::new([0; 32]));
+    let mut nonce = [0; 12];
+    let mut random = Zeroizing::new([0; 32]);
     rng.fill_bytes(&mut nonce);
     rng.fill_bytes(random.as_mut_slice());
     let claims = released.iter().map(|one| one.claim).collect();
@@ -127,7 +129,8 @@ pub fn forge_reply(
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<Reply> {
-    let (key, digest) = (Arc::new(LoadedKey::of(share, prf_key.map(PrfKey::new))), request.digest());
+    let key = Arc::new(LoadedKey::of(share, prf_key.map(PrfKey::new)));
+    let digest = request.digest();
     let Ok(Points::Hashed(points)) = request.operation().points(&key.core().public_key, &digest, request.items())
     else {
         return None;

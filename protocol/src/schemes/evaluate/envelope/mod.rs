@@ -44,7 +44,8 @@ pub fn check_single(core: &CertificateCore) -> Result<(), Refusal> {
     if !core.is_post_quantum() {
         return Ok(());
     }
-    let (version, name) = (core.version, &core.name);
+    let version = core.version;
+    let name = &core.name;
     let message = format!("version {version} of key `{name}` is post-quantum: upgrade this client or agent to use it");
     Err(Refusal::new(ErrorCode::Unsupported, message).with(NEEDS_ENVELOPE, Detail::Number(1)))
 }
@@ -101,7 +102,8 @@ impl Wire for Enclosed {
         self.asks_everyone.put(w);
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (body, signatures) = (Wire::take(r)?, take_list(r, 2, "a request with at most 2 signatures")?);
+        let body = Wire::take(r)?;
+        let signatures = take_list(r, 2, "a request with at most 2 signatures")?;
         Ok(Self {
             request: SignedRequest { body, signatures },
             items: take_list(r, ENVELOPE_ITEMS, "a request with at most 64 items")?,
@@ -158,7 +160,8 @@ fn check_requests<'a>(requests: impl Iterator<Item = (&'a SignedRequest, usize)>
         let message = format!("an envelope has distinct requests, with 1 to {ENVELOPE_ITEMS} items in all");
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     };
-    let (mut bodies, mut total) = (BTreeSet::new(), 0_usize);
+    let mut bodies = BTreeSet::new();
+    let mut total = 0_usize;
     for (request, items) in requests {
         total = total.saturating_add(items.max(1));
         if total > ENVELOPE_ITEMS || !bodies.insert(&request.body.0) {

@@ -52,7 +52,8 @@ impl Statement<'_> {
         };
         let nonces = Zeroizing::new(Vec::from_iter(shares.values().map(|share| nonce(share))));
         // With room for all, so that no copy is left behind.
-        let (mut factors, mut points) = (Zeroizing::new(Vec::with_capacity(partials.len())), Vec::new());
+        let mut factors = Zeroizing::new(Vec::with_capacity(partials.len()));
+        let mut points = Vec::new();
         for (terms, nonce) in self.by_share(&weights(&seed, partials.len())).into_values().zip(nonces.iter()) {
             for (weight, point) in combined(terms) {
                 factors.push(weight * nonce);
@@ -70,7 +71,8 @@ impl Statement<'_> {
         let ([c, rest @ ..], []) = proof.as_chunks() else { return None };
         let count: usize = self.requests.iter().map(|(_, points)| points.len()).sum();
         let (responses, encoded) = rest.split_at_checked(rest.len().checked_sub(count)?)?;
-        let (c, seed) = (scalar::<Ed25519>(c)?, self.seed(encoded));
+        let c = scalar::<Ed25519>(c)?;
+        let seed = self.seed(encoded);
         let weights = weights(&seed, count);
         let by_share = self.by_share(&weights);
         if responses.len() != by_share.len() {
@@ -78,7 +80,8 @@ impl Statement<'_> {
         }
         let partials = Zeroizing::new(encoded.iter().map(Ristretto255::decompress).collect::<Option<Vec<_>>>()?);
         let scaled = |factor: Scalar, terms| combined(terms).into_iter().map(move |(w, point)| (w * factor, point));
-        let (mut bases, mut sum) = (Vec::new(), Vec::new());
+        let mut bases = Vec::new();
+        let mut sum = Vec::new();
         for ((verifying_share, terms), response) in by_share.into_iter().zip(responses) {
             let response = scalar::<Ed25519>(response)?;
             bases.push(Ed25519::vartime_double_mul(&-c, &Ed25519::decode(verifying_share)?, &response));
@@ -146,8 +149,10 @@ mod tests {
     /// With one nonce for two challenges, the responses would give the share away.
     #[test]
     fn a_nonce_never_repeats_even_if_the_randomness_does() {
-        let (share, other) = (Scalar::from(7_u64), Scalar::from(8_u64));
-        let (verifying, points) = ([share, other].map(|share| commit::<Ed25519>(&share)), [point(1), point(2)]);
+        let share = Scalar::from(7_u64);
+        let other = Scalar::from(8_u64);
+        let verifying = [share, other].map(|share| commit::<Ed25519>(&share));
+        let points = [point(1), point(2)];
         let nonces = |context, second: u64| {
             let statement = Statement { context, requests: verifying.iter().zip(points.chunks(1)).collect() };
             let partials = [point(7), point(second)].map(|partial| Ristretto255::encode(&partial));

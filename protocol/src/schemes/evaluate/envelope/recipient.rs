@@ -138,7 +138,8 @@ impl Recipient {
             return Some(Arc::clone(known));
         }
         let key = self.secrets.accept((&self.digest, reply.node), &reply.agreement)?;
-        let (agreed, mut all) = (Agreed::new(Arc::clone(&reply.agreement), key), lock(&self.agreed));
+        let agreed = Agreed::new(Arc::clone(&reply.agreement), key);
+        let mut all = lock(&self.agreed);
         if all.len() >= HOLDERS {
             all.clear();
         }
@@ -150,7 +151,8 @@ impl Recipient {
         if !reply.fits(reply.node) {
             return None;
         }
-        let (binding, agreed) = (reply.binding(&self.digest), self.agreed(reply)?);
+        let binding = reply.binding(&self.digest);
+        let agreed = self.agreed(reply)?;
         let plaintext = agreed.key.open(&reply.nonce, &binding, &reply.sealed.0)?;
         let points_of = |claim: &Claim| match cache.entry((claim.request, claim.public_key)) {
             Entry::Occupied(known) => Some(Arc::clone(known.get())),
@@ -170,7 +172,8 @@ impl Recipient {
         let Some(partials) = (Statement { context: &binding, requests: requests.collect() }).verify(proof) else {
             return Some(Opened::Disproved);
         };
-        let (mut partials, mut prf_values) = (partials.iter().copied(), prf_values.as_chunks().0.iter().copied());
+        let mut partials = partials.iter().copied();
+        let mut prf_values = prf_values.as_chunks().0.iter().copied();
         let proved = reply.claims.iter().zip(points).map(|(claim, points)| {
             let partials = Zeroizing::new(partials.by_ref().take(points.len()).collect());
             let prf_values = Zeroizing::new(prf_values.by_ref().take(prf_count(claim, &points)).collect());
@@ -216,7 +219,8 @@ impl Proved {
         let agreeing = Vec::from_iter(proved.iter().filter(|one| one.agrees_with(first)));
         let values = first.points.iter().enumerate().map(|(index, point)| {
             let partials = agreeing.iter().filter_map(|one| one.partials.get(index).copied());
-            let (point, result) = (Ristretto255::encode(point), holders.interpolation.apply::<Ristretto255>(partials));
+            let point = Ristretto255::encode(point);
+            let result = holders.interpolation.apply::<Ristretto255>(partials);
             match first.prf_values.get(index) {
                 Some(prf_value) => hybrid_output(&point, &result, prf_value),
                 None => hashed_output(&point, &result),

@@ -154,7 +154,8 @@ fn encapsulate<K: Kem, const N: usize>(
     info: &[u8],
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<([u8; N], Secret)> {
-    let (recipient, mut secret) = (K::PublicKey::from_bytes(public_key).ok()?, Secret::default());
+    let recipient = K::PublicKey::from_bytes(public_key).ok()?;
+    let mut secret = Secret::default();
     let (encapsulated, context) =
         hpke::setup_sender_with_rng::<ExportOnlyAead, HkdfSha256, K>(&OpModeS::Base, &recipient, info, &mut Rng(rng))
             .ok()?;
@@ -163,7 +164,8 @@ fn encapsulate<K: Kem, const N: usize>(
 }
 
 fn decapsulate<K: Kem>(private_key: &K::PrivateKey, encapsulated: &[u8], info: &[u8]) -> Option<Secret> {
-    let (encapsulated, mut secret) = (K::EncappedKey::from_bytes(encapsulated).ok()?, Secret::default());
+    let encapsulated = K::EncappedKey::from_bytes(encapsulated).ok()?;
+    let mut secret = Secret::default();
     let context =
         hpke::setup_receiver::<ExportOnlyAead, HkdfSha256, K>(&OpModeR::Base, private_key, &encapsulated, info).ok()?;
     context.export(AGREEMENT.as_bytes(), secret.as_mut_slice()).ok()?;

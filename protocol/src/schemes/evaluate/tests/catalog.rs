@@ -10,7 +10,8 @@ use crate::state::{Viewer, records};
 
 impl Cluster {
     fn catalog<A: Wire>(&mut self, by: u16, command: CatalogCommand) -> A {
-        let (body, tables) = (self.body(by, None, command.clone()), &self.world.tables);
+        let body = self.body(by, None, command.clone());
+        let tables = &self.world.tables;
         let client = records::client_of(tables, &body.client).unwrap().unwrap();
         decode(&answer(tables, &Viewer::of(tables, &client, &body).unwrap(), &command).unwrap().unwrap()).unwrap()
     }
@@ -25,7 +26,8 @@ fn an_entry_takes_the_rights_of_its_name_and_is_seen_through_its_target() {
     let mut cluster = Cluster::new();
     let grant = Grant { role: Role::KeyAdmin, keys: "team/*".to_owned() };
     cluster.ask(ROOT, None, Action::AddClient { name: name("lead"), key: identity(111).public(), grant }).unwrap();
-    let (lead, app) = (111, cluster.grant(110, DataRole::Encrypter, "orders"));
+    let lead = 111;
+    let app = cluster.grant(110, DataRole::Encrypter, "orders");
     let alias = || EntryChange::default().with_target(name("orders"));
     assert_eq!(cluster.change_entry(lead, "other/alias", alias()), Err(PermissionDenied));
     assert_eq!(cluster.change_entry(app, "orders", alias()), Err(PermissionDenied));

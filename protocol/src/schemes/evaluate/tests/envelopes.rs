@@ -27,9 +27,11 @@ impl Cluster {
     }
 
     fn enclose(&mut self, (by, to): (u16, &Recipient), key: KeyId, operation: Operation, items: Vec<Item>) -> Asked {
-        let (session, version) = (to.session(operation, items).unwrap(), KeyVersion::FIRST);
+        let session = to.session(operation, items).unwrap();
+        let version = KeyVersion::FIRST;
         let body = self.request(by, (key, Some(version)), &session);
-        let (signed, items) = (SignedRequest::sign_command(&body, &identity(by)), session.messages());
+        let signed = SignedRequest::sign_command(&body, &identity(by));
+        let items = session.messages();
         let request = Arc::new(Request::new(signed.verify_command(&body.cluster).unwrap(), &items).unwrap());
         let serials = SigningSession::from_bytes([0; 16]);
         let call = Arc::new(Call { request: signed, items, version, epoch: Epoch::FIRST, session: serials });
@@ -49,7 +51,8 @@ impl Cluster {
             };
             recorded.compute(&holder, &prover)?.release(&holder.gate, &holder, &prover, &record.durable())
         };
-        let (mut released, mut refusals) = (Vec::new(), Vec::new());
+        let mut released = Vec::new();
+        let mut refusals = Vec::new();
         for result in all.iter().map(release) {
             result.map_or_else(|refusal| refusals.push(refusal.code), |partials| released.push(partials));
         }
@@ -62,7 +65,8 @@ impl Cluster {
 
     /// MACs under two keys, with enough items of one that they are added up first, and a derivation.
     fn mixed(&mut self, to: &Recipient) -> Vec<Asked> {
-        let [one, other] = [self.create("one", KeyPurpose::Derive), self.create("other", KeyPurpose::Derive)];
+        let one = self.create("one", KeyPurpose::Derive);
+        let other = self.create("other", KeyPurpose::Derive);
         self.mixed_under(to, one, other)
     }
 
@@ -101,7 +105,8 @@ fn any_holders_give_what_single_requests_give() {
         let mut opened = open(&recipient, &all, &cluster.replies(holders, &recipient, &all));
         for Asked { session, request, core, .. } in &all {
             // The same signed request, as a node that knows no envelopes serves it.
-            let (shares, digest) = (&cluster.shares[&(core.key, core.version)][..2], request.digest());
+            let shares = &cluster.shares[&(core.key, core.version)][..2];
+            let digest = request.digest();
             let alone = Vec::from_iter(shares.iter().map(|share| contribute(share, &identity(1), request).unwrap()));
             let outputs = Proved::combine(core, &digest, &take(&mut opened, &digest)).unwrap();
             assert_eq!(values(outputs), values(session.finish(core, &digest, &alone).unwrap()));
@@ -124,8 +129,8 @@ fn each_request_is_authorised_by_itself() {
     assert_eq!(refusals, [ErrorCode::PermissionDenied, ErrorCode::WrongState]);
     assert_eq!(reply.unwrap().claims, [Claim::of(all[2].request.digest(), node(1), &all[2].core)]);
 
-    let (mut opened, digest) =
-        (open(&recipient, &all, &cluster.replies([1, 2], &recipient, &all)), all[2].request.digest());
+    let mut opened = open(&recipient, &all, &cluster.replies([1, 2], &recipient, &all));
+    let digest = all[2].request.digest();
     let outputs = Proved::combine(&all[2].core, &digest, &take(&mut opened, &digest)).unwrap();
     assert_eq!(*ciphertexts[2].clone().unwrap_seed(&outputs[0]).unwrap().plaintext().unwrap(), PLAINTEXT);
 }
@@ -133,7 +138,8 @@ fn each_request_is_authorised_by_itself() {
 #[test]
 fn partials_are_sealed_only_to_the_keys_that_the_request_and_its_client_name() {
     let mut cluster = Cluster::new();
-    let (id, rng) = (cluster.world.genesis.cluster_id(), cluster.rng.clone());
+    let id = cluster.world.genesis.cluster_id();
+    let rng = cluster.rng.clone();
     let recipient = cluster.recipient(ROOT);
     let all = cluster.mixed(&recipient);
     // Another identity offers the request's X25519 key, and the right identity offers another one.
@@ -167,7 +173,8 @@ fn a_reply_with_two_claims_for_one_request_is_invalid() {
     let mut cluster = Cluster::new();
     let recipient = cluster.recipient(ROOT);
     let mut all = cluster.mixed(&recipient);
-    (all[1].request, all[1].call) = (Arc::clone(&all[2].request), Arc::clone(&all[2].call));
+    all[1].request = Arc::clone(&all[2].request);
+    all[1].call = Arc::clone(&all[2].call);
     let reply = cluster.serve((1, &ReplyKeys::default()), recipient.offer(), &all).0.unwrap();
     assert!(reply.claims.len() == 3 && !reply.fits(node(1)));
     assert!(matches!(open(&recipient, &all, &[reply])[..], [Opened::Unreadable]));
@@ -180,7 +187,8 @@ fn long_lists_are_not_decoded() {
     let Call { request, items, .. } = Call::clone(&cluster.mixed(&recipient)[2].call);
     let decodes = |[requests, signatures, item_count, excluded]: [usize; 4]| {
         let request = SignedRequest { signatures: vec![request.signatures[0]; signatures], ..request.clone() };
-        let (items, excluded) = (vec![items[0].clone(); item_count], vec![node(1); excluded]);
+        let items = vec![items[0].clone(); item_count];
+        let excluded = vec![node(1); excluded];
         let requests =
             vec![Enclosed { request, items, known_certificate: None, excluded, asks_everyone: false }; requests];
         decode::<Envelope>(&encode(&Envelope { offer: Arc::clone(recipient.offer()), requests })).is_ok()
@@ -195,7 +203,8 @@ fn long_lists_are_not_decoded() {
 #[test]
 fn key_agreement_is_refused() {
     let mut cluster = Cluster::new();
-    let (key, recipient) = (cluster.create("inbox", KeyPurpose::Agree), cluster.recipient(ROOT));
+    let key = cluster.create("inbox", KeyPurpose::Agree);
+    let recipient = cluster.recipient(ROOT);
     let sender = Item::Value(curve25519_dalek_5::constants::X25519_BASEPOINT.0);
     let asked = cluster.enclose((ROOT, &recipient), key, Operation::Agree, vec![sender]);
     let served = cluster.serve((1, &ReplyKeys::default()), recipient.offer(), &[asked]);
@@ -205,7 +214,8 @@ fn key_agreement_is_refused() {
 #[test]
 fn a_changed_reply_is_not_accepted_and_only_a_lying_holder_is_blamed() {
     let mut cluster = Cluster::new();
-    let (recipient, id) = (cluster.recipient(ROOT), cluster.world.genesis.cluster_id());
+    let recipient = cluster.recipient(ROOT);
+    let id = cluster.world.genesis.cluster_id();
     let all = cluster.mixed(&recipient);
     let [reply, other] = cluster.replies([1, 2], &recipient, &all);
     let verdict = |all: &[Asked], reply: &Reply| open(&recipient, all, std::slice::from_ref(reply)).remove(0);
@@ -244,7 +254,8 @@ fn proved_partials_count_only_for_their_request_and_a_threshold_of_their_key() {
     let recipient = cluster.recipient(ROOT);
     let all = cluster.mixed(&recipient);
     let [first, second] = cluster.replies([1, 2], &recipient, &all);
-    let (core, digest) = (&all[0].core, all[0].request.digest());
+    let core = &all[0].core;
+    let digest = all[0].request.digest();
     let combine = |core: &CertificateCore, request: &Digest, replies: &[&Reply]| {
         let replies = Vec::from_iter(replies.iter().copied().cloned());
         Proved::combine(core, request, &take(&mut open(&recipient, &all, &replies), &digest)).map(drop)
@@ -267,7 +278,8 @@ fn proved_partials_count_only_for_their_request_and_a_threshold_of_their_key() {
 #[test]
 fn a_reply_key_is_agreed_once_until_it_expires() {
     let mut cluster = Cluster::new();
-    let (recipient, keys) = (cluster.recipient(ROOT), ReplyKeys::default());
+    let recipient = cluster.recipient(ROOT);
+    let keys = ReplyKeys::default();
     let all = cluster.mixed(&recipient);
     let [first, second, third] = [0, REPLY_KEY_MS - 1, REPLY_KEY_MS].map(|boot_ms| {
         keys.expire(boot_ms);

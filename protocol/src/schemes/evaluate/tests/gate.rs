@@ -122,9 +122,12 @@ pub(super) fn call_by(
 ) -> (Caller<Request>, Arc<Call>) {
     let session = Session::new(operation, vec![item], &mut cluster.rng).unwrap();
     let body = cluster.request(by, (key, Some(KeyVersion::FIRST)), &session);
-    let (signed, items) = (SignedRequest::sign_command(&body, &identity(by)), session.messages());
+    let signed = SignedRequest::sign_command(&body, &identity(by));
+    let items = session.messages();
     let request = Arc::new(Request::new(signed.verify_command(&body.cluster).unwrap(), &items).unwrap());
-    let (version, epoch, session) = (KeyVersion::FIRST, Epoch::FIRST, SigningSession::from_bytes([0; 16]));
+    let version = KeyVersion::FIRST;
+    let epoch = Epoch::FIRST;
+    let session = SigningSession::from_bytes([0; 16]);
     (Caller { coordinator: node(2), request }, Arc::new(Call { request: signed, items, version, epoch, session }))
 }
 

@@ -49,8 +49,10 @@ fn any_threshold_of_holders_gives_the_same_output_and_fewer_give_none() {
 #[test]
 fn a_contribution_that_is_altered_replayed_or_of_another_share_is_refused() {
     let mut cluster = Cluster::new();
-    let (key, other) = (cluster.create("tokens", KeyPurpose::Derive), cluster.create("other", KeyPurpose::Derive));
-    let (answered, earlier) = (derivation(&mut cluster, key), derivation(&mut cluster, key));
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let other = cluster.create("other", KeyPurpose::Derive);
+    let answered = derivation(&mut cluster, key);
+    let earlier = derivation(&mut cluster, key);
     let [first, second, third] = answered.contributions.clone().try_into().unwrap();
     let with = |lie: Contribution| answered.finish(&[first.clone(), lie]).map(drop);
     for at in 0..second.sealed.0.len() {
@@ -72,7 +74,8 @@ fn a_contribution_that_is_altered_replayed_or_of_another_share_is_refused() {
     let under_key = foreign.session.finish(&answered.core, &foreign.digest, &foreign.contributions[..2]);
     assert_eq!(under_key.map(drop), Err(Flaw::Mismatched));
 
-    let (cluster_id, holder) = (answered.core.cluster, identity(2).public());
+    let cluster_id = answered.core.cluster;
+    let holder = identity(2).public();
     assert!(
         second.is_signed_by(&holder, &cluster_id, &answered.digest)
             && !second.is_signed_by(&holder, &cluster_id, &earlier.digest)
@@ -99,8 +102,10 @@ fn shares_of_an_epoch_that_is_not_certified_yet_are_checked_against_the_public_k
 
 #[test]
 fn a_proof_holds_only_for_the_share_the_points_and_the_context() {
-    let (share, base) = (Scalar::from(7_u8), RistrettoPoint::mul_base(&Scalar::ONE));
-    let (points, verifying) = ([base * Scalar::from(3_u8), base * Scalar::from(5_u8)], EdwardsPoint::mul_base(&share));
+    let share = Scalar::from(7_u8);
+    let base = RistrettoPoint::mul_base(&Scalar::ONE);
+    let points = [base * Scalar::from(3_u8), base * Scalar::from(5_u8)];
+    let verifying = EdwardsPoint::mul_base(&share);
     let encoded = points.map(|point| Ristretto255::encode(&point));
     let statement = Statement::<Ristretto255> { context: b"context", points: &points, encoded: &encoded };
     let proof = statement.prove(&share);
@@ -122,7 +127,8 @@ fn holders_refuse_a_sender_outside_the_prime_order_subgroup() {
     let mut high_bit = good.to_montgomery().0;
     assert_eq!(sender(high_bit), Some(high_bit));
     high_bit[31] |= 0x80;
-    let (mut twist, mixed) = ([0; 32], EIGHT_TORSION[1..].iter().map(|small| good + small));
+    let mut twist = [0; 32];
+    let mixed = EIGHT_TORSION[1..].iter().map(|small| good + small);
     twist[0] = 2;
     let others = EIGHT_TORSION.into_iter().chain(mixed).map(|point| point.to_montgomery().0);
     for u in others.chain([high_bit, twist]) {

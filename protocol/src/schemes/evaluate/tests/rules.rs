@@ -40,7 +40,8 @@ fn each_role_permits_what_the_table_says_and_only_where_it_is_granted() {
     use crate::command::request::properties::Access;
     use crate::state::access::policy::{Asker, Circumstances, KeyFacts, Policies, Subject};
 
-    let (policies, key) = (Policies::read(&[]).unwrap(), Subject::Key(KeyFacts::missing(name("key"))));
+    let policies = Policies::read(&[]).unwrap();
+    let key = Subject::Key(KeyFacts::missing(name("key")));
     let asker = Asker { name: name("client"), groups: [].into(), grants: [].into() };
     for command in evaluations().into_iter().chain(commands()) {
         let body = Cluster::new().body(ROOT, None, command.clone());
@@ -113,8 +114,8 @@ fn policies_see_the_context_that_the_ciphertext_is_bound_to() {
         [Err(PermissionDenied), Err(VerificationFailed)]
     );
 
-    let (target, items) =
-        ((key, Some(KeyVersion::FIRST)), vec![own.header.item(context("a")), other.header.item(context("b"))]);
+    let target = (key, Some(KeyVersion::FIRST));
+    let items = vec![own.header.item(context("a")), other.header.item(context("b"))];
     assert_eq!(cluster.evaluate(client, target, Operation::Decrypt, items.clone()).err(), Some(PermissionDenied));
     let session = Session::new(Operation::Decrypt, items[1..].to_vec(), &mut cluster.rng).unwrap();
     let body = RequestBody { context: context("a"), ..cluster.request(client, target, &session) };

@@ -29,7 +29,8 @@ fn with_key() -> (Cluster, KeyId) {
 impl Cluster {
     /// A node's answer, without the check of the right that precedes it.
     fn query<A: Wire>(&mut self, by: u16, command: SecretCommand) -> Result<A, ErrorCode> {
-        let (body, tables) = (self.body(by, None, command.clone()), &self.world.tables);
+        let body = self.body(by, None, command.clone());
+        let tables = &self.world.tables;
         let client = records::client_of(tables, &body.client).unwrap().unwrap();
         let answer = answer(tables, &Viewer::of(tables, &client, &body).unwrap(), &command, self.time_ms).unwrap();
         answer.map(|bytes| decode(&bytes).unwrap()).map_err(|refusal| refusal.code)
@@ -128,8 +129,8 @@ fn the_previous_version_is_served_for_its_grace_period() {
 #[test]
 fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
     let (mut cluster, key) = with_key();
-    let (reader, guest) =
-        (cluster.grant(110, DataRole::SecretReader, "db"), cluster.grant(111, DataRole::Deriver, "none"));
+    let reader = cluster.grant(110, DataRole::SecretReader, "db");
+    let guest = cluster.grant(111, DataRole::Deriver, "none");
     cluster.put(ROOT, key, "db", "one").unwrap();
     let rules = Some(SecretRules { lifetime_ms: Some(2 * GRACE_MS), ..SecretRules::default() });
     cluster.ask(ROOT, None, SecretCommand::ChangeMetadata { path: path("db"), labels: [].into(), rules }).unwrap();
@@ -151,11 +152,13 @@ fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
         reads.each_ref().map(|request| standing(request).is_some_and(|found| found.allows(clocks, request).is_ok()))
     };
     assert_eq!(served_after(0), [true, true, true, false]);
-    let (first, is_same) = (standing(&reads[2]).unwrap(), Arc::ptr_eq);
+    let first = standing(&reads[2]).unwrap();
+    let is_same = Arc::ptr_eq;
     assert!(is_same(&first, &standing(&reads[2]).unwrap()));
     holder.revisions.change(&Touched::default(), || ());
     assert!(!is_same(&first, &standing(&reads[2]).unwrap()));
-    let (yes, no) = (true, false);
+    let yes = true;
+    let no = false;
     assert_eq!(
         [0, GRACE_MS / 2, GRACE_MS, 2 * GRACE_MS].map(served_after),
         [[yes, yes, yes, no], [no, yes, yes, no], [no, no, yes, no], [no; 4]]
@@ -165,8 +168,8 @@ fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
 #[test]
 fn fetching_with_details_takes_both_rights() {
     let (mut cluster, key) = with_key();
-    let (reader, writer) =
-        (cluster.grant(110, DataRole::SecretReader, "db"), cluster.grant(111, DataRole::SecretWriter, "db"));
+    let reader = cluster.grant(110, DataRole::SecretReader, "db");
+    let writer = cluster.grant(111, DataRole::SecretWriter, "db");
     cluster.put(ROOT, key, "db", "one").unwrap();
     let command = SecretCommand::FetchWithDetails(path("db"));
     let (sealed, details): (SealedSecret, SecretDetails) = cluster.query(reader, command.clone()).unwrap();
@@ -230,8 +233,8 @@ fn a_deleted_secret_stays_shut_when_its_path_is_used_again() {
 #[test]
 fn a_share_ends_with_its_time_its_withdrawal_or_its_client() {
     let (mut cluster, key) = with_key();
-    let (admin, guest) =
-        (cluster.grant(110, DataRole::SecretAdmin, "*"), cluster.grant(111, DataRole::Deriver, "none"));
+    let admin = cluster.grant(110, DataRole::SecretAdmin, "*");
+    let guest = cluster.grant(111, DataRole::Deriver, "none");
     for at in ["db", "other"] {
         cluster.put(ROOT, key, at, "value").unwrap();
     }
@@ -265,7 +268,8 @@ fn secrets_block_the_destruction_of_their_key_version_until_they_are_rewrapped()
     cluster.put(ROOT, key, "db", "value").unwrap();
     cluster.rotate(key);
     let sealed = cluster.fetch("db", None).unwrap();
-    let (secret, seal) = (sealed.id.clone(), Operation::SealSecret(sealed.id.clone()));
+    let secret = sealed.id.clone();
+    let seal = Operation::SealSecret(sealed.id.clone());
     let body = cluster
         .open(ROOT, Operation::ReadSecret { secret: secret.clone(), as_current: false }, &sealed.ciphertext, "")
         .unwrap();
@@ -288,7 +292,8 @@ fn secrets_block_the_destruction_of_their_key_version_until_they_are_rewrapped()
 #[test]
 fn a_writer_uses_another_key_only_with_the_right_to_encrypt_and_under_the_rules_of_both() {
     let (mut cluster, default) = with_key();
-    let (own, writer) = (cluster.create("own", KeyPurpose::Encrypt), cluster.grant(110, DataRole::SecretWriter, "*"));
+    let own = cluster.create("own", KeyPurpose::Encrypt);
+    let writer = cluster.grant(110, DataRole::SecretWriter, "*");
     assert_eq!(cluster.put(writer, own, "db", "value"), Err(PermissionDenied));
     cluster.put(ROOT, own, "db", "value").unwrap();
     cluster.put(writer, own, "db", "value").unwrap();

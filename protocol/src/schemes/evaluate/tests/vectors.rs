@@ -92,7 +92,8 @@ fn vectors() -> Value {
         .map(|(purpose, seed)| Key::new(purpose, seed));
     let pairs =
         [("tenant", "acme"), ("Zone", ""), ("größe", "大")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let (none, some) = (EncryptionContext::new(), EncryptionContext::from(pairs));
+    let none = EncryptionContext::new();
+    let some = EncryptionContext::from(pairs);
     let encryptions = [(&b""[..], &none, 0), (PLAINTEXT, &some, 0), (PLAINTEXT, &none, 1_800_000_000_000)]
         .map(|(plaintext, context, lock_ms)| encrypt.seal(Operation::Encrypt, plaintext, (context, lock_ms), rng));
 

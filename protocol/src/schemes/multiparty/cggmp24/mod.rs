@@ -39,7 +39,8 @@ pub(super) fn set_up(
     primes: &Primes,
     rng: &mut impl CryptoRngCore,
 ) -> Result<Setup, Refusal> {
-    let (execution, (i, n)) = (session.seat.execution, place(session).ok_or_else(unusable)?);
+    let execution = session.seat.execution;
+    let (i, n) = place(session).ok_or_else(unusable)?;
     let builder =
         cggmp24::aux_info_gen(ExecutionId::new(execution.as_bytes()), i, n, primes.read().ok_or_else(unusable)?);
     let aux = drive(session, builder.into_state_machine(rng), |_, _| true, |_| false)?;
@@ -78,10 +79,11 @@ where
     Point<E>: HasAffineX<E>,
     NonZero<Point<E>>: AlwaysHasAffineX<E>,
 {
-    let (execution, (i, n)) = (session.seat.execution, place(session).ok_or_else(unusable)?);
+    let execution = session.seat.execution;
+    let (i, n) = place(session).ok_or_else(unusable)?;
     let share = key_share::<G, E>(session, signer, setup).ok_or_else(unusable)?;
-    let (all, digest) =
-        (Vec::from_iter(0..n), PrehashedDataToSign::from_scalar(Scalar::from_be_bytes_mod_order(digest)));
+    let all = Vec::from_iter(0..n);
+    let digest = PrehashedDataToSign::from_scalar(Scalar::from_be_bytes_mod_order(digest));
     let execution = ExecutionId::new(execution.as_bytes());
     let machine = cggmp24::signing(execution, i, &all, &share).sign_sync(rng, &digest);
     let mut proofs = RangeProofs::new(execution, i, &share.aux);
@@ -92,7 +94,8 @@ where
 
 /// The key as a t-of-t sharing among the signers, whose node numbers are the abscissas.
 fn key_share<G: Group, E: Curve>(session: &Session<'_>, signer: &Signer, setup: &Setup) -> Option<KeyShare<E>> {
-    let (public, (i, n)) = (signer.core.public_shares::<G>()?, place(session)?);
+    let public = signer.core.public_shares::<G>()?;
+    let (i, n) = place(session)?;
     let point = |bytes: &G::Encoding| NonZero::from_point(Point::from_bytes(bytes).ok()?);
     let abscissas = session.seat.signers.iter().map(|node| NonZero::from_scalar(Scalar::from(node.get())));
     let key_info = DirtyKeyInfo {

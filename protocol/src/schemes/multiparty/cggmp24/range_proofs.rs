@@ -60,7 +60,8 @@ impl<'a, E: Curve> RangeProofs<'a, E> {
     fn verify(&self, prover: u16, sent: &MsgRound1a<E>, proof: &NiProof<E>) -> bool {
         let keys = self.aux.N.get(usize::from(prover)).zip(self.aux.pedersen_params.get(usize::from(self.me)));
         let Some((modulus, own)) = keys else { return false };
-        let (key, own) = (&fast_paillier::EncryptionKey::from_n(modulus.clone()), own.into());
+        let key = &fast_paillier::EncryptionKey::from_n(modulus.clone());
+        let own = own.into();
         let security = SecurityParams { l: SecurityLevel128::ELL, epsilon: SecurityLevel128::EPSILON };
         let data = Data { key, ciphertext: &sent.G, a: &sent.Y, b: &sent.B1, x: &sent.B2 };
         non_interactive::verify::<E, Sha256>(

@@ -52,7 +52,8 @@ impl Commitment {
     /// Decodes and checks a pair: each point must be canonical, of prime order and not the identity.
     #[must_use]
     pub fn decode(pair: &CommitmentPair) -> Option<Self> {
-        let (hiding, binding) = (decode_point(&pair.hiding)?, decode_point(&pair.binding)?);
+        let hiding = decode_point(&pair.hiding)?;
+        let binding = decode_point(&pair.binding)?;
         Some(Self(Arc::new(Points { encoded: *pair, hiding, binding })))
     }
 

@@ -41,7 +41,8 @@ pub(super) fn identifier(node: NodeId) -> Scalar {
 /// `derive_interpolating_value` of RFC 9591, section 4.2.
 fn coefficients(signers: &[NodeId]) -> Vec<Scalar> {
     let coefficient = |own: &NodeId| {
-        let (mut numerator, mut denominator) = (Scalar::ONE, Scalar::ONE);
+        let mut numerator = Scalar::ONE;
+        let mut denominator = Scalar::ONE;
         for other in signers.iter().filter(|other| *other != own) {
             numerator *= identifier(*other);
             denominator *= identifier(*other) - identifier(*own);

@@ -68,7 +68,8 @@ fn the_vector_of_rfc_9591() {
 
     for backend in BACKENDS {
         let group = Arc::new(KeyGroup::with_backend(&core, backend).unwrap());
-        let (mut nonces, mut commitments) = (BTreeMap::new(), BTreeMap::new());
+        let mut nonces = BTreeMap::new();
+        let mut commitments = BTreeMap::new();
         for output in first {
             let node = node_of(output);
             let share = Zeroizing::new(*secrets.get(&node).unwrap());
@@ -135,7 +136,8 @@ impl Both {
     fn sign(&self, signers: &[NodeId], message: &[u8], seed: u64) -> [Transcript; 2] {
         let mut both = self.groups.iter().zip(&self.shares).map(|(group, shares)| {
             let mut rng = ChaCha20Rng::seed_from_u64(seed);
-            let (mut nonces, mut commitments) = (Vec::new(), BTreeMap::new());
+            let mut nonces = Vec::new();
+            let mut commitments = BTreeMap::new();
             for node in signers {
                 let made = group.backend().commit(shares.get(node).unwrap(), &mut rng).unwrap();
                 commitments.insert(*node, Commitment::decode(made.commitment().encoded()).unwrap());
@@ -235,13 +237,15 @@ proptest! {
 
     #[test]
     fn eight_forms_of_a_sent_pair_mean_the_same_commitments(seed: u64) {
-        let (one, mut rng) = (id(1), ChaCha20Rng::seed_from_u64(seed));
+        let one = id(1);
+        let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let both = Both::new(&[one, id(2)], 2, &mut rng);
         let [shares, _] = &both.shares;
         let nonces = Backend::Fast.commit(shares.get(&one).unwrap(), &mut rng).unwrap();
         let expected = *nonces.commitment().encoded();
         let SentPair(CommitmentPair { hiding, binding }) = nonces.sent();
-        let (at_hiding, at_binding) = (decode_point(&hiding).unwrap(), decode_point(&binding).unwrap());
+        let at_hiding = decode_point(&hiding).unwrap();
+        let at_binding = decode_point(&binding).unwrap();
         for torsion in EIGHT_TORSION {
             let hiding = (at_hiding + torsion).compress().to_bytes();
             let binding = (at_binding - torsion).compress().to_bytes();
@@ -316,10 +320,13 @@ fn both_refuse_the_same_scalars() {
 fn nonces_are_for_their_own_package_and_key() {
     let mut rng = ChaCha20Rng::seed_from_u64(4);
     let nodes = [id(1), id(2), id(3)];
-    let (both, other) = (Both::new(&nodes, 2, &mut rng), Both::new(&nodes, 2, &mut rng));
+    let both = Both::new(&nodes, 2, &mut rng);
+    let other = Both::new(&nodes, 2, &mut rng);
     for ((group, shares), strangers) in both.groups.iter().zip(&both.shares).zip(&other.shares) {
         let mut commit = |node| group.backend().commit(shares.get(&node).unwrap(), &mut rng).unwrap();
-        let (one, again, two) = (commit(id(1)), commit(id(1)), commit(id(2)));
+        let one = commit(id(1));
+        let again = commit(id(1));
+        let two = commit(id(2));
         let third = commit(id(3));
         let commitments = [(id(1), one.commitment().clone()), (id(2), two.commitment().clone())].into();
         let package = group.backend().package(group, &commitments, b"message").unwrap();
@@ -352,7 +359,8 @@ fn many_sets_of_signers_are_remembered_and_forgotten() {
 fn signatures_are_good_together_or_not_at_all() {
     let mut rng = ChaCha20Rng::seed_from_u64(5);
     let both = Both::new(&[id(1), id(2), id(3)], 2, &mut rng);
-    let (group, shares) = (both.groups.first().unwrap(), both.shares.first().unwrap());
+    let group = both.groups.first().unwrap();
+    let shares = both.shares.first().unwrap();
     let mut sign = |message: &[u8]| {
         let nonces: Vec<_> = [id(1), id(3)]
             .map(|node| (node, group.backend().commit(shares.get(&node).unwrap(), &mut rng).unwrap()))

@@ -27,7 +27,8 @@ pub(in crate::schemes::sign) fn verify_batch(key: &EdwardsPoint, candidates: &[C
         all.update(candidate.signature);
         all.update(candidate.challenge.as_bytes());
     }
-    let (mut of_base, mut of_key) = (Scalar::ZERO, Scalar::ZERO);
+    let mut of_base = Scalar::ZERO;
+    let mut of_key = Scalar::ZERO;
     let mut factors = Vec::with_capacity(candidates.len().saturating_add(2));
     for (number, candidate) in (0_u64..).zip(candidates) {
         let hash = all.clone().chain_update(number.to_be_bytes()).finalize();

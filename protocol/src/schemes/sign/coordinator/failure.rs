@@ -10,7 +10,8 @@ use crate::format::v1::certificate::CertificateCore;
 impl Coordinator {
     /// The refusal with which the request fails.
     pub(super) fn failure_reason(&self) -> Refusal {
-        let (core, plan) = (self.plan.group.core(), &self.plan);
+        let core = self.plan.group.core();
+        let plan = &self.plan;
         let shortfall =
             Shortfall { core, preference: &plan.preference, excluded: &plan.excluded, failed: &self.failed };
         let no_session_left = || {
@@ -63,7 +64,8 @@ impl Shortfall<'_> {
 
     pub(crate) fn below_threshold(&self) -> Refusal {
         let core = self.core;
-        let (needed, reachable) = (core.threshold.get(), self.reachable());
+        let needed = core.threshold.get();
+        let reachable = self.reachable();
         let refused: Vec<String> = self
             .failed
             .iter()

@@ -75,7 +75,8 @@ impl Holder {
         one: &OneRound,
         verified: &Arc<VerifiedRequest>,
     ) -> Result<Met, SignRefusal> {
-        let (coordinator, round1) = (context.coordinator, &one.round1);
+        let coordinator = context.coordinator;
+        let round1 = &one.round1;
         context.check(round1, &verified.digest())?;
         self.expire(context.now_ms);
         let slot = (coordinator, round1.session);
@@ -131,7 +132,8 @@ impl Holder {
         if let Met::Answered(_) = self.meet(context, one, verified)? {
             return Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package was given meanwhile").into());
         }
-        let (slot, core) = ((context.coordinator, one.round1.session), context.core());
+        let slot = (context.coordinator, one.round1.session);
+        let core = context.core();
         self.served.note(&slot, core.epoch, verified);
         self.served.grant(context.coordinator, signers.request, sessions_served(core))?;
         let pairs = &self.own_signer(context, one)?.pairs;

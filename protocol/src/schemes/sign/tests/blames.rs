@@ -21,7 +21,8 @@ impl World {
         self.ask(number);
         let package = self.package(session, signers);
         let shares = signers.iter().map(|node| (id(*node), self.second(*node, &package, NOW).unwrap())).collect();
-        let (request, digest) = (self.request.clone(), self.verified.digest());
+        let request = self.request.clone();
+        let digest = self.verified.digest();
         Said { request, digest, messages: self.messages.clone(), package, shares }
     }
 }
@@ -60,7 +61,8 @@ fn a_wrong_share_is_proved_and_a_right_one_is_not() {
     // The share of the other message is the wrong one; this one is right.
     let mut elsewhere = said.bent(3, 1, [1; 32]);
     let Evidence::BadShare { at, message, .. } = &mut elsewhere.evidence else { unreachable!("a bad share") };
-    (*at, *message) = (0, said.messages[0].clone());
+    *at = 0;
+    *message = said.messages[0].clone();
     assert!(!world.proves(&elsewhere));
     // One share too few.
     let mut short = said.bad_share(3, 0);
@@ -89,7 +91,8 @@ fn whatever_a_coordinator_changes_an_honest_holder_is_not_blamed() {
         change(&mut other);
         other.signed(&identity_of(evil), &CLUSTER, &said.digest)
     };
-    let (others_pairs, more_pairs) = (re_said(|c| c.pairs.reverse()), re_said(|c| c.pairs.extend_from_within(..1)));
+    let others_pairs = re_said(|c| c.pairs.reverse());
+    let more_pairs = re_said(|c| c.pairs.extend_from_within(..1));
     let changes: [(&str, Change<'_>); 15] = [
         ("another message", &|_, _, message, _, _| message.0.push(0)),
         ("the other message", &|_, _, message, _, _| *message = said.messages[1].clone()),
@@ -97,7 +100,8 @@ fn whatever_a_coordinator_changes_an_honest_holder_is_not_blamed() {
         ("a number that is too large", &|_, at, _, _, _| *at = 7),
         ("another request", &|request, _, _, _, _| *request = later.request.clone()),
         ("another request with its message", &|request, _, message, _, _| {
-            (*request, *message) = (later.request.clone(), later.messages[0].clone());
+            *request = later.request.clone();
+            *message = later.messages[0].clone();
         }),
         ("a request without its client", &|request, _, _, _, _| request.signatures.clear()),
         ("other commitments of an accomplice", &|_, _, _, package, _| package.signers[2] = others_pairs.clone()),
@@ -108,7 +112,8 @@ fn whatever_a_coordinator_changes_an_honest_holder_is_not_blamed() {
         ("shares of another session", &|_, _, _, _, shares| *shares = other.shares[&id(3)].clone()),
         ("shares under another package's name", &|_, _, _, package, shares| {
             *package = other.package.clone();
-            (shares.session, shares.package) = (package.session, package.digest(&said.digest));
+            shares.session = package.session;
+            shares.package = package.digest(&said.digest);
         }),
         ("changed shares", &|_, _, _, _, shares| shares.shares[0] = [1; 32]),
     ];
@@ -128,7 +133,8 @@ fn whatever_a_coordinator_changes_an_honest_holder_is_not_blamed() {
 fn packages_that_differ_from_holder_to_holder_frame_nobody() {
     let mut world = World::new(&[b"one", b"two"]);
     let package = world.package(1, &[2, 3, 4]);
-    let (request, digest) = (world.request.clone(), world.verified.digest());
+    let request = world.request.clone();
+    let digest = world.verified.digest();
     let mut other = package.clone();
     other.signers[2].pairs.reverse();
     other.signers[2] = resign(&other.signers[2], &digest);
@@ -161,7 +167,9 @@ fn no_mixture_of_honest_statements_proves_anything() {
     let mut world = World::new(&[b"one"]);
     let said = [world.said(1, 1, &[2, 3, 4]), world.said(1, 2, &[2, 3, 5]), world.said(2, 3, &[2, 3, 4])];
     for (one, two, three) in [0, 1, 2].into_iter().flat_map(|a| (0..9).map(move |b| (a, b / 3, b % 3))) {
-        let (asked, packed, signed) = (&said[one], &said[two], &said[three]);
+        let asked = &said[one];
+        let packed = &said[two];
+        let signed = &said[three];
         for (accused, shares) in &signed.shares {
             for at in 0..2 {
                 let evidence = Evidence::BadShare {

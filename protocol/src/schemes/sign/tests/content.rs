@@ -36,7 +36,8 @@ fn no_holder_commits_to_a_nonce_for_other_bytes() {
 fn what_was_begun_by_one_rule_does_not_end_by_another() {
     let payload = for_git();
     let mut world = World::new(&[&payload]);
-    let (begun, answered) = (world.package(1, &[1, 2, 3]), world.package(2, &[1, 2, 3]));
+    let begun = world.package(1, &[1, 2, 3]);
+    let answered = world.package(2, &[1, 2, 3]);
     assert!(world.second(2, &answered, NOW).is_ok());
     let earlier = world.permit();
     world.content = sshsig("file");

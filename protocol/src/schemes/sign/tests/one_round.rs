@@ -25,7 +25,8 @@ impl World {
     /// Commitments of these nodes, one pair for each message.
     pub(super) fn drawn(&mut self, nodes: &[u16]) -> Vec<Drawn> {
         let mut stock = Stock::default();
-        let (holders, count) = (nodes.iter().copied().map(id).collect::<Vec<_>>(), self.messages.len());
+        let holders = nodes.iter().copied().map(id).collect::<Vec<_>>();
+        let count = self.messages.len();
         assert!(stock.draw(&holders, nodes.len(), demand(count, NOW)).1.is_empty(), "who asks once gets no lots");
         let (none, refills) = stock.draw(&holders, nodes.len(), demand(count, NOW));
         assert!(none.is_none() && refills.len() == nodes.len(), "an empty stock is refilled");
@@ -341,7 +342,8 @@ fn a_generator_that_repeats_itself_yields_no_batched_nonce_twice() {
 
 #[test]
 fn a_new_share_gets_new_commitments_and_leaves_the_others_to_other_keys() {
-    let (mut world, mut stock) = (World::new(&[b"one"]), Stock::default());
+    let mut world = World::new(&[b"one"]);
+    let mut stock = Stock::default();
     let mut draw = |since_ms, now_ms| {
         let (drawn, refills) = stock.draw(&[id(2)], 1, Demand { pairs: 1, since_ms, now_ms });
         for (node, pairs) in refills {
@@ -359,7 +361,9 @@ fn a_stock_gives_each_pair_once_and_follows_demand() {
     let mut world = World::new(&[b"one"]);
     let holders = [id(2), id(3)];
     let mut stock = Stock::default();
-    let (mut seen, mut sizes, mut now) = (std::collections::BTreeSet::new(), Vec::new(), NOW);
+    let mut seen = std::collections::BTreeSet::new();
+    let mut sizes = Vec::new();
+    let mut now = NOW;
     for _ in 0..200 {
         let (drawn, refills) = stock.draw(&holders, 1, demand(1, now));
         for Drawn { signer, .. } in drawn.into_iter().flatten() {
@@ -385,7 +389,8 @@ fn a_stock_lasts_for_as_long_as_lots_take_and_is_gone_with_the_demand() {
     const PAIRS: usize = 48;
     let mut world = World::new(&[b"one"]);
     let mut stock = Stock::default();
-    let (mut coming, mut missed) = (Vec::new(), Vec::new());
+    let mut coming = Vec::new();
+    let mut missed = Vec::new();
     for turn in 0..60 {
         let (drawn, refills) = stock.draw(&[id(2)], 1, demand(PAIRS, NOW + turn));
         missed.extend(drawn.is_none().then_some(turn));

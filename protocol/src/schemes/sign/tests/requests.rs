@@ -44,7 +44,8 @@ fn three_of_five_sign_several_messages() {
         world.nodes.values_mut().map(|node| (node.holder.expire(now_ms), node.holder.pool().open_pairs()).1).collect()
     };
     // What the spare made is forgotten after its time.
-    let (before, after): (Vec<usize>, Vec<usize>) = (open(NOW), open(NOW + limits::NONCE_MS + 1));
+    let before: Vec<usize> = open(NOW);
+    let after: Vec<usize> = open(NOW + limits::NONCE_MS + 1);
     assert_eq!((before, after), (vec![0, 0, 3, 0, 0], vec![0; 5]));
 }
 
@@ -56,7 +57,8 @@ fn the_holder_beside_the_coordinator_is_asked_last_and_needs_no_second_check() {
     let mut effects = Vec::new();
     for commitments in world.package(1, &[1, 2, 3]).signers {
         let own = world.nodes.get(&commitments.node).unwrap().holder.own_pairs(id(1), session(1), NOW);
-        let (from, own) = (commitments.node.get(), own.filter(|_| commitments.node == id(1)));
+        let from = commitments.node.get();
+        let own = own.filter(|_| commitments.node == id(1));
         let said = match own {
             Some(pairs) => Answer::Own(commitments, pairs),
             None => Answer::Commitments(commitments),

@@ -110,7 +110,8 @@ impl<'a> Run<'a> {
         let manners = (1..).map(id).zip(manners.iter().copied()).collect();
         let last = Effect::Failed(Refusal::new(ErrorCode::Internal, "no end"));
         let ended = Ended { last, misbehaved: BTreeMap::new() };
-        let (queue, asked) = (BTreeMap::new(), BTreeMap::new());
+        let queue = BTreeMap::new();
+        let asked = BTreeMap::new();
         (Self { world, manners, coordinator, now_ms: NOW, queue, events: 0, asked, at_once, ended }, effects)
     }
 

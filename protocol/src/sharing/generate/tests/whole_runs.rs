@@ -19,8 +19,12 @@ struct Net {
 impl Net {
     fn new(ceremony: Ceremony, seed: u64) -> Self {
         let rng = ChaCha20Rng::seed_from_u64(seed);
-        let (machines, shares, votes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (queue, shown, secrets) = (Vec::new(), String::new(), Vec::new());
+        let machines = BTreeMap::new();
+        let shares = BTreeMap::new();
+        let votes = BTreeMap::new();
+        let queue = Vec::new();
+        let shown = String::new();
+        let secrets = Vec::new();
         let mut net = Self { ceremony, machines, queue, shares, votes, shown, secrets, rng };
         for i in net.ceremony.roster.clone() {
             let begin = start(&net.ceremony, i, OwnVotes::default());
@@ -138,8 +142,10 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
     let body = match &message.body {
         _ if choice > 5 => return None,
         Body::Round1 { .. } if choice == 0 => {
-            let (n, t) = (net.ceremony.roster.len(), net.ceremony.threshold.get());
-            let (n, t) = (u16::try_from(n).unwrap(), u16::try_from(t).unwrap());
+            let n = net.ceremony.roster.len();
+            let t = net.ceremony.threshold.get();
+            let n = u16::try_from(n).unwrap();
+            let t = u16::try_from(t).unwrap();
             let (_, package) = dkg::part1(identifier::<G>(evil).unwrap(), n, t, &mut net.rng).unwrap();
             Body::Round1 { package: Bytes(package.serialize().unwrap()) }
         }
@@ -157,7 +163,8 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
         Body::Round1 { .. } | Body::Echo { .. } | Body::Round2 { .. } => return Some(message),
     };
     let to = (body.kind() == Kind::Round2).then_some(to);
-    let (cluster, digest) = (net.ceremony.cluster, net.ceremony.digest());
+    let cluster = net.ceremony.cluster;
+    let digest = net.ceremony.digest();
     Some(SignedMessage::sign(&cluster, digest, evil, to, body, &identity(evil)))
 }
 
@@ -166,7 +173,8 @@ fn twist(net: &mut Net, evil: NodeId, to: NodeId, message: SignedMessage) -> Opt
 fn one_evil_node_never_gets_an_honest_one_blamed() {
     let mut kinds = BTreeSet::new();
     for seed in 0..150 {
-        let (mut net, evil) = (Net::new(ceremony::<G>(4, 3), seed), node(2));
+        let mut net = Net::new(ceremony::<G>(4, 3), seed);
+        let evil = node(2);
         while !net.queue.is_empty() {
             let at = net.draw() as usize % net.queue.len();
             let (from, to, bytes) = net.queue.swap_remove(at);

@@ -17,7 +17,8 @@ fn certificate() -> (KeyCertificate, Key) {
     let core = key.core.clone();
     let ready = core.holders.iter().map(|i| (*i, ready(&core, &key, *i))).collect();
     let activated = nodes(&[1, 2, 5]).into_iter().map(|i| (i, activated(&core, i))).collect();
-    let (entry, writes) = (Digest::from_bytes([6; 32]), Digest::from_bytes([7; 32]));
+    let entry = Digest::from_bytes([6; 32]);
+    let writes = Digest::from_bytes([7; 32]);
     let leaf = Leaf { index: 4, entry, outcome: Outcome::activated(&core).digest(), writes };
     let (path, root) = made_up(&leaf);
     let head = Head { index: 4, root, membership: 0, state: None };

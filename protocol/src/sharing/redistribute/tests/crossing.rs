@@ -73,7 +73,8 @@ fn every_dealing_draws_a_new_polynomial() {
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let threshold = Threshold::new(3, 3).unwrap();
     let mut deal = || deal::<G>(&secret(Scalar::ONE), threshold, &nodes(&[1, 2, 3]), &mut rng).unwrap().commitments;
-    let (first, second) = (deal(), deal());
+    let first = deal();
+    let second = deal();
     assert_eq!(first[0], second[0]);
     assert!(first[1] != second[1] && first[2] != second[2] && first[1] != first[2]);
 }

@@ -88,7 +88,8 @@ impl Bench {
     }
 
     fn bound(&self, from: u16, to: u16, bound: Digest, scalar: Scalar) -> SubshareMessage {
-        let (cluster, digest) = (&self.log.ceremony.cluster, self.log.ceremony.digest());
+        let cluster = &self.log.ceremony.cluster;
+        let digest = self.log.ceremony.digest();
         let share = secret(scalar);
         SubshareMessage::sign(cluster, digest, node(from), node(to), bound, &share, &identity(node(from)))
     }

@@ -19,7 +19,8 @@ fn known_digests() {
     assert_eq!(encode(&ceremony).len(), 189);
     assert_vector::<G>("reshare-ceremony", digest.as_bytes());
 
-    let (first, third) = (poly(&[12, 11]), poly(&[26, 13]));
+    let first = poly(&[12, 11]);
+    let third = poly(&[26, 13]);
     let bound = commitments_digest(&digest, node(1), &first.commitments());
     assert_vector::<G>("reshare-commitments", bound.as_bytes());
     let subshare = secret(first.at(node(2)));

@@ -21,7 +21,8 @@ fn a_dealing_is_to_the_dealers_own_share_and_of_the_right_degree() {
     let (mut log, polys) = small();
     let mut rng = ChaCha20Rng::seed_from_u64(1);
     let good = polys[&1].commitments();
-    let (own, linear) = (polys[&1].0[0], polys[&1].0[1]);
+    let own = polys[&1].0[0];
+    let linear = polys[&1].0[1];
     let other_constant = Poly::random(None, 2, &mut rng).commitments();
     let identity = Poly(vec![polys[&1].0[0], Scalar::ZERO]).commitments();
     let bad = [
@@ -105,7 +106,8 @@ fn votes_are_signed_and_for_this_attempt() {
     else {
         unreachable!()
     };
-    let (dealers, accused) = (nodes(&[1, 2]), vec![]);
+    let dealers = nodes(&[1, 2]);
+    let accused = vec![];
     let bent = DealingVote::Acknowledged { node, operation, epoch, dealers, accused, signature };
     assert_eq!(code(log.take(&bent)), BadSignature);
     // Another base than the one that the attempt names.
@@ -219,7 +221,8 @@ fn a_share_that_is_nothing_is_no_choice_and_names_its_holder() {
     let (mut log, polys) = small();
     let ceremony = log.ceremony.clone();
     let weight = |i: u64, k: u64| Scalar::from(k) * invert(Scalar::from(k) - Scalar::from(i));
-    let (w1, w3) = (weight(1, 3), weight(3, 1));
+    let w1 = weight(1, 3);
+    let w3 = weight(3, 1);
     let wanted = -(w1 * polys[&1].at(node(3))) * invert(w3);
     let share = log.key.scalar(node(3));
     let poly = Poly(vec![share, (wanted - share) * invert(3u64.into())]);

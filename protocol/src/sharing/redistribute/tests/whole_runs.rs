@@ -405,7 +405,8 @@ fn a_late_or_foreign_message_of_another_attempt_changes_nothing() {
     let mut first = Net::new(key, ceremony, Dealings::default(), &[(2, Evil::NoWord)], 1);
     assert!(!first.run(0));
     first.repeat();
-    let (old, old_votes) = (first.queue.clone(), first.proposed.clone());
+    let old = first.queue.clone();
+    let old_votes = first.proposed.clone();
     assert!(!old.is_empty());
     let (key, mut ceremony, memory) = next_attempt(first);
     ceremony.holders = nodes(&[1, 2, 3]);

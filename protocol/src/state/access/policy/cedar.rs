@@ -56,7 +56,8 @@ pub(super) fn waiver_offset(text: &str) -> usize {
 impl Language {
     /// A statement's waiver: `None` if it has neither annotation, or an error message if they are invalid.
     fn waiver(&self, policy: &Policy) -> Option<Result<Waiver, String>> {
-        let (approval, factor) = (policy.annotation(APPROVAL), policy.annotation(SECOND_FACTOR));
+        let approval = policy.annotation(APPROVAL);
+        let factor = policy.annotation(SECOND_FACTOR);
         (approval.is_some() || factor.is_some()).then(|| self.parse_waiver(policy, approval, factor))
     }
 
@@ -290,7 +291,8 @@ struct StatementSet {
 impl StatementSet {
     fn new<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> Result<Self, StoreFault> {
         let set = |list: Vec<Policy>| PolicySet::from_policies(list).map_err(|e| impossible(&e));
-        let (mut binding, mut waivable) = (Vec::new(), Vec::new());
+        let mut binding = Vec::new();
+        let mut waivable = Vec::new();
         for statement in statements {
             match &statement.waiver {
                 Some(Ok(waiver)) => waivable.push((waiver.clone(), set(vec![statement.policy.clone()])?)),
@@ -391,7 +393,9 @@ fn evaluate(scope: &Scope, entities: &Entities, context: Context, set: &PolicySe
     if set.is_empty() {
         return Findings::default();
     }
-    let (principal, action, resource) = (scope.principal.clone(), scope.action.clone(), scope.resource.clone());
+    let principal = scope.principal.clone();
+    let action = scope.action.clone();
+    let resource = scope.resource.clone();
     match Request::new(principal, action, resource, context, None) {
         Ok(request) => findings(&Authorizer::new().is_authorized(&request, set, entities)),
         Err(_) => Findings { failed: set.policies().map(|policy| owner(policy.id())).collect(), ..Findings::default() },

@@ -97,7 +97,8 @@ impl KeyFacts {
     #[must_use]
     pub fn with(key: KeyRecord, version: &VersionRecord) -> Self {
         let KeyRecord { id, name, purpose, suite, tags, policy, .. } = key;
-        let (state, threshold) = (Some(version.state), version.threshold.get());
+        let state = Some(version.state);
+        let threshold = version.threshold.get();
         Self { name, purpose, suite, tags, state, threshold, class: policy.class, signs: policy.content.name() }
             .with_kind(id.kind())
             .with_origin(id.origin())
@@ -106,7 +107,8 @@ impl KeyFacts {
     /// The facts of a key that does not exist.
     #[must_use]
     pub fn missing(name: Name) -> Self {
-        let (purpose, suite) = (Purpose::Sign, Suite::Ed25519);
+        let purpose = Purpose::Sign;
+        let suite = Suite::Ed25519;
         Self {
             name,
             purpose,
@@ -128,8 +130,10 @@ impl KeyFacts {
         tags: &BTreeMap<String, String>,
         policy: &KeyPolicy,
     ) -> Self {
-        let (state, threshold) = (Some(KeyState::Pending), plan.threshold.get());
-        let (class, signs) = (policy.class, policy.content.name());
+        let state = Some(KeyState::Pending);
+        let threshold = plan.threshold.get();
+        let class = policy.class;
+        let signs = policy.content.name();
         Self { name: name.clone(), purpose: Purpose::Sign, suite, tags: tags.clone(), state, threshold, class, signs }
     }
 
@@ -181,7 +185,9 @@ impl<'a> Circumstances<'a> {
     /// The circumstances of a request at a state time, without a second factor.
     #[must_use]
     pub fn of(body: &'a RequestBody<impl AsCommand>, time_ms: u64) -> Self {
-        let (payload, messages, attributes) = (&body.payload_type, body.messages.len(), &body.context);
+        let payload = &body.payload_type;
+        let messages = body.messages.len();
+        let attributes = &body.context;
         Self { time_ms, payload, messages, attributes, with_factor: false }
     }
 
@@ -209,11 +215,13 @@ pub fn verb(tables: &impl Tables, action: &impl AsCommand) -> Result<&'static st
 /// The date, time of day and weekday in UTC, as policies see them: 20270131, 1759, and 1 for Monday.
 pub(super) fn calendar(time_ms: u64) -> (i64, i64, i64) {
     let minutes = i64::try_from(time_ms / 60_000).unwrap_or(i64::MAX / 2);
-    let (days, minute) = (minutes / 1_440, minutes % 1_440);
+    let days = minutes / 1_440;
+    let minute = minutes % 1_440;
     // Years start in March, so that a leap day ends its year, and an era has 400 years. 1 March of year 0 is 719,468
     // days before 1970.
     let days_since = days + 719_468;
-    let (era, day) = (days_since / 146_097, days_since % 146_097);
+    let era = days_since / 146_097;
+    let day = days_since % 146_097;
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;

@@ -26,7 +26,9 @@ fn asker(client: &str, groups: &[&str], roles: &[(Role, &str)]) -> Asker {
 
 fn key(text: &str) -> Subject {
     let tags = BTreeMap::from([("env".to_owned(), "prod".to_owned())]);
-    let (purpose, suite, state) = (Purpose::Sign, Suite::Ed25519, Some(KeyState::Active));
+    let purpose = Purpose::Sign;
+    let suite = Suite::Ed25519;
+    let state = Some(KeyState::Active);
     Subject::Key(KeyFacts { name: name(text), purpose, suite, tags, state, threshold: 3, class: None, signs: "raw" })
 }
 
@@ -86,7 +88,8 @@ fn only_who_a_rule_about_circumstances_concerns_is_asked_each_time() {
         unless { context.weekday <= 5 && context.clock >= 800 && context.clock < 1800 };"#;
     let rules = policies(&[("by-day", by_day)]);
     let roles = [(Role::Signer, "release*")];
-    let (ci, person) = (asker("build-1", &["ci"], &roles), asker("ann", &[], &roles));
+    let ci = asker("build-1", &["ci"], &roles);
+    let person = asker("ann", &[], &roles);
     let case = |asker: &Asker, verb: &str| rules.case(asker, verb, &key("release")).unwrap();
     assert!(!case(&ci, "sign").is_settled() && !permits(case(&ci, "sign").always(true)));
     assert!(case(&person, "sign").is_settled() && permits(case(&person, "sign").always(false)));
@@ -375,7 +378,8 @@ fn a_master_key_signs_what_a_custodian_approved() {
         Subject::Key(facts) => Subject::Key(KeyFacts { class, ..facts }),
         cluster => cluster,
     };
-    let (rules, none) = (policies(&[]), BTreeMap::new());
+    let rules = policies(&[]);
+    let none = BTreeMap::new();
     let sign = |role: Role, class| rules.case(&asker("x", &[], &[(role, "*")]), "sign", &with_class(class)).unwrap();
     for role in [Role::Signer, Role::Admin] {
         let master = sign(role, Some(KeyClass::Master));

@@ -29,7 +29,8 @@ impl Fault {
     /// A fault at a byte offset in `text`.
     pub(super) fn at(text: &str, place: usize, reason: impl Into<String>) -> Self {
         let before = text.char_indices().take_while(|(at, _)| *at < place).map(|(_, c)| c);
-        let (mut line, mut column) = (1, 1);
+        let mut line = 1;
+        let mut column = 1;
         for c in before {
             (line, column) = if c == '\n' { (line + 1, 1) } else { (line, column + 1) };
         }
@@ -48,7 +49,9 @@ impl From<Fault> for Refusal {
 /// Checks that a policy is not nested too deeply and has no unknown annotation. A misspelt `@approval` would leave a
 /// `forbid` that nothing can override.
 pub(super) fn check_shape(text: &str) -> Result<(), Fault> {
-    let (mut depth, mut operators, mut accesses) = (0_usize, 0, 0);
+    let mut depth = 0_usize;
+    let mut operators = 0;
+    let mut accesses = 0;
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
         let place = text.len() - rest.len();

@@ -168,7 +168,8 @@ fn a_proposal_has_a_time_of_its_own() {
 fn as_many_reject_as_would_have_to_approve() {
     let mut world = world(TWO);
     let proposal = proposed(&mut world, 101, dismiss("guest"));
-    let (approve, reject) = (Action::Approve { proposal }, Action::Reject { proposal });
+    let approve = Action::Approve { proposal };
+    let reject = Action::Reject { proposal };
     assert_eq!(by(&mut world, CARL, reject.clone()), Err(ErrorCode::PermissionDenied));
     assert_eq!(by(&mut world, ALICE, reject.clone()), Ok(Outcome::Waiting { proposal }), "one alone stops nothing");
     assert_eq!(by(&mut world, BOB, approve.clone()), Ok(Outcome::Waiting { proposal }));
@@ -339,7 +340,8 @@ fn an_approval_counts_with_a_second_factor_where_the_rule_asks_for_it() {
         world.ask(Action::AddCredential { client: name(client), key, kind: CredentialKind::File });
     }
     let confirmed = |world: &mut World, number: u16, action: Action| {
-        let (cluster, request) = (world.genesis.cluster_id(), world.signed(number, action));
+        let cluster = world.genesis.cluster_id();
+        let request = world.signed(number, action);
         let factor = RequestSignature::confirm(&identity(number + 100), &cluster, &request.body.0);
         told(world.order(Payload::Request(request.with_factor(factor))))
     };

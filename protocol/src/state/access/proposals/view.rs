@@ -119,7 +119,8 @@ pub fn list(tables: &impl Tables, client: &ClientRecord, all_of_them: bool) -> R
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
 pub fn expired(tables: &impl Tables, span_ms: u64) -> Result<Vec<(Digest, ProposalView)>, StoreFault> {
-    let (time_ms, mut views) = (records::cluster(tables)?.time_ms, Vec::new());
+    let time_ms = records::cluster(tables)?.time_ms;
+    let mut views = Vec::new();
     for (row, record) in all(tables)? {
         let is_recent = time_ms < record.expires_ms.saturating_add(span_ms);
         let digest = row.last_chunk().filter(|_| is_recent && record.state_at(time_ms) == ProposalState::Expired);
@@ -132,7 +133,8 @@ pub fn expired(tables: &impl Tables, span_ms: u64) -> Result<Vec<(Digest, Propos
 
 fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<ProposalView, StoreFault> {
     let name_of = |client: &PublicKey| principals::name_of(tables, client);
-    let (mut approved, mut rejected) = (BTreeSet::new(), BTreeSet::new());
+    let mut approved = BTreeSet::new();
+    let mut rejected = BTreeSet::new();
     for (client, voice) in &record.voices {
         if let Some(name) = name_of(client)? {
             if *voice != Voice::Against {

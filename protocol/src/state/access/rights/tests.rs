@@ -41,8 +41,11 @@ fn commands() -> Vec<Command> {
 
 fn tenancy() -> Vec<Command> {
     use crate::command::request::*;
-    let (tenant, role, key) = (Tenant::new("acme").unwrap(), name("ci"), identity(120).public());
-    let (subject, digest) = ("job".to_owned(), Digest::from_bytes([3; 32]));
+    let tenant = Tenant::new("acme").unwrap();
+    let role = name("ci");
+    let key = identity(120).public();
+    let subject = "job".to_owned();
+    let digest = Digest::from_bytes([3; 32]);
     vec![
         TenantCommand::Add(tenant.clone()).into(),
         TenantCommand::Remove(tenant.clone()).into(),
@@ -82,7 +85,8 @@ fn tenancy() -> Vec<Command> {
 }
 
 fn actions() -> Vec<Action> {
-    let (after, limit) = (String::new(), 10);
+    let after = String::new();
+    let limit = 10;
     let grant = Grant { role: Role::Auditor, keys: "*".to_owned() };
     let digest = Digest::from_bytes([3; 32]);
     vec![
@@ -147,7 +151,9 @@ fn actions() -> Vec<Action> {
 /// What is decided for a client with these grants.
 fn decided(world: &World, id: KeyId, grants: &[Grant], action: Command) -> Result<(), ErrorCode> {
     let grants: BTreeSet<Grant> = grants.iter().cloned().collect();
-    let (name, key, credentials) = (name("client"), identity(110).public(), [].into());
+    let name = name("client");
+    let key = identity(110).public();
+    let credentials = [].into();
     let client = ClientRecord { name, key, grants, added_ms: 0, credentials };
     let body = RequestBody { key: Some(id), ..RequestBody::for_test(world.genesis.cluster_id(), key, 0, action) };
     decide_right(&world.tables, &client, &VerifiedRequest::for_test(body)).unwrap().map_err(|refusal| refusal.code)
@@ -215,8 +221,8 @@ fn the_roles_grant_exactly_what_the_table_says() {
 fn the_schema_agrees_with_the_table() {
     let (world, _) = with_key();
     for action in commands() {
-        let (Properties { path, about, access, .. }, verb) =
-            (action.properties(), verb(&world.tables, &action).unwrap());
+        let Properties { path, about, access, .. } = action.properties();
+        let verb = verb(&world.tables, &action).unwrap();
         let has_policies = matches!(access, Access::Roles(_) | Access::DataRoles(..) | Access::Anybody);
         assert_eq!(
             is_about_key(verb),

@@ -56,13 +56,17 @@ pub(crate) fn users_of(tables: &impl Tables, cx: &Query<'_>, name: &Name) -> Res
     let Some(key) = records::key_named(tables, name)? else {
         return refuse(ErrorCode::NotFound, format!("there is no key named `{name}`"));
     };
-    let (verbs, mut circumstances) = (uses(key.id.purpose()), Circumstances::of(cx.body, cx.now_ms));
+    let verbs = uses(key.id.purpose());
+    let mut circumstances = Circumstances::of(cx.body, cx.now_ms);
     if !key.id.purpose().protects_data() {
-        (circumstances.messages, circumstances.payload) = (1, key.policy.content.name());
+        circumstances.messages = 1;
+        circumstances.payload = key.policy.content.name();
     }
     let facts = KeyFacts::of(tables, key)?;
     // Access to a companion or successor is decided on its parent's name.
-    let (decided_name, subject, policies) = (facts.name.clone(), Subject::Key(facts), Policies::of(tables)?);
+    let decided_name = facts.name.clone();
+    let subject = Subject::Key(facts);
+    let policies = Policies::of(tables)?;
     let may_permit = policies::all(tables)?.iter().any(|policy| policy.text.contains("permit"));
 
     let roles = login_roles::all(tables)?.into_iter().map(|record| {
@@ -72,7 +76,8 @@ pub(crate) fn users_of(tables: &impl Tables, cx: &Query<'_>, name: &Name) -> Res
         let client: ClientRecord = decode(&row?.1).map_err(StoreFault::from)?;
         Ok((client.name.to_string(), Rights::of(tables, &client)?))
     });
-    let (mut users, mut evaluated) = (Vec::new(), 0);
+    let mut users = Vec::new();
+    let mut evaluated = 0;
     for candidate in roles.chain(clients) {
         let (label, Rights { asker, data_grants, reader }) = candidate?;
         let principal =

@@ -74,7 +74,8 @@ impl<'a> Viewer<'a> {
     /// key and set of roles.
     pub(crate) fn sees_secrets(&self, tables: &impl Tables) -> impl FnMut(&SecretRecord) -> Result<bool, StoreFault> {
         let Principal { asker, grants, policies } = &self.principal;
-        let (mut keys, mut cases) = (BTreeMap::new(), BTreeMap::new());
+        let mut keys = BTreeMap::new();
+        let mut cases = BTreeMap::new();
         move |secret| {
             let key = match keys.entry(secret.key()) {
                 Entry::Occupied(known) => known.into_mut(),

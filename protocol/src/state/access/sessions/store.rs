@@ -112,7 +112,8 @@ pub(super) fn full_quota(
     id: &PublicKey,
     owner: &Owner,
 ) -> Result<Option<(&'static str, u64)>, StoreFault> {
-    let (own, of_role) = (principals::record(tables, id)?.map_or(0, |principal| principal.sessions), role_count(owner));
+    let own = principals::record(tables, id)?.map_or(0, |principal| principal.sessions);
+    let of_role = role_count(owner);
     let own_quota = if of_role.is_some() { limits::SESSIONS_OF_SUBJECT } else { limits::SESSIONS_OF_CLIENT };
     let counts = [
         ("this subject or client", own, own_quota),

@@ -31,7 +31,9 @@ pub fn consistency(tables: &impl Tables, from: u64, to: u64) -> Result<Option<Ve
     let mut proof = Vec::new();
     // The old tree ends within the `count` leaves from `start`. `whole` is the RFC's flag b: the old tree also begins
     // at `start`.
-    let (mut start, mut count, mut whole) = (0u64, to, true);
+    let mut start = 0u64;
+    let mut count = to;
+    let mut whole = true;
     while from > 0 && from - start < count {
         // The largest power of two below `count`.
         let level = 63 - (count - 1).leading_zeros();
@@ -170,10 +172,12 @@ mod tests {
         #[test]
         fn every_tree_continues_the_ones_before_it_and_no_other(size in 1u64..100, at: prop::sample::Index) {
             let leaf = |number: u64| leaf_hash(&number.to_be_bytes());
-            let (map, other) = (tree((0..size).map(leaf)), tree((0..size).map(|number| leaf(number ^ 1))));
+            let map = tree((0..size).map(leaf));
+            let other = tree((0..size).map(|number| leaf(number ^ 1)));
             for old in 1..=size {
                 let proof = consistency(&map, old, size).unwrap().unwrap();
-                let (before, after) = (root(&map, old), root(&map, size));
+                let before = root(&map, old);
+                let after = root(&map, size);
                 prop_assert!(is_continued((old, &before), (size, &after), &proof), "{} to {}", old, size);
                 prop_assert!(!is_continued((old, &root(&other, old)), (size, &after), &proof));
                 prop_assert!(!is_continued((old, &before), (size, &root(&other, size)), &proof));

@@ -80,13 +80,16 @@ pub fn overview(
         }
     }
     let next = page.last().filter(|_| page.len() == PAGE).map(|key| key.name.clone());
-    let (digest, mut keys) = (custody.as_ref().map(|record| record.current.digest()), Vec::new());
+    let digest = custody.as_ref().map(|record| record.current.digest());
+    let mut keys = Vec::new();
     // A backup job must learn of every key that lacks a backup, or its check would pass.
     let sees_all = viewer.reads_backups()?;
     let has_service = journal::head(tables)?.is_some();
     for key in page.into_iter().filter(|key| key.purpose != Purpose::Checkpoint) {
-        let (id, name) = (key.id, key.name.clone());
-        let (mut inclusion, due) = (inclusion(tables, &id)?, due_versions(tables, &id)?);
+        let id = key.id;
+        let name = key.name.clone();
+        let mut inclusion = inclusion(tables, &id)?;
+        let due = due_versions(tables, &id)?;
         inclusion.exported = inclusion.may_have_copies(has_service, time_ms);
         if (only.is_some() || !due.is_empty()) && (sees_all || viewer.sees(KeyFacts::of(tables, key)?)?) {
             let mut secrets = BTreeMap::new();
@@ -147,8 +150,10 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// Inner: the refusal. Outer: [`StoreFault`] when the tables cannot be read.
     pub fn of(tables: &'a T, id: &Digest, body: &'a RequestBody<Command>) -> Result<Result<Self, Refusal>, StoreFault> {
         let open = || -> Result<Self, Stop> {
-            let (session, time_ms) = (read(tables, &schema::backup_session(id))?, records::cluster(tables)?.time_ms);
-            let (is_session, record) = (session.is_some(), session.map_or_else(|| record(tables, id), Ok)?);
+            let session = read(tables, &schema::backup_session(id))?;
+            let time_ms = records::cluster(tables)?.time_ms;
+            let is_session = session.is_some();
+            let record = session.map_or_else(|| record(tables, id), Ok)?;
             let Some(client) = records::client_of(tables, &body.client)?.filter(|client| client.key == record.client)
             else {
                 return refuse(ErrorCode::PermissionDenied, format!("another client began backup {id}"));
@@ -216,9 +221,11 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// # Errors
     /// [`StoreFault`] when the tables cannot be read.
     pub fn certificates(&self, after: Option<KeyId>) -> Result<CertificatePage, StoreFault> {
-        let (id, tables) = (&self.record.id, self.tables);
+        let id = &self.record.id;
+        let tables = self.tables;
         let after = after.map(|key| schema::backup_key(id, &key)).unwrap_or_default();
-        let (rows, mut page) = (tables.scan(&schema::keys_of_backup(id), &after, PAGE)?, Vec::new());
+        let rows = tables.scan(&schema::keys_of_backup(id), &after, PAGE)?;
+        let mut page = Vec::new();
         for (row, versions) in &rows {
             let Some(key) = row.last_chunk().map(|id| KeyId::from_bytes(*id)) else { continue };
             for number in decode::<BTreeSet<KeyVersion>>(versions)? {
@@ -281,9 +288,11 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     }
 
     fn page(&self, encoded: &[u8], page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        let (origin, membership) = (Origin::of(self.tables)?, records::cluster(self.tables)?.membership);
+        let origin = Origin::of(self.tables)?;
+        let membership = records::cluster(self.tables)?.membership;
         if encoded.len() > SNAPSHOT_BYTES {
-            let (size, most) = (encoded.len().div_ceil(1 << 20), SNAPSHOT_BYTES >> 20);
+            let size = encoded.len().div_ceil(1 << 20);
+            let most = SNAPSHOT_BYTES >> 20;
             let message = format!("keys, clients, policies and secrets take {size} MiB, and a backup holds {most} MiB");
             return Ok(Err(Refusal::new(ErrorCode::TooLarge, message)));
         }
@@ -296,7 +305,9 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// # Errors
     /// Inner: `wrong_state` if the state has changed since the snapshot. Outer: [`StoreFault`].
     pub fn check(&self, manifest: &Manifest) -> Result<Result<(), Refusal>, StoreFault> {
-        let (origin, cluster, contents) = (&manifest.origin, records::cluster(self.tables)?, self.contents()?);
+        let origin = &manifest.origin;
+        let cluster = records::cluster(self.tables)?;
+        let contents = self.contents()?;
         let planned = contents.iter().flat_map(|(key, versions)| versions.iter().map(|version| (*key, *version)));
         let held = planned.filter(|version| !manifest.omitted.contains(version)).collect();
         let agrees = origin.cluster == cluster.cluster

@@ -180,7 +180,8 @@ pub(super) fn activate<T: Tables>(
     ready: &BTreeMap<NodeId, Ready>,
 ) -> Result<Change, Stop> {
     check_votes(tables, cluster, record, core, ready)?;
-    let (id, number) = (&core.key, core.version);
+    let id = &core.key;
+    let number = core.version;
     let what = format!("version {number} of key `{}`", core.name);
     let unknown = || Refusal::new(ErrorCode::NotFound, format!("{what} is not in the snapshot, or is destroyed"));
     let key = read::<SavedKey>(tables, &schema::restored_key(id))?.filter(|key| key.record.name == core.name);
@@ -207,7 +208,8 @@ pub(super) fn activate<T: Tables>(
     let epochs = (1..=core.epoch.get()).filter_map(Epoch::new);
     let set =
         |epoch| ShareSet { epoch, holders: core.holders.clone(), threshold: core.threshold, erased: BTreeSet::new() };
-    let (activated, heads) = (BTreeMap::new(), BTreeMap::new());
+    let activated = BTreeMap::new();
+    let heads = BTreeMap::new();
     let protects_data = id.purpose().protects_data();
     let state = match saved.state {
         // A version that expired before its successor was created was never marked as rotated. Nothing would resume it.
@@ -233,7 +235,8 @@ pub(super) fn activate<T: Tables>(
         None => is_deleted && number >= controls.min_version.min(newest),
     };
     DeletionStatus::update(tables, id, |status| {
-        (status.rules, status.earliest_ms) = (deletion.rules, deletion.earliest_ms);
+        status.rules = deletion.rules;
+        status.earliest_ms = deletion.earliest_ms;
         if is_covered {
             status.deleted.get_or_insert_default().insert(number);
         }

@@ -22,7 +22,8 @@ pub(super) fn import<T: Tables>(
     clients: &BTreeSet<PublicKey>,
     SavedSecrets { by_path, mut generations }: SavedSecrets,
 ) -> Result<(), Stop> {
-    let (latest_ms, mut shared) = (time_ms.saturating_add(limits::SECRET_GRANT_MS), BTreeMap::new());
+    let latest_ms = time_ms.saturating_add(limits::SECRET_GRANT_MS);
+    let mut shared = BTreeMap::new();
     let gap = super::gap::length(tables)?;
     for (path, secret) in by_path {
         let mut may_share = |client: &PublicKey| {

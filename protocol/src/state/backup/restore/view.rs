@@ -88,9 +88,12 @@ impl RestoreView {
 /// [`StoreFault`] when the tables cannot be read.
 pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let Some(record) = record(tables)? else { return Ok(None) };
-    let (cluster, mut keys, mut clients) = (records::cluster(tables)?, Vec::new(), Vec::new());
+    let cluster = records::cluster(tables)?;
+    let mut keys = Vec::new();
+    let mut clients = Vec::new();
     for (id, saved) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
-        let (versions, current) = (records::versions(tables, &id)?, current(tables, &id)?.map(|(_, version)| version));
+        let versions = records::versions(tables, &id)?;
+        let current = current(tables, &id)?.map(|(_, version)| version);
         let restored: BTreeSet<KeyVersion> = versions.iter().map(|version| version.number).collect();
         let missing = saved.versions.iter().filter(|(number, saved)| {
             saved.is_restorable(cluster.has_pending_deletion()) && !restored.contains(number)
@@ -118,7 +121,9 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
         rows(tables, schema::CLIENT_NAMES).map(|row| Ok(decode(&row?.1)?)).collect::<Result<_, StoreFault>>()?;
     let policies = policies::all(tables)?.into_iter().map(|policy| policy.name).collect();
     let custody = custody::in_force(tables, cluster.time_ms)?;
-    let (membership, mut secrets, mut unreadable_secrets) = (cluster.membership, 0, 0);
+    let membership = cluster.membership;
+    let mut secrets = 0;
+    let mut unreadable_secrets = 0;
     for ((key, version), count) in store::counts(tables)? {
         match tables.get(&schema::version(&key, version))? {
             Some(_) => secrets += count,

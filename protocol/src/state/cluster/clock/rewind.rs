@@ -71,7 +71,8 @@ pub(super) fn tables<T: Tables>(
     // expire.
     update(tables, schema::PROPOSALS, |proposal: &mut ProposalRecord| {
         if proposal.proposed_ms >= now {
-            (proposal.proposed_ms, proposal.expires_ms) = (now, now);
+            proposal.proposed_ms = now;
+            proposal.expires_ms = now;
         }
     })?;
     update(tables, schema::CONSENTS, |consent: &mut Consent| {
@@ -128,7 +129,8 @@ fn rewind_version<T: Tables>(
     key: &KeyRecord,
     stored: VersionRecord,
 ) -> Result<(), StoreFault> {
-    let (now, mut version) = (cluster.time_ms, stored.clone());
+    let now = cluster.time_ms;
+    let mut version = stored.clone();
     let early_ms = version.created_ms.saturating_sub(now);
     version.ends_ms = version.ends_ms.map(|ends_ms| ends_ms.saturating_sub(early_ms));
     if let (Some(ends_ms), Some(grace_ms)) = (&mut version.grace_ends_ms, key.policy.grace_ms) {

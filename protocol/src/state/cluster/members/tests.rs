@@ -100,7 +100,8 @@ impl World {
     /// Orders a request that takes a right away: its index, its outcome, its place.
     pub(crate) fn place(&mut self, request: &SignedRequest) -> (u64, Outcome, crate::holder::fresh::Placed) {
         let entry = encode(&Entry { time_ms: 1_000, payload: Payload::Request(request.clone()) });
-        let (index, mut overlay) = (self.index, Overlay::new(&self.tables));
+        let index = self.index;
+        let mut overlay = Overlay::new(&self.tables);
         let outcome = apply(&mut overlay, &self.genesis, index, LogEntry::Normal(&entry)).unwrap().outcome;
         let writes = overlay.into_writes();
         let cluster = self.genesis.cluster_id();

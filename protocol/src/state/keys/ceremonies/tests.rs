@@ -147,7 +147,9 @@ fn certify(world: &mut World, id: &KeyId) {
     let mut version: VersionRecord = read(&world.tables, &row).unwrap().unwrap();
     let mut core = core_of(PUBLIC, 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
     core.key = *id;
-    let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let ready = BTreeMap::new();
+    let activated = BTreeMap::new();
+    let heads = BTreeMap::new();
     version.certificate = Some(StoredCertificate { core, ready, activated, heads });
     world.tables.insert(row, encode(&version));
 }

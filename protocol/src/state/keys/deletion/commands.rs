@@ -38,7 +38,9 @@ pub(crate) fn verbs(command: &DeletionCommand, key: &KeyRecord, selector: Versio
 
 impl Handler for DeletionCommand {
     fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let (cluster, selector, key) = (cx.cluster, cx.body().version, key_of(tables, cx.body().key)?);
+        let cluster = cx.cluster;
+        let selector = cx.body().version;
+        let key = key_of(tables, cx.body().key)?;
         let companion = self.companion().map(|id| companion(tables, &key, selector, id)).transpose()?;
         let versions = match *self {
             Self::Delete { ref confirm, wait_ms, .. } => {
@@ -211,7 +213,8 @@ fn undelete_versions<T: Tables>(
 ) -> Result<Option<States>, Stop> {
     let was_scheduled = scheduled::cancel(tables, key, selector)?;
     let covered = DeletionStatus::of(tables, &key.id)?.deleted.filter(|_| selector == VersionSelector::All);
-    let (selected, mut changed) = (keys::select(tables, key, selector)?, States::new());
+    let selected = keys::select(tables, key, selector)?;
+    let mut changed = States::new();
     if covered.is_none() {
         check_separate(tables, key, &selected)?;
     }
@@ -256,7 +259,8 @@ fn set_min_wait<T: Tables>(
     key: &KeyId,
     wait_ms: u64,
 ) -> Result<(), Stop> {
-    let (old_ms, after) = (DeletionStatus::of(tables, key)?.rules.min_wait_ms, |ms| cluster.time_ms.saturating_add(ms));
+    let old_ms = DeletionStatus::of(tables, key)?.rules.min_wait_ms;
+    let after = |ms| cluster.time_ms.saturating_add(ms);
     if wait_ms > old_ms {
         clock::check_no_gap(tables, cluster)?;
         for version in records::versions(tables, key)? {

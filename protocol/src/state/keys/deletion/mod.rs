@@ -137,7 +137,8 @@ pub(super) fn check_not_deleted(tables: &impl Tables, key: &KeyRecord) -> Result
 /// A deleted key stops being so once its deletion is over, if a version that was deleted separately has come back.
 fn is_deleted(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
     let Some(covered) = DeletionStatus::of(tables, key)?.deleted else { return Ok(false) };
-    let (now_ms, versions) = (records::cluster(tables)?.time_ms, records::versions(tables, key)?);
+    let now_ms = records::cluster(tables)?.time_ms;
+    let versions = records::versions(tables, key)?;
     let is_pending =
         versions.iter().any(|version| covered.contains(&version.number) && version.is_pending_deletion(now_ms));
     Ok(is_pending || !versions.iter().any(|version| is_kept(version.state)))
@@ -162,7 +163,8 @@ pub(super) fn order_destruction<T: Tables>(
         return Ok(Err(refusal));
     }
     tables.put(schema::destruction(destruction.at_ms, &key.id, version.number), &true);
-    (version.state, version.destruction) = (KeyState::Destroying, Some(destruction));
+    version.state = KeyState::Destroying;
+    version.destruction = Some(destruction);
     if !super::earlier::is_maintained(tables, &key.id, version.number, version.upkeep_state(cluster))? {
         redistributions::withdraw(tables, cluster, &key.id, version)?;
     }

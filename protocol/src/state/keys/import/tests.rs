@@ -45,7 +45,8 @@ fn whole(suite: KeySuite, filler: u8) -> WholeKey {
 }
 
 fn begin_command(text: &str, key: &WholeKey, policy: KeyPolicy) -> ImportCommand {
-    let (public_key, token) = (key.public_key().clone(), Digest::from_bytes([9; 32]));
+    let public_key = key.public_key().clone();
+    let token = Digest::from_bytes([9; 32]);
     let action = create_key_with(text, plan(2, 3), policy, None);
     ImportCommand::Begin { public_key, token, rules: DeletionRules::default(), no_backup: false, action }
 }
@@ -171,7 +172,8 @@ impl Cluster {
     /// Returns the outcome of the holder's vote.
     fn deliver(&mut self, number: u16, (id, by): (KeyId, u16), delivery: &Delivery) -> Result<Outcome, ErrorCode> {
         let latest = self.latest(&id);
-        let ((keys, private), state) = (self.nodes.get_mut(&number).unwrap(), &self.world.tables);
+        let (keys, private) = self.nodes.get_mut(&number).unwrap();
+        let state = &self.world.tables;
         let host = Node { number, identity: identity(number), state, private };
         let received = keys
             .receive(&host, (id, latest, &identity(by).public()), delivery)
@@ -216,7 +218,8 @@ impl Cluster {
 #[test]
 fn every_curve_suite_keeps_its_public_key_and_is_refreshed_once_it_is_activated() {
     for suite in [KeySuite::Ed25519, KeySuite::EcdsaP256, KeySuite::EcdsaSecp256k1, KeySuite::Bip340] {
-        let (mut cluster, key) = (Cluster::new(), whole(suite, 5));
+        let mut cluster = Cluster::new();
+        let key = whole(suite, 5);
         let id = cluster.import("ca", &key);
         let core = cluster.version(&id).core().unwrap().clone();
         assert_eq!((core.verifying_key().as_ref(), core.origin()), (Some(key.public_key()), KeyOrigin::Imported));
@@ -235,7 +238,8 @@ fn every_curve_suite_keeps_its_public_key_and_is_refreshed_once_it_is_activated(
 
 #[test]
 fn an_import_needs_the_setting_and_both_rights() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     assert_eq!(cluster.begin(KEY_ADMIN, "a", &key), Err(ErrorCode::PermissionDenied));
     cluster.put_policy(r#"permit (principal == Client::"keys", action == Action::"import key", resource);"#);
     assert!(cluster.begin(KEY_ADMIN, "a", &key).is_ok());
@@ -254,7 +258,8 @@ fn an_import_needs_the_setting_and_both_rights() {
 
 #[test]
 fn only_the_importer_deals_and_only_the_key_that_was_authorised() {
-    let (mut cluster, [key, other]) = (Cluster::new(), [5, 6].map(|filler| whole(KeySuite::EcdsaP256, filler)));
+    let mut cluster = Cluster::new();
+    let [key, other] = [5, 6].map(|filler| whole(KeySuite::EcdsaP256, filler));
     let id = cluster.begin(ROOT, "ca", &key).unwrap();
     assert_eq!(cluster.offer(1, id, OTHER_ADMIN).err(), Some(ErrorCode::PermissionDenied));
     assert_eq!(cluster.offer(4, id, ROOT).err(), Some(ErrorCode::WrongState));
@@ -263,7 +268,8 @@ fn only_the_importer_deals_and_only_the_key_that_was_authorised() {
     assert_eq!(cluster.deal(1, id, &other), Err(ErrorCode::WrongState));
 
     // Nor does the log take such a vote from a Byzantine holder.
-    let (ceremony, opening) = (pending(&cluster.world.tables, &id, FIRST).unwrap().unwrap(), opening_key());
+    let ceremony = pending(&cluster.world.tables, &id, FIRST).unwrap().unwrap();
+    let opening = opening_key();
     let delivery = deal_to(&other, &ceremony, (node(1), &opening.public()), &mut cluster.rng);
     let core = delivery.core(&ceremony).unwrap();
     let share = delivery.open((&ceremony, &core), (node(1), &opening)).unwrap();
@@ -277,7 +283,8 @@ fn opening_key() -> crate::sharing::escrow::envelope::OpeningKey {
 
 #[test]
 fn a_holder_votes_for_no_share_that_is_misaddressed_or_contradicts_its_vote() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     let id = cluster.begin(ROOT, "ca", &key).unwrap();
     let offer = cluster.offer(1, id, ROOT).unwrap();
     let for_another = deal_to(&key, &offer.ceremony, (node(2), &offer.key), &mut cluster.rng);
@@ -293,7 +300,8 @@ fn a_holder_votes_for_no_share_that_is_misaddressed_or_contradicts_its_vote() {
 
 #[test]
 fn an_interrupted_import_resumes_after_restarts_with_the_same_shares() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     let id = cluster.begin(ROOT, "ca", &key).unwrap();
     assert_eq!(cluster.deal(1, id, &key), Ok(Outcome::Noted));
     cluster.nodes.values_mut().for_each(|(keys, _)| *keys = OneTimeKeys::default());
@@ -305,7 +313,8 @@ fn an_interrupted_import_resumes_after_restarts_with_the_same_shares() {
 
 #[test]
 fn a_pending_import_is_superseded_cancelled_or_expires_and_delays_nothing_else() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     let room = |world: &World| {
         [turns::room_for_rotations(&world.tables), turns::room_for_schedules(&world.tables)].map(Result::unwrap)
     };
@@ -335,7 +344,8 @@ fn a_pending_import_is_superseded_cancelled_or_expires_and_delays_nothing_else()
 
 #[test]
 fn only_the_shares_of_a_cancelled_import_are_erased_without_delay() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     let [id, aborted] = ["ca", "aborted"].map(|text| cluster.begin(ROOT, text, &key).unwrap());
     assert!([id, aborted].into_iter().all(|id| cluster.deal(1, id, &key).is_ok()));
     let expire = Payload::Expire { operation: operation_id(&aborted, FIRST), epoch: Epoch::FIRST };
@@ -354,7 +364,8 @@ fn only_the_shares_of_a_cancelled_import_are_erased_without_delay() {
 
 #[test]
 fn pending_imports_are_limited() {
-    let (mut cluster, key) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let key = whole(KeySuite::Ed25519, 5);
     assert!((0..limits::PENDING_IMPORTS).all(|number| cluster.begin(ROOT, &format!("key{number}"), &key).is_ok()));
     assert_eq!(cluster.begin(ROOT, "more", &key), Err(ErrorCode::TooLarge));
 }
@@ -362,7 +373,8 @@ fn pending_imports_are_limited() {
 #[test]
 fn only_the_importer_gets_only_the_proof_past_policies_and_payload_rules() {
     let mut cluster = Cluster::new();
-    let (id, cluster_id) = (cluster.import("ca", &whole(KeySuite::Ed25519, 5)), cluster.world.genesis.cluster_id());
+    let id = cluster.import("ca", &whole(KeySuite::Ed25519, 5));
+    let cluster_id = cluster.world.genesis.cluster_id();
     cluster.put_policy(
         r#"forbid (principal, action == Action::"sign", resource) when { resource.origin == "imported" };"#,
     );
@@ -410,7 +422,8 @@ fn an_rsa_key_is_never_generated() {
 #[test]
 fn an_rsa_key_rotates_by_import_and_never_back() {
     use KeyState::{Active, Failed, Pending, Rotated};
-    let (mut cluster, [first, second]) = (Cluster::new(), [0, 1].map(rsa));
+    let mut cluster = Cluster::new();
+    let [first, second] = [0, 1].map(rsa);
     let id = cluster.import("ca", &first);
     assert!([0, 1].iter().all(|_| cluster.ask(ROOT, Some(id), rotate_command(&second)).is_ok()));
     assert_eq!(cluster.ask(OTHER_ADMIN, Some(id), rotate_command(&second)), Err(ErrorCode::OperationRunning));
@@ -440,7 +453,8 @@ fn a_revoked_key_is_not_imported_again_when_a_restore_has_dropped_its_version() 
 
 #[test]
 fn a_rotation_by_import_needs_the_setting_both_rights_and_an_rsa_key() {
-    let (mut cluster, curve) = (Cluster::new(), whole(KeySuite::Ed25519, 5));
+    let mut cluster = Cluster::new();
+    let curve = whole(KeySuite::Ed25519, 5);
     let [id, other] = [("ca", &rsa(0)), ("curve", &curve)].map(|(text, key)| cluster.import(text, key));
     for (id, key) in [(other, &rsa(1)), (other, &whole(KeySuite::Ed25519, 6)), (id, &curve)] {
         assert_eq!(cluster.ask(ROOT, Some(id), rotate_command(key)), Err(ErrorCode::InvalidArgument));

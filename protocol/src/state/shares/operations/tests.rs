@@ -138,8 +138,12 @@ impl Bench {
 
     /// What becomes of a vote that ends the attempt.
     fn ended(&self, attempt: u32, next: Option<u32>) -> Outcome {
-        let (epoch, next) = (epoch(attempt), next.map(epoch));
-        Outcome::AttemptEnded { key: self.key, version: KeyVersion::FIRST, epoch, next }
+        Outcome::AttemptEnded {
+            key: self.key,
+            version: KeyVersion::FIRST,
+            epoch: epoch(attempt),
+            next: next.map(epoch),
+        }
     }
 
     /// Checks that the last attempt ended over its result: in which epoch, among whom, and who is named.
@@ -291,7 +295,8 @@ fn the_next_operations_go_round() {
         let found = next_operations(&tables, after, limit).unwrap();
         found.into_iter().map(|record| record.ceremony.operation).collect()
     };
-    let (mut after, mut seen) = (None, Vec::new());
+    let mut after = None;
+    let mut seen = Vec::new();
     for _ in 0..7 {
         let found = look(after.as_ref(), 3);
         assert_eq!(found.len(), 3);

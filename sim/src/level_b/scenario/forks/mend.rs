@@ -15,7 +15,8 @@ const SAID: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
     pub(super) async fn mend(&self, halves: bool) -> Result<(), String> {
-        let (World { client, cluster, chance, .. }, (some, others)) = (self.world, &self.sides);
+        let World { client, cluster, chance, .. } = self.world;
+        let (some, others) = &self.sides;
         drop(cluster.crash(self.leader).await?);
         cluster.recover().await?;
         sleep(SAID).await;

@@ -63,7 +63,8 @@ impl Deceit for Deposes {
 
 /// Half of the others are told one entry and half another, both committed, by one whom nobody elected.
 pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
     for turn in 1..=TRIES {
         let last = last_entry(cluster, evil)?;
@@ -102,7 +103,8 @@ pub(super) async fn lead_unelected(world: &Keyed, forges: bool) -> Result<(), St
 /// A leader that goes silent has half of the others vote in terms that the rest is far from, again and again. They elect
 /// somebody all the same.
 pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
-    let (cluster, evil) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let evil = world.cluster.leader()?;
     let others = world.chance.shuffled(&without(&voters(world), &[evil]));
     let asks = |_: NodeId, lane, call: &[u8]| lane != Lane::Raft || matches!(decode(call), Ok(RaftCall::Vote(_)));
     cluster.network.deceive(evil, Arc::new(Keeps(asks)));
@@ -129,12 +131,14 @@ pub(super) async fn drive_apart(world: &Keyed) -> Result<(), String> {
 
 /// Changes are ordered all the same.
 pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let evil = world.chance.pick(&without(&voters(world), &[leader]))?;
     cluster.network.deceive(evil, Arc::new(Deposes { me: evil }));
     let others = cluster.others(&[evil]);
     for number in 0..CHANGES {
-        let (on, name) = (world.chance.pick(&others)?, format!("beside-{evil}-{number}"));
+        let on = world.chance.pick(&others)?;
+        let name = format!("beside-{evil}-{number}");
         let registered = tokio::time::timeout(SOON, world.client.register(on, &name)).await;
         registered.map_err(|_| "one voter that says it knows a newer vote leaves nobody time to lead".to_owned())??;
         sleep(Duration::from_secs(1)).await;
@@ -145,7 +149,8 @@ pub(super) async fn depose(world: &Keyed) -> Result<(), String> {
 
 /// It is left before anybody stops signing.
 pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let others = cluster.others(&[leader]);
     // From here on everybody waits.
     world.client.register(leader, "the-last-one").await?;
@@ -167,7 +172,8 @@ pub(super) async fn idle(world: &Keyed) -> Result<(), String> {
 
 /// So is one that orders much, and dates all of it to one moment.
 pub(super) async fn freeze_time(world: &Keyed) -> Result<(), String> {
-    let (cluster, leader) = (&world.cluster, world.cluster.leader()?);
+    let cluster = &world.cluster;
+    let leader = world.cluster.leader()?;
     let frozen_ms = cluster.now_ms();
     while !has_left(cluster, leader)? {
         let behind_ms = cluster.now_ms() - frozen_ms;

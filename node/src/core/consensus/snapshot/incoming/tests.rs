@@ -54,7 +54,8 @@ fn former_voters_cannot_certify_a_snapshot() {
 
 #[test]
 fn an_offer_must_be_consistent() {
-    let (three, good) = (voters(&[1, 2, 3]), head());
+    let three = voters(&[1, 2, 3]);
+    let good = head();
     let offer = |snapshot: Snapshot, signatures: &[(NodeId, Signature)]| {
         let offer = (node(1), Vote::new_committed(1, 1), snapshot);
         Incoming::begin((&CLUSTER, &three), offer, good, signatures, 0).map(drop).map_err(|refusal| refusal.code)
@@ -138,7 +139,8 @@ proptest! {
         calls in prop::collection::vec((1u16..3, 0u64..2, 0u64..5, prop::collection::vec(0u8..40, 0..4)), 0..40),
     ) {
         let mut incoming = begin(&[1], head(), &[1], 4).unwrap();
-        let (mut taken, mut numbers) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut numbers = Vec::new();
         for (from, later, number, keys) in calls {
             let pairs: Vec<_> = keys.iter().map(|key| pair(&[*key])).collect();
             if incoming.chunk(node(from), (INDEX + later, number), &pairs, 0).is_ok() {

@@ -56,8 +56,11 @@ pub(super) async fn run<P: Platform, T: Send + 'static>(
         Ok(link) => link,
         Err(refusal) => return Ended { result: Err(refusal), was_opened: false },
     };
-    let (me, id, signers) = (sessions.cx.me, terms.id, terms.signers.clone());
-    let ((worker, mut wants), mut rng) = (mpsc::unbounded_channel(), sessions.cx.surroundings.rng());
+    let me = sessions.cx.me;
+    let id = terms.id;
+    let signers = terms.signers.clone();
+    let (worker, mut wants) = mpsc::unbounded_channel();
+    let mut rng = sessions.cx.surroundings.rng();
     let work = move || {
         let result = Session::open(id, (me, &signers), &mut Worker(worker.clone()), &mut rng).and_then(|session| {
             let _ = worker.send(Want::Opened);

@@ -85,9 +85,11 @@ impl<P: Platform> Cggmp24<P> {
         };
         let primes =
             primes.ok_or_else(|| Refusal::new(ErrorCode::Overloaded, "this node is still searching for primes"))?;
-        let (this, slot) = (Arc::clone(self), self.setup_slots.take(self.sessions.cx.me, 1)?);
+        let this = Arc::clone(self);
+        let slot = self.setup_slots.take(self.sessions.cx.me, 1)?;
         running.push(signers.clone());
-        let (signers, timeout) = (signers.clone(), SETUP_TIMEOUT * u32::try_from(signers.len()).unwrap_or(1));
+        let timeout = SETUP_TIMEOUT * u32::try_from(signers.len()).unwrap_or(1);
+        let signers = signers.clone();
         let terms = Terms { id, signers, priority: Priority::Low, timeout, round_timeout: timeout, quota: 4 << 20 };
         P::spawn(async move {
             tracing::info!(signers = ?terms.signers, "starting a Paillier set-up");

@@ -93,7 +93,8 @@ impl<P: Platform> PaillierStore<P> {
         loop {
             self.wake.notified().await;
             while !self.is_retired() && self.material().needs_prime(self.cx.now_ms()) {
-                let ((found, prime), surroundings) = (oneshot::channel(), self.cx.surroundings.clone());
+                let (found, prime) = oneshot::channel();
+                let surroundings = self.cx.surroundings.clone();
                 let search = move || drop(found.send(Prime::generate(&mut surroundings.rng())));
                 self.cx.surroundings.spawn_worker(Priority::Idle, Box::new(search));
                 let Ok(prime) = prime.await else { break };

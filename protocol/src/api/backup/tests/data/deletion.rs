@@ -49,7 +49,8 @@ impl Cluster {
     }
 
     pub(super) fn create_with_rules(&mut self, called: &str, rules: DeletionRules) -> KeyId {
-        let (purpose, suite) = (KeyPurpose::Derive, KeySuite::Ed25519);
+        let purpose = KeyPurpose::Derive;
+        let suite = KeySuite::Ed25519;
         let action = create_key_with(called, plan(2, 3), KeyPolicy::for_new_key(), None);
         let mut body = self.body(
             ROOT,
@@ -101,7 +102,8 @@ impl Cluster {
     }
 
     fn erase(&mut self, key: KeyId, number: u32, holder: u16) -> Answer {
-        let (version, node) = (v(number), node(holder));
+        let version = v(number);
+        let node = node(holder);
         let below = self.numbered(&key, version).epoch.next().unwrap();
         let signature =
             identity(holder).sign(Domain::Erased, &self.id(), &Erasure::payload(&key, version, below, node));
@@ -109,7 +111,9 @@ impl Cluster {
     }
 
     fn report_loss(&mut self, key: KeyId, holder: u16) -> Answer {
-        let (version, epoch, node) = (v(1), Epoch::FIRST, node(holder));
+        let version = v(1);
+        let epoch = Epoch::FIRST;
+        let node = node(holder);
         let signature = identity(holder).sign(Domain::Need, &self.id(), &Need::payload(&key, version, epoch, node));
         self.order(Payload::Need(Need { key, version, epoch, node, signature }))
     }

@@ -22,7 +22,8 @@ fn the_version_before_a_staged_one_keeps_signing_if_a_restore_promotes_that() {
     cluster.rotate(key, None);
     let tables = &cluster.world.tables;
     for (dealt, until_ms) in [(1, None), (2, Some(cluster.time_ms + HOUR_MS))] {
-        let (origin, full) = (Origin::of(tables).unwrap(), Increment::full(tables, Secrets::All).unwrap());
+        let origin = Origin::of(tables).unwrap();
+        let full = Increment::full(tables, Secrets::All).unwrap();
         let mut saved = SavedState::of_increment(origin, full, Provenance::Folder).unwrap();
         saved.promote_staged(&(1..=dealt).map(|number| (key, v(number))).collect());
         assert_eq!(saved.supplement.keys[&key].earlier.until_ms(v(1)), until_ms);

@@ -57,7 +57,8 @@ impl Cluster {
     }
 
     fn renew(&mut self, number: u16, holder: u16) -> Result<(), ErrorCode> {
-        let (mount, holder) = (name("db"), identity(holder).public());
+        let mount = name("db");
+        let holder = identity(holder).public();
         let renew = LeaseCommand::Renew { mount, id: id(number), holder, expires_ms: u64::MAX };
         self.ask(renew).map(drop).map_err(|refusal| refusal.code)
     }
@@ -75,7 +76,8 @@ impl Cluster {
     }
 
     fn leases(&mut self, only_ended: bool) -> Vec<Lease> {
-        let (mut leases, mut after) = (Vec::new(), None);
+        let mut leases = Vec::new();
+        let mut after = None;
         loop {
             let list = LeaseCommand::List { mount: name("db"), after, only_ended };
             let page: LeasePage = decode(&self.query(ROOT, list).unwrap()).unwrap();
@@ -160,8 +162,8 @@ fn a_connection_has_leases_or_a_lifetime_but_not_both() {
     // The rule may be older than the mount. It applies when a version is written or enabled.
     let metadata = SecretMetadata { rules, ..SecretMetadata::default() };
     cluster.world.tables.insert(schema::secret_metadata(&path(CONNECTION)), encode(&metadata));
-    let (secret, ciphertext) =
-        (cluster.next_id(CONNECTION), Ciphertext { header: header(key, 1), body: vec![7; 40].into() });
+    let secret = cluster.next_id(CONNECTION);
+    let ciphertext = Ciphertext { header: header(key, 1), body: vec![7; 40].into() };
     let put = SecretCommand::Put { secret, ciphertext, grace_ms: 0, chose_key: true };
     assert_eq!(code(cluster.ask_about(ROOT, Some(key), put)), WrongState);
     let enable =

@@ -7,7 +7,8 @@ use crate::state::backup::updates::Updater;
 impl Cluster {
     /// Restores a backup with the history since, and returns what that changed. The export lacks everything earlier.
     pub(super) fn replayed(&self, archive: &Archive) -> (Self, Vec<String>) {
-        let (mut snapshot, after) = (archive.snapshot.clone(), archive.signed.manifest.origin.index);
+        let mut snapshot = archive.snapshot.clone();
+        let after = archive.signed.manifest.origin.index;
         let mut updater = Updater::new(&mut snapshot);
         updater.replay(self.history.iter().filter(|record| record.index > after), after);
         let changes = updater.finish();
@@ -48,7 +49,8 @@ fn shares_end_and_never_begin_or_grow() {
     for end in ends {
         let (mut old, key) = Cluster::with_data();
         old.put("private", key, 1);
-        let (archive, before) = (old.backup(), old.rows(schema::SECRETS));
+        let archive = old.backup();
+        let before = old.rows(schema::SECRETS);
         old.share("db", 9 * HOUR_MS);
         old.share("private", HOUR_MS);
         let new = old.replayed(&archive).0;
@@ -61,7 +63,8 @@ fn shares_end_and_never_begin_or_grow() {
 #[test]
 fn after_a_later_rotation_the_saved_version_decrypts_and_newer_secrets_are_lost() {
     let (mut old, key) = Cluster::with_data();
-    let (archive, kept) = (old.backup(), old.secret("db").unwrap().id(1));
+    let archive = old.backup();
+    let kept = old.secret("db").unwrap().id(1);
     old.rotate(key, None);
     old.on_key(key, SecretCommand::Rewrap { secret: kept, header: header(key, 2), chose_key: true });
     old.put("db", key, 2);
@@ -171,7 +174,8 @@ fn a_lost_post_quantum_version_is_not_replaced_by_a_classical_one() {
     let (mut old, key) = Cluster::with_data();
     let archive = old.backup();
     old.on_key(key, KeyCommand::RotatePostQuantum(Action::RotateKey { plan: plan(2, 3), expires_ms: None }));
-    let (mut snapshot, mut supplement) = (archive.snapshot.clone(), Default::default());
+    let mut snapshot = archive.snapshot.clone();
+    let mut supplement = Default::default();
     let mut updater = Updater::new(&mut snapshot).with_supplement(&mut supplement, false);
     updater.replay(&old.history, archive.signed.manifest.origin.index);
     assert!(supplement.keys[&key].is_post_quantum);

@@ -190,9 +190,11 @@ fn single_roles_are_removed_together_or_not_at_all() {
 #[test]
 fn shared_secrets_move_and_a_restore_brings_back_neither_identity_nor_role() {
     let (mut cluster, _) = Cluster::with_data();
-    let (origin, full) = (Origin::of(&cluster.world.tables), Increment::full(&cluster.world.tables, Secrets::All));
+    let origin = Origin::of(&cluster.world.tables);
+    let full = Increment::full(&cluster.world.tables, Secrets::All);
     let mut saved = SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap();
-    let (after, next) = (cluster.history.len() as u64, identity(NEXT).public());
+    let after = cluster.history.len() as u64;
+    let next = identity(NEXT).public();
     cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
     let data_grants = [DataGrant { role: DataRole::Decrypter, pattern: "data".to_owned() }].into();
     cluster.ask(ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants }).unwrap();

@@ -69,7 +69,8 @@ fn a_restored_companion_does_not_take_the_number_at_which_its_key_was_saved() {
     let mut new = old.successor(key);
     let saved_at = v(50_000_000);
     let record: records::KeyRecord = read(&new.world.tables, &schema::key_record(&key)).unwrap().unwrap();
-    let (floor, record) = (v(saved_at.get() + new.gap()), records::KeyRecord { current: Some(saved_at), ..record });
+    let floor = v(saved_at.get() + new.gap());
+    let record = records::KeyRecord { current: Some(saved_at), ..record };
     new.world
         .tables
         .extend([(schema::key_record(&key), encode(&record)), (schema::version_floor(&key), encode(&floor))]);

@@ -248,8 +248,8 @@ fn a_full_snapshot_and_its_parts_give_the_present_state() {
     let mut state = full(&cluster);
     for (number, change) in changes.into_iter().enumerate() {
         cluster.report(session, &[]).unwrap();
-        let (since, backlog) =
-            (cluster.index(), |cluster: &Cluster| Backlog::of(&cluster.world.tables).unwrap().unwrap());
+        let since = cluster.index();
+        let backlog = |cluster: &Cluster| Backlog::of(&cluster.world.tables).unwrap().unwrap();
         assert_eq!(backlog(&cluster).changes, 0);
         change(&mut cluster);
         assert!(backlog(&cluster).changes > 0, "change {number}");
@@ -264,8 +264,8 @@ fn a_full_snapshot_and_its_parts_give_the_present_state() {
 #[test]
 fn the_setting_includes_data_keys_that_nobody_left_out_or_forbade() {
     let mut cluster = Cluster::with_custodians();
-    let (signing, [old, excluded]) =
-        (cluster.create("signing", false), ["old", "excluded"].map(|called| cluster.create_for_data(called, false)));
+    let signing = cluster.create("signing", false);
+    let [old, excluded] = ["old", "excluded"].map(|called| cluster.create_for_data(called, false));
     cluster.on_key(excluded, BackupCommand::Exclude);
     cluster
         .policy("rule", r#"forbid (principal, action == Action::"include in backups", resource == Key::"forbidden");"#);

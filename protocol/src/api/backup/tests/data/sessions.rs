@@ -79,7 +79,8 @@ impl Cluster {
 
     /// A holder's decision.
     pub(super) fn signs(&mut self, by: u16, key: KeyId) -> Result<(), ErrorCode> {
-        let (request, clocks) = (self.signing(by, key), Clocks { now_ms: self.time_ms, state_ms: self.time_ms });
+        let request = self.signing(by, key);
+        let clocks = Clocks { now_ms: self.time_ms, state_ms: self.time_ms };
         let standing = Standing::of(&self.world.tables, &request).unwrap();
         standing.and_then(|standing| standing.allows(clocks, &request).map(drop)).map_err(|refusal| refusal.code)
     }
@@ -103,7 +104,8 @@ fn a_session_has_its_roles_rights_and_a_broker_has_none() {
     assert_eq!(code(cluster.log_in(CHILD, "job", OTHER)), PermissionDenied);
     assert_eq!([SESSION, ROOT].map(|taken| code(cluster.log_in(BROKER, "job", taken))), [AlreadyExists; 2]);
 
-    let (checked, identity) = (Digest::from_bytes([1; 32]), SessionKey::of(&identity(OTHER)));
+    let checked = Digest::from_bytes([1; 32]);
+    let identity = SessionKey::of(&identity(OTHER));
     let misled = SessionCommand::Open { role: name("ci"), checked, sessions: vec![NewSession::new("job", identity)] };
     assert_eq!(code(cluster.ask_about(BROKER, None, misled)), WrongState);
 
@@ -132,7 +134,8 @@ fn every_withdrawal_ends_a_session_and_its_children_for_good() {
     ] {
         let (mut cluster, key) = Cluster::with_session();
         cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
-        let (revisions, before) = (Revisions::default(), cluster.world.tables.clone());
+        let revisions = Revisions::default();
+        let before = cluster.world.tables.clone();
         let (_, outcome) = cluster.ask_about(by, None, withdrawal.clone()).unwrap();
         assert!(outcome.needs_barrier(&withdrawal), "{withdrawal:?}");
         revisions.change(&cluster.touched_since(&before, &outcome), || ());
@@ -246,7 +249,8 @@ impl Cluster {
 #[test]
 fn logins_and_logouts_leave_the_cached_permissions_of_clients_alone() {
     let (mut cluster, key) = Cluster::with_session();
-    let (revisions, before) = (Revisions::default(), cluster.world.tables.clone());
+    let revisions = Revisions::default();
+    let before = cluster.world.tables.clone();
     cluster.log_in(BROKER, "other", OTHER).unwrap();
     cluster.ask_about(OTHER, None, SessionCommand::Renew(2 * HOUR_MS)).unwrap();
     cluster.ask_about(SESSION, None, SessionCommand::End).unwrap();
@@ -261,7 +265,8 @@ fn a_session_expires_at_the_holder_and_then_leaves_the_tables() {
     cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
     // State time lags, and a holder keeps what it has looked up.
     for by in [SESSION, CHILD] {
-        let (state_ms, standing) = (cluster.time_ms, cluster.signing(by, key));
+        let state_ms = cluster.time_ms;
+        let standing = cluster.signing(by, key);
         let standing = Standing::of(&cluster.world.tables, &standing).unwrap().unwrap();
         for (now_ms, is_allowed) in [(state_ms + HOUR_MS - 1, true), (state_ms + HOUR_MS, false)] {
             cluster.time_ms = now_ms;

@@ -28,7 +28,9 @@ fn mount(path: &str, engine: Engine) -> MountCommand {
 
 fn child_key(called: &str, parent: KeyId) -> KeyCommand {
     let action = create_key_with(called, plan(2, 3), KeyPolicy::default(), None);
-    let (purpose, suite, rules) = (KeyPurpose::Derive, KeySuite::Ed25519, DeletionRules::default());
+    let purpose = KeyPurpose::Derive;
+    let suite = KeySuite::Ed25519;
+    let rules = DeletionRules::default();
     KeyCommand::CreateWithRules {
         purpose,
         suite,
@@ -45,7 +47,8 @@ impl Cluster {
     fn with_tenant() -> Self {
         let mut cluster = Self::with_custodians();
         cluster.ask(TenantCommand::Add(acme())).unwrap();
-        let (app, key) = (name("app"), identity(APP).public());
+        let app = name("app");
+        let key = identity(APP).public();
         cluster.ask(TenantCommand::AddClient { name: app.clone(), key, tenant: acme() }).unwrap();
         let grants = [Role::KeyAdmin, Role::Signer, Role::Auditor].map(|role| Grant { role, keys: "*".to_owned() });
         let data_grants = DataRole::ALL.map(|role| DataGrant { role, pattern: "*".to_owned() });
@@ -72,7 +75,8 @@ impl Cluster {
 
     /// The state, and the last entry that it has.
     fn saved_in_folder(&self) -> (SavedState, u64) {
-        let (origin, full) = (Origin::of(&self.world.tables), Increment::full(&self.world.tables, Secrets::All));
+        let origin = Origin::of(&self.world.tables);
+        let full = Increment::full(&self.world.tables, Secrets::All);
         (
             SavedState::of_increment(origin.unwrap(), full.unwrap(), Provenance::Folder).unwrap(),
             self.history.len() as u64,
@@ -197,7 +201,8 @@ fn a_tenant_reaches_nothing_outside_whatever_roles_and_policies_say() {
         ("acme2/", Err(PermissionDenied)),
         ("shop/acme/", Err(PermissionDenied)),
     ] {
-        let (called, at) = (format!("{prefix}data"), format!("@{prefix}kv/db"));
+        let called = format!("{prefix}data");
+        let at = format!("@{prefix}kv/db");
         let key = cluster.create_for_data(&called, false);
         cluster.put(&at, key, 1);
         let commands: [(Option<KeyId>, Command); 11] = [
@@ -224,8 +229,8 @@ fn a_tenant_reaches_nothing_outside_whatever_roles_and_policies_say() {
             assert_eq!(cluster.may(by, None, command), Err(PermissionDenied));
         }
     }
-    let (client, body) =
-        (records::client_of(&cluster.world.tables, &identity(APP).public()), cluster.body(APP, None, Action::Status));
+    let client = records::client_of(&cluster.world.tables, &identity(APP).public());
+    let body = cluster.body(APP, None, Action::Status);
     assert!(!Viewer::of(&cluster.world.tables, &client.unwrap().unwrap(), &body).unwrap().sees_all().unwrap());
 }
 
@@ -330,8 +335,8 @@ fn the_rules_of_a_secret_and_its_mount_bind_every_write_and_read() {
     assert!(reads(HOUR_MS - 1) && !reads(HOUR_MS));
 
     cluster.set_rules("@kv/db", SecretRules { requires_check_and_set: true, ..SecretRules::default() });
-    let (secret, ciphertext) =
-        (cluster.next_id("@kv/db"), Ciphertext { header: header(key, 1), body: vec![7; 40].into() });
+    let secret = cluster.next_id("@kv/db");
+    let ciphertext = Ciphertext { header: header(key, 1), body: vec![7; 40].into() };
     let put = SecretCommand::Put { secret, ciphertext, grace_ms: 0, chose_key: true };
     assert_eq!(code(cluster.ask_about(ROOT, Some(key), put.clone())), InvalidArgument);
     let mut checked = cluster.body(ROOT, Some(key), put);
@@ -455,7 +460,8 @@ fn a_restore_that_lacks_some_rules_prunes_no_version() {
     let keep = |kept| SecretRules { max_versions: Some(kept), ..SecretRules::default() };
     cluster.set_rules("@kv/own", keep(10));
     ["@kv/own", "@kv/later"].into_iter().for_each(|at| drop(cluster.put(at, key, 1)));
-    let (mut file, after) = (Snapshot::of(&cluster.world.tables, [key]).unwrap(), cluster.history.len() as u64);
+    let mut file = Snapshot::of(&cluster.world.tables, [key]).unwrap();
+    let after = cluster.history.len() as u64;
     let mount = Mount { rules: keep(1), ..Mount::new(name("kv"), Engine::Kv) };
     cluster.ask(MountCommand::Put { mount, before: None }).unwrap();
     cluster.set_rules("@kv/later", SecretRules { lifetime_ms: Some(HOUR_MS), ..keep(2) });
@@ -477,7 +483,8 @@ fn a_restore_restarts_the_lifetime_of_a_version_that_was_enabled_again() {
     let (mut saved, after) = cluster.saved_in_folder();
     for (at, rules) in [("lifted", SecretRules::default()), ("limited", brief)] {
         cluster.set_rules(at, rules);
-        let (versions, to) = ([1].into(), Availability::Enabled);
+        let versions = [1].into();
+        let to = Availability::Enabled;
         cluster.ask(SecretCommand::SetAvailability { path: path(at), versions, to }).unwrap();
     }
     saved.updater().replay(&cluster.history, after);

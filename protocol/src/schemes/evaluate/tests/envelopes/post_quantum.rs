@@ -11,7 +11,8 @@ use crate::state::records;
 
 fn create_command(called: &str, purpose: KeyPurpose, post_quantum: bool, parent: Option<KeyId>) -> KeyCommand {
     let action = create_key_with(called, plan(2, 3), KeyPolicy::for_new_key(), None);
-    let (suite, rules) = (KeySuite::Ed25519, DeletionRules::default());
+    let suite = KeySuite::Ed25519;
+    let rules = DeletionRules::default();
     KeyCommand::CreateWithRules { purpose, suite, rules, no_backup: false, parent, post_quantum, action }
 }
 
@@ -25,7 +26,8 @@ impl Cluster {
     }
 
     fn set_post_quantum(&mut self, is_enabled: bool) {
-        let (chosen, none) = ([Setting::PostQuantum].into(), [].into());
+        let chosen = [Setting::PostQuantum].into();
+        let none = [].into();
         let (enable, disable) = if is_enabled { (chosen, none) } else { (none, chosen) };
         self.ask(ROOT, None, SettingsCommand::Change { enable, disable }).unwrap();
     }
@@ -49,8 +51,8 @@ struct Encryption {
 impl Encryption {
     fn new() -> Self {
         let mut cluster = Cluster::new();
-        let (key, recipient) =
-            (cluster.create_post_quantum("data", KeyPurpose::Encrypt).unwrap(), cluster.recipient(ROOT));
+        let key = cluster.create_post_quantum("data", KeyPurpose::Encrypt).unwrap();
+        let recipient = cluster.recipient(ROOT);
         let body = Seed::generate(&mut cluster.rng).encrypt(PLAINTEXT).unwrap();
         let asked = [cluster.enclose((ROOT, &recipient), key, Operation::Encrypt, vec![body.item(context("a"), 0)])];
         let replies = [1, 2, 3]
@@ -149,7 +151,8 @@ fn a_ciphertext_opens_only_with_both_the_whole_scalar_and_the_prf_key() {
     let Ok(Points::Hashed(points)) = Operation::Decrypt.points(&core.public_key, &request.digest(), &[item]) else {
         unreachable!()
     };
-    let (point, shares) = (points[0].compress().0, &one.cluster.shares[&(core.key, core.version)]);
+    let point = points[0].compress().0;
+    let shares = &one.cluster.shares[&(core.key, core.version)];
     let scalar = shares[0].secret() * Scalar::from(2_u8) - shares[1].secret();
     let prf_value = PrfKey::new(&one.cluster.prf_keys[&(core.key, core.version)]).evaluate(&point);
     let opens = |value| ciphertext.clone().unwrap_seed(&Output { value, nonce: [0; 32] }).is_ok();
@@ -171,7 +174,8 @@ fn a_ciphertext_opens_only_with_both_the_whole_scalar_and_the_prf_key() {
 #[test]
 fn the_x25519_key_alone_opens_no_reply() {
     let mut one = Encryption::new();
-    let (session, id) = (&one.asked[0].session, one.cluster.world.genesis.cluster_id());
+    let session = &one.asked[0].session;
+    let id = one.cluster.world.genesis.cluster_id();
     let reply = &one.replies[0];
     assert!(one.recipient.unseal(reply).is_some());
     // The same X25519 key and offer, with another X-Wing key.
@@ -191,7 +195,8 @@ fn nobody_can_strip_the_prf_key() {
     // Even if a threshold of holders serves the version as a classical one, the client goes by its certificate.
     let stripped = CertificateCore { transcript: Digest::from_bytes([0; 32]), ..core.clone() };
     assert_ne!(stripped.digest(), core.digest());
-    let (mut contributions, mut replies) = (Vec::new(), Vec::new());
+    let mut contributions = Vec::new();
+    let mut replies = Vec::new();
     for own in &one.cluster.shares[&(core.key, core.version)][..2] {
         assert!(contribute(own, &identity(1), request).is_err());
         let share = HolderShare::new(own.node(), own.secret().to_bytes().into(), &stripped).unwrap();
@@ -201,7 +206,8 @@ fn nobody_can_strip_the_prf_key() {
                 .unwrap(),
         );
     }
-    let (digest, replies) = (request.digest(), [&replies[0], &replies[1]]);
+    let digest = request.digest();
+    let replies = [&replies[0], &replies[1]];
     assert!(session.finish(&stripped, &digest, &contributions).is_ok() && one.output(&stripped, &replies).is_ok());
     assert_eq!(session.finish(core, &digest, &contributions).err(), Some(Flaw::Mismatched));
     assert_eq!(one.output(core, &replies).err(), Some(Flaw::Mismatched));
@@ -210,7 +216,8 @@ fn nobody_can_strip_the_prf_key() {
 #[test]
 fn a_false_prf_value_is_outvoted_and_never_used() {
     let one = Encryption::new();
-    let ([first, second, third], core) = (&one.replies, &one.asked[0].core);
+    let [first, second, third] = &one.replies;
+    let core = &one.asked[0].core;
     let (_, mut content) = one.recipient.unseal(first).unwrap();
     *content.last_mut().unwrap() ^= 1;
     let lie = &one.recipient.reseal(first, &content).unwrap();

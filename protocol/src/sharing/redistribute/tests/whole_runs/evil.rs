@@ -22,7 +22,8 @@ fn one_evil_node_stops_nothing_for_long_and_pushes_nobody_out() {
     for seed in 0..60 {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let mut key = Key::new(&[1, 2, 3, 4, 5], 3, seed);
-        let (mut ceremony, mut log) = (key.refresh(), Dealings::default());
+        let mut ceremony = key.refresh();
+        let mut log = Dealings::default();
         for attempt in 1.. {
             let trick = tricks[rng.next_u32() as usize % tricks.len()];
             let mut net = Net::new(key, ceremony, log, &[(3, trick)], seed);

@@ -53,7 +53,8 @@ impl Bench {
     fn request(&mut self, by: u16, action: Action, change: impl Fn(&mut RequestBody), factor: bool) -> SignedRequest {
         self.requests += 1;
         let mut body = body(&self.world, &self.key, self.state_ms());
-        (body.client, body.action) = (identity(by).public(), action);
+        body.client = identity(by).public();
+        body.action = action;
         body.request_id = RequestId::from_bytes([200 + self.requests; 16]);
         change(&mut body);
         let request = SignedRequest::sign(&body, &identity(by));
@@ -192,7 +193,8 @@ fn what_a_group_approved_is_gone_when_a_member_changes_its_identity() {
     bench.approved();
     let key = identity(177).public();
     let change = crate::command::request::ClientCommand::SetIdentity { name: name("alice"), key, overlap_ms: 0 };
-    let (cluster, root) = (bench.world.genesis.cluster_id(), identity(100));
+    let cluster = bench.world.genesis.cluster_id();
+    let root = identity(100);
     let mut body = RequestBody::for_test(cluster, root.public(), 1_000, crate::command::request::Command::from(change));
     body.request_id = RequestId::from_bytes([0xee; 16]);
     bench.world.submit(crate::command::request::SignedRequest::sign_command(&body, &root)).unwrap();
@@ -223,7 +225,8 @@ fn what_could_not_be_signed_or_approved_does_not_wait() {
 #[test]
 fn a_rule_may_ask_for_approvals_and_a_second_factor() {
     let mut bench = Bench::new(&format!("@second_factor(\"required\") {TWO}"));
-    let (client, key) = (name("ci"), identity(SPARE).public());
+    let client = name("ci");
+    let key = identity(SPARE).public();
     bench.world.ask(Action::AddCredential { client, key, kind: CredentialKind::File });
     assert_eq!(bench.signs(|_| ()), Err(ErrorCode::SecondFactorNeeded));
     assert_eq!(bench.propose(|_| ()).unwrap_err().code, ErrorCode::SecondFactorNeeded);
@@ -269,13 +272,15 @@ fn signatures_take_no_places_from_changes() {
     let mut bench = Bench::new(TWO);
     let rule = r#"@approval("1 of custodians") forbid (principal, action == Action::"remove client", resource);"#;
     assert!(is_changed(&bench.world.ask(put("dismissals", rule)), "dismissals"));
-    let (asked, dismissal) = (bench.propose(|_| ()).unwrap(), bench.world.signed(100, dismiss("other")));
+    let asked = bench.propose(|_| ()).unwrap();
+    let dismissal = bench.world.signed(100, dismiss("other"));
     let proposal = dismissal.digest();
     assert_eq!(bench.world.submit(dismissal), Ok(Outcome::Waiting { proposal }));
     let record = |proposal: &Digest| -> ProposalRecord {
         read(&bench.world.tables, &schema::proposal(proposal)).unwrap().unwrap()
     };
-    let (signatures, change) = (record(&asked), record(&proposal));
+    let signatures = record(&asked);
+    let change = record(&proposal);
     let row = |number: usize| schema::proposal(&tagged_hash("test", &number.to_be_bytes()));
     let by_other = ProposalRecord { client: identity(OTHER).public(), ..signatures };
     for number in 1..limits::PROPOSALS_TO_SIGN {

@@ -22,7 +22,9 @@ pub(super) fn with_key(world: &mut World) -> KeyRecord {
     world.ask(register("ci", 110, Role::Signer));
     let core = core_of([1; 32], 2, &[1, 2, 3].map(|number| (node(number), [2; 32])));
     let (key, mut version) = active_key(core.key, core.name.as_str(), "root", &plan(2, 3), 0);
-    let (ready, activated, heads) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let ready = BTreeMap::new();
+    let activated = BTreeMap::new();
+    let heads = BTreeMap::new();
     version.certificate = Some(StoredCertificate { core, ready, activated, heads });
     world.tables.insert(schema::version(&key.id, version.number), encode(&version));
     world.tables.insert(schema::key_record(&key.id), encode(&key));
@@ -106,7 +108,8 @@ fn a_holder_gives_no_share_without_the_second_factor_that_a_policy_asks_for() {
         permit.map(drop).map_err(|refusal| refusal.code)
     };
     assert_eq!(ask(&world, Some(&credential)), Err(ErrorCode::SecondFactorNeeded), "not registered");
-    let (client, public) = (name("ci"), credential.public());
+    let client = name("ci");
+    let public = credential.public();
     world.ask(Action::AddCredential { client: client.clone(), key: public, kind: CredentialKind::File });
     assert_eq!(ask(&world, None), Err(ErrorCode::SecondFactorNeeded));
     assert_eq!(ask(&world, Some(&credential)), Ok(()));

@@ -91,7 +91,8 @@ fn proofs_are_enough_when_one_of_them_may_be_a_lie() {
         threshold: Threshold::new(threshold, holders.len()).unwrap(),
         ..share_set(1, holders, erased)
     };
-    let (three, five) = (&[1u16, 2, 3][..], &[1u16, 2, 3, 4, 5][..]);
+    let three = &[1u16, 2, 3][..];
+    let five = &[1u16, 2, 3, 4, 5][..];
     let stayed = |_: NodeId| false;
     assert!(!set(three, 2, &[1, 2]).is_closed(stayed), "the third and one that lied");
     assert!(set(three, 2, three).is_closed(stayed));
@@ -109,7 +110,8 @@ fn proofs_are_enough_when_one_of_them_may_be_a_lie() {
 const NOW: u64 = 1_000;
 
 fn prove(world: &mut World, key: KeyId, number: u16) -> Outcome {
-    let (version, below) = (KeyVersion::FIRST, crate::base::id::Epoch::new(2).unwrap());
+    let version = KeyVersion::FIRST;
+    let below = crate::base::id::Epoch::new(2).unwrap();
     let payload = crate::command::entry::Erasure::payload(&key, version, below, node(number));
     let signature = identity(number).sign(Domain::Erased, &world.genesis.cluster_id(), &payload);
     world.order(Payload::Erased(crate::command::entry::Erasure { key, version, below, node: node(number), signature }))

@@ -43,7 +43,8 @@ impl Bench {
 #[test]
 fn a_key_gets_a_class_only_with_rules_as_strict() {
     let mut bench = Bench::active(5, 3);
-    let (strict, lax) = (CLASS.policy(), KeyPolicy { max_age_ms: None, ..CLASS.policy() });
+    let strict = CLASS.policy();
+    let lax = KeyPolicy { max_age_ms: None, ..CLASS.policy() };
     assert_eq!(bench.broken(create("before", &lax, plan(2, 5))), None, "built-in values bind nobody");
     bench.set_class(Some(Quorum::Majority));
     let [age, threshold] = ["max-age", "threshold"].map(|rule| Some(rule.to_owned()));

@@ -18,7 +18,8 @@ fn a_lost_own_dealing_ends_the_attempt() {
         let said = report(&bench, by, kind);
         assert!(matches!(bench.order(said), Outcome::Refused(_)), "{by} {kind:?}");
     }
-    let (before, said) = (bench.attempt(), report(&bench, 1, FaultKind::Restarted));
+    let before = bench.attempt();
+    let said = report(&bench, 1, FaultKind::Restarted);
     let outcome = bench.order(said.clone());
     assert!(matches!(outcome, Outcome::AttemptEnded { next: Some(_), .. }), "{outcome:?}");
     let next = bench.attempt();

@@ -61,7 +61,8 @@ fn the_next_version_is_like_the_one_before() {
     bench.rotate_every(Some(DAY_MS));
     bench.time_ms = bench.version().rotate_ms.unwrap();
     assert_eq!(bench.order(bench.rotation(1)), bench.begun(2));
-    let (first, second) = (bench.version(), bench.numbered(SECOND).unwrap());
+    let first = bench.version();
+    let second = bench.numbered(SECOND).unwrap();
     assert_eq!((second.roster, second.threshold), (first.roster, first.threshold));
     assert_eq!(second.expires_ms, Some(100 * DAY_MS), "nothing lives longer by itself");
     assert_eq!(bench.second().spares, [], "nobody gets a share whom no client named");

@@ -27,7 +27,8 @@ impl Bench {
 
     /// Orders something. Gives what operators are told of it.
     fn told(&mut self, payload: Payload) -> String {
-        let (index, entry) = (self.index, encode(&Entry { time_ms: self.time_ms, payload: payload.clone() }));
+        let index = self.index;
+        let entry = encode(&Entry { time_ms: self.time_ms, payload: payload.clone() });
         let outcome = self.order(payload);
         let record = Record::new(index, LogEntry::Normal(&entry), &outcome, Digest::from_bytes([0; 32]));
         let event = told_by(&self.tables, &record).unwrap();
@@ -126,7 +127,9 @@ fn what_makes_no_sense_is_refused_at_once() {
 #[test]
 fn a_second_credential_counts_as_long_as_its_client_has_it() {
     let mut bench = Bench::active(3, 2);
-    let (client, key, kind) = (name("admin"), identity(200).public(), CredentialKind::File);
+    let client = name("admin");
+    let key = identity(200).public();
+    let kind = CredentialKind::File;
     bench.ask_about(None, Action::AddCredential { client: client.clone(), key, kind });
     bench.put_policy(r#"@second_factor("required") forbid (principal, action == Action::"suspend key", resource);"#);
     let schedule = |bench: &mut Bench| {
@@ -220,7 +223,8 @@ fn a_rotation_that_fails_is_tried_again_until_a_version_signs() {
 #[test]
 fn a_rotation_that_fails_for_a_day_is_given_up() {
     let (mut bench, number) = Bench::rotating();
-    let (end_ms, mut version) = (bench.time_ms + limits::SCHEDULE_PATIENCE_MS, 1);
+    let end_ms = bench.time_ms + limits::SCHEDULE_PATIENCE_MS;
+    let mut version = 1;
     while bench.time_ms < end_ms {
         version += 1;
         bench.time_ms = bench.rotate_in_vain(number, version);

@@ -23,7 +23,8 @@ impl Bench {
                 mark(KeyId::from_bytes(*crate::base::identity::tagged_hash("test", &number.to_be_bytes()).as_bytes()));
             let mut version = version.clone();
             let core = &mut version.certificate.as_mut().unwrap().core;
-            (core.key, core.name) = (id, name(&format!("release-{number}")));
+            core.key = id;
+            core.name = name(&format!("release-{number}"));
             let key = KeyRecord { id, name: core.name.clone(), ..key.clone() };
             self.tables.insert(schema::key_record(&id), encode(&key));
             self.tables.insert(schema::version(&id, KeyVersion::FIRST), encode(&version));
@@ -62,7 +63,8 @@ fn a_thousand_refreshes_at_once_all_succeed() {
         bench.time_ms += 1;
         assert!(matches!(bench.refresh(), Outcome::Redistributing { .. }));
     }
-    let (mut order, mut most) = (Vec::new(), 0);
+    let mut order = Vec::new();
+    let mut most = 0;
     while let Some(next) = running_operations(&bench.tables, usize::MAX).unwrap().into_iter().min_by_key(|o| o.begun_ms)
     {
         let running = running_operations(&bench.tables, usize::MAX).unwrap();
@@ -106,7 +108,8 @@ fn few_rsa_keys_run_at_once_and_others_do_not_wait_for_the_rest() {
 
     // The next one is made a scheduled refresh, which lets later requests pass.
     bench.key = keys[35];
-    let (next, cluster) = (bench.running().unwrap(), records::cluster(&bench.tables).unwrap());
+    let next = bench.running().unwrap();
+    let cluster = records::cluster(&bench.tables).unwrap();
     let mut overlay = Overlay::new(&bench.tables);
     overlay.remove(schema::turn((1 << 62) + next.begun_ms, &next.ceremony.operation));
     crate::state::shares::turns::begin(&mut overlay, OperationRecord { trigger: Trigger::Schedule, ..next }).unwrap();

@@ -32,7 +32,9 @@ impl Bench {
     }
 
     pub(super) fn need(&self, by: u16, of: u32) -> Need {
-        let (version, epoch, node) = (KeyVersion::FIRST, epoch(of), node(by));
+        let version = KeyVersion::FIRST;
+        let epoch = epoch(of);
+        let node = node(by);
         let payload = Need::payload(&self.key, version, epoch, node);
         let signature = identity(by).sign(Domain::Need, &self.genesis.cluster_id(), &payload);
         Need { key: self.key, version, epoch, node, signature }
@@ -211,7 +213,9 @@ fn a_lost_share_is_known_also_when_it_cannot_be_replaced() {
 
     let core = bench.version().core().unwrap().clone();
     let signature = identity(3).sign(Domain::Activated, &core.cluster, core.digest().as_bytes());
-    let (key, version, epoch) = (core.key, core.version, core.epoch);
+    let key = core.key;
+    let version = core.version;
+    let epoch = core.epoch;
     let found = Witness { key, version, epoch, node: node(3), activated: Some(signature), head: None };
     assert_eq!(bench.order(Payload::Witness(found.clone())), Outcome::Noted);
     assert_eq!(bench.version().stale, [].into());
@@ -259,7 +263,9 @@ fn a_word_that_changes_nothing_is_known_before_it_is_ordered() {
     let core = bench.version().core().unwrap().clone();
     let witness = |signer: u16| {
         let signature = identity(signer).sign(Domain::Activated, &core.cluster, core.digest().as_bytes());
-        let (key, version, epoch) = (core.key, core.version, core.epoch);
+        let key = core.key;
+        let version = core.version;
+        let epoch = core.epoch;
         Payload::Witness(Witness { key, version, epoch, node: node(1), activated: Some(signature), head: None })
     };
     let rehearsed = |bench: &Bench, payload| {
@@ -297,10 +303,12 @@ fn who_never_proves_an_erasure_gets_no_shares_without_end() {
     for (n, of, owed, holders) in [(4, 1, most - 1, 4), (4, 1, most, 3), (3, 1, most, 0), (3, 3, most, 3)] {
         let mut bench = Bench::active(n, 2);
         bench.change(|version| {
-            let (holders, erased) = (nodes(1..=n), nodes(1..n).into_iter().collect());
+            let holders = nodes(1..=n);
+            let erased = nodes(1..n).into_iter().collect();
             let set =
                 crate::state::records::ShareSet { epoch: epoch(of), holders, threshold: version.threshold, erased };
-            (version.shares, version.epoch) = (vec![set; owed], epoch(3));
+            version.shares = vec![set; owed];
+            version.epoch = epoch(3);
             version.certificate.as_mut().unwrap().core.epoch = epoch(2);
         });
         bench.order(Payload::Need(bench.need(1, 2)));

@@ -24,7 +24,9 @@ impl Bench {
     }
 
     fn wanted(&self, by: u16, least: u32) -> SerialsWanted {
-        let (key, version, node) = (self.key, KeyVersion::FIRST, node(by));
+        let key = self.key;
+        let version = KeyVersion::FIRST;
+        let node = node(by);
         let end = self.serials(by).map_or(0, |serials| serials.end());
         let payload = SerialsWanted::payload(&key, version, node, end, least);
         let signature = identity(by).sign(Domain::Serials, &self.genesis.cluster_id(), &payload);
@@ -150,7 +152,8 @@ fn a_large_request_does_not_take_what_there_is_not() {
 #[test]
 fn a_key_that_rotates_by_itself_does_so_when_few_signatures_are_left() {
     let mut bench = Bench::active(3, 2);
-    let (uses, every) = (Some(20), Some(1_000 * HOUR_MS));
+    let uses = Some(20);
+    let every = Some(1_000 * HOUR_MS);
     bench.set(KeyPolicy { uses, rotate_every_ms: every, ..KeyPolicy::default() });
     let planned = bench.version().rotate_ms;
     for _ in 0..17 {
