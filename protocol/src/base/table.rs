@@ -4,6 +4,7 @@
 //! it cannot compute the correct outcome.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
 use sha2::{Digest as _, Sha256};
 
@@ -106,6 +107,10 @@ pub struct Overlay<'a, T> {
     entry: OrderedWrites,
 }
 
+/// The overlay on which the state machine executes commands and answers reads. It has one type for every store, so
+/// the rules are compiled once, in this crate.
+pub(crate) type Transaction<'a> = Overlay<'a, &'a dyn Tables>;
+
 impl<'a, T: Tables> Overlay<'a, T> {
     /// An overlay without writes.
     pub fn new(base: &'a T) -> Self {
@@ -115,6 +120,16 @@ impl<'a, T: Tables> Overlay<'a, T> {
     pub fn above(base: &'a T, batch: OrderedWrites) -> Self {
         Self { base, batch, entry: OrderedWrites::new() }
     }
+    /// Lends this overlay to `work`, with the type of its base erased.
+    pub(crate) fn transact<R>(&mut self, work: impl FnOnce(&mut Transaction<'_>) -> R) -> R {
+        let base: &dyn Tables = self.base;
+        let mut transaction = Overlay { base: &base, batch: take(&mut self.batch), entry: take(&mut self.entry) };
+        let result = work(&mut transaction);
+        self.batch = transaction.batch;
+        self.entry = transaction.entry;
+        result
+    }
+
     /// Writes a record.
     pub fn put<V: Wire>(&mut self, key: Vec<u8>, value: &V) {
         self.entry.insert(key, Some(encode(value)));
@@ -147,7 +162,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
     /// Ends the current entry: its writes join the batch.
     pub fn seal_entry(&mut self) {
         // Not `append`, which would rebuild the whole map.
-        self.batch.extend(std::mem::take(&mut self.entry));
+        self.batch.extend(take(&mut self.entry));
     }
     /// The writes of the batch, in order.
     #[must_use]
@@ -176,6 +191,9 @@ impl<T: Tables> Tables for Overlay<'_, T> {
         }
         // Read enough extra rows that deletions in the overlay cannot leave the page short.
         let below = self.base.scan(prefix, after, limit.saturating_add(over.len()))?;
+        if over.is_empty() {
+            return Ok(below);
+        }
         let mut merged: BTreeMap<Vec<u8>, Option<Vec<u8>>> = below.into_iter().map(|(k, v)| (k, Some(v))).collect();
         merged.append(&mut over);
         Ok(merged.into_iter().filter_map(|(key, value)| value.map(|v| (key, v))).take(limit).collect())

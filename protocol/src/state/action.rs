@@ -8,12 +8,12 @@ use super::cluster::{links, members, upgrade};
 use super::handler::{Executed, Execution, Handler, Query};
 use super::keys::{self, ceremonies, classes, generation, schedules};
 use super::shares::redistributions;
-use crate::base::table::{Overlay, Tables};
+use crate::base::table::{Tables, Transaction};
 use crate::command::request::Action;
 use crate::model::change::Change;
 
 impl Handler for Action {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, index, client, signed, .. } = cx;
         let body = cx.body();
         let change = match self {

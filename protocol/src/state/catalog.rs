@@ -9,7 +9,7 @@ use super::{Stop, Viewer, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{CatalogCommand, EntryChange, check_labels};
 use crate::format::schema::replicated as schema;
@@ -169,7 +169,7 @@ pub(super) fn shadowed_key(
 }
 
 impl Handler for CatalogCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let (name, change) = match self {
             Self::Change(name, change) => (name, Some(change)),
             Self::Remove(name) => (name, None),
@@ -220,7 +220,7 @@ impl Handler for CatalogCommand {
 }
 
 /// Writes an entry, within the limits.
-pub(super) fn store<T: Tables>(tables: &mut Overlay<'_, T>, entry: &Entry) -> Result<(), Stop> {
+pub(super) fn store(tables: &mut Transaction<'_>, entry: &Entry) -> Result<(), Stop> {
     check_labels(entry.labels.iter().map(|(name, value)| name.len() + value.len()))?;
     set_counted(tables, schema::catalog_size(), schema::catalog(&entry.name), Some(entry))?;
     if counter(tables, &schema::catalog_size())? <= limits::CATALOG_BYTES {

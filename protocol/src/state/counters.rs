@@ -1,6 +1,6 @@
 //! Rows that hold a number, and tables whose stored size is counted against a quota.
 
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Wire, encode};
 
 pub(super) fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFault> {
@@ -8,7 +8,7 @@ pub(super) fn counter(tables: &impl Tables, row: &[u8]) -> Result<u64, StoreFaul
 }
 
 /// A counter at zero has no row.
-pub(super) fn add<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, change: i64) -> Result<(), StoreFault> {
+pub(super) fn add(tables: &mut Transaction<'_>, row: Vec<u8>, change: i64) -> Result<(), StoreFault> {
     match counter(tables, &row)?.saturating_add_signed(change) {
         0 => tables.remove(row),
         sum => tables.put(row, &sum),
@@ -17,8 +17,8 @@ pub(super) fn add<T: Tables>(tables: &mut Overlay<'_, T>, row: Vec<u8>, change: 
 }
 
 /// Writes or removes a row, and adds the change of its size to the counter `total`.
-pub(super) fn set_counted<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn set_counted(
+    tables: &mut Transaction<'_>,
     total: Vec<u8>,
     row: Vec<u8>,
     value: Option<&impl Wire>,

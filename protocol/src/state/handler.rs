@@ -5,7 +5,7 @@ use super::backup::updates::Updater;
 use super::records::{ClientRecord, ClusterRecord};
 use super::{Stop, refuse, split_stop};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{StoreFault, Tables, Transaction};
 use crate::command::request::{Command, RequestBody, SignedRequest, VerifiedRequest, in_area};
 use crate::format::v1::outcome::Outcome;
 use crate::model::change::Change;
@@ -14,7 +14,7 @@ use crate::model::change::Change;
 /// not compile until all three methods handle it.
 pub(crate) trait Handler {
     /// Executes an ordered command that has been authorised. A refusal discards its writes.
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop>;
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop>;
 
     /// The encoded answer to a read that has been authorised.
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop>;
@@ -49,7 +49,7 @@ impl<'a> Execution<'a> {
     }
 
     /// Makes the change that the request asks for.
-    pub(crate) fn run<T: Tables>(&self, tables: &mut Overlay<'_, T>) -> Result<Change, Stop> {
+    pub(crate) fn run(&self, tables: &mut Transaction<'_>) -> Result<Change, Stop> {
         in_area!(&self.body().action, command => command.execute(tables, self))
     }
 }
@@ -70,7 +70,8 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// Inside: `invalid_argument` for any other command, or the read's own refusal. Outside: [`StoreFault`].
-    pub fn answer(&self, tables: &impl Tables) -> Result<Result<Vec<u8>, Refusal>, StoreFault> {
+    pub fn answer(&self, tables: &dyn Tables) -> Result<Result<Vec<u8>, Refusal>, StoreFault> {
+        let tables = &Transaction::new(&tables);
         split_stop(in_area!(&self.body.action, command => command.read(tables, self)))
     }
 

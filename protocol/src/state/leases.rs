@@ -15,7 +15,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{LeaseId, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{LeaseCommand, LeaseTerms};
 use crate::format::schema::replicated as schema;
@@ -88,7 +88,7 @@ pub(super) fn count(tables: &impl Tables, mount: &Name) -> Result<u64, StoreFaul
     counter(tables, &schema::credential_lease_count(mount.as_str()))
 }
 
-fn recount<T: Tables>(tables: &mut Overlay<'_, T>, mount: &Name, change: i64) -> Result<(), StoreFault> {
+fn recount(tables: &mut Transaction<'_>, mount: &Name, change: i64) -> Result<(), StoreFault> {
     ["", mount.as_str()].into_iter().try_for_each(|of| add(tables, schema::credential_lease_count(of), change))
 }
 
@@ -207,11 +207,11 @@ fn page(
 }
 
 impl Handler for LeaseCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let mount = self.mount();
         let mut endings = Endings::at(cx.cluster.time_ms);
         let store =
-            |tables: &mut Overlay<'_, T>, lease: &Lease| tables.put(schema::credential_lease(mount, &lease.id), lease);
+            |tables: &mut Transaction<'_>, lease: &Lease| tables.put(schema::credential_lease(mount, &lease.id), lease);
         match self {
             Self::Open { id, holder, terms, .. } => {
                 let client = client_behind(tables, cx, holder)?;

@@ -50,7 +50,7 @@ use self::shares::{operations, redistributions, upkeep};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{Overlay, StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::encode;
 use crate::command::entry::{Entry, LogEntry, Payload};
 use crate::command::request::{AsCommand, Command, RequestBody, SignedRequest, VerifiedRequest};
@@ -115,6 +115,15 @@ pub fn apply<T: Tables>(
     index: u64,
     entry: LogEntry<'_>,
 ) -> Result<Applied, StoreFault> {
+    tables.transact(|tables| apply_entry(tables, genesis, index, entry))
+}
+
+fn apply_entry(
+    tables: &mut Transaction<'_>,
+    genesis: &Genesis,
+    index: u64,
+    entry: LogEntry<'_>,
+) -> Result<Applied, StoreFault> {
     let outcome = match entry {
         LogEntry::Blank => Outcome::Noted,
         LogEntry::Membership { voters, .. } => members::apply_raft_membership(tables, voters)?,
@@ -142,8 +151,17 @@ pub fn rehearse(
     index: u64,
     entry: Entry,
 ) -> Result<Result<bool, Refusal>, StoreFault> {
-    let mut overlay = Overlay::new(tables);
-    let mut cluster = records::cluster(tables)?;
+    rehearse_entry(tables, genesis, index, entry)
+}
+
+fn rehearse_entry(
+    tables: &dyn Tables,
+    genesis: &Genesis,
+    index: u64,
+    entry: Entry,
+) -> Result<Result<bool, Refusal>, StoreFault> {
+    let mut overlay = Transaction::new(&tables);
+    let mut cluster = records::cluster(&overlay)?;
     if let Err(refusal) = Rules::of(cluster.state_version)?.decode::<Entry>(&encode(&entry)) {
         return Ok(Err(refusal));
     }
@@ -163,7 +181,7 @@ pub fn rehearse(
 
 /// Stores the history position of an activation or membership change, for its proof. The position contains the root
 /// over the entry's leaf, so it is written after the leaf and is not covered by it.
-fn put_place<T: Tables>(tables: &mut Overlay<'_, T>, outcome: &Outcome, place: Activation) -> Result<(), StoreFault> {
+fn put_place(tables: &mut Transaction<'_>, outcome: &Outcome, place: Activation) -> Result<(), StoreFault> {
     match outcome {
         Outcome::Activated { key, version, .. } => {
             let record = read::<VersionRecord>(tables, &schema::version(key, *version))?;
@@ -177,8 +195,8 @@ fn put_place<T: Tables>(tables: &mut Overlay<'_, T>, outcome: &Outcome, place: A
     }
 }
 
-fn apply_normal<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn apply_normal(
+    tables: &mut Transaction<'_>,
     genesis: &Genesis,
     index: u64,
     bytes: &[u8],
@@ -205,7 +223,7 @@ fn apply_normal<T: Tables>(
 }
 
 /// Turns a refusal into an outcome, and discards what was written before it.
-fn settle<T: Tables>(tables: &mut Overlay<'_, T>, result: Result<Outcome, Stop>) -> Result<Outcome, StoreFault> {
+fn settle(tables: &mut Transaction<'_>, result: Result<Outcome, Stop>) -> Result<Outcome, StoreFault> {
     match result {
         Ok(outcome) => Ok(outcome),
         Err(Stop::Refused(refusal)) => {
@@ -216,8 +234,8 @@ fn settle<T: Tables>(tables: &mut Overlay<'_, T>, result: Result<Outcome, Stop>)
     }
 }
 
-fn apply_payload<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn apply_payload(
+    tables: &mut Transaction<'_>,
     genesis: &Genesis,
     cluster: &mut ClusterRecord,
     index: u64,
@@ -248,8 +266,8 @@ fn apply_payload<T: Tables>(
     }
 }
 
-fn start<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn start(
+    tables: &mut Transaction<'_>,
     genesis: &Genesis,
     cluster: &mut ClusterRecord,
     certificate: &StartCertificate,
@@ -265,8 +283,8 @@ fn start<T: Tables>(
 
 /// Verifies an ordered request and decides it under the current permissions. Until it expires, a replay returns the
 /// same outcome.
-fn apply_request<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn apply_request(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     request: &SignedRequest,
@@ -324,7 +342,7 @@ pub fn unknown_client(request: &VerifiedRequest<impl AsCommand>) -> Refusal {
 }
 
 /// Authorises a request, and executes it unless it has to wait for approvals.
-fn decide<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let approvals = check_right(tables, cx.cluster.time_ms, cx.client, cx.request)?;
     log_key::admit(tables, cx.client, cx.body())?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
@@ -332,7 +350,7 @@ fn decide<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<
 }
 
 /// Forgets some requests that expired, a few per entry so that no entry is slow. Returns their expiry times.
-fn forget_expired<T: Tables>(tables: &mut Overlay<'_, T>, now_ms: u64) -> Result<Vec<u64>, StoreFault> {
+fn forget_expired(tables: &mut Transaction<'_>, now_ms: u64) -> Result<Vec<u64>, StoreFault> {
     let mut forgotten = Vec::new();
     for (key, _) in tables.scan(schema::REQUEST_EXPIRIES, b"", limits::FORGET_PER_ENTRY)? {
         let expires_ms = key.get(1..9).and_then(|ms| ms.try_into().ok()).map(u64::from_be_bytes);

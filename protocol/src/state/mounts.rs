@@ -13,7 +13,7 @@ use super::{Stop, leases, records, refuse};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, Name};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::MountCommand;
 use crate::format::schema::replicated as schema;
@@ -102,7 +102,7 @@ fn check_place(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Resu
 }
 
 /// Writes a mount, within the limits.
-pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, mount: &Mount) -> Result<(), Stop> {
+pub(crate) fn store(tables: &mut Transaction<'_>, mount: &Mount) -> Result<(), Stop> {
     if tables.get(&schema::mount(&mount.path))?.is_none() {
         if counter(tables, &schema::mount_count())? >= limits::MOUNTS as u64 {
             return refuse(ErrorCode::TooLarge, format!("a cluster has at most {} mounts", limits::MOUNTS));
@@ -164,7 +164,7 @@ fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Resu
 }
 
 impl Handler for MountCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let Some((path, engine)) = self.changes() else { return cx.not_ordered() };
         let present: Option<Mount> = read(tables, &schema::mount(path))?;
         match (self, present) {

@@ -6,7 +6,7 @@ use super::keys::earlier;
 use super::{Stop, key_of, refuse};
 use crate::base::error::ErrorCode;
 use crate::base::id::NodeId;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::SigningCommand;
 use crate::format::schema::replicated as schema;
@@ -21,7 +21,7 @@ pub fn bans_lifted_at(tables: &impl Tables, node: NodeId) -> Result<Option<u64>,
 }
 
 impl Handler for SigningCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         match *self {
             Self::SetEarlier(rule) => earlier::set_rule(tables, cx.cluster, &key_of(tables, cx.body().key)?, rule),
             Self::LiftBans(node) => {

@@ -7,7 +7,7 @@ use super::{consents, data_grants, identities, login_roles, policies, proposals,
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, Tables, read};
+use crate::base::table::{Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::{ClientCommand, CredentialKind, Credentials, DataGrant, Grant};
 use crate::format::schema::replicated as schema;
@@ -20,8 +20,8 @@ use crate::state::rules::Rules;
 use crate::state::{Stop, refuse, secrets};
 
 /// The client with this name and identity, registered without grants if it is new.
-pub(crate) fn register<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn register(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     name: &Name,
     key: &PublicKey,
@@ -45,8 +45,8 @@ pub(crate) fn register<T: Tables>(
 }
 
 /// Registers a client, or adds a grant to one that has the same name and identity.
-pub(crate) fn add<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn add(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     name: &Name,
     key: &PublicKey,
@@ -73,7 +73,7 @@ pub(crate) fn add<T: Tables>(
 }
 
 /// Removes a client with its grants, group memberships and access to shared secrets. Refuses the last administrator.
-pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
+pub(crate) fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
     if seats::is_requested(tables, cx.body())? {
         return seats::vacate(tables, cx, name);
     }
@@ -96,8 +96,8 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
 }
 
 /// Adds a second credential to a client.
-pub(crate) fn add_credential<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn add_credential(
+    tables: &mut Transaction<'_>,
     name: &Name,
     key: &PublicKey,
     kind: &CredentialKind,
@@ -121,11 +121,7 @@ pub(crate) fn add_credential<T: Tables>(
 }
 
 /// Removes a second credential from a client.
-pub(crate) fn remove_credential<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    name: &Name,
-    key: &PublicKey,
-) -> Result<Change, Stop> {
+pub(crate) fn remove_credential(tables: &mut Transaction<'_>, name: &Name, key: &PublicKey) -> Result<Change, Stop> {
     let mut client = named(tables, name)?;
     if client.credentials.remove(key).is_none() {
         return refuse(ErrorCode::NotFound, format!("client `{name}` has no such credential"));
@@ -141,8 +137,8 @@ pub(crate) fn named(tables: &impl Tables, name: &Name) -> Result<ClientRecord, S
     }
 }
 
-fn remove_grants<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn remove_grants(
+    tables: &mut Transaction<'_>,
     name: &Name,
     grants: &BTreeSet<Grant>,
     data_grants: &BTreeSet<DataGrant>,
@@ -170,7 +166,7 @@ fn remove_grants<T: Tables>(
 }
 
 impl Handler for ClientCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
             Self::SetIdentity { name, key, overlap_ms } => {
                 identities::set(tables, cx, name, key, *overlap_ms).map(|()| name)?

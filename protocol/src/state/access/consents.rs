@@ -11,7 +11,7 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{StoreFault, Tables, Transaction};
 use crate::base::wire::{Wire as _, decode, encode, joined};
 use crate::command::request::{EvaluateCommand, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -81,7 +81,7 @@ fn signing_digest<A>(body: &RequestBody<A>) -> Digest {
 
 /// Stores the consent for an approved signing request. Refuses a request that could not be signed, needs no approval,
 /// or can never get one.
-pub(crate) fn allow<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+pub(crate) fn allow(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let &Execution { cluster, client, request, .. } = cx;
     let standing = Standing::look_up(tables, request, Some(client))??;
     let core = standing.signs(cluster.time_ms, request.body())?;
@@ -94,7 +94,7 @@ pub(crate) fn allow<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) 
 }
 
 impl Handler for EvaluateCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, client, request, .. } = cx;
         let operation = match self {
             Self::Allow(operation) => operation,
@@ -119,8 +119,8 @@ impl Handler for EvaluateCommand {
     }
 }
 
-fn grant<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn grant(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     core: &CertificateCore,
     wanted: &Digest,
@@ -150,7 +150,7 @@ fn too_few_approvers(key: &str, approval: &Approval) -> Refusal {
 
 /// Removes every consent that one of `groups` approved. Called when a client leaves them, because a consent does not
 /// record who approved it.
-pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, groups: &BTreeSet<Name>) -> Result<(), StoreFault> {
+pub(crate) fn forget(tables: &mut Transaction<'_>, groups: &BTreeSet<Name>) -> Result<(), StoreFault> {
     for (row, consent) in tables.scan(schema::CONSENTS, b"", limits::CONSENTS)? {
         let consent: Consent = decode(&consent)?;
         if consent.approvals.iter().any(|approval| groups.contains(&approval.group)) {
@@ -161,7 +161,7 @@ pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, groups: &BTreeSet<N
 }
 
 /// Removes expired consents, then checks the client's quota and the cluster's.
-fn make_room<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64, client: &PublicKey) -> Result<(), Stop> {
+fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &PublicKey) -> Result<(), Stop> {
     let mut left = 0;
     let mut own = 0;
     for (row, consent) in tables.scan(schema::CONSENTS, b"", limits::CONSENTS)? {

@@ -8,7 +8,7 @@ use super::principals::Rights;
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{StoreFault, Tables, Transaction};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{DataGrant, DataRole, GrantCommand};
 use crate::format::schema::replicated as schema;
@@ -90,7 +90,7 @@ impl DataGrants {
 }
 
 impl Handler for GrantCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let cluster = cx.cluster;
         let (name, key, grant) = match self {
             Self::Add { name, key, grant } => (name, key, grant),
@@ -129,7 +129,7 @@ impl Handler for GrantCommand {
 }
 
 /// Removes a client's grants. It writes nothing for a client without any, as in state version 1.
-pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &Name) -> Result<(), StoreFault> {
+pub(crate) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), StoreFault> {
     if tables.get(&schema::data_grants(client))?.is_some() {
         tables.remove(schema::data_grants(client));
     }

@@ -7,7 +7,7 @@ use super::{clients, consents, login_roles, seats};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::state::cluster::members;
@@ -57,8 +57,8 @@ pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer:
 }
 
 /// Gives a client an identity, and limits the overlap of all others. The sessions that it opened or brokered end.
-pub(super) fn set<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn set(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     name: &Name,
     key: &PublicKey,
@@ -116,7 +116,7 @@ fn check_unused(tables: &impl Tables, client: &ClientRecord, key: &PublicKey) ->
 }
 
 /// Forgets the former identities of a client that is removed. It writes nothing if there are none.
-pub(super) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &Name) -> Result<(), StoreFault> {
+pub(super) fn forget(tables: &mut Transaction<'_>, client: &Name) -> Result<(), StoreFault> {
     for former in former(tables, client)? {
         tables.remove(schema::client_name(&former.key));
         tables.remove(schema::former_identities(client));
@@ -125,7 +125,7 @@ pub(super) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &Name) -> R
 }
 
 /// Ends every overlap when state time is set back, which would otherwise revive those that have ended.
-pub(crate) fn end_overlaps<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+pub(crate) fn end_overlaps(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     for (row, former) in rows(tables, schema::FORMER_IDENTITIES).collect::<Result<Vec<_>, _>>()? {
         let mut former: Vec<Former> = decode(&former)?;
         former.iter_mut().for_each(|former| former.until_ms = None);

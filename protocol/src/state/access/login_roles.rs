@@ -7,7 +7,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, paged, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, paged, read, rows};
 use crate::base::wire::{Wire as _, decode, encode, joined};
 use crate::command::request::{LoginCommand, LoginRole};
 use crate::format::schema::replicated as schema;
@@ -80,7 +80,7 @@ pub(crate) fn subjects(tables: &impl Tables, client: &Name) -> Result<BTreeSet<S
 }
 
 /// Writes a role, within the limits.
-pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, record: &LoginRoleRecord) -> Result<(), Stop> {
+pub(crate) fn store(tables: &mut Transaction<'_>, record: &LoginRoleRecord) -> Result<(), Stop> {
     let row = schema::login_role(&record.role.name);
     if tables.get(&row)?.is_none()
         && tables.scan(schema::LOGIN_ROLES, b"", limits::LOGIN_ROLES)?.len() >= limits::LOGIN_ROLES
@@ -101,7 +101,7 @@ pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, record: &LoginRoleRe
 }
 
 /// Removes a client's subjects, and the client from every role that it brokers. It writes nothing if there are none.
-pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &ClientRecord) -> Result<(), StoreFault> {
+pub(crate) fn forget(tables: &mut Transaction<'_>, client: &ClientRecord) -> Result<(), StoreFault> {
     if !subjects(tables, &client.name)?.is_empty() {
         tables.remove(schema::subjects(&client.name));
     }
@@ -115,8 +115,8 @@ pub(crate) fn forget<T: Tables>(tables: &mut Overlay<'_, T>, client: &ClientReco
 }
 
 /// Gives a broker's roles to its next identity, and ends the sessions that it has opened up to an entry.
-pub(super) fn move_broker<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn move_broker(
+    tables: &mut Transaction<'_>,
     index: u64,
     from: &PublicKey,
     to: &PublicKey,
@@ -130,7 +130,7 @@ pub(super) fn move_broker<T: Tables>(
     Ok(())
 }
 
-fn put<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
+fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
     let before = record(tables, &role.name)?;
     if before.is_some() && !replace {
         return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
@@ -180,7 +180,7 @@ fn checked_broker(tables: &impl Tables, name: &Name, role: &LoginRole) -> Result
     Ok(client.key)
 }
 
-fn assign_broker<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &Name, client: &Name) -> Result<(), Stop> {
+fn assign_broker(tables: &mut Transaction<'_>, index: u64, role: &Name, client: &Name) -> Result<(), Stop> {
     let mut role = named(tables, role)?.role;
     if !role.brokers.insert(client.clone()) {
         return refuse(ErrorCode::AlreadyExists, format!("client `{client}` is a broker of `{}` already", role.name));
@@ -192,8 +192,8 @@ fn assign_broker<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, role: &Name
     put(tables, index, &role, true)
 }
 
-fn set_secret_id<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn set_secret_id(
+    tables: &mut Transaction<'_>,
     index: u64,
     (role, subject): (&Name, &str),
     hash: Option<Digest>,
@@ -231,7 +231,7 @@ fn page(tables: &impl Tables, cx: &Query<'_>, after: &str) -> Result<Vec<LoginRo
 }
 
 impl Handler for LoginCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
             Self::PutRole { role, replace } => {
                 put(tables, cx.index, role, *replace)?;

@@ -9,7 +9,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
@@ -70,8 +70,8 @@ pub fn group_page(tables: &impl Tables, after: &str, limit: usize) -> Result<Gro
 }
 
 /// Writes a policy that parses and fits the schema.
-pub(crate) fn put<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn put(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     by: &ClientRecord,
     name: &Name,
@@ -97,7 +97,7 @@ pub(crate) fn put<T: Tables>(
 }
 
 /// Removes a policy.
-pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) -> Result<Change, Stop> {
+pub(crate) fn remove(tables: &mut Transaction<'_>, name: &Name) -> Result<Change, Stop> {
     if tables.get(&schema::policy(name))?.is_none() {
         return refuse(ErrorCode::NotFound, format!("there is no policy `{name}`"));
     }
@@ -106,7 +106,7 @@ pub(crate) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) -> Res
 }
 
 /// Updates the digest of the policy set, which is the key of the cache of compiled policies.
-fn changed<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) -> Result<Change, Stop> {
+fn changed(tables: &mut Transaction<'_>, name: &Name) -> Result<Change, Stop> {
     let texts: Vec<(Name, String)> = all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect();
     if texts.is_empty() {
         tables.remove(schema::policy_set());
@@ -117,8 +117,8 @@ fn changed<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) -> Result<Change
 }
 
 /// Adds clients to a group, or removes them. A removal also drops the consents that the group approved.
-pub(crate) fn regroup<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn regroup(
+    tables: &mut Transaction<'_>,
     group: &Name,
     clients: &BTreeSet<Name>,
     joins: bool,
@@ -159,7 +159,7 @@ const POLICY_ACTIONS: [&str; 2] = ["put policy", "remove policy"];
 
 /// Refuses an entry unless some administrator can still change policies afterwards, at any time and with any request
 /// attributes.
-pub(crate) fn check_lockout<T: Tables>(tables: &Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), Stop> {
+pub(crate) fn check_lockout(tables: &Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
     let touched = [schema::POLICIES, schema::GROUPS, schema::CLIENTS];
     if touched.iter().all(|prefix| tables.written(prefix).is_empty()) {
         return Ok(());

@@ -10,7 +10,7 @@ use super::policy::Asker;
 use super::sessions::store::{self, Expiring};
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Wire as _, joined};
 use crate::command::request::{Credentials, DataGrant, LoginRole};
 use crate::format::schema::replicated as schema;
@@ -132,8 +132,8 @@ pub(super) fn record(tables: &impl Tables, id: &PublicKey) -> Result<Option<Prin
 }
 
 /// Writes a principal, or removes it if nothing needs it.
-pub(super) fn save<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn save(
+    tables: &mut Transaction<'_>,
     id: &PublicKey,
     principal: &PrincipalRecord,
     time_ms: u64,
@@ -147,7 +147,7 @@ pub(super) fn save<T: Tables>(
 }
 
 /// Keeps the requester of a proposal or schedule until a state time, if it is a principal.
-pub(crate) fn retain<T: Tables>(tables: &mut Overlay<'_, T>, id: &PublicKey, until_ms: u64) -> Result<(), StoreFault> {
+pub(crate) fn retain(tables: &mut Transaction<'_>, id: &PublicKey, until_ms: u64) -> Result<(), StoreFault> {
     let Some(mut principal) = record(tables, id)?.filter(|known| known.needed_until_ms < Some(until_ms)) else {
         return Ok(());
     };
@@ -159,11 +159,7 @@ pub(crate) fn retain<T: Tables>(tables: &mut Overlay<'_, T>, id: &PublicKey, unt
 }
 
 /// Ends the sessions that an owner has opened up to an entry. Returns whether it had any.
-pub(super) fn end_sessions<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    index: u64,
-    owner: &Owner,
-) -> Result<bool, StoreFault> {
+pub(super) fn end_sessions(tables: &mut Transaction<'_>, index: u64, owner: &Owner) -> Result<bool, StoreFault> {
     let id = owner.id()?;
     let Some(principal) = record(tables, &id)? else { return Ok(false) };
     let had_sessions = principal.sessions > 0;

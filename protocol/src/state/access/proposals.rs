@@ -11,7 +11,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::decode;
 use crate::command::request::{
     Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, TenantCommand,
@@ -107,8 +107,8 @@ impl ProposalRecord {
 }
 
 /// Stores a request that needs approvals as a proposal. A dry run first refuses a request that would fail now.
-pub(crate) fn propose<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn propose(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     approvals: BTreeSet<Approval>,
 ) -> Result<Change, Stop> {
@@ -143,12 +143,7 @@ fn lifetime_ms(approvals: &BTreeSet<Approval>) -> u64 {
 /// Checks the quotas and, if the table is full, evicts the oldest finished proposal, those for uses of keys first.
 /// Pending proposals are never evicted. Uses of keys have a quota of their own, so that a key's users cannot crowd out
 /// other changes.
-fn make_room<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    time_ms: u64,
-    client: &ClientRecord,
-    command: &Command,
-) -> Result<(), Stop> {
+fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, command: &Command) -> Result<(), Stop> {
     let uses_key = |command: &Command| command.plans_use() || command.secret().is_some();
     let mut waiting = Vec::new();
     let mut ended = Vec::new();
@@ -181,21 +176,13 @@ fn make_room<T: Tables>(
 }
 
 /// Ends the proposals about a secret that is deleted, so that none applies to a later one at its path.
-pub(crate) fn expire_about<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    path: &SecretPath,
-    time_ms: u64,
-) -> Result<(), StoreFault> {
+pub(crate) fn expire_about(tables: &mut Transaction<'_>, path: &SecretPath, time_ms: u64) -> Result<(), StoreFault> {
     expire_matching(tables, time_ms, |command| command.secret() == Some(path))
 }
 
 /// Ends the proposals that would give rights to a client that is removed, or leaves its tenant. A role would register it
 /// again, and hold outside the tenant that it was meant for.
-pub(super) fn expire_grants_to<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    client: &Name,
-    time_ms: u64,
-) -> Result<(), StoreFault> {
+pub(super) fn expire_grants_to(tables: &mut Transaction<'_>, client: &Name, time_ms: u64) -> Result<(), StoreFault> {
     expire_grants(tables, time_ms, |command| match command {
         Command::Action(Action::AddClient { name, .. })
         | Command::Grant(GrantCommand::Add { name, .. })
@@ -210,8 +197,8 @@ pub(super) fn expire_grants_to<T: Tables>(
 
 /// Ends the proposals that would admit somebody to a login role that is removed or replaced. They name only the role, and
 /// not the rights that it had.
-pub(super) fn expire_admissions_to<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn expire_admissions_to(
+    tables: &mut Transaction<'_>,
     login_role: &Name,
     time_ms: u64,
 ) -> Result<(), StoreFault> {
@@ -223,16 +210,16 @@ pub(super) fn expire_admissions_to<T: Tables>(
     })
 }
 
-fn expire_grants<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn expire_grants(
+    tables: &mut Transaction<'_>,
     time_ms: u64,
     matches: impl Fn(&Command) -> bool,
 ) -> Result<(), StoreFault> {
     if Rules::in_force(tables)?.expires_proposed_grants { expire_matching(tables, time_ms, matches) } else { Ok(()) }
 }
 
-fn expire_matching<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn expire_matching(
+    tables: &mut Transaction<'_>,
     time_ms: u64,
     matches: impl Fn(&Command) -> bool,
 ) -> Result<(), StoreFault> {
@@ -418,7 +405,7 @@ fn state_after_vote(
 
 /// Applies an approval, rejection or withdrawal. The last approval executes the change under the current roles, groups
 /// and policies. If the change is refused, so is that approval, and nothing is written.
-pub(crate) fn record_vote<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+pub(crate) fn record_vote(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let &Execution { cluster, client, signed, request, .. } = cx;
     let (proposal, mut record) = admit(tables, cluster.time_ms, client, request)?;
     record.state = if matches!(request.body().action, Command::Action(Action::Withdraw { .. })) {
@@ -444,8 +431,8 @@ pub(crate) fn record_vote<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution
 
 /// Executes a proposal as if it were requested now, except that it counts as approved and the request's expiry is
 /// ignored.
-fn execute<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn execute(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     record: &ProposalRecord,

@@ -7,7 +7,7 @@ use super::clients;
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::membership::{Membership, SEAT_ONLY};
 use crate::command::request::{Grant, RequestBody};
 use crate::format::schema::replicated as schema;
@@ -23,7 +23,7 @@ pub(crate) fn is_requested<A>(tables: &impl Tables, body: &RequestBody<A>) -> Re
 }
 
 /// Takes a former identity out of the membership.
-pub(super) fn vacate<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
+pub(super) fn vacate(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<Change, Stop> {
     let client = clients::named(tables, name)?;
     let membership = members::membership(tables)?;
     if [&membership.administrators, &membership.operators]
@@ -36,8 +36,8 @@ pub(super) fn vacate<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>,
 }
 
 /// Puts a client's identity into the membership, for a role that it has.
-pub(super) fn take<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn take(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     name: &Name,
     key: &PublicKey,

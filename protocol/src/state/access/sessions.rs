@@ -19,7 +19,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, paged};
+use crate::base::table::{StoreFault, Tables, Transaction, paged};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, NewSession, RequestBody, SessionCommand, SessionKey, SessionSelector};
 use crate::format::schema::replicated as schema;
@@ -211,8 +211,8 @@ pub(crate) fn admit(
     }
 }
 
-fn open<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn open(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     (key, owner, origin): (&SessionKey, Owner, Origin),
     (ttl_ms, max_ttl_ms): (u64, u64),
@@ -242,7 +242,7 @@ fn open<T: Tables>(
 
 /// Removes the invalid sessions of one page, so that revoked ones do not keep a quota full. Identities are random, so
 /// each login looks at another page.
-fn remove_invalid<T: Tables>(tables: &mut Overlay<'_, T>, after: &PublicKey, time_ms: u64) -> Result<(), StoreFault> {
+fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64) -> Result<(), StoreFault> {
     let mut page = tables.scan(schema::SESSIONS, &schema::session(after), PAGE)?;
     page.extend(tables.scan(schema::SESSIONS, b"", PAGE - page.len())?);
     for (_, session) in page.into_iter().collect::<BTreeMap<_, _>>() {
@@ -254,11 +254,7 @@ fn remove_invalid<T: Tables>(tables: &mut Overlay<'_, T>, after: &PublicKey, tim
     Ok(())
 }
 
-fn revoke<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cx: &Execution<'_>,
-    selector: &SessionSelector,
-) -> Result<Change, Stop> {
+fn revoke(tables: &mut Transaction<'_>, cx: &Execution<'_>, selector: &SessionSelector) -> Result<Change, Stop> {
     match selector {
         SessionSelector::One(identity) => match store::session(tables, identity)? {
             Some(session) => store::remove(tables, &session, cx.cluster.time_ms)?,
@@ -313,7 +309,7 @@ fn caller(tables: &impl Tables, cx: &Query<'_>) -> Result<Caller, StoreFault> {
 }
 
 impl Handler for SessionCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let own = own_session(tables, cx.cluster.time_ms, (cx.client, &cx.body().client))?;
         match (self, own) {
             (Self::Open { role, checked, sessions }, _) => {

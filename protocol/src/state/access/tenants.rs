@@ -8,7 +8,7 @@ use super::{clients, login_roles, policies, proposals};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Role, TenantCommand};
 use crate::format::schema::replicated as schema;
@@ -40,7 +40,7 @@ pub(crate) fn check_exists(tables: &impl Tables, tenant: &Tenant) -> Result<(), 
     if exists(tables, tenant)? { Ok(()) } else { refuse(ErrorCode::NotFound, format!("there is no tenant `{tenant}`")) }
 }
 
-pub(crate) fn store<T: Tables>(tables: &mut Overlay<'_, T>, tenant: &Tenant, added_ms: u64) -> Result<(), Stop> {
+pub(crate) fn store(tables: &mut Transaction<'_>, tenant: &Tenant, added_ms: u64) -> Result<(), Stop> {
     tables.put(schema::tenant(tenant.name()), &(tenant.clone(), added_ms));
     if tables.scan(schema::TENANTS, b"", limits::TENANTS + 1)?.len() > limits::TENANTS {
         return refuse(ErrorCode::InvalidArgument, format!("a cluster has at most {} tenants", limits::TENANTS));
@@ -62,7 +62,7 @@ pub(crate) fn check_joined(tables: &impl Tables, client: &Name, group: &Name) ->
 
 /// Completes a client's exit from a group, if that is a tenant's. Its rights were granted for the tenant alone, so none
 /// may reach beyond it.
-pub(super) fn leave<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name, group: &Name) -> Result<(), Stop> {
+pub(super) fn leave(tables: &mut Transaction<'_>, name: &Name, group: &Name) -> Result<(), Stop> {
     let Some(tenant) = Tenant::of_group(group) else { return Ok(()) };
     let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
     // A restore can leave an administrator in the group, which does not confine it.
@@ -120,7 +120,7 @@ pub(crate) fn check_client(tables: &impl Tables, name: &Name) -> Result<(), Stop
     }
 }
 
-fn add<T: Tables>(tables: &mut Overlay<'_, T>, tenant: &Tenant, time_ms: u64) -> Result<(), Stop> {
+fn add(tables: &mut Transaction<'_>, tenant: &Tenant, time_ms: u64) -> Result<(), Stop> {
     if exists(tables, tenant)? {
         return refuse(ErrorCode::AlreadyExists, format!("tenant `{tenant}` exists already"));
     }
@@ -130,7 +130,7 @@ fn add<T: Tables>(tables: &mut Overlay<'_, T>, tenant: &Tenant, time_ms: u64) ->
     store(tables, tenant, time_ms)
 }
 
-fn remove<T: Tables>(tables: &mut Overlay<'_, T>, tenant: &Tenant) -> Result<(), Stop> {
+fn remove(tables: &mut Transaction<'_>, tenant: &Tenant) -> Result<(), Stop> {
     check_exists(tables, tenant)?;
     let in_use = |what: &str, name: &str| {
         refuse(ErrorCode::WrongState, format!("tenant `{tenant}` still has the {what} `{name}`: remove that first"))
@@ -149,7 +149,7 @@ fn remove<T: Tables>(tables: &mut Overlay<'_, T>, tenant: &Tenant) -> Result<(),
 }
 
 impl Handler for TenantCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
             Self::Add(tenant) => add(tables, tenant, cx.cluster.time_ms).map(|()| tenant.name())?,
             Self::Remove(tenant) => remove(tables, tenant).map(|()| tenant.name())?,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::command::request::UsageCommand;
 use crate::format::schema::replicated as schema;
@@ -32,11 +32,7 @@ crate::wire_struct!(AnchorRecord { sequence, digest, time_ms });
 
 /// Records an anchor. It must be for a later record than the node's last anchor, and at least [`limits::ANCHOR_MS`]
 /// after it.
-pub(crate) fn anchor<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    anchor: &Anchor,
-) -> Result<Outcome, Stop> {
+pub(crate) fn anchor(tables: &mut Transaction<'_>, cluster: &ClusterRecord, anchor: &Anchor) -> Result<Outcome, Stop> {
     let node = anchor.node;
     check_signed(tables, cluster, anchor)?;
     if let Some(last) = anchor_of(tables, node)? {
@@ -53,7 +49,7 @@ pub(crate) fn anchor<T: Tables>(
 }
 
 impl Handler for UsageCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let cluster = cx.cluster;
         let end = match self {
             Self::Trim(end) => end,

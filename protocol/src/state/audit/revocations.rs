@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::base::id::{KeyId, KeyVersion, Name};
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::state::Stop;
@@ -31,8 +31,8 @@ crate::wire_struct!(Revocation { index, time_ms, key, name, version, public_key,
 
 /// Adds the versions that an entry revoked to the list. Skips a version without a public key, which never signed
 /// anything.
-pub(crate) fn record<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn record(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     record: &KeyRecord,

@@ -10,7 +10,7 @@ use super::{custody, inclusions, journal, service};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion, NodeId};
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{Wire, decode, encode};
 use crate::command::request::{BackupCommand, Command, RequestBody, ServiceCommand};
 use crate::format::schema::replicated as schema;
@@ -109,7 +109,7 @@ pub(crate) fn inclusion(tables: &impl Tables, key: &KeyId) -> Result<Inclusion, 
 }
 
 /// Records that a secret is stored under a key, which outdates its backups.
-pub(crate) fn note_secret<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), StoreFault> {
+pub(crate) fn note_secret(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), StoreFault> {
     if let Some(stored) = read::<Inclusion>(tables, &schema::inclusion(key))?.filter(|stored| stored.exported) {
         let secrets_ms = Some(records::cluster(tables)?.time_ms);
         tables.put(schema::inclusion(key), &Inclusion { secrets_ms, ..stored });
@@ -205,7 +205,7 @@ pub(crate) fn approvals(
 }
 
 impl Handler for BackupCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, request, .. } = cx;
         clock::check_no_gap(tables, cluster)?;
         match self {
@@ -286,7 +286,7 @@ impl Handler for BackupCommand {
 }
 
 /// Shifts the stored times when state time is changed.
-pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift) -> Result<(), StoreFault> {
+pub(crate) fn retime(tables: &mut Transaction<'_>, shift: clock::Shift) -> Result<(), StoreFault> {
     let from_ms = shift.from_ms;
     let to_ms = shift.to_ms;
     let map = |at_ms| shift.apply(at_ms);
@@ -309,7 +309,7 @@ pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: clock::Shift
 }
 
 /// Begins a backup, and records the versions that holders may deal for it. An unattended one has no key's approvals.
-fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
+fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, is_unattended: bool) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
     let id = request.digest();
     let custody = custody::required(tables, cluster.time_ms)?.current;
@@ -364,7 +364,7 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, is_unattend
     Ok(())
 }
 
-pub(super) fn mark_exported<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), StoreFault> {
+pub(super) fn mark_exported(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), StoreFault> {
     tables.put(schema::inclusion(key), &Inclusion { exported: true, ..inclusion(tables, key)? });
     Ok(())
 }
@@ -379,8 +379,8 @@ fn record(tables: &impl Tables, id: &Digest) -> Result<BackupRecord, Stop> {
 }
 
 /// Removes and returns the versions that a backup was to hold.
-pub(super) fn take_contents<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn take_contents(
+    tables: &mut Transaction<'_>,
     id: &Digest,
 ) -> Result<Vec<(KeyId, BTreeSet<KeyVersion>)>, StoreFault> {
     let contents = by_key(tables, &schema::keys_of_backup(id))?;
@@ -388,7 +388,7 @@ pub(super) fn take_contents<T: Tables>(
     Ok(contents)
 }
 
-fn confirm<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
+fn confirm(tables: &mut Transaction<'_>, cluster: &ClusterRecord, receipt: &Receipt) -> Result<(), Stop> {
     let manifest = &receipt.manifest;
     if manifest.origin.cluster != cluster.cluster {
         return refuse(

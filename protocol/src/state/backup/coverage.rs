@@ -6,7 +6,7 @@ use super::backups::{self, due_records};
 use super::{custody, inclusions, journal};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, KeyId, KeyVersion, NodeId};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
 use crate::format::v3::backup::{DealingsReceipt, WrittenDealings};
@@ -46,8 +46,8 @@ pub(super) fn sets(tables: &impl Tables, (key, number): &VersionId) -> Result<Ve
 }
 
 /// Stores the sets of a version, and promotes it if it is staged and now written.
-fn store<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn store(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     (key, number): &VersionId,
     custody: Digest,
@@ -62,8 +62,8 @@ fn store<T: Tables>(
 }
 
 /// Records a set that was dealt to the custodians in force.
-pub(super) fn record_written<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn record_written(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     custody: Digest,
     &WrittenDealings { version, digest, is_complete }: &WrittenDealings,
@@ -92,8 +92,8 @@ pub(super) fn record_written<T: Tables>(
 }
 
 /// Records a receipt for the sets that it names and that were dealt to the custodians in force.
-pub(super) fn confirm<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn confirm(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     receipt: &DealingsReceipt,
 ) -> Result<(), Stop> {

@@ -6,7 +6,7 @@ use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Digest;
 use crate::base::identity::tagged_hash;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::DELAY_MS;
@@ -103,7 +103,7 @@ pub(crate) fn custodians(tables: &impl Tables, custody: &Custody) -> Result<Vec<
     custody.custodians.iter().map(find).collect()
 }
 
-pub(crate) fn register<T: Tables>(tables: &mut Overlay<'_, T>, custodian: &Custodian) -> Result<(), Stop> {
+pub(crate) fn register(tables: &mut Transaction<'_>, custodian: &Custodian) -> Result<(), Stop> {
     let stored: Vec<_> = rows(tables, schema::CUSTODIANS).collect::<Result<_, _>>()?;
     if stored.len() >= REGISTERED {
         let record: Option<CustodyRecord> = read(tables, &schema::custody())?;
@@ -121,8 +121,8 @@ pub(crate) fn register<T: Tables>(tables: &mut Overlay<'_, T>, custodian: &Custo
 }
 
 /// Sets the custodians: after the delay if `is_relied_on`, otherwise at once.
-pub(crate) fn set<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn set(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     custody: &Custody,
     is_relied_on: bool,
@@ -155,7 +155,7 @@ pub(crate) fn set<T: Tables>(
     Ok(())
 }
 
-pub(crate) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), Stop> {
+pub(crate) fn cancel(tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
     let mut record = required(tables, cluster.time_ms)?;
     if record.next.take().is_none() {
         return refuse(ErrorCode::WrongState, "no change of custodians is pending");
@@ -165,11 +165,7 @@ pub(crate) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRe
 }
 
 /// Maps the times of the record, as it is at `time_ms`.
-pub(crate) fn retime<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    time_ms: u64,
-    map: impl Fn(u64) -> u64,
-) -> Result<(), StoreFault> {
+pub(crate) fn retime(tables: &mut Transaction<'_>, time_ms: u64, map: impl Fn(u64) -> u64) -> Result<(), StoreFault> {
     if let Some(CustodyRecord { current, since_ms, next }) = at(tables, time_ms)? {
         let next = next.map(|(from_ms, custody)| (map(from_ms), custody));
         tables.put(schema::custody(), &CustodyRecord { current, since_ms: map(since_ms), next });

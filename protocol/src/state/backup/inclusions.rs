@@ -7,7 +7,7 @@ use super::{custody, journal};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::KeyId;
-use crate::base::table::{Overlay, StoreFault, Tables, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
 use crate::command::request::{BackupCommand, Command, RequestBody};
 use crate::format::schema::replicated as schema;
@@ -39,8 +39,8 @@ pub(crate) fn requested<'a>(
 }
 
 /// Includes a key that was just created, without a delay, if its request or the cluster's settings say so.
-pub(crate) fn include_new<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn include_new(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     key: KeyRecord,
     no_backup: bool,
@@ -76,7 +76,7 @@ pub(crate) fn include_new<T: Tables>(
 
 /// Under `backup-data-keys`, includes the existing keys that the requester could include one by one without approvals.
 /// The usual delay applies.
-pub(crate) fn include_data_keys<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(), Stop> {
+pub(crate) fn include_data_keys(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
     if !settings::is_enabled(tables, Setting::BackupDataKeys)? {
         return Ok(());
     }
@@ -133,8 +133,8 @@ fn check_includable(purpose: Purpose) -> Result<(), Stop> {
 }
 
 /// Includes an existing key, cancels that, or excludes the key.
-pub(super) fn change<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn change(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     command: &BackupCommand,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::backups::Inclusion;
 use super::snapshot::SavedVersion;
 use crate::base::id::{KeyId, Name};
-use crate::base::table::{Overlay, StoreFault, Tables, paged, read};
+use crate::base::table::{StoreFault, Tables, Transaction, paged, read};
 use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Purpose;
@@ -125,7 +125,7 @@ pub(crate) fn head(tables: &impl Tables) -> Result<Option<Head>, StoreFault> {
 }
 
 /// Starts the journal unless it runs.
-pub(super) fn start<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Result<(), StoreFault> {
+pub(super) fn start(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
     if head(tables)?.is_none() {
         tables.put(schema::journal_head(), &Head { complete_after: index, written: 0, written_ms: None });
     }
@@ -133,7 +133,7 @@ pub(super) fn start<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Resul
 }
 
 /// Records that a backup holds the state up to an entry.
-pub(super) fn note_written<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
+pub(super) fn note_written(tables: &mut Transaction<'_>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
     if let Some(head) = head(tables)?.filter(|head| head.written < index) {
         tables.put(schema::journal_head(), &Head { written: index, written_ms: Some(time_ms), ..head });
     }
@@ -152,7 +152,7 @@ fn after(tables: &impl Tables, index: u64) -> impl Iterator<Item = Result<Change
 }
 
 /// Journals what the current entry has changed.
-pub(crate) fn record<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Result<(), StoreFault> {
+pub(crate) fn record(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
     let Some(head) = head(tables)? else { return Ok(()) };
     let items = changed_items(tables)?;
     if items.is_empty() {
@@ -187,7 +187,7 @@ pub(crate) fn record<T: Tables>(tables: &mut Overlay<'_, T>, index: u64) -> Resu
     Ok(())
 }
 
-fn changed_items<T: Tables>(tables: &Overlay<'_, T>) -> Result<BTreeSet<Item>, StoreFault> {
+fn changed_items(tables: &Transaction<'_>) -> Result<BTreeSet<Item>, StoreFault> {
     let mut items = BTreeSet::new();
     let others = [schema::SECRETS, schema::SECRET_VALUES, schema::SECRET_METADATA, schema::CATALOG];
     for table in OF_KEY.into_iter().chain(OF_RULES).chain(others) {
@@ -236,7 +236,7 @@ fn item_of(table: &[u8], row: &[u8]) -> Option<Item> {
 
 /// Whether the current entry includes an existing encryption key. Earlier parts have withheld its secrets, which only a
 /// full snapshot makes up for.
-fn includes_older_secrets<T: Tables>(tables: &Overlay<'_, T>) -> Result<bool, StoreFault> {
+fn includes_older_secrets(tables: &Transaction<'_>) -> Result<bool, StoreFault> {
     for row in tables.written(schema::INCLUSIONS) {
         let Some(Item::Key(id)) = item_of(schema::INCLUSIONS, &row) else { continue };
         if id.purpose() == KeyPurpose::Encrypt

@@ -18,7 +18,7 @@ use super::snapshot::{SavedClient, SavedKey};
 use super::updates::Updater;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, Name, Threshold};
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::command::request::{DataGrant, RestoreCommand};
 use crate::format::schema::replicated as schema;
@@ -113,9 +113,9 @@ pub(crate) fn admit_new_key(tables: &impl Tables, purpose: Purpose) -> Result<()
 }
 
 impl Handler for RestoreCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, request, .. } = cx;
-        let at = |tables: &Overlay<'_, T>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
+        let at = |tables: &Transaction<'_>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
         match self {
             Self::Begin(terms) => begin(tables, cluster, request.digest(), terms)?,
             Self::Upload { number, bytes } => {
@@ -221,14 +221,14 @@ fn has_keys(tables: &impl Tables) -> Result<bool, StoreFault> {
     Ok(false)
 }
 
-fn clear<T: Tables>(tables: &mut Overlay<'_, T>, prefixes: &[&[u8]]) -> Result<(), StoreFault> {
+fn clear(tables: &mut Transaction<'_>, prefixes: &[&[u8]]) -> Result<(), StoreFault> {
     let all: Vec<_> = prefixes.iter().flat_map(|prefix| rows(tables, prefix)).collect::<Result<_, _>>()?;
     all.into_iter().for_each(|(row, _)| tables.remove(row));
     Ok(())
 }
 
 /// Removes the staged contents of a snapshot from which no key was restored.
-fn forget_snapshot<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
     clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES])?;
     clear(tables, &store::TABLES)
@@ -239,12 +239,7 @@ fn waiting_clients(tables: &impl Tables) -> Result<Vec<SavedClient>, StoreFault>
 }
 
 /// Opens a restore, or replaces one that has not restored a key yet.
-fn begin<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    id: Digest,
-    terms: &Terms,
-) -> Result<(), Stop> {
+fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, terms: &Terms) -> Result<(), Stop> {
     if terms.source == cluster.cluster {
         return refuse(ErrorCode::InvalidArgument, "a cluster is not restored into itself: connect to the new cluster");
     }
@@ -276,7 +271,7 @@ fn current(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, Versio
 
 /// Schedules a refresh of every restored key. After it, the handovers and a leaked one-time key reveal nothing about
 /// the shares in use.
-fn schedule_refreshes<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
+fn schedule_refreshes(tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
     for (id, _) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
         upkeep::refresh_soon(tables, cluster, &id, None)?;
     }
@@ -305,7 +300,7 @@ pub(crate) fn unconfirmed(tables: &impl Tables, id: &KeyId) -> Result<Option<(Ke
     Ok(awaits_confirmation(tables, &saved, &version)?.then_some((key, version)))
 }
 
-fn confirm_key<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, id: &KeyId) -> Result<(), Stop> {
+fn confirm_key(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: &KeyId) -> Result<(), Stop> {
     let Some((key, mut version)) = unconfirmed(tables, id)? else {
         return refuse(ErrorCode::WrongState, format!("key {id} does not wait for confirmation"));
     };
@@ -330,7 +325,7 @@ fn conflict(tables: &impl Tables, saved: &ClientRecord) -> Result<Option<String>
     Ok(other.map(|other| format!("its identity is registered as `{}`", other.name)))
 }
 
-fn confirm_client<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, name: &Name) -> Result<(), Stop> {
+fn confirm_client(tables: &mut Transaction<'_>, cluster: &ClusterRecord, name: &Name) -> Result<(), Stop> {
     let Some(SavedClient { mut record, mut groups, mut data_grants }) = read(tables, &schema::restored_client(name))?
     else {
         return refuse(ErrorCode::NotFound, format!("no restored client `{name}` waits for confirmation"));

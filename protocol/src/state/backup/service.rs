@@ -10,7 +10,7 @@ use super::journal::{self, Backlog};
 use super::updates::Updater;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyVersion, Name};
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, RequestBody, ServiceCommand};
 use crate::format::schema::replicated as schema;
@@ -100,7 +100,7 @@ impl From<Overview> for BackupStatus {
 }
 
 impl Handler for ServiceCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let cluster = cx.cluster;
         clock::check_no_gap(tables, cluster)?;
         match self {
@@ -188,8 +188,8 @@ fn sessions(tables: &impl Tables) -> Result<Vec<BackupRecord>, StoreFault> {
     rows(tables, schema::BACKUP_SESSIONS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(super) fn close_sessions<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn close_sessions(
+    tables: &mut Transaction<'_>,
     is_over: impl Fn(&BackupRecord) -> bool,
 ) -> Result<(), StoreFault> {
     for session in sessions(tables)?.into_iter().filter(is_over) {
@@ -199,7 +199,7 @@ pub(super) fn close_sessions<T: Tables>(
     Ok(())
 }
 
-fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<(), Stop> {
+fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
     let &Execution { cluster, index, client, request, .. } = cx;
     let id = request.digest();
     let custody = custody::required(tables, cluster.time_ms)?.current;

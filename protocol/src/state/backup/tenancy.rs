@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::id::Name;
-use crate::base::table::{Overlay, StoreFault, Tables, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
 use crate::command::request::{Area as _, LoginCommand};
 use crate::format::schema::replicated as schema;
@@ -57,7 +57,7 @@ impl Tenancy {
     }
 
     /// Stores it at entry `index`. A login role admits nobody until one of its brokers is confirmed.
-    pub(crate) fn import<T: Tables>(self, tables: &mut Overlay<'_, T>, index: u64) -> Result<(), Stop> {
+    pub(crate) fn import(self, tables: &mut Transaction<'_>, index: u64) -> Result<(), Stop> {
         self.tenants.iter().try_for_each(|(tenant, added_ms)| tenants::store(tables, tenant, *added_ms))?;
         for mut record in self.login_roles.into_values() {
             record.role.check()?;

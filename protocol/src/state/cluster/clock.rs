@@ -10,7 +10,7 @@ use self::forgotten::Forgotten;
 pub(crate) use self::rewind::move_destruction;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits::{CLOCK_STEP_MS, ENTRY_AHEAD_MS};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::{Command, RequestBody, TimeCommand, VerifiedRequest};
 use crate::format::schema::replicated as schema;
@@ -167,11 +167,7 @@ impl Advance {
     }
 
     /// Writes the cluster record, accounts for a gap, and forgets expired requests.
-    pub(crate) fn finish<T: Tables>(
-        self,
-        tables: &mut Overlay<'_, T>,
-        mut cluster: ClusterRecord,
-    ) -> Result<(), StoreFault> {
+    pub(crate) fn finish(self, tables: &mut Transaction<'_>, mut cluster: ClusterRecord) -> Result<(), StoreFault> {
         let Self { before, waiting } = self;
         if !Rules::of(before.state_version)?.tracks_time {
             // Earlier state versions did not record which requests they forgot, so assume any that has expired.
@@ -242,7 +238,7 @@ pub(crate) fn check_time(
 }
 
 impl Handler for TimeCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let &Execution { cluster, request, .. } = cx;
         let (time_ms, state_ms, sequence) = match *self {
             Self::Set { time_ms, state_ms, sequence } => (time_ms, state_ms, sequence),

@@ -10,7 +10,7 @@ use super::members::{departed, voters_at};
 use crate::base::error::ErrorCode;
 use crate::base::id::NodeId;
 use crate::base::identity::{Domain, PublicKey, Signature};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::membership::{Endorsement, Link, is_majority};
 use crate::command::request::SignedRequest;
@@ -173,8 +173,8 @@ pub fn endorsements_beside(
 }
 
 /// Opens the link of a membership change with its request. This write is covered by the entry's leaf.
-pub(crate) fn begin_link<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn begin_link(
+    tables: &mut Transaction<'_>,
     version: u64,
     request: &SignedRequest,
 ) -> Result<(), StoreFault> {
@@ -187,11 +187,7 @@ pub(crate) fn begin_link<T: Tables>(
 }
 
 /// Records the position of a change, right after its leaf. A replayed request keeps the original position.
-pub(crate) fn place_link<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    version: u64,
-    place: Activation,
-) -> Result<(), StoreFault> {
+pub(crate) fn place_link(tables: &mut Transaction<'_>, version: u64, place: Activation) -> Result<(), StoreFault> {
     let key = schema::link(version);
     if let Some(link) = read::<LinkRecord>(tables, &key)?.filter(|link| link.place.is_none()) {
         tables.put(key, &LinkRecord { place: Some(place), ..link });
@@ -212,8 +208,8 @@ fn endorser(
 }
 
 /// Verifies and records a signature on the head of a link.
-pub(crate) fn endorse<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn endorse(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     endorsement: &Endorsement,
 ) -> Result<Outcome, Stop> {

@@ -12,7 +12,7 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId, StoreId};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Reader, Wire, decode, encode};
 use crate::command::membership::Membership;
 use crate::command::request::{Action, Command, Role};
@@ -163,7 +163,7 @@ pub fn needed_shares(tables: &impl Tables, node: NodeId) -> Result<u64, StoreFau
 }
 
 /// Records the store ids of the initial voters from the start certificate.
-pub(crate) fn record_initial_stores<T: Tables>(tables: &mut Overlay<'_, T>, certificate: &StartCertificate) {
+pub(crate) fn record_initial_stores(tables: &mut Transaction<'_>, certificate: &StartCertificate) {
     for answer in &certificate.answers {
         tables.put(schema::store(answer.node), &answer.store);
     }
@@ -172,7 +172,7 @@ pub(crate) fn record_initial_stores<T: Tables>(tables: &mut Overlay<'_, T>, cert
 const NO_CHANGE: &str = "the request does not change the membership";
 
 /// Executes a request that changes the membership.
-pub(crate) fn change<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+pub(crate) fn change(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let cluster = cx.cluster;
     let Command::Action(action) = &cx.body().action else { return refuse(ErrorCode::Internal, NO_CHANGE) };
     let before = membership(tables)?;
@@ -222,8 +222,8 @@ pub(crate) fn change<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>)
 
 /// Updates the voter sets. A new set is accepted only once Raft has reached the previous one. The exception is the
 /// removal of a voter that Raft does not have yet: a node that never starts would otherwise block every change.
-fn update_voter_sets<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn update_voter_sets(
+    tables: &mut Transaction<'_>,
     before: &Membership,
     after: &Membership,
     action: &Action,
@@ -257,14 +257,14 @@ fn update_voter_sets<T: Tables>(
     Ok(())
 }
 
-fn add_member<T: Tables>(tables: &mut Overlay<'_, T>, id: NodeId, member: &Member, store: StoreId) {
+fn add_member(tables: &mut Transaction<'_>, id: NodeId, member: &Member, store: StoreId) {
     tables.put(schema::member(id), member);
     tables.put(schema::store(id), &store);
 }
 
 /// Removes a member. Refuses if keys still need its shares, unless `lost` is set.
-fn remove_member<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn remove_member(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     before: &Membership,
     id: NodeId,
@@ -321,8 +321,8 @@ fn still_needed(tables: &impl Tables, id: NodeId, member: &Member, needed: u64) 
 
 /// Applies a Raft membership entry; `voters` is its voter set unless the configuration is joint. If that is the target
 /// set, the earlier sets are dropped.
-pub(crate) fn apply_raft_membership<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn apply_raft_membership(
+    tables: &mut Transaction<'_>,
     voters: Option<&BTreeSet<NodeId>>,
 ) -> Result<Outcome, StoreFault> {
     let mut transition = voter_sets(tables)?;
@@ -351,7 +351,7 @@ fn needed_holders(
 }
 
 /// Updates the index of holders for the versions that this entry wrote.
-pub(crate) fn index_holders<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+pub(crate) fn index_holders(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     for row in tables.written(schema::VERSIONS) {
         let mut reader = Reader::new(row.get(1..).unwrap_or_default());
         let (key, number): (KeyId, KeyVersion) = Wire::take(&mut reader)?;
@@ -375,11 +375,7 @@ pub(crate) fn index_holders<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<()
     Ok(())
 }
 
-fn count<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    node: NodeId,
-    change: impl FnOnce(u64) -> u64,
-) -> Result<(), StoreFault> {
+fn count(tables: &mut Transaction<'_>, node: NodeId, change: impl FnOnce(u64) -> u64) -> Result<(), StoreFault> {
     match change(needed_shares(tables, node)?) {
         0 => tables.remove(schema::holding_count(node)),
         count => tables.put(schema::holding_count(node), &count),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::SettingsCommand;
 use crate::format::schema::replicated as schema;
@@ -27,7 +27,7 @@ pub(crate) fn is_enabled(tables: &impl Tables, setting: Setting) -> Result<bool,
 }
 
 impl Handler for SettingsCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let (enable, disable) = match self {
             Self::Change { enable, disable } => (enable, disable),
             Self::Show => return cx.not_ordered(),

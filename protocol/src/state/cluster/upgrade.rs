@@ -7,7 +7,7 @@
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{BootId, NodeId};
 use crate::base::identity::Domain;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::entry::Support;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::Member;
@@ -30,8 +30,8 @@ pub struct SupportRecord {
 crate::wire_struct!(SupportRecord { boot, highest });
 
 /// Records a member's announcement, unless one from a later boot is already stored.
-pub(crate) fn record_support<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn record_support(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     support: &Support,
 ) -> Result<Outcome, Stop> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::PublicKey;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{
     Action, Command, KeyCeremony, RequestBody, SignedRequest, VerifiedRequest, check_value_of,
 };
@@ -48,8 +48,8 @@ pub(crate) fn of_request(request: &SignedRequest) -> Result<Option<KeyCeremony>,
 
 /// Records the plan and its confirmations when an approved proposal creates a key with a ceremony. Does nothing for
 /// other proposals.
-pub(crate) fn begin<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn begin(
+    tables: &mut Transaction<'_>,
     proposal: &ProposalRecord,
     request: &VerifiedRequest<Command>,
 ) -> Result<(), StoreFault> {
@@ -128,11 +128,7 @@ fn planned_by(record: &CeremonyRecord) -> Result<PublicKey, StoreFault> {
 }
 
 /// Records the attestation of a holder, or closes the ceremony with the digest of its record.
-pub(crate) fn change<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cx: &Execution<'_>,
-    action: &Action,
-) -> Result<Change, Stop> {
+pub(crate) fn change(tables: &mut Transaction<'_>, cx: &Execution<'_>, action: &Action) -> Result<Change, Stop> {
     let (key, mut record, ceremony) = load(tables, cx.body().key)?;
     // Closing again with the same digest is allowed, so that a client that lost its inclusion proof can get another.
     let again = |digest| *action == Action::CloseCeremony { record: digest };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::degraded::Placement;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{ClassRules, KeyPolicy};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -28,11 +28,7 @@ pub fn all(tables: &impl Tables) -> Result<BTreeMap<KeyClass, ClassRules>, Store
 }
 
 /// Sets the rules of a class; `None` restores its built-in values. Existing keys of the class are not changed.
-pub(crate) fn set<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    class: KeyClass,
-    rules: Option<&ClassRules>,
-) -> Result<Change, Stop> {
+pub(crate) fn set(tables: &mut Transaction<'_>, class: KeyClass, rules: Option<&ClassRules>) -> Result<Change, Stop> {
     match rules {
         Some(rules) => tables.put(schema::class(class), rules),
         None => tables.remove(schema::class(class)),

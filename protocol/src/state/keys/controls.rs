@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{deletion, generation, post_quantum, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::{KeyCommand, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -108,7 +108,7 @@ pub fn view(
 }
 
 impl Handler for KeyCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         match *self {
             Self::Create { .. } | Self::CreateWithSuite { .. } | Self::CreateWithRules { .. } => {
                 generation::create(tables, cx)
@@ -167,11 +167,7 @@ fn data_key(tables: &impl Tables, id: Option<KeyId>) -> Result<KeyRecord, Stop> 
     Ok(key)
 }
 
-fn set_min_version<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    key: &KeyRecord,
-    min_version: KeyVersion,
-) -> Result<Change, Stop> {
+fn set_min_version(tables: &mut Transaction<'_>, key: &KeyRecord, min_version: KeyVersion) -> Result<Change, Stop> {
     let controls = Controls::of(tables, &key.id)?;
     // This lets a suspended key be resumed and rotated without a moment in which its old versions serve.
     let may_disable_all = controls.suspended && Rules::in_force(tables)?.disables_every_version;
@@ -187,8 +183,8 @@ fn set_min_version<T: Tables>(
 }
 
 /// Changes a revoked version to rotated. It stays on the revocation list, and never encrypts again.
-fn reopen<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn reopen(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     number: KeyVersion,
@@ -220,8 +216,8 @@ pub(crate) fn check_whole(key: &KeyRecord, selector: VersionSelector) -> Result<
 }
 
 /// Suspends or resumes the whole key. If the current version is active or suspended, its state changes too.
-pub(crate) fn set_suspended<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn set_suspended(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     selector: VersionSelector,

@@ -3,7 +3,7 @@
 use super::serials;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Purpose;
 use crate::model::change::Change;
@@ -63,8 +63,8 @@ pub fn covered(tables: &impl Tables, key: &KeyId) -> Result<Vec<VersionRecord>, 
     Ok(covered)
 }
 
-pub(crate) fn set_rule<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn set_rule(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     rule: Option<EarlierSigning>,
@@ -117,8 +117,8 @@ pub(super) fn check_rotation(tables: &impl Tables, key: &KeyRecord) -> Result<()
 }
 
 /// Notes that an active version was rotated, and says whether it keeps signing.
-pub(super) fn on_rotated<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn on_rotated(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     number: KeyVersion,
@@ -134,7 +134,7 @@ pub(super) fn on_rotated<T: Tables>(
 }
 
 /// State time was set back, so no rotation lies in its future.
-pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId, time_ms: u64) -> Result<(), StoreFault> {
+pub(crate) fn rewind(tables: &mut Transaction<'_>, key: &KeyId, time_ms: u64) -> Result<(), StoreFault> {
     let mut earlier = of(tables, key)?;
     if earlier.rotated_ms.values().any(|at_ms| *at_ms > time_ms) {
         earlier.rotated_ms.values_mut().for_each(|at_ms| *at_ms = time_ms.min(*at_ms));

@@ -6,7 +6,7 @@ use super::deletion::{self, DeletionStatus};
 use super::{ceremonies, check_members, classes, current, parents, post_quantum, staging};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyVersion, Name};
-use crate::base::table::{Overlay, Tables, read};
+use crate::base::table::{Tables, Transaction, read};
 use crate::command::request::CreateKey;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
@@ -23,7 +23,7 @@ use crate::state::shares::{operations, turns};
 use crate::state::{Stop, key_of, operation_id, refuse};
 
 /// Creates a key and begins the generation of its first version.
-pub(crate) fn create<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+pub(crate) fn create(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let cluster = cx.cluster;
     let body = cx.body();
     let id = cx.request.key_id();
@@ -95,8 +95,8 @@ pub(crate) fn check_generated(key: &KeyRecord) -> Result<(), Stop> {
 }
 
 /// Begins the generation of a new version; the current one signs until the new one is active.
-pub(crate) fn rotate<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn rotate(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     plan: &RosterPlan,
     expires_ms: Option<u64>,
@@ -106,8 +106,8 @@ pub(crate) fn rotate<T: Tables>(
 }
 
 /// Adds a pending version that is to replace the current one.
-pub(super) fn add_version<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn add_version(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     plan: &RosterPlan,
     expires_ms: Option<u64>,
@@ -119,8 +119,8 @@ pub(super) fn add_version<T: Tables>(
 }
 
 /// A scheduled rotation, which keeps the holders and the awaited nodes. Nothing is written when it is refused.
-pub(crate) fn renew<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn renew(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: KeyRecord,
     plan: &RosterPlan,
@@ -136,8 +136,8 @@ pub(crate) fn renew<T: Tables>(
     begin_successor(tables, cluster, key, plan, expires_ms, place)
 }
 
-fn begin_successor<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn begin_successor(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     mut key: KeyRecord,
     plan: &RosterPlan,
@@ -197,8 +197,8 @@ fn check_idle(tables: &impl Tables, cluster: &ClusterRecord, key: &KeyRecord) ->
     refuse(ErrorCode::OperationRunning, format!("version {} of key `{}` {what}", key.latest, key.name))
 }
 
-fn begin<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn begin(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     Placement { plan, awaited }: Placement,

@@ -10,7 +10,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Wire as _, encode, joined};
 use crate::command::request::{Action, AsCommand, ImportCommand, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -103,7 +103,7 @@ pub(crate) fn check_vote(tables: &impl Tables, ceremony: &Ceremony, core: &Certi
     Ok(())
 }
 
-fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, record: &ImportRecord) -> Result<Change, Stop> {
+fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>, record: &ImportRecord) -> Result<Change, Stop> {
     check_enabled(tables)?;
     let id = cx.request.key_id();
     if cx.body().purpose != Purpose::Sign {
@@ -123,8 +123,8 @@ fn begin<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, record: &Im
 }
 
 /// Begins the import of a key's next version.
-fn rotate<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn rotate(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     record: &ImportRecord,
     (plan, expires_ms): (&RosterPlan, Option<u64>),
@@ -160,7 +160,7 @@ fn check_room(tables: &impl Tables) -> Result<(), Stop> {
 
 /// Cancels the requester's own pending import of a key. Another client's needs a `Cancel`, which policies judge by
 /// that key's class and tags.
-fn supersede<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, key: &KeyRecord) -> Result<(), Stop> {
+fn supersede(tables: &mut Transaction<'_>, cx: &Execution<'_>, key: &KeyRecord) -> Result<(), Stop> {
     let is_own = split_stop(begun_by(tables, &cx.client.key, (Some(key.id), key.latest)))?.is_ok();
     if is_own && pending(tables, &key.id, key.latest)?.is_some() {
         cancel(tables, cx.cluster, &key.id, key.latest)?;
@@ -168,8 +168,8 @@ fn supersede<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, key: &K
     Ok(())
 }
 
-fn cancel<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn cancel(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     number: KeyVersion,
@@ -185,7 +185,7 @@ fn cancel<T: Tables>(
 }
 
 impl Handler for ImportCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let record =
             |key: &VerifyingKey, token| ImportRecord { importer: cx.client.key, public_key: key.clone(), token };
         match self {

@@ -23,7 +23,7 @@ use super::shares::{self, OwedErasure, redistributions, upkeep};
 use super::{Stop, key_of, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId};
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{Reader, Wire};
 use crate::command::request::{Action, Command, KeyPolicy, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -49,8 +49,8 @@ fn current(tables: &impl Tables, key: &KeyRecord) -> Result<Option<VersionRecord
 }
 
 /// Suspends, resumes, revokes or destroys the selected versions, or cancels their destruction.
-pub(crate) fn change<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn change(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     body: &RequestBody<Command>,
@@ -106,8 +106,8 @@ pub(crate) fn change<T: Tables>(
 }
 
 /// Ends a pending or staged version, which would otherwise become active in place of the suspended one.
-pub(crate) fn fail_successor<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn fail_successor(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
 ) -> Result<(), StoreFault> {
@@ -154,8 +154,8 @@ pub(crate) fn select(
     }
 }
 
-fn change_version<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn change_version(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
@@ -219,8 +219,8 @@ fn change_version<T: Tables>(
 }
 
 /// Makes a newly generated version the current one, and marks its predecessor as rotated.
-pub(crate) fn activate<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn activate(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     id: &KeyId,
     version: &VersionRecord,
@@ -252,8 +252,8 @@ pub(crate) fn activate<T: Tables>(
 }
 
 /// Replaces the policy of a key. `index` is the log index of the entry.
-pub(crate) fn set_policy<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn set_policy(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     id: Option<KeyId>,
@@ -288,7 +288,7 @@ pub(crate) fn set_policy<T: Tables>(
 
 /// Applies a new maximum age to the current version and to a pending one. Refuses an age that would expire either at
 /// once.
-fn limit_age<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord, key: &KeyRecord) -> Result<(), Stop> {
+fn limit_age(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyRecord) -> Result<(), Stop> {
     for number in key.current.into_iter().chain([key.latest]).collect::<BTreeSet<_>>() {
         let Some(mut version) = read::<VersionRecord>(tables, &schema::version(&key.id, number))? else { continue };
         if !matches!(version.state_at(cluster.time_ms), KeyState::Pending | KeyState::Active | KeyState::Suspended) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::check_post_quantum;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::CertificateCore;
@@ -30,14 +30,14 @@ pub(crate) fn is_required(tables: &impl Tables, key: &KeyId) -> Result<bool, Sto
 }
 
 /// Makes the next version of a key post-quantum, and every later one.
-pub(crate) fn require<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), Refusal> {
+pub(crate) fn require(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), Refusal> {
     check_post_quantum(key.purpose())?;
     tables.put(schema::post_quantum(key), &true);
     Ok(())
 }
 
 /// Follows the cluster's setting, and the key that a new key succeeds or accompanies.
-pub(super) fn inherit<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId, parent: Option<KeyId>) -> Result<(), Stop> {
+pub(super) fn inherit(tables: &mut Transaction<'_>, key: &KeyId, parent: Option<KeyId>) -> Result<(), Stop> {
     let has_parent = parent.map_or(Ok(false), |parent| is_required(tables, &parent))?;
     if key.purpose().can_be_post_quantum() && (has_parent || settings::is_enabled(tables, Setting::PostQuantum)?) {
         require(tables, key)?;
@@ -59,8 +59,8 @@ fn former_holders(tables: &impl Tables, core: &CertificateCore) -> Result<BTreeS
 
 /// Remembers a node that has proved an erasure and is no holder any more. If it turns out to be compromised, its proof
 /// was worthless.
-pub(crate) fn note_erasure<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn note_erasure(
+    tables: &mut Transaction<'_>,
     version: &VersionRecord,
     node: NodeId,
 ) -> Result<(), StoreFault> {

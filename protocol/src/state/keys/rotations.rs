@@ -4,7 +4,7 @@ use super::{generation, serials};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{StoreFault, Tables, Transaction};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
@@ -35,8 +35,8 @@ pub(crate) fn check_active(tables: &impl Tables, cluster: &ClusterRecord, key: &
 
 /// Schedules the next automatic rotation, one policy interval after the version's creation. It is due at once if that
 /// time has passed or the version has few uses left.
-pub(crate) fn plan<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn plan(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
@@ -50,7 +50,7 @@ pub(crate) fn plan<T: Tables>(
     schedule(tables, &key.id, version, due);
 }
 
-fn schedule<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId, version: &mut VersionRecord, due_ms: Option<u64>) {
+fn schedule(tables: &mut Transaction<'_>, key: &KeyId, version: &mut VersionRecord, due_ms: Option<u64>) {
     if let Some(at) = version.rotate_ms {
         tables.remove(schema::rotation(at, key, version.number));
     }
@@ -75,8 +75,8 @@ fn is_full(tables: &impl Tables, key: &KeyId) -> Result<bool, StoreFault> {
 }
 
 /// Starts an automatic rotation if one is due. The first entry postpones the due time, so a duplicate is refused.
-pub(crate) fn start_due_rotation<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn start_due_rotation(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     id: &KeyId,
     number: KeyVersion,

@@ -8,7 +8,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name, RequestId};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Reader, Wire};
 use crate::command::request::{Action, Command, Planned, RequestBody, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -95,8 +95,8 @@ impl Schedules {
 }
 
 /// Schedules an action. The request has already been authorised, including any approvals that it requires.
-pub(crate) fn schedule<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn schedule(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     at_ms: u64,
     planned: &Planned,
@@ -153,7 +153,7 @@ pub(crate) fn schedule<T: Tables>(
 }
 
 /// Cancels a scheduled action.
-pub(crate) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, id: Option<KeyId>, number: u32) -> Result<Change, Stop> {
+pub(crate) fn cancel(tables: &mut Transaction<'_>, id: Option<KeyId>, number: u32) -> Result<Change, Stop> {
     let mut key = key_of(tables, id)?;
     let Some(scheduled) = key.schedules.take(number) else {
         return refuse(ErrorCode::NotFound, format!("no action {number} is scheduled for key `{}`", key.name));
@@ -165,8 +165,8 @@ pub(crate) fn cancel<T: Tables>(tables: &mut Overlay<'_, T>, id: Option<KeyId>, 
 
 /// Executes a scheduled action, or refuses if it is not due. The first entry removes or postpones the action, so a
 /// duplicate does not execute it twice.
-pub(crate) fn execute_due<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn execute_due(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     id: &KeyId,
@@ -230,18 +230,13 @@ pub(crate) fn execute_due<T: Tables>(
 
 /// Called when a version becomes active. Completes every scheduled rotation that was due when the version was created,
 /// whoever started the generation.
-pub(crate) fn complete_rotations<T: Tables>(tables: &mut Overlay<'_, T>, key: &mut KeyRecord, version: &VersionRecord) {
+pub(crate) fn complete_rotations(tables: &mut Transaction<'_>, key: &mut KeyRecord, version: &VersionRecord) {
     finish(tables, key, |scheduled| scheduled.planned == Planned::Rotate && scheduled.at_ms <= version.created_ms);
 }
 
 /// Called when a redistribution commits. Completes every scheduled refresh of that version that was due at `begun_ms`,
 /// whoever started the redistribution.
-pub(crate) fn complete_refreshes<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    key: &mut KeyRecord,
-    of: KeyVersion,
-    begun_ms: u64,
-) {
+pub(crate) fn complete_refreshes(tables: &mut Transaction<'_>, key: &mut KeyRecord, of: KeyVersion, begun_ms: u64) {
     let is_current = key.current == Some(of);
     let is_selected = |selector| if let VersionSelector::Number(number) = selector { number == of } else { is_current };
     let is_done = |scheduled: &Scheduled| scheduled.planned == Planned::Refresh && scheduled.at_ms <= begun_ms;
@@ -249,7 +244,7 @@ pub(crate) fn complete_refreshes<T: Tables>(
 }
 
 /// Removes the completed actions from the list and from the index.
-fn finish<T: Tables>(tables: &mut Overlay<'_, T>, key: &mut KeyRecord, is_done: impl Fn(&Scheduled) -> bool) {
+fn finish(tables: &mut Transaction<'_>, key: &mut KeyRecord, is_done: impl Fn(&Scheduled) -> bool) {
     let (done, left) = std::mem::take(&mut key.schedules.list).into_iter().partition(is_done);
     key.schedules.list = left;
     let done: Vec<Scheduled> = done;
@@ -294,8 +289,8 @@ const fn is_transient(code: ErrorCode) -> bool {
 
 /// Executes the action as if it were requested now, under the current permissions. The approvals that it obtained when
 /// it was scheduled still count.
-fn execute<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn execute(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     key: &KeyRecord,

@@ -6,7 +6,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::base::identity::Domain;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::entry::SerialsWanted;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::Member;
@@ -65,8 +65,8 @@ pub(crate) fn few_uses_left(key: &KeyRecord, version: &VersionRecord) -> bool {
 
 /// Grants a coordinator its next block: a 64th of the remaining uses, but no fewer than it asks for and no more than
 /// [`limits::SERIALS`]. Blocks thus shrink to single serials near the limit.
-pub(crate) fn grant<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn grant(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     index: u64,
     wanted: &SerialsWanted,
@@ -119,11 +119,7 @@ fn limit_reached(key: &KeyRecord, version: &VersionRecord, most: u64) -> Refusal
 }
 
 /// Removes the blocks of a version that no longer signs.
-pub(crate) fn forget<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    key: &KeyId,
-    version: KeyVersion,
-) -> Result<(), StoreFault> {
+pub(crate) fn forget(tables: &mut Transaction<'_>, key: &KeyId, version: KeyVersion) -> Result<(), StoreFault> {
     for (row, _) in tables.scan(&schema::serials_of(key, version), b"", limits::MEMBERS)? {
         tables.remove(row);
     }

@@ -6,7 +6,7 @@
 use super::{activate, rotations};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::VersionSelector;
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -29,8 +29,8 @@ pub(crate) fn version(tables: &impl Tables, key: &KeyId) -> Result<Option<KeyVer
 }
 
 /// Stages a version that was just generated, or makes it the current one. The caller stores the version.
-pub(crate) fn stage_or_activate<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn stage_or_activate(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     version: &mut VersionRecord,
@@ -46,8 +46,8 @@ pub(crate) fn stage_or_activate<T: Tables>(
 }
 
 /// Makes a key's staged version the current one. `None` if it has none.
-pub(crate) fn promote<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn promote(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     id: &KeyId,
 ) -> Result<Option<Change>, Stop> {
@@ -60,13 +60,13 @@ pub(crate) fn promote<T: Tables>(
     Ok(Some(Change::KeyStates { key: *id, versions: vec![(number, staged.state)] }))
 }
 
-pub(crate) fn promote_all<T: Tables>(tables: &mut Overlay<'_, T>, cluster: &ClusterRecord) -> Result<(), Stop> {
+pub(crate) fn promote_all(tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
     by_key::<KeyVersion>(tables, schema::STAGED)?.iter().try_for_each(|(id, _)| promote(tables, cluster, id).map(drop))
 }
 
 /// Revokes a key's staged version, if it has one. It has served nothing, so it does not join the revocation list.
-pub(super) fn abandon<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn abandon(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
 ) -> Result<(), StoreFault> {

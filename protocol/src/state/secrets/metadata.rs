@@ -6,7 +6,7 @@ use super::{SecretRecord, store};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::command::request::check_labels;
 use crate::format::schema::replicated as schema;
@@ -81,8 +81,8 @@ pub(super) fn check_unexpired(tables: &impl Tables, secret: &SecretId, time_ms: 
 }
 
 /// Starts the lifetime of versions that were written or enabled. It writes nothing where no lifetime ever applied.
-pub(super) fn start_lifetime<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn start_lifetime(
+    tables: &mut Transaction<'_>,
     record: &SecretRecord,
     versions: &BTreeSet<u32>,
     time_ms: u64,
@@ -94,8 +94,8 @@ pub(super) fn start_lifetime<T: Tables>(
     if metadata == before { Ok(()) } else { store::set(tables, schema::secret_metadata(&record.path), Some(&metadata)) }
 }
 
-pub(super) fn change<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn change(
+    tables: &mut Transaction<'_>,
     path: &SecretPath,
     (labels, rules): (&BTreeMap<String, Option<String>>, Option<SecretRules>),
     time_ms: u64,
@@ -122,7 +122,7 @@ pub(crate) fn expired(tables: &impl Tables, record: &SecretRecord, time_ms: u64)
 }
 
 /// When state time is set back, lifetimes keep what remains of them, and those that had ended stay ended.
-pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
+pub(crate) fn rewind(tables: &mut Transaction<'_>, from_ms: u64, to_ms: u64) -> Result<(), StoreFault> {
     for (path, mut metadata) in all(tables)?.into_iter().filter(|(_, metadata)| !metadata.expiries.is_empty()) {
         for at_ms in metadata.expiries.values_mut() {
             *at_ms = to_ms.saturating_add(at_ms.saturating_sub(from_ms)).min(*at_ms);
@@ -133,11 +133,7 @@ pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, from_ms: u64, to_ms
 }
 
 /// Validates and writes metadata.
-pub(crate) fn import<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    path: &SecretPath,
-    metadata: &SecretMetadata,
-) -> Result<(), Stop> {
+pub(crate) fn import(tables: &mut Transaction<'_>, path: &SecretPath, metadata: &SecretMetadata) -> Result<(), Stop> {
     metadata.rules.check()?;
     check_labels(metadata.labels.iter().map(|(name, value)| name.len() + value.len()))?;
     if metadata.expiries.len() > limits::SECRET_VERSIONS {
@@ -147,7 +143,7 @@ pub(crate) fn import<T: Tables>(
 }
 
 /// Returns whether there was any.
-pub(super) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath) -> Result<bool, StoreFault> {
+pub(super) fn remove(tables: &mut Transaction<'_>, path: &SecretPath) -> Result<bool, StoreFault> {
     let exists = of(tables, path)?.is_some();
     if exists {
         store::set(tables, schema::secret_metadata(path), None::<&SecretMetadata>)?;

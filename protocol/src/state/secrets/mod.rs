@@ -16,7 +16,7 @@ use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::operation::Operation;
 use crate::command::request::{Availability, SecretCommand};
 use crate::format::schema::replicated as schema;
@@ -258,7 +258,7 @@ pub(super) fn check_unused(
 }
 
 impl Handler for SecretCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let key = cx.body().key;
         let time_ms = cx.cluster.time_ms;
         match self {
@@ -322,8 +322,8 @@ fn check_header(
     Ok(Controls::of(tables, &key.id)?.check_open(&key, &upkeep::version(tables, &key.id, header.version)?)?)
 }
 
-fn put<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn put(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     secret: &SecretId,
     ciphertext: &Ciphertext,
@@ -368,7 +368,7 @@ fn put<T: Tables>(
     store::check_quota(tables)
 }
 
-fn rewrap<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretId, header: &Header) -> Result<(), Stop> {
+fn rewrap(tables: &mut Transaction<'_>, secret: &SecretId, header: &Header) -> Result<(), Stop> {
     let mut record = existing(tables, &secret.path)?;
     if record.generation == secret.generation
         && record.versions.contains_key(&secret.version)
@@ -388,8 +388,8 @@ fn rewrap<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretId, header: &He
     Ok(save(tables, &record)?)
 }
 
-fn roll_back<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn roll_back(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     path: &SecretPath,
     version: u32,
@@ -405,12 +405,7 @@ fn roll_back<T: Tables>(
     Ok(save(tables, &record)?)
 }
 
-fn delete<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    path: &SecretPath,
-    version: Option<u32>,
-    time_ms: u64,
-) -> Result<(), Stop> {
+fn delete(tables: &mut Transaction<'_>, path: &SecretPath, version: Option<u32>, time_ms: u64) -> Result<(), Stop> {
     if version.is_none() && metadata::remove(tables, path)? && record(tables, path)?.is_none() {
         return Ok(());
     }

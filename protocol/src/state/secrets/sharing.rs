@@ -6,14 +6,14 @@ use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables};
+use crate::base::table::{StoreFault, Transaction};
 use crate::model::secret::SecretPath;
 use crate::state::access::clients;
 use crate::state::handler::Execution;
 use crate::state::{Stop, refuse};
 
-pub(super) fn share<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn share(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     path: &SecretPath,
     with: &Name,
@@ -45,7 +45,7 @@ pub(super) fn share<T: Tables>(
     store::check_quota(tables)
 }
 
-pub(super) fn unshare<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath, client: &Name) -> Result<(), Stop> {
+pub(super) fn unshare(tables: &mut Transaction<'_>, path: &SecretPath, client: &Name) -> Result<(), Stop> {
     let mut record = existing(tables, path)?;
     if record.shares.remove(&clients::named(tables, client)?.key).is_none() {
         return refuse(ErrorCode::NotFound, format!("secret `{path}` is not shared with client `{client}`"));
@@ -54,7 +54,7 @@ pub(super) fn unshare<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath,
 }
 
 /// Removes a client's shares that have expired by `time_ms`, and returns how many are left.
-fn end_shares<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey, time_ms: u64) -> Result<usize, StoreFault> {
+fn end_shares(tables: &mut Transaction<'_>, client: &PublicKey, time_ms: u64) -> Result<usize, StoreFault> {
     let mut left = 0;
     for path in store::shared_with(tables, client)? {
         let Some(mut record) = record(tables, &path)? else { continue };
@@ -69,11 +69,7 @@ fn end_shares<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey, time_m
 }
 
 /// Moves a client's shares to its next identity.
-pub(crate) fn move_shares<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    from: &PublicKey,
-    to: &PublicKey,
-) -> Result<(), StoreFault> {
+pub(crate) fn move_shares(tables: &mut Transaction<'_>, from: &PublicKey, to: &PublicKey) -> Result<(), StoreFault> {
     for path in store::shared_with(tables, from)? {
         let Some(mut record) = record(tables, &path)? else { continue };
         record.move_share(from, to);
@@ -91,6 +87,6 @@ impl SecretRecord {
 }
 
 /// Ends every share with a client that is removed.
-pub(crate) fn unshare_all<T: Tables>(tables: &mut Overlay<'_, T>, client: &PublicKey) -> Result<(), StoreFault> {
+pub(crate) fn unshare_all(tables: &mut Transaction<'_>, client: &PublicKey) -> Result<(), StoreFault> {
     end_shares(tables, client, u64::MAX).map(drop)
 }

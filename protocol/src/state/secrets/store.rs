@@ -7,7 +7,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{Reader, Wire, decode};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::Ciphertext;
@@ -81,11 +81,7 @@ fn counters<K: Wire + Ord>(tables: &impl Tables, prefix: &[u8]) -> Result<BTreeM
 }
 
 /// Writes or removes a row that counts against the quota.
-pub(super) fn set<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    row: Vec<u8>,
-    value: Option<&impl Wire>,
-) -> Result<(), StoreFault> {
+pub(super) fn set(tables: &mut Transaction<'_>, row: Vec<u8>, value: Option<&impl Wire>) -> Result<(), StoreFault> {
     set_counted(tables, schema::secrets_size(), row, value)
 }
 
@@ -110,14 +106,14 @@ pub(crate) const TABLES: [&[u8]; 7] = [
 ];
 
 /// Writes a record.
-pub(crate) fn save<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
+pub(crate) fn save(tables: &mut Transaction<'_>, secret: &SecretRecord) -> Result<(), StoreFault> {
     forget_shares(tables, &secret.path)?;
     secret.shares.keys().for_each(|client| tables.put(schema::secret_share(client, &secret.path), &secret.path));
     set(tables, schema::secret(&secret.path), Some(secret))
 }
 
 /// Removes a record with all of its values.
-pub(super) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretRecord) -> Result<(), StoreFault> {
+pub(super) fn remove(tables: &mut Transaction<'_>, secret: &SecretRecord) -> Result<(), StoreFault> {
     for version in secret.versions.keys() {
         remove_value(tables, &secret.path, *version)?;
     }
@@ -126,7 +122,7 @@ pub(super) fn remove<T: Tables>(tables: &mut Overlay<'_, T>, secret: &SecretReco
     add(tables, generation_row(&secret.path), 1)
 }
 
-fn forget_shares<T: Tables>(tables: &mut Overlay<'_, T>, path: &SecretPath) -> Result<(), StoreFault> {
+fn forget_shares(tables: &mut Transaction<'_>, path: &SecretPath) -> Result<(), StoreFault> {
     for client in record(tables, path)?.iter().flat_map(|before| before.shares.keys()) {
         tables.remove(schema::secret_share(client, path));
     }
@@ -139,8 +135,8 @@ pub(super) fn shared_with(tables: &impl Tables, client: &PublicKey) -> Result<Ve
     rows(tables, &prefix).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(crate) fn store_value<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn store_value(
+    tables: &mut Transaction<'_>,
     path: &SecretPath,
     version: u32,
     value: &Ciphertext,
@@ -150,8 +146,8 @@ pub(crate) fn store_value<T: Tables>(
     set(tables, schema::secret_value(version, path), Some(value))
 }
 
-pub(super) fn remove_value<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn remove_value(
+    tables: &mut Transaction<'_>,
     path: &SecretPath,
     version: u32,
 ) -> Result<Ciphertext, StoreFault> {

@@ -13,7 +13,7 @@ use super::{Stop, keys, refuse};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Epoch, KeyId, KeyVersion, NodeId};
 use crate::base::identity::{Domain, PublicKey};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Reader, Wire, decode, encode};
 use crate::command::entry::{Erasure, Witness};
 use crate::command::membership::is_majority;
@@ -25,8 +25,8 @@ use crate::model::lifecycle::KeyState;
 use crate::model::origin::KeyOrigin;
 
 /// Adds a holder's ACTIVATED signature, a voter's signed head, or both to the current certificate.
-pub(crate) fn witness<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn witness(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     witness: &Witness,
 ) -> Result<Outcome, Stop> {
@@ -77,7 +77,7 @@ pub(crate) fn witness<T: Tables>(
 
 /// Drops the previous certificate once the current one is complete. Once every holder has activated the current epoch,
 /// records which nodes must erase earlier shares.
-fn settle<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId, version: &mut VersionRecord) -> Result<(), Stop> {
+fn settle(tables: &mut Transaction<'_>, key: &KeyId, version: &mut VersionRecord) -> Result<(), Stop> {
     let Some(certificate) = &version.certificate else { return Ok(()) };
     let current = certificate.core.epoch;
     if is_complete(tables, key, version.number, certificate)?
@@ -110,8 +110,8 @@ fn is_complete(
 }
 
 /// Keeps the previous certificate when a new epoch commits. Clients are shown it until the new one is complete.
-pub(crate) fn retire<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn retire(
+    tables: &mut Transaction<'_>,
     key: &KeyId,
     version: &mut VersionRecord,
     before: Option<StoredCertificate>,
@@ -127,12 +127,7 @@ pub(crate) fn retire<T: Tables>(
 }
 
 /// Sets or clears the time of the next automatic refresh.
-pub(crate) fn schedule<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    key: &KeyId,
-    version: &mut VersionRecord,
-    due_ms: Option<u64>,
-) {
+pub(crate) fn schedule(tables: &mut Transaction<'_>, key: &KeyId, version: &mut VersionRecord, due_ms: Option<u64>) {
     if let Some(at) = version.refresh_ms {
         tables.remove(schema::refresh(at, key, version.number));
     }
@@ -144,8 +139,8 @@ pub(crate) fn schedule<T: Tables>(
 
 /// Records a proof of erasure. It covers earlier epochs once the current one is final, or all epochs when the version
 /// is being destroyed. The version becomes destroyed once every epoch is closed.
-pub(crate) fn record_erasure<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn record_erasure(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     erasure: &Erasure,
 ) -> Result<Outcome, Stop> {
@@ -201,8 +196,8 @@ fn may_erase(version: &VersionRecord, below: Epoch, now_ms: u64) -> bool {
 
 /// Marks the version as destroyed if every epoch is closed, and returns whether it did. Removes the destruction from
 /// the index once no member owes a proof.
-fn finish_destruction<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn finish_destruction(
+    tables: &mut Transaction<'_>,
     key: &KeyId,
     version: &mut VersionRecord,
 ) -> Result<bool, StoreFault> {

@@ -12,7 +12,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, NodeId, OperationId};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, Tables, read};
+use crate::base::table::{Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready};
 use crate::format::v1::genesis::Member;
@@ -57,11 +57,7 @@ pub(crate) fn first_attempt(cluster: &ClusterRecord, key: &KeyRecord, plan: &Ros
 }
 
 /// Verifies and records a holder's READY vote or fault report.
-pub(crate) fn vote<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    vote: Vote,
-) -> Result<Outcome, Stop> {
+pub(crate) fn vote(tables: &mut Transaction<'_>, cluster: &ClusterRecord, vote: Vote) -> Result<Outcome, Stop> {
     let (operation, epoch) = match &vote {
         Vote::Ready { core, .. } => (operation_id(&core.key, core.version), core.epoch),
         Vote::Fault { operation, epoch, .. } => (*operation, *epoch),
@@ -102,8 +98,8 @@ pub(crate) fn running(tables: &impl Tables, operation: &OperationId, epoch: Epoc
         .ok_or_else(|| Refusal::new(ErrorCode::WrongState, "a vote for an attempt that does not run").into())
 }
 
-fn take_ready<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn take_ready(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     mut running: OperationRecord,
     node: NodeId,
@@ -137,8 +133,8 @@ fn take_ready<T: Tables>(
 }
 
 /// Commits an attempt once every holder is ready. Its epoch becomes the current one.
-pub(crate) fn commit<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn commit(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     running: OperationRecord,
     core: CertificateCore,
@@ -222,8 +218,8 @@ pub(crate) fn version_of(tables: &impl Tables, ceremony: &Ceremony) -> Result<Ve
 }
 
 /// Ends an attempt whose deadline has passed. The entry needs no signature, because state time proves it.
-pub(crate) fn expire<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn expire(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     operation: &OperationId,
     epoch: Epoch,
@@ -244,8 +240,8 @@ pub(crate) fn expire<T: Tables>(
 
 /// Ends a generation attempt and begins the next, with spares in place of the culprits. The version fails if the spares
 /// or the attempts run out. An import has one attempt.
-fn end_attempt<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn end_attempt(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     mut running: OperationRecord,
     reporter: Option<NodeId>,

@@ -7,7 +7,7 @@ use super::{operations, turns};
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId, Threshold};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{Action, Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::certificate::{CertificateCore, Ready};
@@ -48,8 +48,8 @@ impl<'a> RedistributionPlan<'a> {
 }
 
 /// Begins the refresh or resharing that a client requested.
-pub(crate) fn begin_requested<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn begin_requested(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     body: &RequestBody<Command>,
 ) -> Result<Change, Stop> {
@@ -97,8 +97,8 @@ pub(crate) fn begin_requested<T: Tables>(
 }
 
 /// Begins a redistribution. Nothing is written when it is refused.
-pub(crate) fn begin<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn begin(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     mut version: VersionRecord,
@@ -212,7 +212,7 @@ fn min_holders(roster: usize, threshold: Threshold) -> usize {
 }
 
 /// Records a dealer's commitments or a holder's acknowledgement.
-pub(crate) fn deal<T: Tables>(tables: &mut Overlay<'_, T>, vote: &DealingVote) -> Result<Outcome, Stop> {
+pub(crate) fn deal(tables: &mut Transaction<'_>, vote: &DealingVote) -> Result<Outcome, Stop> {
     let mut running = operations::running(tables, &vote.operation(), vote.epoch())?;
     let ceremony = &running.ceremony;
     let Some(moved) = &mut running.moved else {
@@ -225,8 +225,8 @@ pub(crate) fn deal<T: Tables>(tables: &mut Overlay<'_, T>, vote: &DealingVote) -
 }
 
 /// Records a holder's READY vote, which must be for the result that the logged dealings determine.
-pub(crate) fn take_ready<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn take_ready(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     mut running: OperationRecord,
     node: NodeId,
@@ -250,8 +250,8 @@ pub(crate) fn take_ready<T: Tables>(
 /// Only a chosen dealer that has not voted READY may report this: it lost the subshare that it dealt to itself, which
 /// no other node can resend. The next attempt drops it as a dealer if enough remain, so that it cannot repeat the
 /// report.
-pub(crate) fn report_restart<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn report_restart(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     running: OperationRecord,
     node: NodeId,
@@ -269,8 +269,8 @@ pub(crate) fn report_restart<T: Tables>(
 
 /// Ends an attempt that timed out or in which a holder restarted. The next attempt excludes the nodes that delayed this
 /// one, as long as enough remain.
-pub(crate) fn end_attempt<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn end_attempt(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     mut running: OperationRecord,
     restarted: Option<NodeId>,
@@ -368,8 +368,8 @@ fn operation_of(tables: &impl Tables, key: &KeyId, version: KeyVersion) -> Resul
 }
 
 /// Aborts the operation of a version, if any. Shares that were already dealt are tracked until they are erased.
-fn stop<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn stop(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     version: &mut VersionRecord,
@@ -386,8 +386,8 @@ fn stop<T: Tables>(
 }
 
 /// Aborts the operation and cancels the next automatic refresh of a version that is withdrawn or superseded.
-pub(crate) fn withdraw<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn withdraw(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     version: &mut VersionRecord,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use crate::base::id::{KeyId, OperationId};
 use crate::base::limits;
-use crate::base::table::{Overlay, Pair, StoreFault, Tables, read};
+use crate::base::table::{Pair, StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::model::suite::KeySuite;
 use crate::state::records::{ClusterRecord, OperationRecord, Trigger};
@@ -50,7 +50,7 @@ fn rank(operation: &OperationRecord) -> u64 {
     }
 }
 
-fn put<T: Tables>(tables: &mut Overlay<'_, T>, operation: &OperationRecord) {
+fn put(tables: &mut Transaction<'_>, operation: &OperationRecord) {
     let id = &operation.ceremony.operation;
     tables.put(schema::operation(id), operation);
     tables.put(schema::turn(rank(operation), id), &true);
@@ -74,7 +74,7 @@ fn redistributions_after(tables: &impl Tables, rank: u64, limit: usize) -> Resul
 }
 
 /// Stores a new operation. A redistribution is queued if the maximum number is already running.
-pub(crate) fn begin<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: OperationRecord) -> Result<(), StoreFault> {
+pub(crate) fn begin(tables: &mut Transaction<'_>, mut operation: OperationRecord) -> Result<(), StoreFault> {
     if operation.moved.is_some() && !has_room(tables, &operation)? {
         operation.deadline_ms = OperationRecord::NEVER;
     }
@@ -83,8 +83,8 @@ pub(crate) fn begin<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: Opera
 }
 
 /// Removes a finished operation, and starts the first queued redistribution if there is room.
-pub(crate) fn end<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn end(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     operation: &OperationRecord,
 ) -> Result<(), StoreFault> {
@@ -105,7 +105,7 @@ pub(crate) fn end<T: Tables>(
 }
 
 /// Adjusts an operation after state time was set back to `now_ms`: an attempt that began later now begins at `now_ms`.
-pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, mut operation: OperationRecord, now_ms: u64) {
+pub(crate) fn rewind(tables: &mut Transaction<'_>, mut operation: OperationRecord, now_ms: u64) {
     let early_ms = operation.begun_ms.saturating_sub(now_ms);
     tables.remove(schema::turn(rank(&operation), &operation.ceremony.operation));
     operation.begun_ms -= early_ms;

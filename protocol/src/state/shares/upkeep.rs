@@ -7,7 +7,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId};
 use crate::base::identity::Domain;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::entry::Need;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::Member;
@@ -32,8 +32,8 @@ fn is_maintained(
 
 /// Schedules the next automatic refresh, one policy interval after the last commit. It is due at once if that time has
 /// passed.
-pub(crate) fn plan<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn plan(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
@@ -46,8 +46,8 @@ pub(crate) fn plan<T: Tables>(
 }
 
 /// Makes a refresh due now for every maintained version of a key other than `except`.
-pub(crate) fn refresh_soon<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn refresh_soon(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyId,
     except: Option<KeyVersion>,
@@ -103,8 +103,8 @@ pub(super) fn may_refresh_early(
 }
 
 /// Starts an automatic refresh, or refuses if none is due. A refresh that cannot begin is postponed.
-pub(crate) fn start_due_refresh<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn start_due_refresh(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     id: &KeyId,
     number: KeyVersion,
@@ -138,8 +138,8 @@ pub(crate) fn start_due_refresh<T: Tables>(
 
 /// Handles the report of a roster node or awaited node that it has no usable share, by starting a refresh. A holder is
 /// marked as stale even if the refresh cannot begin.
-pub(crate) fn report_missing_share<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn report_missing_share(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     need: &Need,
 ) -> Result<Outcome, Stop> {
@@ -171,8 +171,8 @@ pub(crate) fn report_missing_share<T: Tables>(
 }
 
 /// Begins a refresh that heals a node, at most once per [`limits::HEAL_MS`].
-fn heal<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn heal(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     mut version: VersionRecord,

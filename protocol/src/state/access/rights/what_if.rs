@@ -2,7 +2,7 @@
 
 use super::{Principal, SIGN};
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::table::{StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{Action, AsCommand, CREATING_ACTIONS, Command, IMPORT, ROTATE, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::origin::KeyOrigin;
@@ -22,10 +22,11 @@ pub fn foresee(
     tables: &impl Tables,
     body: &RequestBody<impl AsCommand>,
 ) -> Result<Result<Decision, Refusal>, StoreFault> {
-    split_stop(find_decision(tables, &body.widen()))
+    let tables: &dyn Tables = tables;
+    split_stop(find_decision(&Transaction::new(&tables), &body.widen()))
 }
 
-fn find_decision(tables: &impl Tables, body: &RequestBody<Command>) -> Result<Decision, Stop> {
+fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Result<Decision, Stop> {
     let Command::Action(Action::CheckPolicy { client, action, key, at_ms }) = &body.action else {
         return refuse(ErrorCode::InvalidArgument, "the request asks for something else than the call");
     };

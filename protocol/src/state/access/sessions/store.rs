@@ -4,7 +4,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{Reader, Wire, decode};
 use crate::format::schema::replicated as schema;
 use crate::state::access::principals::{self, Owner, PrincipalRecord};
@@ -78,8 +78,8 @@ impl Expiring {
     }
 }
 
-pub(crate) fn schedule<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn schedule(
+    tables: &mut Transaction<'_>,
     kind: Expiring,
     at_ms: u64,
     key: &PublicKey,
@@ -88,8 +88,8 @@ pub(crate) fn schedule<T: Tables>(
     add(tables, kind.count(), 1)
 }
 
-pub(crate) fn unschedule<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn unschedule(
+    tables: &mut Transaction<'_>,
     kind: Expiring,
     at_ms: u64,
     key: &PublicKey,
@@ -124,11 +124,7 @@ pub(super) fn full_quota(
 }
 
 /// Stores a new session, within the quotas.
-pub(super) fn insert<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    session: &SessionRecord,
-    owner: Owner,
-) -> Result<(), Stop> {
+pub(super) fn insert(tables: &mut Transaction<'_>, session: &SessionRecord, owner: Owner) -> Result<(), Stop> {
     let SessionRecord { identity, principal: id, opened_ms, .. } = session;
     for row in [schema::client_name, schema::session, schema::principal, schema::ended_session] {
         if tables.get(&row(identity))?.is_some() {
@@ -149,11 +145,7 @@ pub(super) fn insert<T: Tables>(
     Ok(schedule(tables, Expiring::Session, session.expires_ms, identity)?)
 }
 
-pub(super) fn extend<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    session: SessionRecord,
-    expires_ms: u64,
-) -> Result<(), StoreFault> {
+pub(super) fn extend(tables: &mut Transaction<'_>, session: SessionRecord, expires_ms: u64) -> Result<(), StoreFault> {
     unschedule(tables, Expiring::Session, session.expires_ms, &session.identity)?;
     tables.put(schema::session(&session.identity), &SessionRecord { expires_ms, ..session });
     schedule(tables, Expiring::Session, expires_ms, &session.identity)
@@ -161,11 +153,7 @@ pub(super) fn extend<T: Tables>(
 
 /// Writes a role's longest lifetime into those of its sessions that were opened with a longer one. Children are bound by
 /// their ancestors.
-pub(crate) fn cap_lifetimes<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    role: &Name,
-    max_ttl_ms: u64,
-) -> Result<(), StoreFault> {
+pub(crate) fn cap_lifetimes(tables: &mut Transaction<'_>, role: &Name, max_ttl_ms: u64) -> Result<(), StoreFault> {
     for session in all(tables)? {
         let limit_ms = session.opened_ms.saturating_add(max_ttl_ms);
         if matches!(session.origin, Origin::Broker(_))
@@ -182,11 +170,7 @@ fn all(tables: &impl Tables) -> Result<Vec<SessionRecord>, StoreFault> {
     rows(tables, schema::SESSIONS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(super) fn remove<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    session: &SessionRecord,
-    time_ms: u64,
-) -> Result<(), StoreFault> {
+pub(super) fn remove(tables: &mut Transaction<'_>, session: &SessionRecord, time_ms: u64) -> Result<(), StoreFault> {
     tables.remove(schema::session(&session.identity));
     unschedule(tables, Expiring::Session, session.expires_ms, &session.identity)?;
     let Some(mut principal) = principals::record(tables, &session.principal)? else { return Ok(()) };
@@ -197,8 +181,8 @@ pub(super) fn remove<T: Tables>(
 }
 
 /// Keeps the owner of an identity that has left the tables, so that records of its requests can name it.
-pub(crate) fn remember<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn remember(
+    tables: &mut Transaction<'_>,
     key: &PublicKey,
     owner: &Owner,
     time_ms: u64,
@@ -216,7 +200,7 @@ pub(crate) fn remember<T: Tables>(
 }
 
 /// Removes a few expired rows, so that no entry is slow. It writes nothing in a cluster that has no sessions.
-pub(crate) fn sweep<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64) -> Result<(), StoreFault> {
+pub(crate) fn sweep(tables: &mut Transaction<'_>, time_ms: u64) -> Result<(), StoreFault> {
     for kind in [Expiring::Session, Expiring::Principal, Expiring::Ended] {
         if counter(tables, &kind.count())? == 0 || kind.earliest(tables, 1)?.iter().all(|(at_ms, _)| *at_ms > time_ms) {
             continue;
@@ -231,8 +215,8 @@ pub(crate) fn sweep<T: Tables>(tables: &mut Overlay<'_, T>, time_ms: u64) -> Res
     Ok(())
 }
 
-fn expire<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn expire(
+    tables: &mut Transaction<'_>,
     kind: Expiring,
     (at_ms, key): (u64, &PublicKey),
     time_ms: u64,
@@ -249,7 +233,7 @@ fn expire<T: Tables>(
 }
 
 /// Ends the sessions that a wrong clock has opened or renewed, when state time is set back to `time_ms`.
-pub(crate) fn rewind<T: Tables>(tables: &mut Overlay<'_, T>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
+pub(crate) fn rewind(tables: &mut Transaction<'_>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
     for session in all(tables)?.iter().filter(|session| session.expires_ms > time_ms.saturating_add(session.ttl_ms)) {
         remove(tables, session, time_ms)?;
         tables.put(schema::session_revocation(), &index);

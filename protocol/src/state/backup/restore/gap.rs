@@ -5,7 +5,7 @@
 
 use crate::base::id::{KeyId, KeyVersion, Name};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::COMPANION_SUFFIX;
 use crate::model::purpose::KeyPurpose;
@@ -28,7 +28,7 @@ pub(crate) fn length(tables: &impl Tables) -> Result<u32, StoreFault> {
 }
 
 /// Makes the next version of a restored key follow the gap.
-pub(super) fn reserve<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyRecord) -> Result<(), StoreFault> {
+pub(super) fn reserve(tables: &mut Transaction<'_>, key: &KeyRecord) -> Result<(), StoreFault> {
     let floor = KeyVersion::new(key.latest.get().saturating_add(length(tables)?));
     if let Some(floor) = floor.filter(|floor| *floor > key.latest) {
         tables.put(schema::version_floor(&key.id), &floor);

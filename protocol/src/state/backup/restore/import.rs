@@ -7,7 +7,7 @@ use super::{Loaded, RestoreRecord, clear, forget_snapshot, gap, has_keys, secret
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyVersion, NodeId, Threshold};
 use crate::base::limits;
-use crate::base::table::{Overlay, Tables, read};
+use crate::base::table::{Tables, Transaction, read};
 use crate::base::wire::Bytes;
 use crate::command::request::{DataGrant, Grant};
 use crate::format::schema::replicated as schema;
@@ -42,8 +42,8 @@ pub(super) struct Upload {
     pub(super) has_supplement: bool,
 }
 
-pub(super) fn load<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn load(
+    tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     record: RestoreRecord,
     origin: Origin,
@@ -87,7 +87,7 @@ pub(super) fn load<T: Tables>(
 
 /// Imports a snapshot. Rules take effect at once, while keys and clients are staged. Everything is validated as if a
 /// request had created it.
-fn import_snapshot<T: Tables>(tables: &mut Overlay<'_, T>, cx: &Execution<'_>, snapshot: Snapshot) -> Result<(), Stop> {
+fn import_snapshot(tables: &mut Transaction<'_>, cx: &Execution<'_>, snapshot: Snapshot) -> Result<(), Stop> {
     let &Execution { cluster, index, client: by, .. } = cx;
     forget_snapshot(tables)?;
     clear(tables, &[schema::POLICIES, schema::POLICY_SET, schema::CLASSES, schema::REVOCATIONS])?;
@@ -172,8 +172,8 @@ fn check_votes(
 
 /// Activates a restored version. The outcome is that of any activation, so holders and voters certify the version as
 /// usual.
-pub(super) fn activate<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn activate(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     record: &RestoreRecord,
     core: &CertificateCore,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
-use crate::base::table::{Overlay, StoreFault, Tables, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::state::backup::backups::by_key;
@@ -17,12 +17,12 @@ pub(crate) fn all(tables: &impl Tables) -> Result<BTreeSet<Name>, StoreFault> {
     rows(tables, schema::LOST_NAMES).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-pub(super) fn reserve<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) {
+pub(super) fn reserve(tables: &mut Transaction<'_>, name: &Name) {
     tables.put(schema::lost_name(name), name);
 }
 
 /// Reserves the names of the snapshot's keys of which no version was restored.
-pub(super) fn reserve_missing<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<(), StoreFault> {
+pub(super) fn reserve_missing(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     if Rules::in_force(tables)?.has_backup_service {
         for (id, key) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
             if !key.versions.is_empty() && tables.get(&schema::key_record(&id))?.is_none() {
@@ -33,7 +33,7 @@ pub(super) fn reserve_missing<T: Tables>(tables: &mut Overlay<'_, T>) -> Result<
     Ok(())
 }
 
-pub(super) fn release<T: Tables>(tables: &mut Overlay<'_, T>, name: &Name) -> Result<(), Stop> {
+pub(super) fn release(tables: &mut Transaction<'_>, name: &Name) -> Result<(), Stop> {
     if tables.get(&schema::lost_name(name))?.is_none() {
         return refuse(ErrorCode::NotFound, format!("`{name}` is not the name of a key that a restore has lost"));
     }

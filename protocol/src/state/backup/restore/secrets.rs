@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::error::ErrorCode;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
-use crate::base::table::{Overlay, Tables};
+use crate::base::table::Transaction;
 use crate::command::request::{Area as _, SecretCommand};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::ciphertext::Ciphertext;
@@ -16,8 +16,8 @@ use crate::state::{Stop, refuse};
 
 /// Validates and stores the secrets. The quota is not checked: a rollback can leave a cluster slightly above it, and
 /// the size of a snapshot is limited.
-pub(super) fn import<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn import(
+    tables: &mut Transaction<'_>,
     time_ms: u64,
     clients: &BTreeSet<PublicKey>,
     SavedSecrets { by_path, mut generations }: SavedSecrets,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lost_names;
 use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::tagged_hash;
-use crate::base::table::{Overlay, Tables};
+use crate::base::table::Transaction;
 use crate::base::wire::{Wire as _, joined};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::check_wait;
@@ -64,7 +64,7 @@ impl Supplement {
     }
 
     /// Stores it. The extras of a key take effect when one of its versions is activated.
-    pub(super) fn import<T: Tables>(mut self, tables: &mut Overlay<'_, T>, index: u64) -> Result<(), Stop> {
+    pub(super) fn import(mut self, tables: &mut Transaction<'_>, index: u64) -> Result<(), Stop> {
         self.tenancy.import(tables, index)?;
         self.secret_metadata.iter().try_for_each(|(path, saved)| metadata::import(tables, path, saved))?;
         for (id, extras) in &self.keys {

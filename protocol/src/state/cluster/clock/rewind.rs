@@ -4,7 +4,7 @@
 use super::Shift;
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::limits;
-use crate::base::table::{Overlay, StoreFault, Tables, read, rows};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{Reader, Wire, decode, encode};
 use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::{Event, Verdict, decide};
@@ -27,8 +27,8 @@ pub(super) fn destructions(tables: &impl Tables) -> Result<Vec<Destruction>, Sto
 }
 
 /// Changes when a destruction begins, unless it was cancelled.
-pub(crate) fn move_destruction<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(crate) fn move_destruction(
+    tables: &mut Transaction<'_>,
     (from_ms, key, number): Destruction,
     to_ms: u64,
 ) -> Result<(), StoreFault> {
@@ -43,11 +43,7 @@ pub(crate) fn move_destruction<T: Tables>(
 }
 
 /// Moves all derived times back to the state time of `cluster`, which is the target of `shift`.
-pub(super) fn tables<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    shift: Shift,
-    cluster: &ClusterRecord,
-) -> Result<(), StoreFault> {
+pub(super) fn tables(tables: &mut Transaction<'_>, shift: Shift, cluster: &ClusterRecord) -> Result<(), StoreFault> {
     let now = cluster.time_ms;
     let clamp = |time_ms: &mut u64| *time_ms = now.min(*time_ms);
     for destruction in destructions(tables)?.into_iter().filter(|(at_ms, ..)| *at_ms > now) {
@@ -87,7 +83,7 @@ pub(super) fn tables<T: Tables>(
 }
 
 /// Brings the next attempt of each postponed scheduled action back to its date, or to now.
-pub(super) fn schedules<T: Tables>(tables: &mut Overlay<'_, T>, now: u64) -> Result<(), StoreFault> {
+pub(super) fn schedules(tables: &mut Transaction<'_>, now: u64) -> Result<(), StoreFault> {
     for (row, _) in rows(tables, schema::SCHEDULES).collect::<Result<Vec<_>, _>>()? {
         let mut fields = Reader::new(row.get(schema::SCHEDULES.len()..).unwrap_or_default());
         let (_, (id, number)): (u64, (KeyId, u32)) = Wire::take(&mut fields)?;
@@ -105,7 +101,7 @@ pub(super) fn schedules<T: Tables>(tables: &mut Overlay<'_, T>, now: u64) -> Res
 
 /// Grants on secrets and grace periods keep their remaining time. It is unknown which of them began under the wrong
 /// clock, so those that had ended stay ended.
-fn rewind_secrets<T: Tables>(tables: &mut Overlay<'_, T>, shift: Shift) -> Result<(), StoreFault> {
+fn rewind_secrets(tables: &mut Transaction<'_>, shift: Shift) -> Result<(), StoreFault> {
     let now = shift.to_ms;
     let new_end = |until_ms: u64| (until_ms > shift.from_ms).then(|| now.saturating_add(until_ms - shift.from_ms));
     for stored in store::records(tables).collect::<Result<Vec<_>, _>>()? {
@@ -123,8 +119,8 @@ fn rewind_secrets<T: Tables>(tables: &mut Overlay<'_, T>, shift: Shift) -> Resul
     Ok(())
 }
 
-fn rewind_version<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn rewind_version(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     stored: VersionRecord,
@@ -159,11 +155,7 @@ fn all<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<V>, StoreFaul
 }
 
 /// Passes every record of a table through `change`, and writes those that differ.
-fn update<T: Tables, V: Wire>(
-    tables: &mut Overlay<'_, T>,
-    prefix: &[u8],
-    change: impl Fn(&mut V),
-) -> Result<(), StoreFault> {
+fn update<V: Wire>(tables: &mut Transaction<'_>, prefix: &[u8], change: impl Fn(&mut V)) -> Result<(), StoreFault> {
     for (row, stored) in rows(tables, prefix).collect::<Result<Vec<_>, _>>()? {
         let mut record: V = decode(&stored)?;
         change(&mut record);

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion, Name};
-use crate::base::table::{Overlay, Tables};
+use crate::base::table::{Tables, Transaction};
 use crate::base::wire::encode;
 use crate::command::request::{Action, DeletionCommand, VersionSelector};
 use crate::format::schema::replicated as schema;
@@ -37,7 +37,7 @@ pub(crate) fn verbs(command: &DeletionCommand, key: &KeyRecord, selector: Versio
 }
 
 impl Handler for DeletionCommand {
-    fn execute<T: Tables>(&self, tables: &mut Overlay<'_, T>, cx: &Execution<'_>) -> Result<Change, Stop> {
+    fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let cluster = cx.cluster;
         let selector = cx.body().version;
         let key = key_of(tables, cx.body().key)?;
@@ -119,8 +119,8 @@ fn companion(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector, i
 }
 
 /// A key and its companion get the same date, so that one cannot be erased while the other can still be brought back.
-fn delete<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn delete(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     (key, companion): (&KeyRecord, Option<&KeyRecord>),
     selector: VersionSelector,
@@ -145,8 +145,8 @@ fn delete<T: Tables>(
 }
 
 /// Versions that already have a date keep it. Those that were restored without one get this one.
-fn delete_versions<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn delete_versions(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     selector: VersionSelector,
@@ -185,8 +185,8 @@ fn delete_versions<T: Tables>(
     Ok(changed)
 }
 
-fn undelete<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn undelete(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     (key, companion): (&KeyRecord, Option<&KeyRecord>),
     selector: VersionSelector,
@@ -205,8 +205,8 @@ fn undelete<T: Tables>(
 }
 
 /// `None` if there was nothing to cancel.
-fn undelete_versions<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+fn undelete_versions(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     selector: VersionSelector,
@@ -236,12 +236,7 @@ fn undelete_versions<T: Tables>(
 }
 
 /// A lock would not stop a deletion that is already pending, so it is refused then.
-fn set_lock<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    key: &KeyRecord,
-    locked: bool,
-) -> Result<(), Stop> {
+fn set_lock(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyRecord, locked: bool) -> Result<(), Stop> {
     if locked {
         check_not_deleted(tables, key)?;
         if keys::current(tables, key)?.is_some_and(|version| version.is_pending_deletion(cluster.time_ms)) {
@@ -253,12 +248,7 @@ fn set_lock<T: Tables>(
 }
 
 /// Lowering the minimum waits out the old one. Raising it postpones the deletions that are pending.
-fn set_min_wait<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    cluster: &ClusterRecord,
-    key: &KeyId,
-    wait_ms: u64,
-) -> Result<(), Stop> {
+fn set_min_wait(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &KeyId, wait_ms: u64) -> Result<(), Stop> {
     let old_ms = DeletionStatus::of(tables, key)?.rules.min_wait_ms;
     let after = |ms| cluster.time_ms.saturating_add(ms);
     if wait_ms > old_ms {

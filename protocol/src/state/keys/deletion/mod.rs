@@ -12,7 +12,7 @@ pub(crate) use self::commands::verbs;
 use super::controls::Controls;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::VersionSelector;
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::DeletionRules;
@@ -45,8 +45,8 @@ impl DeletionStatus {
     }
 
     /// Changes the status of a key. Writes nothing if it stays the same, as it always does below state version 3.
-    pub(crate) fn update<T: Tables>(
-        tables: &mut Overlay<'_, T>,
+    pub(crate) fn update(
+        tables: &mut Transaction<'_>,
         key: &KeyId,
         change: impl FnOnce(&mut Self),
     ) -> Result<(), StoreFault> {
@@ -152,8 +152,8 @@ pub(super) fn min_wait_ms(tables: &impl Tables, cluster: &ClusterRecord, key: &K
 }
 
 /// Orders the destruction of a version, unless it protects secrets. The caller stores the version.
-pub(super) fn order_destruction<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn order_destruction(
+    tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
     key: &KeyRecord,
     version: &mut VersionRecord,
@@ -182,8 +182,8 @@ pub(super) fn check_separate(tables: &impl Tables, key: &KeyRecord, versions: &[
 }
 
 /// Suspends a key that protects data if the deletion of its current version was cancelled.
-pub(super) fn note_cancelled<T: Tables>(
-    tables: &mut Overlay<'_, T>,
+pub(super) fn note_cancelled(
+    tables: &mut Transaction<'_>,
     key: &KeyId,
     versions: &[(KeyVersion, KeyState)],
 ) -> Result<(), StoreFault> {
@@ -193,7 +193,7 @@ pub(super) fn note_cancelled<T: Tables>(
     Ok(())
 }
 
-fn suspend_data_key<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Result<(), StoreFault> {
+fn suspend_data_key(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(), StoreFault> {
     if key.purpose().protects_data() {
         tables.put(schema::key_controls(key), &Controls { suspended: true, ..Controls::of(tables, key)? });
     }
@@ -201,7 +201,7 @@ fn suspend_data_key<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyId) -> Resu
 }
 
 /// Shifts the stored times when state time jumps or is set back.
-pub(crate) fn retime<T: Tables>(tables: &mut Overlay<'_, T>, shift: Shift) -> Result<(), StoreFault> {
+pub(crate) fn retime(tables: &mut Transaction<'_>, shift: Shift) -> Result<(), StoreFault> {
     for (key, _) in by_key::<DeletionStatus>(tables, schema::DELETIONS)? {
         DeletionStatus::update(tables, &key, |status| {
             status.earliest_ms = status.earliest_ms.map(|at| shift.apply(at))

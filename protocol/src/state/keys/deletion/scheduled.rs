@@ -3,7 +3,7 @@
 
 use crate::base::error::ErrorCode;
 use crate::base::id::KeyVersion;
-use crate::base::table::{Overlay, StoreFault, Tables, read};
+use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::VersionSelector;
 use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::KeyState;
@@ -56,7 +56,7 @@ pub(crate) fn check_revocation(tables: &impl Tables, key: &KeyRecord, action: &S
 }
 
 /// Cancels the rest of a deletion whose revocation has lapsed. Expired versions would be destroyed without it.
-pub(crate) fn lapse<T: Tables>(tables: &mut Overlay<'_, T>, key: &KeyRecord, action: &Scheduled) -> Result<(), Stop> {
+pub(crate) fn lapse(tables: &mut Transaction<'_>, key: &KeyRecord, action: &Scheduled) -> Result<(), Stop> {
     if is_revocation(action) { cancel(tables, key, action.version).map(drop) } else { Ok(()) }
 }
 
@@ -65,11 +65,7 @@ fn is_revocation(action: &Scheduled) -> bool {
 }
 
 /// Cancels the scheduled steps of a deletion, and returns whether there were any.
-pub(super) fn cancel<T: Tables>(
-    tables: &mut Overlay<'_, T>,
-    key: &KeyRecord,
-    selector: VersionSelector,
-) -> Result<bool, Stop> {
+pub(super) fn cancel(tables: &mut Transaction<'_>, key: &KeyRecord, selector: VersionSelector) -> Result<bool, Stop> {
     for step in steps(key, selector) {
         schedules::cancel(tables, Some(key.id), step.number)?;
     }
