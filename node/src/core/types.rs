@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use openraft::alias::{InstantOf, SleepOf, TimeoutOf};
 use openraft::impls::leader_id_std;
@@ -264,7 +265,8 @@ pub(crate) trait Platform: Clone + Send + Sync + 'static {
 
     /// Starts a detached task, which ends with the runtime at the latest.
     fn spawn(task: impl Future<Output = ()> + Send + 'static) {
-        drop(Self::Raft::spawn(task));
+        // Boxed, so that the runtime's code for tasks is compiled once.
+        drop(Self::Raft::spawn(task.boxed()));
     }
 
     fn spawn_blocking<R: Send + 'static>(
