@@ -54,11 +54,17 @@ run_tests() {
   join_lanes
 }
 
-# prepare [COMMAND] : sets up and builds, with the command beside the build. Exits if that has failed.
+# after_packages COMMAND : installs the packages that tests and linters need, and then runs the command.
+after_packages() {
+  part packages scripts/setup-tests.sh
+  "$1"
+}
+
+# prepare [COMMAND] : sets up and builds, with the tests' packages and the command beside the build. Exits if that has failed.
 prepare() {
-  part setup scripts/setup.sh --tests
+  part setup scripts/setup.sh
   nothing_failed || exit
-  beside "${1:-true}"
+  beside after_packages "${1:-true}"
   part build build
   join_lanes
   nothing_failed || exit
@@ -89,7 +95,8 @@ case ${1:-} in
     run_tests "$LONG" long
     ;;
   *)
-    scripts/setup.sh --tests
+    scripts/setup.sh
+    scripts/setup-tests.sh
     cargo build "${ALL[@]}"
     # As many threads as the harness has cluster slots.
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} exec cargo test "${ALL[@]}" --no-fail-fast "$@"

@@ -4,7 +4,7 @@
 #
 #   scripts/bench/leases.sh [LEASES [SECONDS]]   by default 10,000 leases, with a lifetime that a trial run chooses
 #
-# Exits with 77 if Debian's PostgreSQL server is missing. `scripts/setup.sh --tests` installs it.
+# Exits with 77 if Debian's PostgreSQL server is missing. `scripts/setup-tests.sh` installs it.
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../cluster.sh"
