@@ -12,7 +12,7 @@ COPY Cargo.lock ./
 ENV ROCKSDB_COMPILE=1
 RUN scripts/setup.sh && rm -rf /var/lib/apt/lists/*
 COPY . .
-RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbolon-agent
+RUN cargo build --release --locked -p symbolon-node -p symbolon-client -p symbolon-agent --features jemalloc
 # Mount points with the owner that the programs run as: a fresh named volume takes the owner of its place in the image.
 RUN mkdir -p /image/agent /image/backup /image/data/admin /image/data/node1 /image/data/node2 /image/data/node3 /image/data/node4 /image/data/node5
 

@@ -14,7 +14,7 @@ unexport CARGO_INCREMENTAL CARGO_TARGET_DIR CARGO_BUILD_TARGET_DIR CARGO_BUILD_B
 PROGRAMS := --bin symbolond --bin symbolon --bin symbolon-agent --bin age-plugin-symbolon --lib
 # Development builds select the whole workspace, so that they all resolve the same features. Shipped builds leave the tests' out.
 DEVELOPMENT := --locked --workspace
-SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent -p symbolon-pkcs11
+SHIPPED := --locked -p symbolon-node -p symbolon-client -p symbolon-agent -p symbolon-pkcs11 --features jemalloc
 
 PREFIX ?= /usr/local
 DESTDIR ?=

@@ -15,6 +15,7 @@ use symbolon_protocol::id::{ClusterId, Name};
 use symbolon_protocol::identity::PublicKey;
 
 /// A signature allocates many small things.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -32,6 +32,7 @@ use symbolon_protocol::wire::{Bytes, Wire, decode, encode};
 use tokio::task::JoinSet;
 
 /// As in `symbolond`.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
