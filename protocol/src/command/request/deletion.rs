@@ -1,4 +1,4 @@
-//! Commands that delete a key, cancel a deletion, and set the rules for deletions (`docs/spec/deletion.md`).
+//! Commands that delete a key, cancel a deletion, and set the rules for deletions (`docs/spec/lifecycle.md`).
 
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, Description, Path, Role};

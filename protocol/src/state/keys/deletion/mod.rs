@@ -1,4 +1,4 @@
-//! Pending deletion, the deletion lock and the minimum waiting time (`docs/spec/deletion.md`).
+//! Pending deletion, the deletion lock and the minimum waiting time (`docs/spec/lifecycle.md`).
 //!
 //! A version is pending deletion while it is `destroying` and its erasure has not begun. It serves no request, but its
 //! shares are maintained and backed up, so that the deletion can be cancelled.
