@@ -80,6 +80,7 @@ page_tests! {
     monitoring: "docs/operating/monitoring.md",
     policies: "docs/operating/policies.md",
     reports: "docs/operating/reports.md",
+    settings: "docs/operating/settings.md",
     troubleshooting: "docs/operating/troubleshooting.md",
     upgrade: "docs/operating/upgrade.md",
 }
