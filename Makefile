@@ -85,8 +85,7 @@ doc: setup ## the documentation of the crates, into target/doc
 
 dist: ## a self-contained .deb and tarball, into target/packages; compiles RocksDB
 	@SYMBOLON_REQUIRE=deb scripts/setup.sh
-	@ROCKSDB_COMPILE=1 cargo build --profile dist $(SHIPPED)
-	@scripts/dist.sh
+	@scripts/dist.sh $(SHIPPED)
 
 install: ## programs, man pages, completions and the systemd units, under PREFIX (/usr/local); `make build` first
 	@DESTDIR="$(DESTDIR)" scripts/install.sh target/release "$(PREFIX)"

@@ -1,11 +1,25 @@
 #!/usr/bin/env bash
-# Packs the programs in target/dist as a tarball and a .deb, into target/packages, and tries both outside the checkout.
+# Builds self-contained programs into target/dist, packs them as a tarball and a .deb into target/packages, and tries both outside
+# the checkout. Run it through `make dist`.
+#
+#   scripts/dist.sh CARGO-ARGUMENTS
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
-  printf 'target/dist/symbolond is not self-contained: run "make dist"\n' >&2 && exit 1
+# The release profile shares its crates with `make build`. If that links a prebuilt RocksDB, the two packages whose build scripts
+# differ get a setting of their own: cargo then keeps both builds of them, instead of replacing one with the other each time.
+if [[ -e .cargo/rocksdb.toml ]]; then
+  export ROCKSDB_COMPILE=1
+  set -- "$@" --config=profile.release.package.{librocksdb-sys,symbolon-node}.strip=true
 fi
+cargo build --release --target-dir target/dist "$@"
+for file in symbolond symbolon symbolon-agent age-plugin-symbolon libsymbolon_pkcs11.so; do
+  strip -o "target/dist/$file" "target/dist/release/$file"
+done
+if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
+  printf 'target/dist/symbolond is not self-contained\n' >&2 && exit 1
+fi
+
 name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux
 rm -rf target/stage target/packages
 mkdir -p target/packages
