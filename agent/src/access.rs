@@ -13,7 +13,7 @@ use crate::config::{ClientSettings, LoginSettings, Settings};
 use crate::credentials::Credentials;
 use crate::http::tls;
 use crate::login::Broker;
-use crate::vault::Engines;
+use crate::vault::engines::Engines;
 
 /// One reading of the files. A request keeps the one that it began with.
 pub(crate) struct Access {

@@ -16,13 +16,13 @@ use symbolon_files::secret::{is_private, show_path};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-pub(crate) use self::aws::AccessKey;
+use self::aws::AccessKey;
 use self::tokens::Token;
 use crate::backend::{Age, Backend};
 use crate::config::ClientSettings;
 use crate::login::{Broker, Minter, Purpose, Sessions};
 use crate::misconfigured;
-use crate::vault::Engines;
+use crate::vault::engines::Engines;
 
 /// A shorter token can be guessed.
 const SHORT_TOKEN: usize = 16;

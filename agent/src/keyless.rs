@@ -22,7 +22,8 @@ use tokio_rustls::server::TlsStream;
 
 use crate::http::tls::read_chain;
 use crate::leaf::Leaf;
-use crate::{misconfigured, socket};
+use crate::misconfigured;
+use crate::socket;
 
 /// More wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;

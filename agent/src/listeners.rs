@@ -11,12 +11,22 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_files::escape;
 use tokio::sync::watch;
 
+use crate::Args;
 use crate::access::{Access, Identities};
+use crate::aws;
+use crate::console;
+use crate::gcp;
 use crate::http::Listener;
+use crate::keyless;
+use crate::kubernetes;
+use crate::misconfigured;
+use crate::pkcs11;
 use crate::reload::Reloader;
 use crate::signing_keys::SigningKeys;
 use crate::socket::{self, Socket, Users};
-use crate::{Args, aws, console, gcp, keyless, kubernetes, misconfigured, pkcs11, ssh, vault};
+use crate::ssh;
+use crate::vault;
+use crate::vault::engines::database::sweeper::end_leases;
 
 type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 
@@ -86,7 +96,7 @@ async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<L
     if let Some(address) = &args.vault {
         initial.credentials.require_token("--vault")?;
         listeners.push(bind("vault", address).await?.serve(vault::Api::default()).boxed_local());
-        listeners.push(vault::end_leases(access.subscribe()).boxed_local());
+        listeners.push(end_leases(access.subscribe()).boxed_local());
     }
     if let Some(address) = &args.aws {
         initial.credentials.require_access_key()?;

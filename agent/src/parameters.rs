@@ -4,14 +4,14 @@
 //! the table applies, and [`Admitted::finish`] reports those that it did not read. The tables are the modules of this one.
 
 mod aws;
-pub(crate) mod database;
+mod database;
 mod google;
 mod kubernetes;
 mod kv;
-pub(crate) mod leases;
+mod leases;
 pub(crate) mod logins;
-pub(crate) mod pki;
-pub(crate) mod ssh;
+mod pki;
+mod ssh;
 pub(crate) mod sts;
 pub(crate) mod system;
 mod tokens;

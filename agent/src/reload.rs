@@ -9,9 +9,10 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
+use crate::Args;
 use crate::access::{Access, Identities};
 use crate::keyless::Proxy;
-use crate::{Args, misconfigured};
+use crate::misconfigured;
 
 pub(crate) struct Reloader {
     pub(crate) args: Args,

@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 use symbolon_client::Name;
 use symbolon_client::catalog::{Entry, EntryChange};
 
+use super::error::{Error, invalid};
 use super::keys::changeable;
-use super::{Call, Error, PREFIX, Result, invalid, page, timestamp};
+use super::{Call, PREFIX, Result, page, timestamp};
 use crate::backend::{Age, Failure, fit};
 
 /// The label with the alias itself, since the entry's name may be shortened.

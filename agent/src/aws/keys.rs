@@ -7,13 +7,14 @@ use symbolon_client::KeyPurpose;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::scheduled_steps;
 use symbolon_files::escape::excerpt;
+use symbolon_protocol::date::DAY_MS;
 
+use super::error::{Error, invalid, unsupported};
 use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
 use super::policy::with_policy;
-use super::{Call, Error, PREFIX, Result, Target, invalid, tags, timestamp, unsupported};
+use super::{Call, PREFIX, Result, Target, tags, timestamp};
 use crate::backend::mac::{BITS_TAG, Hash};
 use crate::backend::{Template, fit, random_uuid};
-use symbolon_protocol::date::DAY_MS;
 
 const DESCRIPTION_CHARS: usize = 8192;
 const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);

@@ -7,7 +7,8 @@ use symbolon_client::{KeyPurpose, KeySuite, RsaScheme};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::KeyVersion;
 
-use super::{Call, Error, Result, Target, invalid, page, page_of, timestamp, unsupported};
+use super::error::{Error, invalid, unsupported};
+use super::{Call, Result, Target, page, page_of, timestamp};
 use crate::backend::{Age, Key, SigningAlgorithm};
 use crate::fields::{base64, extend};
 

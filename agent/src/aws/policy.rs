@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 
 use super::account::Account;
+use super::error::{Error, unsupported};
 use super::keys::changeable;
-use super::{Call, Error, Result, page, unsupported};
+use super::{Call, Result, page};
 
 /// The label with the policy as it was given. Tools compare its `Id` and `Sid` with their own.
 const POLICY: &str = "aws.policy";

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use symbolon_client::logins::Session;
 
-use super::{Error, Result, sigv4};
+use super::error::Error;
+use super::{Result, sigv4};
 use crate::backend::Backend;
 use crate::credentials::Credentials;
 use crate::http::Request;

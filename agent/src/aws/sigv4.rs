@@ -9,7 +9,8 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use subtle::ConstantTimeEq as _;
 
-use super::{Error, Result};
+use super::Result;
+use super::error::Error;
 use crate::http::Request;
 
 /// How far a signature's time may be from this clock. For that long a captured request can be replayed, as with AWS.

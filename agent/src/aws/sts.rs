@@ -8,9 +8,10 @@ use symbolon_client::{millis, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339;
 
+use super::Result;
 use super::account::Account;
+use super::error::{Error, invalid};
 use super::signer::{ACCOUNT_DIGITS, Signer, TEMPORARY};
-use super::{Error, Result, invalid};
 use crate::backend::random_uuid;
 use crate::credentials::Credentials;
 use crate::fields::{Fields, Malformed};

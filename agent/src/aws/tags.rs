@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 
+use super::error::{Error, invalid};
 use super::keys::changeable;
-use super::{Call, Error, Result, invalid, page_of};
+use super::{Call, Result, page_of};
 
 /// What the name of a label starts with, if it is a tag.
 const LABEL: &str = "tag:";

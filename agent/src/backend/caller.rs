@@ -8,7 +8,8 @@ use symbolon_client::tenants::Tenant;
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
-use super::{Age, Backend, Cache};
+use super::Backend;
+use super::cache::{Age, Cache};
 
 #[derive(Default)]
 pub(super) struct Known {

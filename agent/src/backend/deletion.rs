@@ -17,7 +17,8 @@ use symbolon_protocol::state::controls::Controls;
 use symbolon_protocol::state::view::ScheduledView;
 
 use super::cache::changing;
-use super::{Key, Lifecycle};
+use super::key::Key;
+use super::lifecycle::Lifecycle;
 
 /// Only a revoked version can be destroyed.
 const REVOKE_AHEAD_MS: u64 = 60_000;

@@ -12,8 +12,8 @@ use symbolon_protocol::internal::{COMPANION_SUFFIX, is_beyond_gap};
 use symbolon_protocol::payload::ContentRule;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::Key;
 use super::cache::changing;
+use super::key::Key;
 use crate::config::NewKeys;
 
 /// Between two looks at a key that another client is creating.

@@ -11,8 +11,8 @@ use symbolon_protocol::internal::SCHEDULED_DELETION_REASON;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::Controls;
 
-use super::Key;
 use super::cache::{changing, logging_out};
+use super::key::Key;
 
 pub(crate) struct Lifecycle {
     pub(super) client: Client,

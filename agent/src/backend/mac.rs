@@ -6,7 +6,7 @@ use subtle::ConstantTimeEq as _;
 use symbolon_client::{Client, Error};
 use symbolon_protocol::id::KeyVersion;
 
-use super::Key;
+use super::key::Key;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hash {

@@ -6,8 +6,8 @@ use symbolon_client::Error;
 use symbolon_client::mounts::{Mount, MountPage};
 use symbolon_protocol::limits::NAME_BYTES;
 
-use super::cache::changing;
-use super::{Age, Backend};
+use super::Backend;
+use super::cache::{Age, changing};
 
 impl Backend {
     /// The mounts whose paths start with `prefix`. Below state version 3 there are none.

@@ -6,7 +6,8 @@ use symbolon_client::{Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::TAG_BYTES;
 
-use super::{Key, Template};
+use super::generation::Template;
+use super::key::Key;
 
 const SCOPE_TAG: &str = "agent.scope";
 const ID_TAG: &str = "agent.id";

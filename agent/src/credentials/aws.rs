@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ini::{Ini, ParseOption};
 use zeroize::Zeroizing;
 
+use super::numbered_lines;
 use super::tokens::is_placeholder;
 
 const ID: &str = "aws_access_key_id";
@@ -47,7 +48,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(usize, AccessKey)>, String> {
 fn profiles(text: &str) -> Result<Vec<Profile>, String> {
     let mut profiles = Vec::new();
     let mut profile = Profile::new();
-    for (number, line) in super::numbered_lines(text) {
+    for (number, line) in numbered_lines(text) {
         let options = ParseOption { enabled_quote: false, enabled_escape: false, ..ParseOption::default() };
         // The parser's message may quote a secret.
         let parsed = Ini::load_from_str_opt(line, options)

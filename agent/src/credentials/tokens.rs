@@ -11,7 +11,7 @@ use symbolon_files::config::address;
 use symbolon_files::secret::{IDENTITY_HEADER, SEALED_IDENTITY_HEADER, is_anchored};
 use zeroize::Zeroizing;
 
-use super::SHORT_TOKEN;
+use super::{SHORT_TOKEN, numbered_lines};
 
 /// How the lines of other files start, and what they are.
 const PREFIXES: [(&str, &str); 11] = [
@@ -54,7 +54,7 @@ pub(super) struct Token<'a> {
 
 pub(super) fn parse(text: &str) -> Result<Vec<Token<'_>>, String> {
     let mut tokens: Vec<_> =
-        super::numbered_lines(text).map(|(line, text)| Token { line, text, resembles: resemblance(text) }).collect();
+        numbered_lines(text).map(|(line, text)| Token { line, text, resembles: resemblance(text) }).collect();
     let refuse =
         |token: &Token<'_>, kind: &str| Err(format!("line {} is not a token: it looks like {kind}", token.line));
     for token in &tokens {

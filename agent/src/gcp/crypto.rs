@@ -7,11 +7,11 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_protocol::id::KeyVersion;
 
-use super::error::precondition;
+use super::error::{invalid, precondition};
 use super::keys::{PROTECTION, algorithm, purpose_name, rsa_scheme};
-use super::{Call, CryptoKey, Result, camel_case, enumerated, invalid};
+use super::{Call, CryptoKey, Result, camel_case, enumerated};
 use crate::backend::{Input, mac, random};
-use crate::fields::{Bytes, URL_SAFE, base64, decode, extend};
+use crate::fields::{Bytes, URL_SAFE, base64, decode, extend, integer};
 
 const DATA_BYTES: usize = 64 * 1024;
 
@@ -142,7 +142,7 @@ pub(super) fn public_key(call: &Call<'_>, key: &CryptoKey, version: KeyVersion) 
         return precondition(format!("{name} is not enabled"));
     };
     let mut query = call.query.clone();
-    if let Some(number) = query.get("publicKeyFormat").and_then(crate::fields::integer) {
+    if let Some(number) = query.get("publicKeyFormat").and_then(integer) {
         query.set("publicKeyFormat", number);
     }
     let pem = to_pem(public);

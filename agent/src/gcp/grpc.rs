@@ -9,8 +9,9 @@ use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, ServiceDescriptor};
 use serde_json::Value;
 
+use super::error::{Code, Error, invalid};
 use super::methods::Binding;
-use super::{BODY_BYTES, Code, Error, RestCall, Result, invalid, no_route};
+use super::{BODY_BYTES, RestCall, Result, no_route};
 use crate::fields::{Bytes, Fields};
 use crate::http::{Request, Response};
 

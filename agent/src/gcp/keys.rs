@@ -11,8 +11,8 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::suite::NO_RSA;
 
-use super::error::precondition;
-use super::{Call, Code, CryptoKey, Error, Result, Ring, check_id, enumerated, invalid, page, rings, versions};
+use super::error::{Code, Error, invalid, precondition};
+use super::{Call, CryptoKey, Result, Ring, check_id, enumerated, page, rings, versions};
 use crate::backend::mac::BITS_TAG;
 use crate::backend::{Age, Key, Scope, Template};
 use crate::fields::{Fields, extend};

@@ -13,9 +13,9 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::Controls;
 use symbolon_protocol::state::view::VersionView;
 
-use super::error::precondition;
+use super::error::{invalid, precondition};
 use super::keys::{PROTECTION, algorithm, destroy_after};
-use super::{Call, CryptoKey, Result, enumerated, invalid, page_of};
+use super::{Call, CryptoKey, Result, enumerated, page_of};
 use crate::backend::{Age, Key};
 use crate::fields::extend;
 

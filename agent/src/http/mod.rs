@@ -29,7 +29,8 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) use self::request::Request;
 use crate::access::Access;
 use crate::credentials::Credentials;
-use crate::{misconfigured, socket};
+use crate::misconfigured;
+use crate::socket;
 
 /// Connections of one listener. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;

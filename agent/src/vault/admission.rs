@@ -4,8 +4,9 @@
 use serde_json::{Map, Value};
 use symbolon_files::escape::excerpt;
 
+use super::error::bad;
 use super::route::{Endpoint, KeyAction, Route};
-use super::{Call, NO_CONTENT, Reply, Result, Verb, bad};
+use super::{Call, NO_CONTENT, Reply, Result, Verb};
 use crate::fields::Fields;
 use crate::http::Request;
 use crate::parameters::{self, Admitted, VAULT, system, transit};

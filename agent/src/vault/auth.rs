@@ -7,8 +7,9 @@ use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::nonce_for;
 use symbolon_protocol::wire::decode;
 
+use super::error::{Error, bad};
 use super::token::{Terms, metadata};
-use super::{Error, Reply, Result, Verb, admission, bad, data, sign_in};
+use super::{Reply, Result, Verb, admission, data, sign_in};
 use crate::credentials::Credentials;
 use crate::fields::{Fields, Malformed};
 use crate::http::Request;

@@ -3,7 +3,8 @@
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::{Call, Error, Reply, Result, bad, data};
+use super::error::{Error, bad};
+use super::{Call, Reply, Result, data};
 use crate::fields::{Fields, extend};
 
 const MAX_ITEMS: usize = 10_000;

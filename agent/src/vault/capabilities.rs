@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
+use super::engines::rights;
+use super::error::bad;
 use super::namespace::Namespace;
 use super::route::{Endpoint, KeyAction, Route};
-use super::{Call, Reply, Result, Verb, bad, data, engines, kv, mounts};
+use super::{Call, Reply, Result, Verb, data, kv, mounts};
 use crate::backend::Scope;
 
 const MAX_PATHS: usize = 32;
@@ -36,7 +38,7 @@ async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
         | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Ok(Need::Nothing),
         (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), kv::secret_path(route.mount, path)),
         (_, Endpoint::Key(id, action)) => (on_key(action), Scope::new(&mount, "transit").name(id)?.to_string()),
-        (_, Endpoint::Engine(path)) => return Box::pin(engines::need(call, verb, &mount, path)).await,
+        (_, Endpoint::Engine(path)) => return Box::pin(rights::need(call, verb, &mount, path)).await,
         _ => return Ok(Need::Impossible),
     };
     Ok(action.map_or(Need::Impossible, |action| Need::Action(action, target)))

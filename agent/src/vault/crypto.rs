@@ -7,8 +7,9 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
+use super::error::{Error, bad};
 use super::keys::{Creation, Named, check_newest, is_derived, type_of};
-use super::{Call, Error, Reply, Result, bad, data};
+use super::{Call, Reply, Result, data};
 use crate::backend::{Age, Backend, Key, random, version};
 use crate::fields::{Bytes, Fields, PADDED, base64, decode, extend};
 use crate::parameters::transit;

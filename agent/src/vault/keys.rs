@@ -19,7 +19,8 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::{Call, Error, Reply, Result, bad, data, listing, no_content};
+use super::error::{Error, bad};
+use super::{Call, Reply, Result, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
 use crate::fields::{Fields, base64, extend, seconds};
 

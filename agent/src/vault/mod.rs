@@ -8,7 +8,7 @@ mod auth;
 mod batch;
 mod capabilities;
 mod crypto;
-mod engines;
+pub(crate) mod engines;
 mod error;
 mod keys;
 mod kv;
@@ -26,7 +26,8 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use self::admission::Admission;
-pub(crate) use self::engines::{Engines, end_leases};
+use self::engines::Engines;
+use self::engines::database::leases;
 use self::error::{Error, bad};
 use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
@@ -247,9 +248,9 @@ async fn use_system(
         (Verb::Write, ["auth", "token", "create"]) => Box::pin(token::create(call, caller.0, namespace)).await,
         (_, ["auth", "token", action]) => Box::pin(token::handle(call, credentials, caller, action)).await,
         (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(call, namespace)).await,
-        (_, ["sys", "leases", rest @ ..]) => Box::pin(engines::leases(call, namespace, rest)).await,
+        (_, ["sys", "leases", rest @ ..]) => Box::pin(leases::dispatch(call, namespace, rest)).await,
         (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
-            Box::pin(engines::leases(call, namespace, below)).await
+            Box::pin(leases::dispatch(call, namespace, below)).await
         }
         _ => Box::pin(mounts::system(call, namespace, below)).await,
     }

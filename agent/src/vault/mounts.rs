@@ -9,10 +9,11 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 
+use super::error::{Error, bad};
 use super::keys::Named;
 use super::namespace::Namespace;
 use super::route::{Endpoint, Route, is_kv_word};
-use super::{Call, Error, Reply, Result, Verb, bad, data, kv, no_content, warned};
+use super::{Call, Reply, Result, Verb, data, kv, no_content, warned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::fields::{Fields, extend};
 

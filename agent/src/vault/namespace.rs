@@ -3,7 +3,8 @@
 use symbolon_client::tenants::Tenant;
 use symbolon_files::escape::excerpt;
 
-use super::{Error, Result};
+use super::Result;
+use super::error::Error;
 
 /// The segments that come before a mount's own.
 pub(super) struct Namespace<'a> {

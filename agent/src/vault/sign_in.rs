@@ -11,7 +11,8 @@ use symbolon_client::now_ms;
 use symbolon_client::oidc::{Attempt, NONCE_PREFIX, random_text};
 
 use super::auth::log_in;
-use super::{Error, Reply, Result, bad, data};
+use super::error::{Error, bad};
+use super::{Reply, Result, data};
 use crate::fields::{Fields, URL_SAFE, decode};
 use crate::login::{Broker, Login, Nonce};
 

@@ -9,10 +9,11 @@ use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
 use super::crypto::{split, versioned};
+use super::error::{Error, bad};
 use super::keys::{
     Named, companion_template, is_companion, mac_version, min_decryption_version, signing_version, type_of,
 };
-use super::{Call, Error, Reply, Result, bad, mounts, tools};
+use super::{Call, Reply, Result, mounts, tools};
 use crate::backend::mac::{self, Hash};
 use crate::backend::{Age, Backend, Failure, Input, Key, SigningAlgorithm};
 use crate::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use symbolon_client::now_ms;
 use tokio::sync::Mutex;
 
-use super::{JSON, Result, bad};
+use super::error::bad;
+use super::{JSON, Result};
 use crate::credentials::Credentials;
 use crate::fields::{Fields, extend};
 use crate::http::{self, Response};

@@ -9,8 +9,9 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::SESSION_MS;
 
+use super::error::{Error, bad};
 use super::namespace::Namespace;
-use super::{Call, Error, Reply, Result, Verb, bad, data, no_content};
+use super::{Call, Reply, Result, Verb, data, no_content};
 use crate::backend::{Age, Backend};
 use crate::credentials::{Bearer, Credentials};
 use crate::fields::extend;

@@ -3,7 +3,8 @@
 use serde_json::json;
 use symbolon_files::escape::excerpt;
 
-use super::{Call, Error, Reply, Result, bad, data};
+use super::error::{Error, bad};
+use super::{Call, Reply, Result, data};
 use crate::backend::mac::Hash;
 use crate::backend::random as random_bytes;
 use crate::fields::{Fields, base64};

@@ -16,7 +16,8 @@ use super::settings::Settings;
 use super::{Engines, Labels, Mounted, named, own, unsupported_path};
 use crate::backend::{Age, Backend, Input, Key, Template, random};
 use crate::fields::Fields;
-use crate::vault::{Error, Reply, Result, Verb, bad, data, listing, no_content, warned};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Reply, Result, Verb, data, listing, no_content, warned};
 
 /// The label of a role's entry that has its settings, in JSON.
 const ROLE: &str = "vault.role";

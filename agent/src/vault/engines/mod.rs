@@ -5,9 +5,9 @@
 //! of the voters.
 
 mod authority;
-mod database;
+pub(crate) mod database;
 mod pki;
-mod rights;
+pub(super) mod rights;
 mod setback;
 mod settings;
 mod ssh;
@@ -21,13 +21,11 @@ use symbolon_client::{Name, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::limits::{NAME_BYTES, TAG_BYTES};
 
-pub(crate) use self::database::end_leases;
-pub(super) use self::database::leases;
-pub(super) use self::rights::need;
 use self::setback::Setback;
 use super::admission::Admission;
+use super::error::{Error, bad};
 use super::namespace::Namespace;
-use super::{Call, Error, Reply, Result, bad, mounts};
+use super::{Call, Reply, Result, mounts};
 use crate::backend::{Age, Backend, Cache, Failure};
 use crate::config::EngineSettings;
 

@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use crate::backend::Age;
-use crate::vault::{Error, Result};
+use crate::vault::Result;
+use crate::vault::error::Error;
 
 const PAUSE: Duration = Duration::from_secs(1);
 

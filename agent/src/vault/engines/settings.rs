@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use symbolon_files::escape::excerpt;
 
 use crate::fields::{Fields, PADDED, decode};
-use crate::vault::{Error, Result, bad};
+use crate::vault::Result;
+use crate::vault::error::{Error, bad};
 
 pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
     /// Refuses values that would not work, and fills in those that depend on others.

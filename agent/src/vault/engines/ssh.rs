@@ -22,7 +22,8 @@ use super::settings::{self, Settings, check_lifetimes, split};
 use super::{Engines, Mounted, now_s, own, unsupported_path};
 use crate::backend::{Age, Key};
 use crate::fields::extend;
-use crate::vault::{Data, Error, Reply, Result, Verb, bad, data, no_content};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Data, Reply, Result, Verb, data, no_content};
 
 /// The path of the CA's public key.
 pub(super) const PUBLIC_KEY: [&str; 1] = ["public_key"];

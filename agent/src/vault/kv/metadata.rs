@@ -11,7 +11,8 @@ use symbolon_protocol::limits;
 
 use super::Secret;
 use crate::fields::{Fields, extend};
-use crate::vault::{Call, Error, Reply, Result, Verb, bad, data, mounts, no_content};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Call, Reply, Result, Verb, data, mounts, no_content};
 
 /// The widest range of versions for which metadata also lists those that are gone.
 const SHOWN_VERSIONS: u32 = 256;

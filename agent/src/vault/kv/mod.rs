@@ -18,7 +18,8 @@ use symbolon_protocol::limits;
 
 pub(super) use self::metadata::config;
 use self::metadata::numbered;
-use super::{Call, Error, Reply, Result, Verb, bad, data, listing, no_content};
+use super::error::{Error, bad};
+use super::{Call, Reply, Result, Verb, data, listing, mounts, no_content};
 use crate::backend::{Age, Backend, Failure, Template};
 use crate::fields::{base64, integer};
 
@@ -338,7 +339,7 @@ async fn other_mounts(backend: &Backend, folder: &str) -> Result<Vec<String>> {
         None => return Ok(Vec::new()),
     };
     let page = backend.mounts(first, Age::Recent).await?;
-    let mut mounts = if folder.is_empty() { vec!["@".to_owned()] } else { super::mounts::kv_prefixes(&page, first) };
+    let mut mounts = if folder.is_empty() { vec!["@".to_owned()] } else { mounts::kv_prefixes(&page, first) };
     mounts.retain(|mount| page.is_strict && !folder.starts_with(mount));
     Ok(mounts)
 }

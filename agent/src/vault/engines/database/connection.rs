@@ -20,7 +20,8 @@ use crate::backend::Age;
 use crate::fields::extend;
 use crate::vault::engines::settings::{Settings, matches};
 use crate::vault::engines::{Engines, Mounted};
-use crate::vault::{Error, Reply, Result, Verb, bad, data, no_content, warned};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Reply, Result, Verb, data, no_content, warned};
 
 const PLUGIN: &str = "postgresql-database-plugin";
 const PLAIN_TEXT: &str = "password";

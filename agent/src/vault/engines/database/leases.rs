@@ -15,8 +15,9 @@ use super::{Folder, Role, revocation, statements};
 use crate::backend::Age;
 use crate::vault::engines::settings::Settings as _;
 use crate::vault::engines::{Engines, Mounted, own, unsupported_path, within};
+use crate::vault::error::{Error, bad};
 use crate::vault::namespace::Namespace;
-use crate::vault::{Call, Error, Reply, Result, Verb, bad, data, listing, mounts};
+use crate::vault::{Call, Reply, Result, Verb, data, listing, mounts};
 
 /// Users that one agent drops at a time in one database.
 const DROPS_AT_ONCE: usize = 4;
@@ -186,7 +187,7 @@ async fn locate<'a>(
 }
 
 /// The calls below `sys/leases`. A lease id or prefix is in the path or in a parameter.
-pub(in crate::vault) async fn leases(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
+pub(in crate::vault) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
     let [action, rest @ ..] = path else { return unsupported_path() };
     // Only the tables of the calls for one lease have this parameter.
     let target =

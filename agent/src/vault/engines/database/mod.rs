@@ -1,12 +1,12 @@
 //! Vault's database engine, for PostgreSQL. Connections and roles are secrets of the cluster, below `@MOUNT/`.
 
 mod connection;
-mod leases;
+pub(crate) mod leases;
 mod postgres;
 mod revocation;
 mod statements;
 mod strays;
-mod sweeper;
+pub(crate) mod sweeper;
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use symbolon_client::mounts::Engine;
 use symbolon_client::secrets::{PutOptions, Secret, SecretPath};
 use symbolon_protocol::error::ErrorCode;
 
-pub(in crate::vault) use self::leases::leases;
-pub(crate) use self::sweeper::end_leases;
 use super::settings::{Settings, check_lifetimes};
 use super::{Engines, Mounted, named, own, unsupported_path};
 use crate::backend::{Age, Backend, Cache, changing};
+use crate::fields::extend;
+use crate::vault::error::{Error, bad};
 use crate::vault::namespace::Namespace;
-use crate::vault::{Error, Reply, Result, Verb, bad, data, kv, listing, no_content};
+use crate::vault::{Reply, Result, Verb, data, kv, listing, no_content};
 
 /// What the agent keeps in memory.
 #[derive(Default)]
@@ -174,7 +174,7 @@ async fn role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<Reply> {
         Verb::Read => {
             let mut shown =
                 json!(Role::parse(&mounted.record("show secret", path).await?.ok_or_else(Error::absent)?.value)?);
-            crate::fields::extend(&mut shown, json!({"rollback_statements": []}));
+            extend(&mut shown, json!({"rollback_statements": []}));
             data(shown)
         }
         Verb::Write => {

@@ -21,7 +21,8 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::statements::{self, expiration};
 use crate::backend::random;
-use crate::vault::{Error, Result};
+use crate::vault::Result;
+use crate::vault::error::Error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);

@@ -11,8 +11,9 @@ use super::leases::{below, shown_id};
 use super::postgres::Standing;
 use super::strays::{Scope, Search, Stray};
 use crate::vault::engines::{Mounted, own};
+use crate::vault::error::Error;
 use crate::vault::namespace::Namespace;
-use crate::vault::{Error, Reply, Result, no_content};
+use crate::vault::{Reply, Result, no_content};
 
 /// How many lease ids an error lists.
 const LISTED_STRAYS: usize = 10;

@@ -4,7 +4,8 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339;
 
-use crate::vault::{Result, bad};
+use crate::vault::Result;
+use crate::vault::error::bad;
 
 const NAMES: [&str; 2] = ["{{name}}", "{{username}}"];
 const PASSWORD: &str = "{{password}}";

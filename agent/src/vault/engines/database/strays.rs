@@ -14,8 +14,9 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use super::Folder;
 use super::postgres::{Standing, User};
 use crate::backend::Age;
+use crate::vault::Result;
 use crate::vault::engines::{Engines, own};
-use crate::vault::{Error, Result};
+use crate::vault::error::Error;
 
 /// The users that a search is about.
 pub(super) enum Scope {

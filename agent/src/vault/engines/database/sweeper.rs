@@ -14,8 +14,9 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::access::Access;
+use crate::vault::Result;
 use crate::vault::engines::{Engines, own};
-use crate::vault::{Error, Result};
+use crate::vault::error::Error;
 
 /// The pause between two looks at the mounts.
 const MOUNTS_PAUSE: Duration = Duration::from_secs(2);

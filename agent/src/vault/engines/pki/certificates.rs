@@ -18,7 +18,8 @@ use super::role::{self, Role, host_name};
 use crate::fields::extend;
 use crate::vault::engines::Mounted;
 use crate::vault::engines::settings::list;
-use crate::vault::{Data, Error, Reply, Result, bad};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Data, Reply, Result};
 
 const ALTERNATIVE_NAMES: usize = 512;
 const LEAF: BasicConstraints = BasicConstraints { ca: false, path_len_constraint: None };

@@ -17,7 +17,8 @@ use crate::backend::{Age, Backend};
 use crate::fields::base64;
 use crate::vault::engines::authority::{self, longest_lifetime};
 use crate::vault::engines::{Mounted, now_s, own};
-use crate::vault::{Error, Reply, Result, bad};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Reply, Result};
 
 /// How a reply encodes documents.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,8 @@ use x509_cert::{Certificate, TbsCertificate};
 use crate::backend::{Age, Key};
 use crate::vault::engines::settings::Settings;
 use crate::vault::engines::{Engines, Labels, named};
-use crate::vault::{Error, Result, bad};
+use crate::vault::error::{Error, bad};
+use crate::vault::{NO_EXPORT, Result};
 
 pub(super) const URLS: &str = "vault.urls";
 pub(super) const CRL: &str = "vault.crl";
@@ -193,7 +194,7 @@ impl Issuer {
 pub(super) fn certificates(text: &str) -> Result<Vec<Certificate>> {
     let blocks = pem::parse_many(text).map_err(|_| Error::bad("the PEM text is damaged"))?;
     if blocks.iter().any(|block| block.tag().contains("PRIVATE KEY")) {
-        return bad(format!("{}; then send its certificate, with its name as `key_ref`", crate::vault::NO_EXPORT));
+        return bad(format!("{NO_EXPORT}; then send its certificate, with its name as `key_ref`"));
     }
     if !(1..=CHAIN_LENGTH).contains(&blocks.len()) {
         return bad(format!("1 to {CHAIN_LENGTH} certificates in PEM are expected"));

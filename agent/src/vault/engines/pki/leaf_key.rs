@@ -12,7 +12,8 @@ use zeroize::Zeroizing;
 
 use super::issuer::unencodable;
 use crate::fields::Bytes;
-use crate::vault::{Error, Result, bad};
+use crate::vault::Result;
+use crate::vault::error::{Error, bad};
 
 /// An RSA key takes up to seconds, and must leave time for other calls.
 static RSA_GENERATIONS: Semaphore = Semaphore::const_new(4);

@@ -17,7 +17,8 @@ use self::issuer::{CrlSettings, Issuer, Urls, pem};
 use self::role::Role;
 use super::{Engines, Mounted, unsupported_path};
 use crate::backend::{Age, Cache};
-use crate::vault::{Error, NO_EXPORT, Reply, Result, Verb, bad, data};
+use crate::vault::error::{Error, bad};
+use crate::vault::{NO_EXPORT, Reply, Result, Verb, data};
 
 /// What the agent keeps in memory.
 #[derive(Default)]

@@ -12,9 +12,10 @@ use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
 use crate::fields::Fields;
+use crate::vault::Result;
 use crate::vault::engines::Mounted;
 use crate::vault::engines::settings::{Settings as _, list};
-use crate::vault::{Error, Result, bad};
+use crate::vault::error::{Error, bad};
 
 const REQUEST_BYTES: usize = 64 * 1024;
 /// The parameters for the subject of a CA, beside its common name.

@@ -24,7 +24,8 @@ use crate::backend::{Age, Cache};
 use crate::vault::engines::authority::{self, entries, longest_lifetime};
 use crate::vault::engines::setback::Setback;
 use crate::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
-use crate::vault::{Error, Reply, Result, bad, data, listing};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Reply, Result, data, listing};
 
 /// With 128 labels in each, a full list stays below the size of a message.
 const ENTRIES: u8 = 128;

@@ -16,8 +16,9 @@ use x509_cert::name::Name;
 use super::issuer::unencodable;
 use super::leaf_key::KeyType;
 use crate::backend::Key;
+use crate::vault::Result;
 use crate::vault::engines::settings::{Settings, check_lifetimes, matches};
-use crate::vault::{Error, Result, bad};
+use crate::vault::error::{Error, bad};
 
 #[derive(Serialize, Deserialize)]
 #[serde(default)]

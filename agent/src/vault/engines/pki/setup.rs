@@ -19,7 +19,8 @@ use crate::backend::{Age, Key};
 use crate::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
 use crate::vault::engines::settings::Settings;
 use crate::vault::engines::{Mounted, now_s};
-use crate::vault::{Error, Reply, Result, Verb, bad, data};
+use crate::vault::error::{Error, bad};
+use crate::vault::{Reply, Result, Verb, data};
 
 /// What the rule of a generated intermediate allows, in seconds.
 const INTERMEDIATE_VALIDITY: u64 = 10 * 366 * 86_400;
