@@ -9,7 +9,7 @@ use symbolon_files::secret::SecretFile;
 
 use crate::Args;
 use crate::backend::Backend;
-use crate::config::{ClientSettings, LoginSettings, Settings};
+use crate::base::config::{ClientSettings, LoginSettings, Settings};
 use crate::credentials::Credentials;
 use crate::http::tls;
 use crate::login::Broker;

@@ -4,24 +4,22 @@ mod aws;
 mod tokens;
 
 use std::collections::HashMap;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use symbolon_client::Error;
 use symbolon_client::logins::Session;
-use symbolon_files::input::{SMALL_BYTES, read_text};
-use symbolon_files::secret::{is_private, show_path};
+use symbolon_files::secret::show_path;
 use symbolon_protocol::error::ErrorCode;
-use zeroize::Zeroizing;
 
 use self::aws::AccessKey;
 use self::tokens::Token;
 use crate::backend::{Age, Backend};
-use crate::config::ClientSettings;
+use crate::base::config::ClientSettings;
+use crate::base::error::misconfigured;
+use crate::base::files::read_secret;
 use crate::login::{Broker, Minter, Purpose, Sessions};
-use crate::misconfigured;
 use crate::vault::engines::Engines;
 
 /// A shorter token can be guessed.
@@ -161,15 +159,6 @@ impl Credentials {
         }
         Ok(())
     }
-}
-
-/// Reads a text file, and warns if other users can too.
-pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, Error> {
-    let text = read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
-    if path.metadata().is_ok_and(|file| file.is_file() && !is_private(path, file.mode())) {
-        tracing::warn!("other users may read {}: chmod 600 it", show_path(path));
-    }
-    Ok(Zeroizing::new(text))
 }
 
 fn unusable(path: &Path, problem: &str) -> Error {

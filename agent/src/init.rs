@@ -11,9 +11,9 @@ use symbolon_files::output::{PRIVATE, PUBLIC, create_new};
 use symbolon_files::secret::show_path;
 use zeroize::Zeroizing;
 
-use crate::backend::random;
-use crate::credentials::read_secret;
-use crate::misconfigured;
+use crate::base::error::misconfigured;
+use crate::base::files::read_secret;
+use crate::base::random::random;
 
 const CONFIG: &str = r#"[tls]
 certificate = "tls.crt"

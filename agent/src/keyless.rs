@@ -20,10 +20,10 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::http::tls::read_chain;
+use crate::base::error::misconfigured;
+use crate::base::files::read_chain;
+use crate::base::socket;
 use crate::leaf::Leaf;
-use crate::misconfigured;
-use crate::socket;
 
 /// More wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;

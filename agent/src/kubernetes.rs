@@ -9,8 +9,9 @@ use symbolon_protocol::error::ErrorCode;
 use tonic::{Code, Request, Response, Status};
 
 use self::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
-use crate::backend::{Age, Backend, Failure, Key, describe, random};
-use crate::socket::Socket;
+use crate::backend::{Age, Backend, Failure, Key, describe};
+use crate::base::random::random;
+use crate::base::socket::Socket;
 
 #[expect(unreachable_pub, reason = "generated")]
 mod v2 {

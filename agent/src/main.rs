@@ -6,10 +6,9 @@
 mod access;
 mod aws;
 mod backend;
-mod config;
+mod base;
 mod console;
 mod credentials;
-mod fields;
 mod gcp;
 mod http;
 mod init;
@@ -18,11 +17,9 @@ mod kubernetes;
 mod leaf;
 mod listeners;
 mod login;
-mod parameters;
 mod pkcs11;
 mod reload;
 mod signing_keys;
-mod socket;
 mod ssh;
 mod vault;
 
@@ -39,6 +36,8 @@ use symbolon_files::{escape, usage};
 use symbolon_protocol::error::ErrorCode;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
+
+use self::base::parameters;
 
 /// Without optimisation, each frame holds copies of the futures below it. The deepest calls then need the default 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
@@ -176,9 +175,4 @@ async fn serve(args: Args, connection: Connection) -> Result<(), Error> {
 
 fn internal(error: io::Error) -> Error {
     Error::new(ErrorCode::Internal, format!("the agent cannot start: {error}"))
-}
-
-/// A mistake in the flags or the configuration.
-fn misconfigured(message: impl Into<String>, hint: impl Into<String>) -> Error {
-    Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
 }

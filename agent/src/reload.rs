@@ -11,8 +11,8 @@ use tokio::sync::watch;
 
 use crate::Args;
 use crate::access::{Access, Identities};
+use crate::base::error::misconfigured;
 use crate::keyless::Proxy;
-use crate::misconfigured;
 
 pub(crate) struct Reloader {
     pub(crate) args: Args,

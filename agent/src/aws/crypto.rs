@@ -10,8 +10,9 @@ use symbolon_protocol::wire;
 use super::error::{Error, invalid};
 use super::metadata::{SYMMETRIC, algorithms, material_id, rsa_algorithm, usage};
 use super::{Call, Result, Target};
-use crate::backend::{Age, Failure, Input, mac, random};
-use crate::fields::{Bytes, base64, extend};
+use crate::backend::{Age, Failure, Input, mac};
+use crate::base::fields::{Bytes, base64, extend};
+use crate::base::random::random;
 
 const MESSAGE_BYTES: usize = 4096;
 const BLOB_BYTES: usize = 6144;

@@ -4,10 +4,10 @@ use serde_json::json;
 
 use super::{Result, respond};
 use crate::backend::{Failure, describe};
-use crate::fields::Malformed;
+use crate::base::fields::Malformed;
+use crate::base::parameters::Refusal;
 use crate::http::{ApiError, Rejection, Response};
 use crate::login;
-use crate::parameters::Refusal;
 
 #[derive(Debug)]
 pub(crate) struct Error {

@@ -14,7 +14,8 @@ use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
 use super::policy::with_policy;
 use super::{Call, PREFIX, Result, Target, tags, timestamp};
 use crate::backend::mac::{BITS_TAG, Hash};
-use crate::backend::{Template, fit, random_uuid};
+use crate::backend::{Template, fit};
+use crate::base::random::random_uuid;
 
 const DESCRIPTION_CHARS: usize = 8192;
 const MIN_PENDING_WINDOW: Duration = Duration::from_millis(7 * DAY_MS);

@@ -10,7 +10,7 @@ use symbolon_protocol::id::KeyVersion;
 use super::error::{Error, invalid, unsupported};
 use super::{Call, Result, Target, page, page_of, timestamp};
 use crate::backend::{Age, Key, SigningAlgorithm};
-use crate::fields::{base64, extend};
+use crate::base::fields::{base64, extend};
 
 pub(super) const SYMMETRIC: &str = "SYMMETRIC_DEFAULT";
 /// The key specs of signing keys.

@@ -26,11 +26,12 @@ use symbolon_files::escape::excerpt;
 use self::account::Account;
 use self::error::{Error, invalid, unsupported};
 use self::signer::Signer;
-use crate::backend::{Age, Backend, Key, random_uuid};
+use crate::backend::{Age, Backend, Key};
+use crate::base::fields::{Bytes, Fields, URL_SAFE, decode, extend};
+use crate::base::parameters::{self, AWS};
+use crate::base::random::random_uuid;
 use crate::credentials::Credentials;
-use crate::fields::{Bytes, Fields, URL_SAFE, decode, extend};
 use crate::http::{self, Request, Response};
-use crate::parameters::{self, AWS};
 
 const BODY_BYTES: usize = 128 * 1024;
 /// What the names of keys and aliases that are created here start with.

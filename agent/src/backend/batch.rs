@@ -12,7 +12,7 @@ use symbolon_protocol::id::Digest;
 use symbolon_protocol::limits::{LOGINS_PER_REQUEST, REQUEST_BODY_BYTES};
 use symbolon_protocol::wire::encode;
 
-use crate::fields::Bytes;
+use crate::base::fields::Bytes;
 
 pub(super) struct Encrypt;
 

@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::cache::changing;
 use super::key::Key;
-use crate::config::NewKeys;
+use crate::base::config::NewKeys;
 
 /// Between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(50);

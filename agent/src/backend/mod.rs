@@ -17,7 +17,6 @@ mod names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rand_core::{OsRng, RngCore as _};
 use symbolon_client::batch::BatchSigner;
 use symbolon_client::batch::batcher::Batcher;
 use symbolon_client::connection::Connection;
@@ -43,23 +42,11 @@ pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};
 use self::lifecycle::Lifecycle;
 use self::moves::Moves;
 pub(crate) use self::names::{Scope, fit};
-use crate::config::{NewKeys, Settings};
-use crate::fields::Bytes;
+use crate::base::config::{NewKeys, Settings};
+use crate::base::fields::Bytes;
 
 /// A change may wait for a key generation, or for a lost node's lease to end.
 const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
-
-pub(crate) fn random(length: usize) -> Bytes {
-    let mut bytes = Bytes::new(vec![0; length]);
-    OsRng.fill_bytes(&mut bytes);
-    bytes
-}
-
-pub(crate) fn random_uuid() -> String {
-    let mut bytes = [0; 16];
-    OsRng.fill_bytes(&mut bytes);
-    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
-}
 
 fn token_secret(identity: &Identity) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(*tagged_hash("symbolon/agent-tokens/v1", identity.expose_seed()).as_bytes())

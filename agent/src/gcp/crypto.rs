@@ -10,8 +10,9 @@ use symbolon_protocol::id::KeyVersion;
 use super::error::{invalid, precondition};
 use super::keys::{PROTECTION, algorithm, purpose_name, rsa_scheme};
 use super::{Call, CryptoKey, Result, camel_case, enumerated};
-use crate::backend::{Input, mac, random};
-use crate::fields::{Bytes, URL_SAFE, base64, decode, extend, integer};
+use crate::backend::{Input, mac};
+use crate::base::fields::{Bytes, URL_SAFE, base64, decode, extend, integer};
+use crate::base::random::random;
 
 const DATA_BYTES: usize = 64 * 1024;
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{Result, respond};
 use crate::backend::{Failure, describe};
-use crate::fields::Malformed;
+use crate::base::fields::Malformed;
 use crate::http::{ApiError, Rejection, Response};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

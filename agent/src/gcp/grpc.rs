@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::error::{Code, Error, invalid};
 use super::methods::Binding;
 use super::{BODY_BYTES, RestCall, Result, no_route};
-use crate::fields::{Bytes, Fields};
+use crate::base::fields::{Bytes, Fields};
 use crate::http::{Request, Response};
 
 const SERVICE: &str = "google.cloud.kms.v1.KeyManagementService";
@@ -110,11 +110,11 @@ mod tests {
     /// Decoding drops a field that the message lacks, before its table can apply or refuse it.
     #[test]
     fn the_messages_have_every_field_that_is_not_inert() {
-        let described = crate::parameters::describe();
+        let described = crate::base::parameters::describe();
         let tables = described["tables"].as_array().unwrap();
         for method in Service::new().unwrap().0.methods() {
             let is_own = |table: &&Value| {
-                table["service"] == crate::parameters::GOOGLE
+                table["service"] == crate::base::parameters::GOOGLE
                     && table["endpoints"].as_array().unwrap().contains(&method.name().into())
             };
             let parameters = tables.iter().find(is_own).unwrap()["parameters"].as_object().unwrap();

@@ -15,7 +15,7 @@ use super::error::{Code, Error, invalid, precondition};
 use super::{Call, CryptoKey, Result, Ring, check_id, enumerated, page, rings, versions};
 use crate::backend::mac::BITS_TAG;
 use crate::backend::{Age, Key, Scope, Template};
-use crate::fields::{Fields, extend};
+use crate::base::fields::{Fields, extend};
 
 pub(super) const PROTECTION: &str = "SOFTWARE";
 const SYMMETRIC: &str = "GOOGLE_SYMMETRIC_ENCRYPTION";

@@ -19,10 +19,10 @@ use symbolon_protocol::id::KeyVersion;
 use self::error::{Code, Error, invalid};
 use self::methods::Binding;
 use crate::backend::{self, Age, Backend, Key, Scope};
+use crate::base::fields::{Fields, Malformed, URL_SAFE, decode, extend};
+use crate::base::parameters::{self, GOOGLE};
 use crate::credentials::Credentials;
-use crate::fields::{Fields, Malformed, URL_SAFE, decode, extend};
 use crate::http::{self, Request, Response};
-use crate::parameters::{self, GOOGLE};
 
 const BODY_BYTES: usize = 512 * 1024;
 const DEFAULT_RING: &str = "default";

@@ -17,7 +17,7 @@ use super::error::{invalid, precondition};
 use super::keys::{PROTECTION, algorithm, destroy_after};
 use super::{Call, CryptoKey, Result, enumerated, page_of};
 use crate::backend::{Age, Key};
-use crate::fields::extend;
+use crate::base::fields::extend;
 
 const ENABLED: &str = "ENABLED";
 const DISABLED: &str = "DISABLED";

@@ -28,9 +28,9 @@ use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::request::Request;
 use crate::access::Access;
+use crate::base::error::misconfigured;
+use crate::base::socket;
 use crate::credentials::Credentials;
-use crate::misconfigured;
-use crate::socket;
 
 /// Connections of one listener. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::Rejection;
-use crate::fields::{Bytes, Fields};
+use crate::base::fields::{Bytes, Fields};
 
 /// Larger bodies share [`LARGE_BODIES`].
 const SMALL_BODY: usize = 64 * 1024;

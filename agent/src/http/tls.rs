@@ -1,31 +1,19 @@
 //! The listeners' TLS configuration.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use symbolon_client::Error;
-use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::secret::show_path;
-use symbolon_files::text::{decode_pem, tidy};
+use symbolon_files::text::tidy;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use crate::config::Tls;
-use crate::credentials::read_secret;
-
-pub(crate) fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let bytes = input::read(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?;
-    let text = tidy(&decode_pem(&bytes));
-    let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().ok();
-    chain.filter(|chain| !chain.is_empty()).ok_or_else(|| {
-        Error::new(ErrorCode::LocalFile, format!("{} holds no certificate", show_path(path)))
-            .with_hint("give a PEM file with the server's certificate, then its intermediates; `openssl x509 -inform DER` converts")
-    })
-}
+use crate::base::config::Tls;
+use crate::base::files::{read_chain, read_secret};
 
 pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConfig, Error> {
     let unusable = |problem: String| {

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::Failure;
 use super::key_set::{IssuerKey, KeySet};
-use crate::config::IssuerSettings;
+use crate::base::config::IssuerSettings;
 
 /// How long a key that the issuer has withdrawn is still accepted.
 const MAX_AGE: Duration = Duration::from_secs(300);

@@ -5,7 +5,7 @@ use jsonwebtoken::DecodingKey;
 use serde_json::Value;
 use symbolon_files::escape::excerpt;
 
-use crate::fields::URL_SAFE;
+use crate::base::fields::URL_SAFE;
 
 const MAX_KEYS: usize = 64;
 /// 2048 to 8192 bits, which is what the library verifies.

@@ -30,8 +30,8 @@ use self::limiter::{Limiter, Source, network};
 pub(crate) use self::token::{Minter, Purpose, Sessions};
 pub(crate) use self::web_identity::{DURATIONS_S, WebIdentity};
 use crate::backend::{Age, Backend, Cache, LogIn};
-use crate::config::{ConsoleSettings, LoginSettings};
-use crate::credentials::read_secret;
+use crate::base::config::{ConsoleSettings, LoginSettings};
+use crate::base::files::read_secret;
 
 /// What an agent without a broker answers.
 pub(crate) const NO_BROKER: &str = "this agent serves no logins: start it with --broker, or configure [login]";

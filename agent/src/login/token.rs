@@ -12,8 +12,9 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::wire::{Bytes, encode};
 use zeroize::Zeroizing;
 
-use crate::backend::{Backend, random};
-use crate::fields::{URL_SAFE, decode};
+use crate::backend::Backend;
+use crate::base::fields::{URL_SAFE, decode};
+use crate::base::random::random;
 
 const PREFIX: &str = "sym.";
 const HINT_BYTES: usize = 8;

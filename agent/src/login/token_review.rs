@@ -8,7 +8,7 @@ use symbolon_protocol::error::ErrorCode;
 
 use super::Failure;
 use super::issuers::bearer;
-use crate::config::TokenReviewSettings;
+use crate::base::config::TokenReviewSettings;
 
 const API: &str = "authentication.k8s.io/v1";
 

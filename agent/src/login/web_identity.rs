@@ -7,7 +7,7 @@ use serde_json::Value;
 use symbolon_client::logins::LoginRole;
 
 use super::Failure;
-use crate::fields::integer;
+use crate::base::fields::integer;
 
 /// The lifetimes that STS knows, in seconds.
 pub(crate) const DURATIONS_S: RangeInclusive<u64> = 900..=43_200;

@@ -16,7 +16,7 @@ use symbolon_protocol::suite::VerifyingKey;
 use x509_cert::der::asn1::OctetString;
 use x509_cert::der::{self, Decode as _, Encode as _};
 
-use crate::http::tls::read_chain;
+use crate::base::files::read_chain;
 
 type Attribute = (CK_ATTRIBUTE_TYPE, Vec<u8>);
 

@@ -7,9 +7,9 @@ use symbolon_files::escape::excerpt;
 use super::error::bad;
 use super::route::{Endpoint, KeyAction, Route};
 use super::{Call, NO_CONTENT, Reply, Result, Verb};
-use crate::fields::Fields;
+use crate::base::fields::Fields;
+use crate::base::parameters::{self, Admitted, VAULT, system, transit};
 use crate::http::Request;
-use crate::parameters::{self, Admitted, VAULT, system, transit};
 
 /// The longest name that an error repeats.
 const NAME_BYTES: usize = 32;

@@ -10,11 +10,11 @@ use symbolon_protocol::wire::decode;
 use super::error::{Error, bad};
 use super::token::{Terms, metadata};
 use super::{Reply, Result, Verb, admission, data, sign_in};
+use crate::base::fields::{Fields, Malformed};
+use crate::base::parameters::logins;
 use crate::credentials::Credentials;
-use crate::fields::{Fields, Malformed};
 use crate::http::Request;
 use crate::login::{Broker, Login, NO_BROKER, Nonce, Purpose};
-use crate::parameters::logins;
 
 const LOGIN_BYTES: usize = 48 * 1024;
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::error::{Error, bad};
 use super::{Call, Reply, Result, data};
-use crate::fields::{Fields, extend};
+use crate::base::fields::{Fields, extend};
 
 const MAX_ITEMS: usize = 10_000;
 /// Enough to fill two requests to the cluster.

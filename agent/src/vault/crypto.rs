@@ -10,9 +10,10 @@ use super::batch::{self, OnFailure};
 use super::error::{Error, bad};
 use super::keys::{Creation, Named, check_newest, is_derived, type_of};
 use super::{Call, Reply, Result, data};
-use crate::backend::{Age, Backend, Key, random, version};
-use crate::fields::{Bytes, Fields, PADDED, base64, decode, extend};
-use crate::parameters::transit;
+use crate::backend::{Age, Backend, Key, version};
+use crate::base::fields::{Bytes, Fields, PADDED, base64, decode, extend};
+use crate::base::parameters::transit;
+use crate::base::random::random;
 
 /// A longer context is bound by its hash.
 const READABLE_CONTEXT_BYTES: usize = 1024;

@@ -4,10 +4,10 @@ use serde_json::json;
 
 use super::{JSON, Result};
 use crate::backend::{Failure, describe};
-use crate::fields::Malformed;
+use crate::base::fields::Malformed;
+use crate::base::parameters::Refusal;
 use crate::http::{self, ApiError, Rejection, Response};
 use crate::login;
-use crate::parameters::Refusal;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Error {

@@ -22,7 +22,7 @@ use symbolon_protocol::state::view::VersionView;
 use super::error::{Error, bad};
 use super::{Call, Reply, Result, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
-use crate::fields::{Fields, base64, extend, seconds};
+use crate::base::fields::{Fields, base64, extend, seconds};
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";

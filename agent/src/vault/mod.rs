@@ -31,11 +31,12 @@ use self::engines::database::leases;
 use self::error::{Error, bad};
 use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
-use crate::backend::{Backend, Scope, random_uuid};
+use crate::backend::{Backend, Scope};
+use crate::base::fields::{Fields, extend};
+use crate::base::parameters::system;
+use crate::base::random::random_uuid;
 use crate::credentials::{Bearer, Credentials};
-use crate::fields::{Fields, extend};
 use crate::http::{self, Request, Response};
-use crate::parameters::system;
 
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;

@@ -15,7 +15,7 @@ use super::namespace::Namespace;
 use super::route::{Endpoint, Route, is_kv_word};
 use super::{Call, Reply, Result, Verb, data, kv, no_content, warned};
 use crate::backend::{Age, Backend, Failure, Scope};
-use crate::fields::{Fields, extend};
+use crate::base::fields::{Fields, extend};
 
 const DESCRIPTION: &str = "description";
 /// They limit certificates and database users. KV and Transit have no leases.

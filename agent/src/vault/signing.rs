@@ -16,7 +16,7 @@ use super::keys::{
 use super::{Call, Reply, Result, mounts, tools};
 use crate::backend::mac::{self, Hash};
 use crate::backend::{Age, Backend, Failure, Input, Key, SigningAlgorithm};
-use crate::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
+use crate::base::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};
 
 fn on_failure(fields: serde_json::Value) -> OnFailure {
     OnFailure { fails_request: false, fields }

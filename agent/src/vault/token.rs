@@ -13,8 +13,8 @@ use super::error::{Error, bad};
 use super::namespace::Namespace;
 use super::{Call, Reply, Result, Verb, data, no_content};
 use crate::backend::{Age, Backend};
+use crate::base::fields::extend;
 use crate::credentials::{Bearer, Credentials};
-use crate::fields::extend;
 use crate::login::Purpose;
 
 /// The lifetime of a child token that asks for none.

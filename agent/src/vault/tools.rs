@@ -6,8 +6,8 @@ use symbolon_files::escape::excerpt;
 use super::error::{Error, bad};
 use super::{Call, Reply, Result, data};
 use crate::backend::mac::Hash;
-use crate::backend::random as random_bytes;
-use crate::fields::{Fields, base64};
+use crate::base::fields::{Fields, base64};
+use crate::base::random::random as random_bytes;
 
 const RANDOM_BYTES: usize = 128 * 1024;
 

@@ -14,8 +14,9 @@ use symbolon_protocol::payload::ContentRule;
 
 use super::settings::Settings;
 use super::{Engines, Labels, Mounted, named, own, unsupported_path};
-use crate::backend::{Age, Backend, Input, Key, Template, random};
-use crate::fields::Fields;
+use crate::backend::{Age, Backend, Input, Key, Template};
+use crate::base::fields::Fields;
+use crate::base::random::random;
 use crate::vault::error::{Error, bad};
 use crate::vault::{Reply, Result, Verb, data, listing, no_content, warned};
 

@@ -27,7 +27,7 @@ use super::error::{Error, bad};
 use super::namespace::Namespace;
 use super::{Call, Reply, Result, mounts};
 use crate::backend::{Age, Backend, Cache, Failure};
-use crate::config::EngineSettings;
+use crate::base::config::EngineSettings;
 
 const NO_IDENTITY: &str =
     "this agent has no identity for the PKI, SSH and database engines: set `identity` under [engines]";

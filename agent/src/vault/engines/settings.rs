@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use symbolon_files::escape::excerpt;
 
-use crate::fields::{Fields, PADDED, decode};
+use crate::base::fields::{Fields, PADDED, decode};
 use crate::vault::Result;
 use crate::vault::error::{Error, bad};
 
@@ -146,7 +146,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::fields::base64;
+    use crate::base::fields::base64;
 
     fn given(value: Value) -> Fields {
         let mut fields = Fields::default();

@@ -21,7 +21,7 @@ use super::authority::{self, KeySource, longest_lifetime};
 use super::settings::{self, Settings, check_lifetimes, split};
 use super::{Engines, Mounted, now_s, own, unsupported_path};
 use crate::backend::{Age, Key};
-use crate::fields::extend;
+use crate::base::fields::extend;
 use crate::vault::error::{Error, bad};
 use crate::vault::{Data, Reply, Result, Verb, data, no_content};
 

@@ -10,7 +10,7 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::limits;
 
 use super::Secret;
-use crate::fields::{Fields, extend};
+use crate::base::fields::{Fields, extend};
 use crate::vault::error::{Error, bad};
 use crate::vault::{Call, Reply, Result, Verb, data, mounts, no_content};
 

@@ -21,7 +21,7 @@ use self::metadata::numbered;
 use super::error::{Error, bad};
 use super::{Call, Reply, Result, Verb, data, listing, mounts, no_content};
 use crate::backend::{Age, Backend, Failure, Template};
-use crate::fields::{base64, integer};
+use crate::base::fields::{base64, integer};
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);

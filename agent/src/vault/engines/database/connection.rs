@@ -17,7 +17,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use super::postgres::{Password, Pool, Server};
 use super::{Folder, statements};
 use crate::backend::Age;
-use crate::fields::extend;
+use crate::base::fields::extend;
 use crate::vault::engines::settings::{Settings, matches};
 use crate::vault::engines::{Engines, Mounted};
 use crate::vault::error::{Error, bad};

@@ -20,7 +20,7 @@ use symbolon_protocol::error::ErrorCode;
 use super::settings::{Settings, check_lifetimes};
 use super::{Engines, Mounted, named, own, unsupported_path};
 use crate::backend::{Age, Backend, Cache, changing};
-use crate::fields::extend;
+use crate::base::fields::extend;
 use crate::vault::error::{Error, bad};
 use crate::vault::namespace::Namespace;
 use crate::vault::{Reply, Result, Verb, data, kv, listing, no_content};

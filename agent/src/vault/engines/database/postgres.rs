@@ -20,7 +20,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::statements::{self, expiration};
-use crate::backend::random;
+use crate::base::random::random;
 use crate::vault::Result;
 use crate::vault::error::Error;
 

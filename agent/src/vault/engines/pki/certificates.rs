@@ -15,7 +15,7 @@ use super::issuer::unencodable;
 use super::leaf_key::KeyType;
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
-use crate::fields::extend;
+use crate::base::fields::extend;
 use crate::vault::engines::Mounted;
 use crate::vault::engines::settings::list;
 use crate::vault::error::{Error, bad};

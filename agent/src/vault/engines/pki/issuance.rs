@@ -14,7 +14,7 @@ use super::issuer::{Issuer, pem, unencodable};
 use super::request::name_warnings;
 use super::role::Role;
 use crate::backend::{Age, Backend};
-use crate::fields::base64;
+use crate::base::fields::base64;
 use crate::vault::engines::authority::{self, longest_lifetime};
 use crate::vault::engines::{Mounted, now_s, own};
 use crate::vault::error::{Error, bad};

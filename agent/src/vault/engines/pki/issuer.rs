@@ -219,7 +219,7 @@ pub(super) fn unencodable(error: impl std::fmt::Display) -> Error {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::fields::Fields;
+    use crate::base::fields::Fields;
 
     #[test]
     fn a_stored_url_that_is_now_refused_keeps_the_mount_working() {

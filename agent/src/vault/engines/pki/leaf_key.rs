@@ -11,7 +11,7 @@ use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
 use super::issuer::unencodable;
-use crate::fields::Bytes;
+use crate::base::fields::Bytes;
 use crate::vault::Result;
 use crate::vault::error::{Error, bad};
 

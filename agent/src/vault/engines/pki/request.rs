@@ -11,7 +11,7 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
-use crate::fields::Fields;
+use crate::base::fields::Fields;
 use crate::vault::Result;
 use crate::vault::engines::Mounted;
 use crate::vault::engines::settings::{Settings as _, list};

@@ -270,7 +270,7 @@ pub(super) fn usages<'a>(basic: &[String], extended: impl Iterator<Item = &'a st
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::fields::Fields;
+    use crate::base::fields::Fields;
 
     fn role(settings: &str) -> Role {
         let body = format!(r#"{{"allowed_domains": "example.org,*-db.test", "allow_localhost": false{settings}}}"#);

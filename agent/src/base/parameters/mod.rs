@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use crate::fields::{Fields, Malformed, is_set};
+use super::fields::{Fields, Malformed, is_set};
 
 /// The tables of one part of a service.
 struct Section {

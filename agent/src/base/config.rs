@@ -8,7 +8,7 @@ use symbolon_client::{Error, Name};
 use symbolon_files::config::read_toml;
 use symbolon_files::secret::{SecretFile, show_path};
 
-use crate::misconfigured;
+use super::error::misconfigured;
 
 const MAX_TIMEOUT_SECONDS: u64 = 60;
 

@@ -14,7 +14,7 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-use crate::misconfigured;
+use super::error::misconfigured;
 
 /// Connections served at once. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 256;

@@ -1,0 +1,11 @@
+//! What every layer uses: the configuration, secret files, sockets, the fields of requests and the parameter tables.
+//!
+//! Nothing here talks to the cluster.
+
+pub(crate) mod config;
+pub(crate) mod error;
+pub(crate) mod fields;
+pub(crate) mod files;
+pub(crate) mod parameters;
+pub(crate) mod random;
+pub(crate) mod socket;
