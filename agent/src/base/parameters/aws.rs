@@ -1,7 +1,7 @@
 //! AWS KMS.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Nested, Only, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Nested, Only, Refused, Shared};
+use super::table::Table;
 
 const GRANTS: Row = Refused("GrantTokens", "there are no grants, since roles and policies decide");
 const RECIPIENT: Row = Refused("Recipient", "the agent cannot encrypt a result for an enclave; run it inside that");

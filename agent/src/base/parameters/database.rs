@@ -1,7 +1,7 @@
 //! Vault's database engine, with the parameters of its PostgreSQL plugin.
 
-use super::Row::{self, Applied, Inert, Only, Refused};
-use super::Table;
+use super::table::Row::{self, Applied, Inert, Only, Refused};
+use super::table::Table;
 
 const NAME: Row = Inert("name", "the one in the path counts");
 

@@ -1,7 +1,7 @@
 //! Google Cloud KMS. A table has the fields of a method's request message, which REST spreads over path, query and body.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Nested, Only, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Nested, Only, Refused, Shared};
+use super::table::Table;
 
 const IN_PATH: &str = "over REST it is the path";
 const NAME: Row = AppliedWhen("name", IN_PATH);

@@ -1,7 +1,7 @@
 //! Kubernetes KMS v2. Its messages are typed: `proto/kms.proto` has the applied fields and no others.
 
-use super::Row::{self, Applied, Inert};
-use super::Table;
+use super::table::Row::{self, Applied, Inert};
+use super::table::Table;
 
 const UID: Row = Inert("uid", "it only names the call in logs");
 

@@ -1,7 +1,7 @@
 //! Vault's KV engine, version 2.
 
-use super::Row::{self, Applied, Inert, Nested, Refused};
-use super::Table;
+use super::table::Row::{self, Applied, Inert, Nested, Refused};
+use super::table::Table;
 
 const SETTINGS: Row = Applied("max_versions cas_required delete_version_after");
 

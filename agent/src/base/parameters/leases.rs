@@ -1,7 +1,7 @@
 //! Vault's leases, below `sys/leases` and at their older paths.
 
-use super::Row::{self, Applied, Inert, Refused};
-use super::Table;
+use super::table::Row::{self, Applied, Inert, Refused};
+use super::table::Table;
 
 const SYNC: Row = Inert("sync", "a revocation always answers after its users are dropped");
 

@@ -1,7 +1,7 @@
 //! Vault's logins, which need no token.
 
-use super::Row::{Applied, Inert};
-use super::Table;
+use super::table::Row::{Applied, Inert};
+use super::table::Table;
 
 pub(crate) const WITH_SECRET_ID: Table =
     Table { endpoints: &["POST auth/approle/login"], rows: &[Applied("role_id secret_id")] };

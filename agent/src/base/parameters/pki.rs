@@ -1,7 +1,7 @@
 //! Vault's PKI engine.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Only, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Only, Refused, Shared};
+use super::table::Table;
 
 const ONE_ISSUER: Row = Only("issuer_ref", &["default"], "a mount has one issuer");
 const NO_PSS: Row = Refused("use_pss", "an RSA key signs with PKCS#1 v1.5");

@@ -1,7 +1,7 @@
 //! Vault's SSH engine.
 
-use super::Row::{Applied, Inert, Refused};
-use super::Table;
+use super::table::Row::{Applied, Inert, Refused};
+use super::table::Table;
 
 pub(super) const TABLES: &[Table] = &[
     Table {

@@ -1,7 +1,7 @@
 //! AWS STS.
 
-use super::Row::{self, Applied, Inert, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, Inert, Refused, Shared};
+use super::table::Table;
 
 const COMMON: &[Row] = &[Applied("Action"), Inert("Version", "STS has only one")];
 

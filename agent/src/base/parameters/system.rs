@@ -1,7 +1,7 @@
 //! Vault's `sys/` apart from leases and tools, and what Vault takes on every path.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Only, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Only, Refused, Shared};
+use super::table::Table;
 
 const NO_SNAPSHOTS: &str = "the agent loads no snapshots; see `symbolon backup`";
 

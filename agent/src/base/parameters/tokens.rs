@@ -1,7 +1,7 @@
 //! Vault's tokens: `auth/token`.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Refused};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Refused};
+use super::table::Table;
 
 const SAME_RIGHTS: &str = "a child token has all of its parent's rights; for fewer, log in under a login role";
 const INCREMENT: Row = AppliedWhen("increment", "unless the token is from a file, and so never expires");

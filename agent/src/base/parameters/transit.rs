@@ -1,7 +1,7 @@
 //! Vault's Transit engine.
 
-use super::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Refused, Shared};
-use super::Table;
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Refused, Shared};
+use super::table::Table;
 
 const WITHOUT_BATCH: &str = "without `batch_input`";
 const UNEXPORTABLE: Row =
