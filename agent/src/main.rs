@@ -19,7 +19,6 @@ mod listeners;
 mod login;
 mod pkcs11;
 mod reload;
-mod signing_keys;
 mod ssh;
 mod vault;
 

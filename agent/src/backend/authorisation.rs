@@ -4,10 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use symbolon_client::Error;
 use symbolon_client::logins::Owner;
-
-use super::Backend;
+use symbolon_client::{Client, Error};
 
 /// The number of questions from which idle ones are forgotten.
 const CAPACITY: usize = 64;
@@ -19,12 +17,12 @@ type Last = tokio::sync::Mutex<Option<(Instant, Result<Owner, Error>)>>;
 #[derive(Default)]
 pub(super) struct Authorisations(Mutex<HashMap<(&'static str, String), Arc<Last>>>);
 
-impl Backend {
-    /// Whom this identity acts for, if it may take an action. Calls that wait together share the next question.
-    pub(crate) async fn authorise(&self, action: &'static str, target: &str) -> Result<Owner, Error> {
+impl Authorisations {
+    /// Calls that wait together share the next question.
+    pub(super) async fn ask(&self, client: &Client, action: &'static str, target: &str) -> Result<Owner, Error> {
         let arrived = Instant::now();
         let last = {
-            let mut all = self.authorisations.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if all.len() >= CAPACITY {
                 all.retain(|_, last| Arc::strong_count(last) > 1);
             }
@@ -35,6 +33,6 @@ impl Backend {
             return answer.clone();
         }
         let asked = Instant::now();
-        last.insert((asked, Box::pin(self.client.authorise(action, target)).await)).1.clone()
+        last.insert((asked, Box::pin(client.authorise(action, target)).await)).1.clone()
     }
 }

@@ -1,31 +1,16 @@
 //! Who an identity is to the cluster: its tenant, and its session.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 
 use symbolon_client::logins::{Caller, Session};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
-use super::Backend;
-use super::cache::{Age, Cache};
-
-#[derive(Default)]
-pub(super) struct Known {
-    /// Whether the cluster has reached state version 3, which it never leaves.
-    is_upgraded: AtomicBool,
-    version_check: Cache<(), bool>,
-    caller: Cache<(), Arc<Caller>>,
-    /// The tenant that a majority of the voters last confirmed.
-    tenant: Mutex<Option<Option<Tenant>>>,
-}
-
-impl Known {
-    pub(super) fn of_session() -> Self {
-        Self { is_upgraded: AtomicBool::new(true), caller: Cache::about_session(), ..Self::default() }
-    }
-}
+use super::cache::Age;
+use super::handle::Backend;
+use super::known::Known;
 
 impl Backend {
     /// Whether the cluster is at state version 3 or later. An earlier one would log each question about tenants, mounts,
@@ -33,7 +18,7 @@ impl Backend {
     pub(crate) async fn is_upgraded(&self) -> Result<bool, Error> {
         let Known { is_upgraded, version_check, .. } = &self.known;
         if !is_upgraded.load(Ordering::Relaxed) {
-            let ask = async { self.client.supports_deletion().await.map(Some) };
+            let ask = async { self.client().supports_deletion().await.map(Some) };
             is_upgraded.fetch_or(version_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
         }
         Ok(is_upgraded.load(Ordering::Relaxed))
@@ -44,7 +29,7 @@ impl Backend {
         if !self.is_upgraded().await? {
             return Ok(None);
         }
-        self.known.caller.get(&(), age, async { Ok(Some(Arc::new(self.client.caller().await?))) }).await
+        self.known.caller.get(&(), age, async { Ok(Some(Arc::new(self.client().caller().await?))) }).await
     }
 
     /// `None` if the identity is a client, or a session that has ended. The holders check that again at each use.
@@ -67,7 +52,7 @@ impl Backend {
         if confirmed().as_ref() == Some(&caller.tenant) {
             return Ok(caller.tenant.clone());
         }
-        let tenant = Box::pin(self.client.tenant()).await?;
+        let tenant = Box::pin(self.client().tenant()).await?;
         *confirmed() = Some(tenant.clone());
         Ok(tenant)
     }

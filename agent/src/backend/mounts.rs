@@ -6,8 +6,8 @@ use symbolon_client::Error;
 use symbolon_client::mounts::{Mount, MountPage};
 use symbolon_protocol::limits::NAME_BYTES;
 
-use super::Backend;
 use super::cache::{Age, changing};
+use super::handle::Backend;
 
 impl Backend {
     /// The mounts whose paths start with `prefix`. Below state version 3 there are none.
@@ -17,7 +17,7 @@ impl Backend {
         }
         // No path is that long, so a shorter prefix finds none either.
         let prefix = prefix.get(..prefix.floor_char_boundary(NAME_BYTES)).unwrap_or_default().to_owned();
-        let ask = async { Ok(Some(Arc::new(self.client.mounts(&prefix).await?))) };
+        let ask = async { Ok(Some(Arc::new(self.client().mounts(&prefix).await?))) };
         Ok(self.mounts.get(&prefix, age, ask).await?.unwrap_or_default())
     }
 

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use self::mechanisms::ToSign;
 use self::objects::{Certificate, Key, Kind};
-use crate::signing_keys::{SigningKeys, log_refusal};
+use crate::backend::{SigningKeys, log_refusal};
 
 /// How long a connection may take to send its request, and to take its reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);

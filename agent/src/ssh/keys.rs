@@ -13,7 +13,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::payload::PayloadRule;
 use symbolon_protocol::suite::{KeySuite, RsaScheme};
 
-use crate::signing_keys::{SigningKeys, log_refusal};
+use crate::backend::{SigningKeys, log_refusal};
 
 /// The active version of a key.
 pub(super) struct Offered {

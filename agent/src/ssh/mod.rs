@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use self::keys::Keys;
 use self::keys::Offered;
-use crate::signing_keys::log_refusal;
+use crate::backend::log_refusal;
 
 /// The same as in OpenSSH's agent.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;

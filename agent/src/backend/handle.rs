@@ -1,0 +1,237 @@
+//! One identity's handle to the cluster, with its caches and its batches.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use symbolon_client::batch::BatchSigner;
+use symbolon_client::batch::batcher::Batcher;
+use symbolon_client::connection::Connection;
+use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
+use symbolon_client::logins::Owner;
+use symbolon_client::mounts::MountPage;
+use symbolon_client::{Client, Error, Name};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::identity::{Identity, tagged_hash};
+use symbolon_protocol::limits;
+use zeroize::Zeroizing;
+
+use super::authorisation::Authorisations;
+use super::batch::{Decrypt, Encrypt};
+use super::cache::{Age, Cache};
+use super::generation::Generator;
+use super::key::{Input, Key, SigningAlgorithm};
+use super::known::Known;
+use super::lifecycle::Lifecycle;
+use super::moves::Moves;
+use crate::base::config::{NewKeys, Settings};
+use crate::base::fields::Bytes;
+
+/// A change may wait for a key generation, or for a lost node's lease to end.
+const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
+
+fn token_secret(identity: &Identity) -> Zeroizing<[u8; 32]> {
+    Zeroizing::new(*tagged_hash("symbolon/agent-tokens/v1", identity.expose_seed()).as_bytes())
+}
+
+/// The access of one client or session to the cluster.
+pub(crate) struct Backend {
+    client: Client,
+    new_keys: NewKeys,
+    /// Derived from the identity's private key, so that agents with one identity accept each other's tokens.
+    token_secret: Zeroizing<[u8; 32]>,
+    pub(super) known: Known,
+    authorisations: Authorisations,
+    /// By the prefix of their paths.
+    pub(super) mounts: Cache<String, Arc<MountPage>>,
+    keys: Cache<Name, Key>,
+    aliases: Cache<Name, Name>,
+    /// Whether the name of a key is an alias too.
+    is_alias: Cache<Name, bool>,
+    encryptions: Arc<Batcher<Encrypt>>,
+    decryptions: Arc<Batcher<Decrypt>>,
+    signatures: BatchSigner,
+    pub(crate) generator: Generator,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+impl Backend {
+    pub(crate) async fn connect(connection: &Connection, settings: &Settings) -> Result<Arc<Self>, Error> {
+        let mut config = connection.load()?;
+        config.deadline = settings.timeout();
+        config.report = Some(Arc::new(|refusal| match refusal.details.get(symbolon_protocol::multiparty::PROGRESS) {
+            Some(progress) => tracing::info!("preparing for ECDSA: {}", escape::line(&progress.to_string())),
+            None => tracing::warn!("trying another node: {}", escape::line(&refusal.message)),
+        }));
+        let token_secret = token_secret(&config.identity);
+        Ok(Self::new(Client::connect(config).await?, settings.new_keys, token_secret, Known::default()))
+    }
+
+    /// The access of a session, over the same connections.
+    pub(crate) fn for_session(&self, identity: Identity) -> Arc<Self> {
+        let token_secret = token_secret(&identity);
+        Self::new(self.client.with_identity(identity), self.new_keys, token_secret, Known::of_session())
+    }
+
+    /// The same access, with attributes that usage records and the audit log show. Nothing of it waits for approvals.
+    pub(crate) fn with_attributes(&self, attributes: BTreeMap<String, String>) -> Arc<Self> {
+        let client = self.client.with_context(attributes).without_proposals();
+        Self::new(client, self.new_keys, self.token_secret.clone(), Known::default())
+    }
+
+    fn new(client: Client, new_keys: NewKeys, token_secret: Zeroizing<[u8; 32]>, known: Known) -> Arc<Self> {
+        let patient = || client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR));
+        Arc::new(Self {
+            new_keys,
+            token_secret,
+            known,
+            authorisations: Authorisations::default(),
+            mounts: Cache::default(),
+            keys: Cache::default(),
+            aliases: Cache::default(),
+            is_alias: Cache::default(),
+            encryptions: Batcher::new(&client),
+            decryptions: Batcher::new(&client),
+            signatures: BatchSigner::new(&client),
+            generator: Generator::new(patient(), new_keys),
+            lifecycle: Lifecycle::new(patient()),
+            client,
+        })
+    }
+
+    pub(crate) fn token_secret(&self) -> &[u8; 32] {
+        &self.token_secret
+    }
+
+    pub(crate) const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Whom this identity acts for, if it may take an action.
+    pub(crate) async fn authorise(&self, action: &'static str, target: &str) -> Result<Owner, Error> {
+        self.authorisations.ask(&self.client, action, target).await
+    }
+
+    /// For one call that rewraps ciphertexts.
+    pub(crate) fn moves(&self) -> Moves<'_> {
+        Moves::new(&self.client)
+    }
+
+    /// None also for a key that was never generated, or that no listener can use.
+    pub(crate) async fn key(&self, name: &Name, age: Age) -> Result<Option<Key>, Error> {
+        let fetch = |age| self.keys.get(name, age, Key::fetch(&self.client, name));
+        match fetch(age).await? {
+            // It may just have been resumed.
+            Some(key) if age == Age::Recent && !key.is_enabled() && !key.is_deleted() => fetch(Age::Fresh).await,
+            found => Ok(found),
+        }
+    }
+
+    pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
+        self.aliases.get(name, age, self.client.resolve_alias(name)).await
+    }
+
+    /// The same for a name that is rarely an alias. One node's word that it is none saves asking the voters.
+    pub(crate) async fn successor(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
+        let ask =
+            async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };
+        if self.is_alias.get(name, age, ask).await? == Some(true) { self.alias(name, age).await } else { Ok(None) }
+    }
+
+    /// Up to `limit` wanted keys whose names start with `prefix`, after a name, and whether there are more.
+    pub(crate) async fn list(
+        &self,
+        (prefix, after): (&str, &str),
+        limit: usize,
+        is_wanted: impl Fn(&Key) -> bool + Sync,
+    ) -> Result<(Vec<Key>, bool), Error> {
+        // A key's name may be the prefix itself, but no listener has a name for that one.
+        let mut keys = Vec::new();
+        let mut next = Some(after.max(prefix).to_owned());
+        let no_tags = Default::default();
+        while let Some(after) =
+            next.filter(|after| keys.len() <= limit && (after.as_str() <= prefix || after.starts_with(prefix)))
+        {
+            let size = u32::try_from(limit + 1).unwrap_or(u32::MAX).clamp(32, limits::PAGE_ITEMS / 2);
+            let page = self.client.list_keys(&after, size, &no_tags).await?;
+            let found = page.keys.into_iter().filter_map(Key::new);
+            keys.extend(found.filter(|key| key.name().as_str().starts_with(prefix) && is_wanted(key)));
+            next = page.next;
+        }
+        let has_more = keys.len() > limit;
+        keys.truncate(limit);
+        Ok((keys, has_more))
+    }
+
+    pub(crate) async fn encrypt(
+        &self,
+        key: &Key,
+        plaintext: Bytes,
+        context: EncryptionContext,
+    ) -> Result<Ciphertext, Error> {
+        self.encryptions.submit(key.name(), (plaintext, EncryptOptions::default().with_context(context))).await
+    }
+
+    /// Only under this key, whichever the ciphertext names.
+    pub(crate) async fn decrypt(
+        &self,
+        key: &Key,
+        ciphertext: Ciphertext,
+        context: EncryptionContext,
+    ) -> Result<Bytes, Error> {
+        if ciphertext.header.key != key.view.id {
+            return Err(Error::new(
+                ErrorCode::VerificationFailed,
+                format!("the ciphertext is not under key `{}`", key.name()),
+            ));
+        }
+        self.decryptions.submit(key.name(), (ciphertext, context)).await.map_err(|error| match error.code() {
+            // The version that it names does not exist.
+            ErrorCode::NotFound => Error::new(ErrorCode::VerificationFailed, error.message()),
+            _ => error,
+        })
+    }
+
+    /// With the version that is named, or else the active one. An ECDSA signature is r and s.
+    pub(crate) async fn sign(
+        &self,
+        key: &Key,
+        version: Option<KeyVersion>,
+        input: Input<'_>,
+    ) -> Result<(KeyVersion, Vec<u8>), Error> {
+        // The active version is asked for without its number, which shares requests and works at every state version.
+        if version.is_none_or(|version| version >= key.current) {
+            let (used, signature) = match input.message() {
+                Some(message) if key.algorithm == SigningAlgorithm::Ed25519 => {
+                    let signed = self.signatures.sign(key.name(), message.to_vec()).await?;
+                    (signed.version, signed.signatures.concat())
+                }
+                _ => input.sign(&self.client, key).await?,
+            };
+            if version.is_none_or(|version| version == used) {
+                return Ok((used, signature));
+            }
+        }
+        let version = version.unwrap_or(key.current);
+        input.sign(&self.client.with_signing_version(version), key).await.map_err(|error| match error.code() {
+            // Below state version 3.
+            ErrorCode::Unsupported => Error::new(
+                ErrorCode::WrongState,
+                format!("version {version} of key `{}` does not sign: only the latest does", key.name()),
+            ),
+            _ => error,
+        })
+    }
+
+    /// The same, with an ECDSA signature in DER.
+    pub(crate) async fn sign_der(
+        &self,
+        key: &Key,
+        version: Option<KeyVersion>,
+        input: Input<'_>,
+    ) -> Result<(KeyVersion, Vec<u8>), Error> {
+        let (version, signature) = self.sign(key, version, input).await?;
+        Ok((version, key.suite().signature_to_der(&signature)))
+    }
+}
