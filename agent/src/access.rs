@@ -1,8 +1,7 @@
-//! What the HTTP listeners take from files: credentials with their identities, the certificate, and host names.
+//! Reads the files behind an [`Access`], and connects the identities that they name.
 
 use std::sync::Arc;
 
-use rustls::ServerConfig;
 use symbolon_client::Error;
 use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
@@ -11,50 +10,42 @@ use crate::Args;
 use crate::backend::Backend;
 use crate::base::config::{ClientSettings, LoginSettings, Settings};
 use crate::credentials::Credentials;
-use crate::http::tls;
+use crate::http::{Access, tls};
 use crate::login::Broker;
 use crate::vault::engines::Engines;
 
-/// One reading of the files. A request keeps the one that it began with.
-pub(crate) struct Access {
-    pub(crate) credentials: Credentials,
-    pub(crate) tls: Option<ServerConfig>,
-    pub(crate) hosts: Vec<String>,
-}
-
-impl Access {
-    pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Self, Error> {
-        let flags = ClientSettings {
-            token_file: args.token_file.clone(),
-            aws_credentials: args.aws_credentials.clone(),
-            ..ClientSettings::default()
+pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Access, Error> {
+    let flags = ClientSettings {
+        token_file: args.token_file.clone(),
+        aws_credentials: args.aws_credentials.clone(),
+        ..ClientSettings::default()
+    };
+    let mut credentials = Credentials::default();
+    let settings = Arc::clone(&identities.settings);
+    for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
+        credentials.add(client, &identities.of(client).await?)?;
+        let identity = match client.identity.clone() {
+            Some(identity) => identity,
+            None => SecretFile::new("--identity", identities.connection.identity_path()?),
         };
-        let mut credentials = Credentials::default();
-        let settings = Arc::clone(&identities.settings);
-        for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
-            credentials.add(client, &identities.of(client).await?)?;
-            let identity = match client.identity.clone() {
-                Some(identity) => identity,
-                None => SecretFile::new("--identity", identities.connection.identity_path()?),
-            };
-            for file in client.token_file.iter().chain(&client.aws_credentials) {
-                tracing::info!("{file} has the rights of the identity {identity}");
-            }
+        for file in client.token_file.iter().chain(&client.aws_credentials) {
+            tracing::info!("{file} has the rights of the identity {identity}");
         }
-        if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
-            let broker = ClientSettings { identity: login.identity.clone(), ..ClientSettings::default() };
-            credentials.set_broker(Broker::new(identities.of(&broker).await?, login)?);
-        }
-        if args.vault.is_some() {
-            let named = ClientSettings { identity: settings.engines.identity.clone(), ..ClientSettings::default() };
-            let backend =
-                if named.identity.is_some() { Some(identities.of(&named).await?) } else { identities.own.clone() };
-            credentials.engines = backend.map(|backend| Arc::new(Engines::new(backend, settings.engines.clone())));
-        }
-        let serves_http = [&args.vault, &args.aws, &args.gcp, &args.console].into_iter().any(Option::is_some);
-        let tls = settings.tls.as_ref().filter(|_| serves_http).map(tls::server_config).transpose()?;
-        Ok(Self { credentials, tls, hosts: settings.hosts.clone() })
     }
+    if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
+        let broker = ClientSettings { identity: login.identity.clone(), ..ClientSettings::default() };
+        credentials.set_broker(Broker::new(identities.of(&broker).await?, login)?);
+    }
+    let mut engines = None;
+    if args.vault.is_some() {
+        let named = ClientSettings { identity: settings.engines.identity.clone(), ..ClientSettings::default() };
+        let backend =
+            if named.identity.is_some() { Some(identities.of(&named).await?) } else { identities.own.clone() };
+        engines = backend.map(|backend| Arc::new(Engines::new(backend, settings.engines.clone())));
+    }
+    let serves_http = [&args.vault, &args.aws, &args.gcp, &args.console].into_iter().any(Option::is_some);
+    let tls = settings.tls.as_ref().filter(|_| serves_http).map(tls::server_config).transpose()?;
+    Ok(Access { credentials, engines, tls, hosts: settings.hosts.clone() })
 }
 
 /// Loads the agent's own identity only if something uses it.

@@ -20,7 +20,6 @@ use crate::base::config::ClientSettings;
 use crate::base::error::misconfigured;
 use crate::base::files::read_secret;
 use crate::login::{Broker, Minter, Purpose, Sessions};
-use crate::vault::engines::Engines;
 
 /// A shorter token can be guessed.
 const SHORT_TOKEN: usize = 16;
@@ -33,8 +32,6 @@ pub(crate) struct Credentials {
     access_keys: HashMap<String, (AccessKey, Arc<Backend>)>,
     sessions: Sessions,
     broker: Option<Broker>,
-    /// None if the agent has no identity of its own.
-    pub(crate) engines: Option<Arc<Engines>>,
 }
 
 /// Whoever showed a valid token.

@@ -12,14 +12,14 @@ use symbolon_files::escape;
 use tokio::sync::watch;
 
 use crate::Args;
-use crate::access::{Access, Identities};
+use crate::access::{self, Identities};
 use crate::aws;
 use crate::backend::SigningKeys;
 use crate::base::error::misconfigured;
 use crate::base::socket::{self, Socket, Users};
 use crate::console;
 use crate::gcp;
-use crate::http::Listener;
+use crate::http::{Access, Listener};
 use crate::keyless;
 use crate::kubernetes;
 use crate::pkcs11;
@@ -33,7 +33,7 @@ type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 /// Binds every listener, or none. Each serves once its future is polled.
 pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listeners, Reloader), Error> {
     let mut identities = Identities::new(&args, &connection)?;
-    let access = watch::Sender::new(Arc::new(Access::load(&args, &mut identities).await?));
+    let access = watch::Sender::new(Arc::new(access::load(&args, &mut identities).await?));
     let mut listeners = bind_http(&args, &access).await?;
     let mut proxy = None;
     if let Some(path) = &args.kubernetes {

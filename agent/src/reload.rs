@@ -10,8 +10,9 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
 use crate::Args;
-use crate::access::{Access, Identities};
+use crate::access::{self, Identities};
 use crate::base::error::misconfigured;
+use crate::http::Access;
 use crate::keyless::Proxy;
 
 pub(crate) struct Reloader {
@@ -50,7 +51,7 @@ impl Reloader {
 
     async fn reload_access(&self) -> Result<Identities<'_>, Error> {
         let mut identities = Identities::new(&self.args, &self.connection)?;
-        let access = Access::load(&self.args, &mut identities).await?;
+        let access = access::load(&self.args, &mut identities).await?;
         if access.tls.is_some() != self.access.borrow().tls.is_some() {
             return Err(misconfigured("[tls] was added or removed", "restart the agent to turn TLS on or off"));
         }

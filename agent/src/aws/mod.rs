@@ -30,8 +30,7 @@ use crate::backend::{Age, Backend, Key};
 use crate::base::fields::{Bytes, Fields, URL_SAFE, decode, extend};
 use crate::base::parameters::{self, AWS};
 use crate::base::random::random_uuid;
-use crate::credentials::Credentials;
-use crate::http::{self, Request, Response};
+use crate::http::{self, Access, Request, Response};
 
 const BODY_BYTES: usize = 128 * 1024;
 /// What the names of keys and aliases that are created here start with.
@@ -44,7 +43,7 @@ pub(crate) struct Api;
 impl http::Api for Api {
     type Error = Error;
 
-    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
+    async fn handle(&self, Access { credentials, .. }: &Access, request: &mut Request) -> Result<Response> {
         let service = if sts::is_used_by(request) { sigv4::STS } else { sigv4::KMS };
         if service == sigv4::STS && request.header("authorization").is_none() {
             return Box::pin(sts::assume_role(credentials, request)).await;

@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
 use crate::credentials::{Bearer, Credentials};
-use crate::http::{self, ApiError, Rejection, Request, Response, respond};
+use crate::http::{self, Access, ApiError, Rejection, Request, Response, respond};
 use crate::login::{self, Purpose};
 
 /// Short, so that a page without a quorum still shows what it can.
@@ -64,7 +64,7 @@ async fn authenticate(credentials: &Credentials, request: &Request) -> Result<Op
 impl http::Api for Api {
     type Error = Failure;
 
-    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response, Failure> {
+    async fn handle(&self, Access { credentials, .. }: &Access, request: &mut Request) -> Result<Response, Failure> {
         if !matches!(request.method(), "GET" | "HEAD") {
             return Err(Failure::new(405, "the console is read-only"));
         }

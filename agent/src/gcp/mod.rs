@@ -21,8 +21,7 @@ use self::methods::Binding;
 use crate::backend::{self, Age, Backend, Key, Scope};
 use crate::base::fields::{Fields, Malformed, URL_SAFE, decode, extend};
 use crate::base::parameters::{self, GOOGLE};
-use crate::credentials::Credentials;
-use crate::http::{self, Request, Response};
+use crate::http::{self, Access, Request, Response};
 
 const BODY_BYTES: usize = 512 * 1024;
 const DEFAULT_RING: &str = "default";
@@ -46,7 +45,7 @@ impl http::Api for Api {
 
     const SERVES_HTTP2: bool = true;
 
-    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
+    async fn handle(&self, Access { credentials, .. }: &Access, request: &mut Request) -> Result<Response> {
         let bearer = credentials.by_token(request.bearer_token().unwrap_or_default()).await?;
         let backend = &bearer
             .ok_or_else(|| Error::new(Code::Unauthenticated, "Request had invalid authentication credentials."))?

@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use super::Rejection;
+use super::rejection::Rejection;
 use crate::base::fields::{Bytes, Fields};
 
 /// Larger bodies share [`LARGE_BODIES`].

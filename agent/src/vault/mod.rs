@@ -36,7 +36,7 @@ use crate::base::fields::{Fields, extend};
 use crate::base::parameters::system;
 use crate::base::random::random_uuid;
 use crate::credentials::{Bearer, Credentials};
-use crate::http::{self, Request, Response};
+use crate::http::{self, Access, Request, Response};
 
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;
@@ -168,7 +168,7 @@ pub(crate) struct Api {
 impl http::Api for Api {
     type Error = Error;
 
-    async fn handle(&self, credentials: &Credentials, request: &mut Request) -> Result<Response> {
+    async fn handle(&self, Access { credentials, engines, .. }: &Access, request: &mut Request) -> Result<Response> {
         let path = request.decoded_path();
         let query = request.query();
         let path = path.strip_prefix("/v1/").ok_or_else(Error::absent)?;
@@ -186,7 +186,7 @@ impl http::Api for Api {
         if let Some(login) = auth::Anonymous::of(verb, &segments).or_else(in_namespace) {
             return Box::pin(login.handle(credentials, request)).await?.send();
         }
-        let engines = credentials.engines.as_deref();
+        let engines = engines.as_deref();
         let Some(bearer) = credentials.by_token(&token).await? else {
             let (namespace, own) = Namespace::of(None, request.header("x-vault-namespace"), &segments)?;
             let engines = engines.filter(|_| verb == Verb::Read).ok_or_else(Error::invalid_token)?;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::access::Access;
+use crate::http::Access;
 use crate::vault::Result;
 use crate::vault::engines::{Engines, own};
 use crate::vault::error::Error;
@@ -41,7 +41,7 @@ pub(crate) async fn end_leases(mut access: watch::Receiver<Arc<Access>>) {
         if access.has_changed().unwrap_or(false) {
             tasks.drain().for_each(|(_, task)| task.abort());
         }
-        let engines = access.borrow_and_update().credentials.engines.clone();
+        let engines = access.borrow_and_update().engines.clone();
         if let Some(engines) = engines
             && engines.backend.is_upgraded().await == Ok(true)
             && let Ok(page) = engines.backend.client().by_majority().mounts("").await

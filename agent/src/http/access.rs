@@ -1,0 +1,17 @@
+//! What the listeners take from files: credentials with their identities, the certificate, and host names.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+
+use crate::credentials::Credentials;
+use crate::vault::engines::Engines;
+
+/// One reading of the files. A request keeps the one that it began with.
+pub(crate) struct Access {
+    pub(crate) credentials: Credentials,
+    /// None if the agent has no identity of its own.
+    pub(crate) engines: Option<Arc<Engines>>,
+    pub(crate) tls: Option<ServerConfig>,
+    pub(crate) hosts: Vec<String>,
+}

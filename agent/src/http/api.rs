@@ -1,0 +1,38 @@
+//! What the listener needs of an API.
+
+use super::access::Access;
+use super::rejection::Rejection;
+use super::request::Request;
+use super::response::Response;
+
+/// One service's protocol.
+pub(crate) trait Api: Send + Sync + 'static {
+    type Error: ApiError;
+
+    /// Whether clients may use HTTP/2 as well as HTTP/1.1.
+    const SERVES_HTTP2: bool = false;
+
+    fn handle(
+        &self,
+        access: &Access,
+        request: &mut Request,
+    ) -> impl Future<Output = Result<Response, Self::Error>> + Send;
+
+    /// An error in the form of a second protocol on the same listener, if the request uses that.
+    fn adapt_error(_: &Request, _: &Self::Error) -> Option<Response> {
+        None
+    }
+}
+
+/// An error in a service's own form.
+pub(crate) trait ApiError: From<Rejection> + Send {
+    /// For the log.
+    fn message(&self) -> &str;
+
+    /// Whether the log has it already, or must not get a line for each.
+    fn is_logged(&self) -> bool {
+        false
+    }
+
+    fn response(&self) -> Response;
+}

@@ -1,0 +1,25 @@
+//! The refusals that come before any API has read a request.
+
+/// Why the listener refuses a request.
+#[derive(Debug)]
+pub(crate) enum Rejection {
+    Forbidden(&'static str),
+    /// The body exceeds this many bytes.
+    TooLarge(usize),
+    Incomplete,
+    /// The body's compression is damaged or not supported.
+    Encoding(&'static str),
+    /// Other large bodies take all the memory.
+    Busy,
+}
+
+impl std::fmt::Display for Rejection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Forbidden(reason) | Self::Encoding(reason) => f.write_str(reason),
+            Self::TooLarge(limit) => write!(f, "the request body is too large: the limit is {limit} bytes"),
+            Self::Incomplete => f.write_str("the request body did not arrive in full"),
+            Self::Busy => f.write_str("too many large requests are under way"),
+        }
+    }
+}
