@@ -7,11 +7,11 @@ use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
 
 use crate::Args;
+use crate::auth::credentials::Credentials;
+use crate::auth::login::Broker;
 use crate::backend::Backend;
 use crate::base::config::{ClientSettings, LoginSettings, Settings};
-use crate::credentials::Credentials;
 use crate::http::{Access, tls};
-use crate::login::Broker;
 use crate::vault::engines::Engines;
 
 pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Access, Error> {

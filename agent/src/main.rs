@@ -4,11 +4,11 @@
 //! Each protocol is one module. They share [`backend`], which talks to the cluster, and [`http`].
 
 mod access;
+mod auth;
 mod aws;
 mod backend;
 mod base;
 mod console;
-mod credentials;
 mod gcp;
 mod http;
 mod init;
@@ -16,7 +16,6 @@ mod keyless;
 mod kubernetes;
 mod leaf;
 mod listeners;
-mod login;
 mod pkcs11;
 mod reload;
 mod ssh;

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::{Result, respond};
+use crate::auth::login;
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
 use crate::http::{ApiError, Rejection, Response};
-use crate::login;
 
 #[derive(Debug)]
 pub(crate) struct Error {

@@ -6,10 +6,10 @@ use symbolon_client::logins::Session;
 
 use super::error::Error;
 use super::{Result, sigv4};
+use crate::auth::credentials::Credentials;
+use crate::auth::sessions::Purpose;
 use crate::backend::Backend;
-use crate::credentials::Credentials;
 use crate::http::Request;
-use crate::login::Purpose;
 
 /// What the access key id of a session starts with. The account follows, so that the agent need not remember it.
 pub(super) const TEMPORARY: &str = "ASIA";

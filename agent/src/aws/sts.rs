@@ -12,12 +12,13 @@ use super::Result;
 use super::account::Account;
 use super::error::{Error, invalid};
 use super::signer::{ACCOUNT_DIGITS, Signer, TEMPORARY};
+use crate::auth::credentials::Credentials;
+use crate::auth::login::{DURATIONS_S, Login, NO_BROKER, Nonce, WebIdentity};
+use crate::auth::sessions::Purpose;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::{Admitted, Table, sts};
 use crate::base::random::random_uuid;
-use crate::credentials::Credentials;
 use crate::http::{self, ApiError as _, Request, Response};
-use crate::login::{DURATIONS_S, Login, NO_BROKER, Nonce, Purpose, WebIdentity};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 const ASSUME_ROLE: &str = "AssumeRoleWithWebIdentity";

@@ -21,9 +21,10 @@ use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
-use crate::credentials::{Bearer, Credentials};
+use crate::auth::credentials::{Bearer, Credentials};
+use crate::auth::login;
+use crate::auth::sessions::Purpose;
 use crate::http::{self, Access, ApiError, Rejection, Request, Response, respond};
-use crate::login::{self, Purpose};
 
 /// Short, so that a page without a quorum still shows what it can.
 const DEADLINE: Duration = Duration::from_secs(3);

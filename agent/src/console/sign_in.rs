@@ -8,9 +8,10 @@ use symbolon_client::oidc::{Attempt, DEFAULT_SCOPE, NONCE_PREFIX, SignIn, random
 use zeroize::Zeroizing;
 
 use super::Failure;
-use crate::credentials::{Bearer, Credentials};
+use crate::auth::credentials::{Bearer, Credentials};
+use crate::auth::login::{Broker, ConsoleLogin, Login, Nonce};
+use crate::auth::sessions::Purpose;
 use crate::http::{Request, Response, respond};
-use crate::login::{Broker, ConsoleLogin, Login, Nonce, Purpose};
 
 const SESSION: &str = "symbolon-session";
 const ATTEMPT: &str = "symbolon-sign-in";

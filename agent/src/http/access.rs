@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 
-use crate::credentials::Credentials;
+use crate::auth::credentials::Credentials;
 use crate::vault::engines::Engines;
 
 /// One reading of the files. A request keeps the one that it began with.

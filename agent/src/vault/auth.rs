@@ -10,11 +10,12 @@ use symbolon_protocol::wire::decode;
 use super::error::{Error, bad};
 use super::token::{Terms, metadata};
 use super::{Reply, Result, Verb, admission, data, sign_in};
+use crate::auth::credentials::Credentials;
+use crate::auth::login::{Broker, Login, NO_BROKER, Nonce};
+use crate::auth::sessions::Purpose;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::logins;
-use crate::credentials::Credentials;
 use crate::http::Request;
-use crate::login::{Broker, Login, NO_BROKER, Nonce, Purpose};
 
 const LOGIN_BYTES: usize = 48 * 1024;
 

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::{JSON, Result};
+use crate::auth::login;
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
 use crate::http::{self, ApiError, Rejection, Response};
-use crate::login;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Error {

@@ -31,11 +31,11 @@ use self::engines::database::leases;
 use self::error::{Error, bad};
 use self::namespace::Namespace;
 use self::route::{Endpoint, KeyAction, Route};
+use crate::auth::credentials::{Bearer, Credentials};
 use crate::backend::{Backend, Scope};
 use crate::base::fields::{Fields, extend};
 use crate::base::parameters::system;
 use crate::base::random::random_uuid;
-use crate::credentials::{Bearer, Credentials};
 use crate::http::{self, Access, Request, Response};
 
 /// Vault's own default.

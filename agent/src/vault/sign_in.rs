@@ -13,8 +13,8 @@ use symbolon_client::oidc::{Attempt, NONCE_PREFIX, random_text};
 use super::auth::log_in;
 use super::error::{Error, bad};
 use super::{Reply, Result, data};
+use crate::auth::login::{Broker, Login, Nonce};
 use crate::base::fields::{Fields, URL_SAFE, decode};
-use crate::login::{Broker, Login, Nonce};
 
 const LIFETIME_MS: u64 = 600_000;
 const REDIRECT_BYTES: usize = 256;

@@ -10,8 +10,8 @@ use tokio::sync::Mutex;
 
 use super::error::bad;
 use super::{JSON, Result};
+use crate::auth::credentials::Credentials;
 use crate::base::fields::{Fields, extend};
-use crate::credentials::Credentials;
 use crate::http::{self, Response};
 
 /// The release whose API the agent follows. Clients choose features by it.

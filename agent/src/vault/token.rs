@@ -12,10 +12,10 @@ use symbolon_protocol::limits::SESSION_MS;
 use super::error::{Error, bad};
 use super::namespace::Namespace;
 use super::{Call, Reply, Result, Verb, data, no_content};
+use crate::auth::credentials::{Bearer, Credentials};
+use crate::auth::sessions::Purpose;
 use crate::backend::{Age, Backend};
 use crate::base::fields::extend;
-use crate::credentials::{Bearer, Credentials};
-use crate::login::Purpose;
 
 /// The lifetime of a child token that asks for none.
 const DEFAULT_TTL: Duration = Duration::from_secs(3600);

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a fuzzer reports by panicking")]
 #![allow(dead_code, reason = "the agent uses more of the module")]
 
-#[path = "../../../agent/src/login/jwt.rs"]
+#[path = "../../../agent/src/auth/login/jwt.rs"]
 mod jwt;
 
 use base64::Engine as _;
@@ -13,10 +13,12 @@ use futures::FutureExt as _;
 use symbolon_client::logins::TokenRule;
 use symbolon_protocol::payload::Pattern;
 
-#[derive(Debug)]
-enum Failure {
-    Refused(String),
-    Expired(String),
+mod failure {
+    #[derive(Debug)]
+    pub(super) enum Failure {
+        Refused(String),
+        Expired(String),
+    }
 }
 
 mod key_set {
@@ -28,16 +30,17 @@ mod key_set {
 
 /// An issuer with one key, in place of the one that fetches its keys.
 mod issuers {
+    use super::failure::Failure;
     use super::key_set::IssuerKey;
 
     pub(super) struct Issuer(pub(super) [u8; 32]);
 
     impl Issuer {
-        pub(super) async fn keys(&self) -> Result<Vec<IssuerKey>, super::Failure> {
+        pub(super) async fn keys(&self) -> Result<Vec<IssuerKey>, Failure> {
             Ok(vec![IssuerKey { id: None, key: jsonwebtoken::DecodingKey::from_ed_der(&self.0) }])
         }
 
-        pub(super) async fn refreshed(&self) -> Result<Vec<IssuerKey>, super::Failure> {
+        pub(super) async fn refreshed(&self) -> Result<Vec<IssuerKey>, Failure> {
             Ok(Vec::new())
         }
     }

@@ -6,7 +6,7 @@ use symbolon_client::oidc::Web;
 use symbolon_files::escape::{self, excerpt};
 use symbolon_protocol::error::ErrorCode;
 
-use super::Failure;
+use super::failure::Failure;
 use super::issuers::bearer;
 use crate::base::config::TokenReviewSettings;
 

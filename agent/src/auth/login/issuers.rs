@@ -15,7 +15,7 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::Failure;
+use super::failure::Failure;
 use super::key_set::{IssuerKey, KeySet};
 use crate::base::config::IssuerSettings;
 

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use ini::{Ini, ParseOption};
 use zeroize::Zeroizing;
 
-use super::numbered_lines;
-use super::tokens::is_placeholder;
+use super::token_file::{is_placeholder, numbered_lines};
 
 const ID: &str = "aws_access_key_id";
 const SECRET: &str = "aws_secret_access_key";

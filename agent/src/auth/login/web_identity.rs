@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use symbolon_client::logins::LoginRole;
 
-use super::Failure;
+use super::failure::Failure;
 use crate::base::fields::integer;
 
 /// The lifetimes that STS knows, in seconds.

@@ -1,8 +1,5 @@
 //! Tokens and AWS access keys. One from a file maps to a client identity, and one that the agent issued to a session.
 
-mod aws;
-mod tokens;
-
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,16 +10,15 @@ use symbolon_client::logins::Session;
 use symbolon_files::secret::show_path;
 use symbolon_protocol::error::ErrorCode;
 
-use self::aws::AccessKey;
-use self::tokens::Token;
+use super::aws_file::{self, AccessKey};
+use super::login::Broker;
+use super::sessions::{Minter, Purpose, Sessions};
+use super::token_file::{self, SHORT_TOKEN, Token};
 use crate::backend::{Age, Backend};
 use crate::base::config::ClientSettings;
 use crate::base::error::misconfigured;
 use crate::base::files::read_secret;
-use crate::login::{Broker, Minter, Purpose, Sessions};
 
-/// A shorter token can be guessed.
-const SHORT_TOKEN: usize = 16;
 const HINT: &str = "`symbolon-agent --init DIR` writes examples";
 
 #[derive(Default)]
@@ -60,7 +56,7 @@ impl Credentials {
         // A public key has the form of a token from `--init`, so only its file's name or its value can give it away.
         let is_public = path.extension() == Some("pub".as_ref());
         let public_key = backend.client().identity().to_string();
-        for Token { line: number, text: token, resembles } in tokens::parse(text)? {
+        for Token { line: number, text: token, resembles } in token_file::parse(text)? {
             if is_public || token == public_key {
                 return Err(format!("line {number} is not a token: it looks like a public key"));
             }
@@ -87,7 +83,7 @@ impl Credentials {
     }
 
     fn add_access_keys(&mut self, text: &str, backend: &Arc<Backend>) -> Result<(), String> {
-        for (number, key) in aws::parse(text)? {
+        for (number, key) in aws_file::parse(text)? {
             let id = key.credentials.access_key_id().to_owned();
             let merged = match self.access_keys.remove(&id) {
                 Some((earlier, owner)) => earlier.merge(key).filter(|_| Arc::ptr_eq(&owner, backend)),
@@ -160,9 +156,4 @@ impl Credentials {
 
 fn unusable(path: &Path, problem: &str) -> Error {
     Error::new(ErrorCode::LocalFile, format!("cannot use {}: {problem}", show_path(path))).with_hint(HINT)
-}
-
-/// The lines that are neither blank nor comments, trimmed, each after its number.
-fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }

@@ -1,13 +1,4 @@
-//! Logins (`docs/logins.md`): the broker checks a credential against a login role, and asks the cluster for a session. The
-//! credential goes no further.
-
-mod issuers;
-mod jwt;
-mod key_set;
-mod limiter;
-mod token;
-mod token_review;
-mod web_identity;
+//! The broker: finds the role of a login, limits failures, and opens the session.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -24,11 +15,13 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
-use self::issuers::Issuers;
-pub(crate) use self::jwt::Nonce;
-use self::limiter::{Limiter, Source, network};
-pub(crate) use self::token::{Minter, Purpose, Sessions};
-pub(crate) use self::web_identity::{DURATIONS_S, WebIdentity};
+use super::failure::Failure;
+use super::issuers::Issuers;
+use super::jwt::{self, Nonce};
+use super::limiter::{Limiter, Source, network};
+use super::token_review;
+use super::web_identity::WebIdentity;
+use crate::auth::sessions::Minter;
 use crate::backend::{Age, Backend, Cache, LogIn};
 use crate::base::config::{ConsoleSettings, LoginSettings};
 use crate::base::files::read_secret;
@@ -36,34 +29,6 @@ use crate::base::files::read_secret;
 /// What an agent without a broker answers.
 pub(crate) const NO_BROKER: &str = "this agent serves no logins: start it with --broker, or configure [login]";
 const UNKNOWN_ROLE: &str = "there is no such login role, or this agent is not its broker";
-
-/// Why a login failed. The broker has logged it, unless it is one of too many.
-pub(crate) enum Failure {
-    Refused(String),
-    /// A newer token may work.
-    Expired(String),
-    /// The credential is good, and what the request asks for is not.
-    Invalid(String),
-    Limited,
-    IssuerDown(Error),
-    Unavailable(Error),
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Unavailable(error)
-    }
-}
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Refused(reason) | Self::Expired(reason) | Self::Invalid(reason) => f.write_str(reason),
-            Self::Limited => f.write_str("too many failed logins from this address: wait a moment"),
-            Self::IssuerDown(error) | Self::Unavailable(error) => f.write_str(error.message()),
-        }
-    }
-}
 
 /// A request to log in.
 pub(crate) struct Login<'a> {

@@ -9,7 +9,7 @@ use symbolon_client::logins::TokenRule;
 use symbolon_client::oidc::NONCE_PREFIX;
 use symbolon_protocol::internal::check_subject;
 
-use super::Failure;
+use super::failure::Failure;
 use super::issuers::Issuer;
 use super::key_set::IssuerKey;
 

@@ -11,8 +11,6 @@ use symbolon_files::config::address;
 use symbolon_files::secret::{IDENTITY_HEADER, SEALED_IDENTITY_HEADER, is_anchored};
 use zeroize::Zeroizing;
 
-use super::{SHORT_TOKEN, numbered_lines};
-
 /// How the lines of other files start, and what they are.
 const PREFIXES: [(&str, &str); 11] = [
     (IDENTITY_HEADER, "the header of an identity file"),
@@ -42,6 +40,8 @@ const RANDOM_CAPITALS_AND_DIGITS: usize = 5;
 const BASE64_LINE_BYTES: [usize; 2] = [64, 76];
 const WRAPPED: &str = "the end of wrapped base64; write a token on one line";
 const SETTING: &str = "a setting; write a token without a name";
+/// A shorter token can be guessed.
+pub(super) const SHORT_TOKEN: usize = 16;
 
 /// A line that is accepted as a token.
 #[cfg_attr(test, derive(Debug, PartialEq))]
@@ -194,6 +194,11 @@ fn is_credential(name: &str) -> bool {
 fn is_name(text: &str, is_letter: fn(&char) -> bool) -> bool {
     text.starts_with(|c: char| is_letter(&c) || c == '_')
         && text.chars().all(|c| is_letter(&c) || c.is_ascii_digit() || matches!(c, '_' | '-' | '.'))
+}
+
+/// The lines that are neither blank nor comments, trimmed, each after its number.
+pub(super) fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
 #[cfg(test)]

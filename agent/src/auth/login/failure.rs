@@ -1,0 +1,31 @@
+//! The outcome of a login that opens no session.
+
+use symbolon_client::Error;
+
+/// Why a login failed. The broker has logged it, unless it is one of too many.
+pub(crate) enum Failure {
+    Refused(String),
+    /// A newer token may work.
+    Expired(String),
+    /// The credential is good, and what the request asks for is not.
+    Invalid(String),
+    Limited,
+    IssuerDown(Error),
+    Unavailable(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Unavailable(error)
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Refused(reason) | Self::Expired(reason) | Self::Invalid(reason) => f.write_str(reason),
+            Self::Limited => f.write_str("too many failed logins from this address: wait a moment"),
+            Self::IssuerDown(error) | Self::Unavailable(error) => f.write_str(error.message()),
+        }
+    }
+}
