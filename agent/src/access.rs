@@ -7,12 +7,12 @@ use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
 
 use crate::Args;
+use crate::api::vault::engines::Engines;
 use crate::auth::credentials::Credentials;
 use crate::auth::login::Broker;
 use crate::backend::Backend;
 use crate::base::config::{ClientSettings, LoginSettings, Settings};
 use crate::http::{Access, tls};
-use crate::vault::engines::Engines;
 
 pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Access, Error> {
     let flags = ClientSettings {

@@ -13,20 +13,13 @@ use tokio::sync::watch;
 
 use crate::Args;
 use crate::access::{self, Identities};
-use crate::aws;
+use crate::api::vault::engines::database::sweeper::end_leases;
+use crate::api::{aws, console, gcp, kubernetes, pkcs11, ssh, tls, vault};
 use crate::backend::SigningKeys;
 use crate::base::error::misconfigured;
 use crate::base::socket::{self, Socket, Users};
-use crate::console;
-use crate::gcp;
 use crate::http::{Access, Listener};
-use crate::keyless;
-use crate::kubernetes;
-use crate::pkcs11;
 use crate::reload::Reloader;
-use crate::ssh;
-use crate::vault;
-use crate::vault::engines::database::sweeper::end_leases;
 
 type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 
@@ -47,8 +40,8 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
             return Err(misconfigured("--upstream is the address of --tls", "give the address of the application"));
         }
         let leaf = (!args.leaf.is_empty()).then(|| (args.leaf.clone(), Duration::from_secs(args.leaf_seconds)));
-        let source = keyless::Source { key: key.clone(), certificate: certificate.clone(), leaf };
-        let new = proxy.insert(keyless::Proxy::new(identities.own().await?.client(), source, upstream).await?);
+        let source = tls::Source { key: key.clone(), certificate: certificate.clone(), leaf };
+        let new = proxy.insert(tls::Proxy::new(identities.own().await?.client(), source, upstream).await?);
         listeners.push(Arc::clone(new).serve(socket::listen(address).await?).boxed_local());
     } else if args.ssh.is_some() || args.pkcs11.is_some() {
         listeners.extend(bind_signers(&args, identities.own().await?.client())?);

@@ -4,22 +4,14 @@
 //! Each protocol is one module. They share [`backend`], which talks to the cluster, and [`http`].
 
 mod access;
+mod api;
 mod auth;
-mod aws;
 mod backend;
 mod base;
-mod console;
-mod gcp;
 mod http;
 mod init;
-mod keyless;
-mod kubernetes;
-mod leaf;
 mod listeners;
-mod pkcs11;
 mod reload;
-mod ssh;
-mod vault;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;

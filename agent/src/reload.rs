@@ -11,9 +11,9 @@ use tokio::sync::watch;
 
 use crate::Args;
 use crate::access::{self, Identities};
+use crate::api::tls::Proxy;
 use crate::base::error::misconfigured;
 use crate::http::Access;
-use crate::keyless::Proxy;
 
 pub(crate) struct Reloader {
     pub(crate) args: Args,

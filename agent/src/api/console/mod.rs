@@ -1,0 +1,180 @@
+//! A read-only web console (`docs/operating/console.md`). Each page is read from the cluster with the identity of the viewer's token or session.
+
+mod activity;
+mod chart;
+mod key_access;
+mod keys;
+mod overview;
+mod page;
+mod sign_in;
+
+use std::time::Duration;
+
+use askama::Template as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt as _;
+use hyper::header::HeaderValue;
+use symbolon_client::{Client, Error, Health};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
+use zeroize::Zeroizing;
+
+use self::page::{Page, Query};
+use crate::auth::credentials::{Bearer, Credentials};
+use crate::auth::login;
+use crate::auth::sessions::Purpose;
+use crate::http::{self, Access, ApiError, Rejection, Request, Response, respond};
+
+/// Short, so that a page without a quorum still shows what it can.
+const DEADLINE: Duration = Duration::from_secs(3);
+const HEADERS: [(&str, &str); 4] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; \
+         base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-resource-policy", "same-origin"),
+];
+
+pub(crate) struct Api;
+
+pub(crate) struct Failure {
+    status: u16,
+    message: String,
+}
+
+/// A browser sends the cookie of a sign-in, or a token as the password of basic authentication, with any user name.
+async fn authenticate(credentials: &Credentials, request: &Request) -> Result<Option<Bearer>, Error> {
+    let basic = || {
+        let (_, encoded) = request
+            .header("authorization")?
+            .split_once(' ')
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+        let pair = Zeroizing::new(STANDARD.decode(encoded.trim()).ok()?);
+        Some(Zeroizing::new(std::str::from_utf8(&pair).ok()?.split_once(':')?.1.to_owned()))
+    };
+    match request.bearer_token().map(|token| Zeroizing::new(token.to_owned())).or_else(basic) {
+        Some(token) => credentials.by_token(&token).await,
+        None => credentials.by_session(Purpose::Console, sign_in::session_token(request).unwrap_or_default()).await,
+    }
+}
+
+impl http::Api for Api {
+    type Error = Failure;
+
+    async fn handle(&self, Access { credentials, .. }: &Access, request: &mut Request) -> Result<Response, Failure> {
+        if !matches!(request.method(), "GET" | "HEAD") {
+            return Err(Failure::new(405, "the console is read-only"));
+        }
+        if let Some((content_type, text)) = asset(request.path()) {
+            return Ok(secure(respond(200, content_type, text.to_owned())));
+        }
+        let bearer = authenticate(credentials, request).await?;
+        if let Some(response) = Box::pin(sign_in::handle(credentials, request, bearer.as_ref())).await? {
+            return Ok(secure(response));
+        }
+        let bearer = bearer.ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
+        let client = &bearer.backend.client().with_deadline(DEADLINE);
+        let query = &Query::parse(request.uri().query().unwrap_or_default());
+        let health = client.health().shared();
+        let (page, health) = tokio::join!(page(client, request.path(), query, health.clone()), health);
+        let mut page = page.ok_or_else(|| Failure::new(404, "there is no such page"))?;
+        if page.verdict.is_none() && health.is_ok_and(|health| !health.status.causes().is_empty()) {
+            page.notice =
+                Some("The node that answers is not ready, so this may be out of date. The overview says why.");
+        }
+        if sign_in::session_token(request).is_some() {
+            page.viewer = bearer.session.map(|session| escape::line(&session.owner.label()));
+        }
+        let html = page.render().map_err(|error| Failure::new(500, error.to_string()))?;
+        Ok(secure(respond(200, "text/html; charset=utf-8", html)))
+    }
+}
+
+async fn page(
+    client: &Client,
+    path: &str,
+    query: &Query,
+    health: impl Future<Output = Result<Health, Error>>,
+) -> Option<Page> {
+    Some(match path {
+        "/" => overview::page(client, health).await,
+        "/keys" => keys::list(client, query, health).await,
+        "/key" => keys::one(client, query, health).await,
+        "/backups" => activity::backups(client).await,
+        "/events" => activity::events(client, query).await,
+        "/audit" => activity::audit(client, query).await,
+        _ => return None,
+    })
+}
+
+fn asset(path: &str) -> Option<(&'static str, &'static str)> {
+    match path {
+        "/console.css" => Some(("text/css; charset=utf-8", include_str!("../../../templates/console.css"))),
+        "/console.js" => Some(("text/javascript; charset=utf-8", include_str!("../../../templates/console.js"))),
+        "/icon.svg" => Some(("image/svg+xml", include_str!("../../../templates/icon.svg"))),
+        _ => None,
+    }
+}
+
+fn secure(mut response: Response) -> Response {
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+impl Failure {
+    fn new(status: u16, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::new(if error.code() == ErrorCode::PermissionDenied { 403 } else { 503 }, error.message())
+    }
+}
+
+impl From<login::Failure> for Failure {
+    fn from(failure: login::Failure) -> Self {
+        match failure {
+            login::Failure::Refused(reason) | login::Failure::Expired(reason) | login::Failure::Invalid(reason) => {
+                Self::new(403, reason)
+            }
+            login::Failure::Limited => Self::new(429, failure.to_string()),
+            login::Failure::IssuerDown(error) | login::Failure::Unavailable(error) => error.into(),
+        }
+    }
+}
+
+impl From<Rejection> for Failure {
+    fn from(rejection: Rejection) -> Self {
+        Self::new(403, rejection.to_string())
+    }
+}
+
+impl ApiError for Failure {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn is_logged(&self) -> bool {
+        self.status == 429
+    }
+
+    fn response(&self) -> Response {
+        let mut response = secure(respond(self.status, "text/plain; charset=utf-8", format!("{}\n", self.message)));
+        match self.status {
+            401 => {
+                response.headers_mut().insert("www-authenticate", HeaderValue::from_static("Basic realm=\"Symbolon\""))
+            }
+            405 => response.headers_mut().insert("allow", HeaderValue::from_static("GET, HEAD")),
+            _ => None,
+        };
+        response
+    }
+}

@@ -1,0 +1,252 @@
+//! What PKI and SSH mounts share: a key of the cluster, and roles in the catalog.
+
+use serde_json::{Value, json};
+use symbolon_client::catalog::EntryChange;
+use symbolon_client::logins::Owner;
+use symbolon_client::mounts::Mount;
+use symbolon_client::x509::names::LONG_COMMON_NAME;
+use symbolon_client::{KeyPurpose, KeySuite, Name, RsaScheme};
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
+use symbolon_protocol::payload::ContentRule;
+
+use super::settings::Settings;
+use super::{Engines, Labels, Mounted, named, own, unsupported_path};
+use crate::api::vault::error::{Error, bad};
+use crate::api::vault::{Reply, Result, Verb, data, listing, no_content, warned};
+use crate::backend::{Age, Backend, Input, Key, Template};
+use crate::base::fields::Fields;
+use crate::base::random::random;
+
+/// The label of a role's entry that has its settings, in JSON.
+const ROLE: &str = "vault.role";
+/// The longest parameter. It bounds the memory of a call, whose parameters are copied and encoded several times.
+const PARAMETER_BYTES: usize = 256 * 1024;
+
+/// Where the key of a new CA comes from.
+pub(super) enum KeySource<'a> {
+    /// The cluster has a key of this name.
+    Existing(&'a str),
+    /// It is generated with a payload rule, and in a default suite unless the call names one.
+    New { default: KeySuite, rule: ContentRule },
+}
+
+impl Engines {
+    /// The key of a mount, if it has one.
+    pub(super) async fn key_of(&self, mount: &Mount, age: Age) -> Result<Option<Key>> {
+        let Some(name) = &mount.authority else { return Ok(None) };
+        let lost = || Error::bad(format!("the mount's key `{name}` does not exist"));
+        Box::pin(self.backend.key(name, age)).await.map_err(own)?.ok_or_else(lost).map(Some)
+    }
+}
+
+/// Signs with a version of a key. Only an RSA key uses the scheme.
+pub(super) async fn sign(
+    signer: &Backend,
+    (key, version): (&Key, KeyVersion),
+    scheme: RsaScheme,
+    payload: &[u8],
+) -> std::result::Result<Vec<u8>, symbolon_client::Error> {
+    let input = Input::of_message(payload, (key.suite() == KeySuite::Rsa).then_some(scheme));
+    Ok(Box::pin(signer.sign(key, Some(version), input)).await?.1)
+}
+
+/// The longest lifetime that a key's payload rule allows, in seconds, if validity starts some seconds ago.
+pub(super) fn longest_lifetime(key: &Key, backdating_s: u64) -> u64 {
+    let validity_ms = match &key.view.policy.content {
+        ContentRule::X509(rule) => rule.max_validity_ms,
+        ContentRule::SshCertificate(rule) => rule.max_validity_ms,
+        _ => u64::MAX,
+    };
+    // Half of the rule's slack is left for clocks that differ.
+    (validity_ms / 1000).saturating_sub(backdating_s.saturating_sub(VALIDITY_SLACK_MS / 2000)).max(1)
+}
+
+impl Mounted<'_> {
+    /// A key that the caller names.
+    pub(super) async fn existing_key(&self, name: &str) -> Result<Key> {
+        let missing = || Error::bad(format!("there is no signing key {:?} in the cluster", excerpt(name)));
+        let key = Box::pin(self.call.backend.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
+        key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
+    }
+
+    /// The key of a new CA. It has the `suite` that the call names, and is as strong as its `key_bits`.
+    /// `use_imported` says how to go on with an RSA key.
+    pub(super) async fn provide_key(
+        &self,
+        source: KeySource<'_>,
+        suite: Option<KeySuite>,
+        use_imported: &str,
+    ) -> Result<Key> {
+        let bits = self.call.fields.integer("key_bits")?.unwrap_or(0);
+        // Without `key_type`, the size is that of Vault's default, RSA. A curve of 256 bits is as strong as 3072 of those.
+        let fits_curve = suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits);
+        match source {
+            KeySource::Existing(name) => {
+                let key = self.existing_key(name).await?;
+                let is_strong = key.rsa_bits(key.current).map_or(fits_curve, |own| i64::from(own) >= bits);
+                if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
+                    return bad(format!(
+                        "key `{name}` is {}, and does not match `key_type` and `key_bits`",
+                        key.suite()
+                    ));
+                }
+                Ok(key)
+            }
+            KeySource::New { .. } if suite == Some(KeySuite::Rsa) => bad(format!(
+                "RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {use_imported}"
+            )),
+            KeySource::New { .. } if !fits_curve => bad("a generated CA key has 256 `key_bits`, on P-256 or Ed25519"),
+            KeySource::New { default, rule } => self.generate_key(suite.unwrap_or(default), rule).await,
+        }
+    }
+
+    /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
+    async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
+        let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
+        self.call.backend.authorise("sign", name.as_str()).await?;
+        let template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
+        Ok(Box::pin(self.call.backend.generator.create(&name, template)).await?)
+    }
+
+    /// Makes a key the mount's authority.
+    pub(super) async fn bind(&self, key: Option<&Key>) -> Result<()> {
+        let mut mount = self.mount.clone();
+        mount.authority = key.map(|key| key.name().clone());
+        if mount != self.mount {
+            Box::pin(self.call.backend.put_mount(mount, Some(self.mount.clone()))).await?;
+        }
+        Ok(())
+    }
+
+    /// Warns if no backup will hold a CA's key. None also if the caller may not see that.
+    pub(super) async fn backup_warning(&self, key: &Key) -> Option<String> {
+        let name = key.name();
+        let overview = Box::pin(self.call.backend.client().backups_of(name)).await.ok()?;
+        let first_step = if overview.custody.is_some() { "" } else { "`symbolon custodian set`, and then " };
+        overview.keys.first()?.inclusion.from_ms.is_none().then(|| {
+            format!("key `{name}` is not included in backups, so this CA is lost with the cluster: run {first_step}`symbolon backup include {name}`")
+        })
+    }
+
+    /// Takes the key from the mount, and deletes nothing.
+    pub(super) async fn unbind(&self) -> Result<Reply> {
+        let now = self.refreshed().await?;
+        let Some(key) = &now.mount.authority else { return no_content() };
+        now.bind(None).await?;
+        warned(format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it"))
+    }
+
+    /// Sets or removes labels of a catalog entry, with the caller's rights.
+    pub(super) async fn label(
+        &self,
+        entry: &Name,
+        labels: impl IntoIterator<Item = (String, Option<String>)>,
+    ) -> Result<()> {
+        let mut change = EntryChange::default();
+        change.labels = labels.into_iter().collect();
+        Ok(Box::pin(self.call.backend.lifecycle.change_entry(entry, change)).await?)
+    }
+
+    /// A role that the caller may use, and whom the caller acts for.
+    pub(super) async fn use_role<R: Settings>(&self, role: &str) -> Result<(Name, R, Owner)> {
+        let name = named(&self.mount.roles_prefix(), role)?;
+        let caller = self.call.backend.authorise("sign", name.as_str()).await?;
+        let labels = self.engines.entry(&name, Age::Recent).await?;
+        let unknown =
+            || Error::bad(format!("unknown role: {role}; or the agent's own identity has no role on `{name}`"));
+        Ok((name.clone(), parse_role(labels.as_deref())?.ok_or_else(unknown)?, caller))
+    }
+
+    /// The calls below `roles`.
+    pub(super) async fn roles<R: Settings>(&self, path: &[&str]) -> Result<Reply> {
+        let prefix = self.mount.roles_prefix();
+        let client = self.call.backend.client().by_majority();
+        let name = match (self.call.verb, path) {
+            (Verb::List, []) => {
+                let names = entries(self.call.backend, &prefix)
+                    .await?
+                    .into_iter()
+                    .filter(|(_, labels)| labels.contains_key(ROLE));
+                return listing(
+                    names.filter_map(|(name, _)| name.as_str().strip_prefix(&prefix).map(str::to_owned)),
+                    false,
+                );
+            }
+            (Verb::List, _) | (_, [] | [_, _, ..]) => return unsupported_path(),
+            (_, [role]) => named(&prefix, role)?,
+        };
+        let stored = async || {
+            parse_role::<R>(client.catalog_entry(&name).await?.map(|entry| entry.labels).as_ref())?
+                .ok_or_else(Error::absent)
+        };
+        let before = match self.call.verb {
+            Verb::Write => R::default(),
+            Verb::Patch => stored().await?,
+            Verb::Read | Verb::List => return data(json!(stored().await?)),
+            Verb::Delete => {
+                return match Box::pin(self.call.backend.lifecycle.remove_entry(&name)).await {
+                    Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
+                    _ => no_content(),
+                };
+            }
+        };
+        let role = json!(before.updated(&self.call.fields)?);
+        self.label(&name, [(ROLE.to_owned(), Some(label_text(ROLE, &role)?))]).await?;
+        data(role)
+    }
+}
+
+/// The bytes of all texts in a value.
+fn size(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
+/// Refuses a parameter that is far too long, before anything copies it.
+pub(super) fn check_sizes(fields: &Fields) -> Result<()> {
+    match fields.names().find(|name| fields.get(name).is_some_and(|value| size(value) > PARAMETER_BYTES)) {
+        None => Ok(()),
+        Some("common_name") => bad(LONG_COMMON_NAME),
+        Some(name) => bad(format!("`{}` is too long: a parameter has at most {PARAMETER_BYTES} bytes", excerpt(name))),
+    }
+}
+
+/// Settings as the value of a label, unless they are too long for the catalog.
+pub(super) fn label_text(label: &str, settings: &Value) -> Result<String> {
+    let text = settings.to_string();
+    let limit = LABELS_BYTES - label.len();
+    match settings.as_object().into_iter().flatten().max_by_key(|(_, value)| size(value)) {
+        Some((longest, _)) if text.len() > limit => bad(format!(
+            "`{longest}` is too long: the settings take {} bytes in JSON, and may have at most {limit}",
+            text.len()
+        )),
+        _ => Ok(text),
+    }
+}
+
+fn parse_role<R: Settings>(labels: Option<&Labels>) -> Result<Option<R>> {
+    labels.and_then(|labels| labels.get(ROLE)).map(|stored| R::parse(stored.as_bytes())).transpose()
+}
+
+/// The catalog entries below a prefix that an identity may see, according to a majority of the voters.
+pub(super) async fn entries(
+    backend: &Backend,
+    prefix: &str,
+) -> std::result::Result<Vec<(Name, Labels)>, symbolon_client::Error> {
+    let client = backend.client().by_majority();
+    let mut all = Vec::new();
+    let mut after = Some(String::new());
+    while let Some(last) = after {
+        let page = Box::pin(client.list_catalog(prefix, &last)).await?;
+        all.extend(page.entries.into_iter().map(|entry| (entry.name, entry.labels)));
+        after = page.next.map(|name| name.to_string());
+    }
+    Ok(all)
+}

@@ -1,0 +1,477 @@
+//! What the agent does in PostgreSQL.
+//!
+//! A user is created in one transaction, which holds an advisory lock on its name from before its lease exists. Whoever drops
+//! it takes the same lock, and so cannot miss a creation that is still under way.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use postgres_protocol::password::scram_sha_256;
+use rustls::ClientConfig;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use symbolon_client::Name;
+use symbolon_client::leases::LeaseId;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use zeroize::{Zeroize as _, Zeroizing};
+
+use super::statements::{self, expiration};
+use crate::api::vault::Result;
+use crate::api::vault::error::Error;
+use crate::base::random::random;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The wait for a connection of a pool.
+const POOL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often, and with what pause, terminated backends are looked for.
+const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
+const DROP_ATTEMPTS: u32 = 3;
+/// A drop that waits for a table holds up all creations, and that table's readers.
+const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '200ms'";
+/// For the last attempt: autovacuum gives way only after a second.
+const LONG_WAITS: &str = "SET LOCAL lock_timeout = '1500ms'";
+/// The lock for [`LONG_WAITS`]. Several such drops in a row would make creations time out.
+const LONG_DROP: &str = "long drop";
+/// The agent's own queries must not find functions or operators that a database user has defined.
+const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
+/// An agent that hangs must not hold its locks for ever.
+const LIMITS: &str =
+    "SET statement_timeout = '15s'; SET lock_timeout = '5s'; SET idle_in_transaction_session_timeout = '60s'";
+/// The lock for changes to privileges. PostgreSQL fails one of two concurrent grants on a table.
+const GRANTS: &str = "grants";
+
+/// Wiped when dropped.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Password(String);
+
+impl Password {
+    /// 128 random bits, with each class of character that password checks ask for.
+    pub(super) fn random() -> Self {
+        Self(format!("Sy-1{}", *Zeroizing::new(hex::encode(random(16)))))
+    }
+
+    /// What a server takes in place of the password, so that its log shows none.
+    pub(super) fn scram_verifier(&self) -> Self {
+        Self(scram_sha_256(self.0.as_bytes()))
+    }
+
+    /// A server's error may quote a part of the statement.
+    fn redact(&self, error: Error) -> Error {
+        Error::new(error.status, error.message.replace(&self.0, "[password]"))
+    }
+}
+
+impl std::ops::Deref for Password {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Drop for Password {
+    fn drop(&mut self) {
+        self.0.zeroize();
+    }
+}
+
+/// The database user of a lease. Its name has at most 63 of `a-z 0-9 _ -`.
+pub(super) struct User {
+    name: String,
+    role: Name,
+    lease: LeaseId,
+}
+
+impl User {
+    pub(super) fn of(role: &Name, lease: &LeaseId) -> Self {
+        Self { name: format!("{}{lease}", Self::prefix(role)), role: role.clone(), lease: *lease }
+    }
+
+    /// What the names of a role's users start with.
+    pub(super) fn prefix(role: &Name) -> String {
+        let role = role.as_str().chars().take(28).map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
+        format!("v-{}-", String::from_iter(role))
+    }
+
+    /// The user with a name, if a lease can have it.
+    fn parse(name: &str) -> Option<Self> {
+        let (role, lease) = name.strip_prefix("v-")?.rsplit_once('-')?;
+        Some(Self::of(&Name::new(role).ok()?, &lease.parse().ok()?)).filter(|user| user.name == name)
+    }
+
+    /// The role that inherits what it owns. With an owner that has anything else, its SECURITY DEFINER functions would
+    /// gain privileges.
+    fn heir(&self) -> String {
+        format!("symbolon_former_{}", self.lease)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) const fn role(&self) -> &Name {
+        &self.role
+    }
+
+    pub(super) const fn lease(&self) -> LeaseId {
+        self.lease
+    }
+}
+
+/// Whether a user can log in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It can, or is still connected.
+    Active,
+    LockedOut,
+    Expired,
+}
+
+/// A role's statements, which run with the administrator's usual `search_path`.
+fn render(own: &[String], name: &str, password: Option<&str>, expires_ms: Option<u64>) -> String {
+    format!("RESET search_path; {}; RESET ROLE; {OWN_PATH}", statements::render(own, name, password, expires_ms))
+}
+
+fn lock_key(name: &str) -> i64 {
+    Sha256::digest(format!("symbolon/{name}")).first_chunk().copied().map_or(0, i64::from_be_bytes)
+}
+
+/// Takes a lock until the end of the transaction.
+fn lock(name: &str) -> String {
+    format!("SELECT pg_catalog.pg_advisory_xact_lock({})", lock_key(name))
+}
+
+fn valid_until(user: &User, expires_ms: u64) -> String {
+    format!("ALTER ROLE {} VALID UNTIL {}", escape_identifier(&user.name), escape_literal(&expiration(expires_ms)))
+}
+
+/// The comment by which a mount knows its users.
+fn mark(mount: &Name) -> String {
+    escape_literal(&format!("Symbolon lease in {mount}"))
+}
+
+/// The server's own message is the cause. Its details may quote a statement.
+fn failed(error: &tokio_postgres::Error) -> Error {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(refusal), _) => {
+            Error::new(500, format!("the database refused: {} (SQLSTATE {})", refusal.message(), refusal.code().code()))
+        }
+        (None, Some(cause)) => Error::new(503, format!("the database is unavailable: {error}: {cause}")),
+        (None, None) => Error::new(503, format!("the database is unavailable: {error}")),
+    }
+}
+
+fn late() -> Error {
+    Error::new(503, "the database did not answer in time")
+}
+
+/// Where and how to connect.
+pub(super) struct Server {
+    pub(super) config: Config,
+    pub(super) tls: Option<ClientConfig>,
+    /// Tried in order.
+    pub(super) passwords: Vec<Password>,
+}
+
+impl Server {
+    pub(super) fn preferring_last(mut self) -> Self {
+        self.passwords.reverse();
+        self
+    }
+
+    /// A new session, and the password that opened it.
+    pub(super) async fn connect(&self) -> Result<(Session, Password)> {
+        let mut refusal = late();
+        for password in &self.passwords {
+            match timeout(CONNECT_TIMEOUT, self.connect_with(password)).await.map_err(|_| late())? {
+                Ok(client) => {
+                    let session = Session(client);
+                    session.query(&format!("{OWN_PATH}; {LIMITS}")).await?;
+                    return Ok((session, password.clone()));
+                }
+                // With several hosts this is only the last one's error, and another may have refused the password.
+                Err(error) => refusal = failed(&error),
+            }
+        }
+        Err(Error::new(503, refusal.message))
+    }
+
+    async fn connect_with(&self, password: &str) -> std::result::Result<Client, tokio_postgres::Error> {
+        let mut config = self.config.clone();
+        config.password(password).application_name("symbolon-agent");
+        Ok(match &self.tls {
+            Some(tls) => {
+                config
+                    .connect(MakeRustlsConnect::new(tls.clone()))
+                    .await
+                    .map(|(client, io)| (client, tokio::spawn(io)))?
+                    .0
+            }
+            None => config.connect(NoTls).await.map(|(client, io)| (client, tokio::spawn(io)))?.0,
+        })
+    }
+}
+
+/// A connection. Dropping it rolls its transaction back.
+pub(super) struct Session(Client);
+
+impl Session {
+    /// Runs statements, and returns the first column of their rows.
+    async fn query(&self, sql: &str) -> Result<Vec<String>> {
+        let messages = timeout(QUERY_TIMEOUT, self.0.simple_query(sql))
+            .await
+            .map_err(|_| late())?
+            .map_err(|error| failed(&error))?;
+        let first = |message| {
+            if let SimpleQueryMessage::Row(row) = message { row.try_get(0).ok()?.map(str::to_owned) } else { None }
+        };
+        Ok(messages.into_iter().filter_map(first).collect())
+    }
+
+    /// The same for a query of which roles exist. A standby's answer may be out of date, and a pooler may choose one
+    /// for any transaction, and forget the session's search path.
+    async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
+        match self.query(&format!("{OWN_PATH}; SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
+            Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
+            _ => Err(Error::new(503, "the database is a standby: `connection_url` must lead to the primary")),
+        }
+    }
+
+    async fn oid(&self, name: &str) -> Result<Option<u32>> {
+        let sql = format!("SELECT oid FROM pg_catalog.pg_roles WHERE rolname = {}", escape_literal(name));
+        Ok(self.query_primary(&sql).await?.first().and_then(|oid| oid.parse().ok()))
+    }
+
+    /// Excludes other rotations until the session is dropped.
+    pub(super) async fn begin_rotation(&self) -> Result<()> {
+        // PostgreSQL has this setting from release 14.
+        let _ = self.query("SET idle_session_timeout = '120s'").await;
+        self.query(&format!("SELECT pg_catalog.pg_advisory_lock({})", lock_key("rotation"))).await.map(drop)
+    }
+
+    pub(super) async fn finish_rotation(&self, name: &str, password: &Password, statements: &[String]) -> Result<()> {
+        let default = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}'"#.to_owned()];
+        let statements = if statements.is_empty() { &default } else { statements };
+        let sql = format!("BEGIN; {}; COMMIT", render(statements, name, Some(password), None));
+        self.query(&sql).await.map(drop).map_err(|error| password.redact(error))
+    }
+
+    pub(super) async fn begin_creation(&self, user: &User) -> Result<()> {
+        self.query(&format!("BEGIN; {}", lock(&user.name))).await.map(drop)
+    }
+
+    /// The user expires with its lease, whatever the statements say.
+    pub(super) async fn finish_creation(
+        &self,
+        mount: &Name,
+        user: &User,
+        statements: &[String],
+        password: &Password,
+        expires_ms: u64,
+    ) -> Result<()> {
+        let own = render(statements, &user.name, Some(password), Some(expires_ms));
+        let comment = format!("COMMENT ON ROLE {} IS {}", escape_identifier(&user.name), mark(mount));
+        let sql = format!("{}; {own}; {}; {comment}; COMMIT", lock(GRANTS), valid_until(user, expires_ms));
+        self.query(&sql).await.map(drop).map_err(|error| password.redact(error))
+    }
+
+    pub(super) async fn renew(&self, user: &User, statements: &[String], expires_ms: u64) -> Result<()> {
+        let own = render(statements, &user.name, None, Some(expires_ms));
+        let sql = format!("BEGIN; {}; {own}; {}; COMMIT", lock(&user.name), valid_until(user, expires_ms));
+        self.query(&sql).await.map(drop)
+    }
+
+    /// Terminates a role's backends, and waits until they are gone.
+    async fn disconnect(&self, oid: u32) -> Result<()> {
+        let sql = format!(
+            "SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE usesysid = {oid}::oid"
+        );
+        let (polls, pause) = DISCONNECT_POLLS;
+        for _ in 0..polls {
+            if self.query(&sql).await?.is_empty() {
+                return Ok(());
+            }
+            sleep(pause).await;
+        }
+        Err(Error::new(503, "the user's connections do not close"))
+    }
+
+    /// Ends a user's logins and connections. It waits for no advisory lock, since the user could hold any.
+    async fn lock_out(&self, user: &User, oid: u32) -> Result<()> {
+        let name = escape_identifier(&user.name);
+        if self.query(&format!("SELECT 1 WHERE NOT pg_catalog.pg_has_role({oid}::oid, 'USAGE')")).await?.len() == 1 {
+            // Memberships cannot form a cycle.
+            let leading_here = format!(
+                "SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = {oid}::oid \
+                 AND pg_has_role(roleid, current_user, 'MEMBER')"
+            );
+            for role in self.query(&leading_here).await? {
+                let _ = self.query(&format!("REVOKE {} FROM {name}", escape_identifier(&role))).await;
+            }
+            // An administrator that is no superuser needs this for the rest, unless it has other privileges for that.
+            let _ = self.query(&format!("GRANT {name} TO CURRENT_USER")).await;
+        }
+        // An open transaction of the user can block the change of its role.
+        let _ = self.disconnect(oid).await;
+        if !self.query(&format!("SELECT 1 FROM pg_roles WHERE oid = {oid}::oid AND rolcanlogin")).await?.is_empty() {
+            self.query(&format!("ALTER ROLE {name} NOLOGIN")).await?;
+        }
+        self.disconnect(oid).await
+    }
+
+    pub(super) async fn lock_out_if_present(&self, user: &User) -> Result<()> {
+        let Some(oid) = self.oid(&user.name).await? else { return Ok(()) };
+        self.lock_out(user, oid).await
+    }
+
+    /// Drops a user and closes its connections. It is safe to repeat, and succeeds if the user never existed.
+    pub(super) async fn drop_user(&self, user: &User, statements: &[String]) -> Result<()> {
+        let oid = match self.oid(&user.name).await? {
+            Some(oid) => oid,
+            None => {
+                self.query(&lock(&user.name)).await?;
+                let Some(oid) = self.oid(&user.name).await? else { return Ok(()) };
+                oid
+            }
+        };
+        for attempt in 1..=DROP_ATTEMPTS {
+            let Err(error) = self.try_drop((user, oid), statements, attempt).await else { break };
+            // Another agent may be changing the role too, or have dropped it.
+            self.query("ROLLBACK").await?;
+            if self.oid(&user.name).await?.is_none() {
+                break;
+            }
+            if attempt == DROP_ATTEMPTS {
+                return Err(error);
+            }
+        }
+        // A login that was under way before NOLOGIN shows up only now.
+        self.disconnect(oid).await
+    }
+
+    async fn try_drop(&self, (user, oid): (&User, u32), statements: &[String], attempt: u32) -> Result<()> {
+        self.lock_out(user, oid).await?;
+        self.query("BEGIN").await?;
+        let try_lock = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(LONG_DROP));
+        let may_wait = attempt == DROP_ATTEMPTS && !self.query(&try_lock).await?.is_empty();
+        let waits = if may_wait { LONG_WAITS } else { BRIEF_WAITS };
+        self.query(&format!("{}; {}; {waits}", lock(&user.name), lock(GRANTS))).await?;
+        if !statements.is_empty() && self.oid(&user.name).await?.is_some() {
+            self.query(&render(statements, &user.name, None, None)).await?;
+        }
+        if self.oid(&user.name).await?.is_some() {
+            self.drop_role(user, oid).await?;
+        }
+        self.query("COMMIT").await.map(drop)
+    }
+
+    /// Its last query is atomic, even if a role's statements have ended the transaction.
+    async fn drop_role(&self, user: &User, oid: u32) -> Result<()> {
+        let name = escape_identifier(&user.name);
+        let heir = escape_identifier(&user.heir());
+        let owned = format!("pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o'");
+        let mut sql = Vec::new();
+        if !self.query(&format!("SELECT 1 FROM {owned} LIMIT 1")).await?.is_empty() {
+            sql.push(format!("CREATE ROLE {heir} NOLOGIN"));
+            if self.query("SELECT 1 FROM pg_roles WHERE rolname = current_user AND rolsuper").await?.is_empty() {
+                // The administrator must be a member of the new owner, and that needs CREATE on the objects' schemas. It
+                // inherits this from the user, and loses it with the user.
+                sql.push(format!("GRANT {heir} TO CURRENT_USER; GRANT {name} TO {heir}"));
+                let schemas = format!(
+                    "SELECT nspname FROM pg_namespace WHERE NOT has_schema_privilege({oid}::oid, oid, 'CREATE') AND oid IN (\
+                     SELECT to_regnamespace((pg_identify_object(classid, objid, objsubid)).schema) FROM {owned} \
+                     AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))"
+                );
+                for schema in self.query(&schemas).await? {
+                    sql.push(format!("GRANT CREATE ON SCHEMA {} TO {name}", escape_identifier(&schema)));
+                }
+            }
+            sql.push(format!("REASSIGN OWNED BY {name} TO {heir}"));
+        }
+        sql.push(format!("DROP OWNED BY {name}; DROP ROLE {name}"));
+        self.query(&sql.join("; ")).await.map(drop)
+    }
+
+    /// The users that have a mount's comment, and a lease's name with this prefix.
+    pub(super) async fn users(&self, mount: &Name, prefix: &str) -> Result<Vec<(User, Standing)>> {
+        let sql = format!(
+            "SELECT CASE WHEN rolvaliduntil < now() THEN 'expired ' \
+             WHEN rolcanlogin OR oid IN (SELECT usesysid FROM pg_stat_activity) THEN 'active ' ELSE 'locked ' END \
+             || rolname FROM pg_roles WHERE left(rolname, {}) = {} AND shobj_description(oid, 'pg_authid') = {}",
+            prefix.len(),
+            escape_literal(prefix),
+            mark(mount)
+        );
+        let read = |row: &String| {
+            let (standing, name) = row.split_once(' ')?;
+            let standing = match standing {
+                "expired" => Standing::Expired,
+                "locked" => Standing::LockedOut,
+                _ => Standing::Active,
+            };
+            Some((User::parse(name)?, standing))
+        };
+        Ok(self.query_primary(&sql).await?.iter().filter_map(read).collect())
+    }
+}
+
+/// Sessions that are used again.
+pub(super) struct Pool {
+    server: Server,
+    places: Semaphore,
+    idle: Mutex<Vec<Session>>,
+}
+
+impl Pool {
+    pub(super) fn new(server: Server, size: u32) -> Self {
+        Self { server, places: Semaphore::new(size as usize), idle: Mutex::default() }
+    }
+
+    pub(super) async fn session(&self) -> Result<Borrowed<'_>> {
+        let place = timeout(POOL_TIMEOUT, self.places.acquire())
+            .await
+            .ok()
+            .and_then(std::result::Result::ok)
+            .ok_or_else(late)?;
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let session = match idle {
+            // This also undoes what a role's statements have set, and finds a connection that the server has closed.
+            Some(idle) if idle.query(&format!("RESET ROLE; RESET ALL; {OWN_PATH}; {LIMITS}")).await.is_ok() => idle,
+            _ => self.server.connect().await?.0,
+        };
+        Ok(Borrowed { pool: self, session, _place: place })
+    }
+}
+
+/// A session of a pool. Unless it is given back, it is closed.
+pub(super) struct Borrowed<'a> {
+    pool: &'a Pool,
+    pub(super) session: Session,
+    _place: SemaphorePermit<'a>,
+}
+
+impl Borrowed<'_> {
+    /// For a session without an open transaction.
+    pub(super) fn give_back(self) {
+        self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(self.session);
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_fits_and_leads_back_to_its_lease() {
+        let id = LeaseId::from_bytes([0xab; 16]);
+        let user = User::of(&Name::new(&"a.b".repeat(20)).unwrap(), &id);
+        assert_eq!((user.name().len(), User::parse(user.name()).unwrap().lease()), (63, id));
+        assert!(User::parse("postgres").is_none() && User::parse(&user.name().to_uppercase()).is_none());
+    }
+}

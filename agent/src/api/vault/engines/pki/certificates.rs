@@ -1,0 +1,196 @@
+//! The calls that issue certificates.
+
+use serde_json::{Value, json};
+use symbolon_client::x509::names::{self, check_name};
+use symbolon_client::x509::request::{CA_LIMITS, Request};
+use symbolon_client::x509::{Subject, check_issuer};
+use symbolon_protocol::payload::ContentRule;
+use x509_cert::der::oid::db::rfc5280::ID_KP_OCSP_SIGNING;
+use x509_cert::der::oid::{AssociatedOid as _, ObjectIdentifier};
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
+
+use super::issuance::{Content, Format, Issuance, Signer};
+use super::issuer::unencodable;
+use super::leaf_key::KeyType;
+use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
+use super::role::{self, Role, host_name};
+use crate::api::vault::engines::Mounted;
+use crate::api::vault::engines::settings::list;
+use crate::api::vault::error::{Error, bad};
+use crate::api::vault::{Data, Reply, Result};
+use crate::base::fields::extend;
+
+const ALTERNATIVE_NAMES: usize = 512;
+const LEAF: BasicConstraints = BasicConstraints { ca: false, path_len_constraint: None };
+/// The extension that requires OCSP stapling (RFC 7633).
+const TLS_FEATURE: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.1.24");
+
+/// The subject and the alternative names that a role certifies.
+fn allowed_names(
+    mounted: &Mounted<'_>,
+    role: &Role,
+    request: Option<&Subject>,
+) -> Result<(x509_cert::name::Name, Vec<GeneralName>)> {
+    let requested = request.filter(|_| role.use_csr_common_name).and_then(common_name_of);
+    let common_name = requested.as_deref().or(mounted.text("common_name")?);
+    match common_name {
+        Some(name) => role.check_common_name(name)?,
+        None if role.require_cn => {
+            return bad(
+                "the common_name field is required, or must be provided in a CSR with \"use_csr_common_name\" set to true, unless \"require_cn\" is set to false",
+            );
+        }
+        None => {}
+    }
+    let asked = match request.filter(|_| role.use_csr_sans) {
+        Some(request) => request.alternative_names.clone(),
+        None => given_names(mounted)?,
+    };
+    if asked.len() > ALTERNATIVE_NAMES {
+        return bad(format!("a certificate has at most {ALTERNATIVE_NAMES} alternative names"));
+    }
+    let is_excluded = mounted.call.fields.flag("exclude_cn_from_sans")? == Some(true);
+    let mut names = Vec::new();
+    for name in common_name.filter(|_| !is_excluded).and_then(host_name).into_iter().chain(asked) {
+        role.check_alternative_name(&name)?;
+        names.extend(Some(name).filter(|name| !names.contains(name)));
+    }
+    Ok((role.subject(common_name.unwrap_or_default())?, names))
+}
+
+pub(super) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
+    let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
+    let issuance = Issuance::new(mounted).await?;
+    let request = read_request(mounted)?.subject;
+    role.key_type()?.map_or(Ok(()), |kind| kind.check(&request.key))?;
+    let (name, alternative_names) = allowed_names(mounted, &role, Some(&request))?;
+    let subject = Subject { name, key: request.key, alternative_names };
+    let content = Content { subject, constraints: LEAF, extensions: role.usages()? };
+    let deputy = mounted.engines.deputy(role_name.as_str(), &caller).await?;
+    issuance.certify(Signer::Deputy(deputy), &role, content).await
+}
+
+pub(super) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
+    let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
+    let mut issuance = Issuance::new(mounted).await?;
+    let (name, alternative_names) = allowed_names(mounted, &role, None)?;
+    let asked_type = mounted.text("key_type")?;
+    let asked_bits = mounted.call.fields.integer("key_bits")?.unwrap_or(0);
+    let kind = match (role.key_type()?, asked_type) {
+        (Some(kind), _) => kind,
+        (None, Some(name)) => KeyType::parse(name, asked_bits)?,
+        (None, None) => {
+            return bad("role key type \"any\" not allowed for issuing certificates without providing key_type");
+        }
+    };
+    if asked_type.is_some_and(|name| name != kind.name()) || ![0, kind.bits().into()].contains(&asked_bits) {
+        issuance.warnings.push("`key_type` and `key_bits` were not used: the role or the type sets the key".to_owned());
+    }
+    let as_pkcs8 = match mounted.text("private_key_format")? {
+        None | Some("der" | "pem") => false,
+        Some("pkcs8") => true,
+        Some(_) => return bad("`private_key_format` is der or pkcs8"),
+    };
+    let key = kind.generate().await?;
+    let format = issuance.format;
+    let private_key = key.private(as_pkcs8).map(|(label, der)| format.encode(label, der))?;
+    let subject = Subject { name, key: key.public, alternative_names };
+    let content = Content { subject, constraints: LEAF, extensions: role.usages()? };
+    let deputy = mounted.engines.deputy(role_name.as_str(), &caller).await?;
+    let mut reply = issuance.certify(Signer::Deputy(deputy), &role, content).await?;
+    if let Data::Parsed(data) = &mut reply.data {
+        if let Some(Value::String(certificate)) = data.get_mut("certificate").filter(|_| format == Format::Bundle) {
+            *certificate = format!("{private_key}\n{certificate}");
+        }
+        extend(data, json!({"private_key": private_key, "private_key_type": key.kind.name()}));
+    }
+    Ok(reply)
+}
+
+/// No role limits the names, so the caller signs with its own identity, within the key's payload rule.
+pub(super) async fn sign_verbatim(mounted: &Mounted<'_>, role: Option<&str>) -> Result<Reply> {
+    let fields = &mounted.call.fields;
+    let mut role = if let Some(role) = role { mounted.use_role(role).await?.1 } else { Role::default() };
+    if fields.is_set("signature_bits") {
+        role.signature_bits = ca_role(mounted)?.signature_bits;
+    }
+    let mut issuance = Issuance::new(mounted).await?;
+    let request = read_request(mounted)?;
+    if !matches!(issuance.issuer.key.view.policy.content, ContentRule::X509(_)) {
+        return bad(format!("sign-verbatim needs an x509 payload rule on key `{}`", issuance.issuer.key.name()));
+    }
+    if is_of_a_ca(&request).map_err(Error::bad)? {
+        return bad("the CSR asks for the powers or the limits of a CA: use root/sign-intermediate");
+    }
+    check_name(&request.subject.name).map_err(Error::bad)?;
+    if !request.subject.alternative_names.iter().all(names::is_well_formed) {
+        return bad("the request has a malformed alternative name");
+    }
+    let Copied { mut extensions, warning } =
+        Copied::of(&request, &[KeyUsage::OID, ExtendedKeyUsage::OID, TLS_FEATURE], &[SubjectAltName::OID])?;
+    issuance.warnings.extend(warning);
+    let basic = if fields.get("key_usage").is_some() { list(fields, "key_usage")? } else { Role::default().key_usage };
+    for given in role::usages(&basic, list(fields, "ext_key_usage")?.iter().map(String::as_str))? {
+        let parameter = if given.extn_id == KeyUsage::OID { "key_usage" } else { "ext_key_usage" };
+        match extensions.iter().find(|requested| requested.extn_id == given.extn_id) {
+            Some(requested) if requested.extn_value != given.extn_value && fields.is_set(parameter) => {
+                issuance.warnings.push(format!("the {parameter} field was provided but not used: the CSR has its own"));
+            }
+            Some(_) => {}
+            None => extensions.push(given),
+        }
+    }
+    issuance.certify(Signer::Caller, &role, Content { subject: request.subject, constraints: LEAF, extensions }).await
+}
+
+/// An OCSP responder counts too: it can vouch for revoked certificates.
+fn is_of_a_ca(request: &Request) -> std::result::Result<bool, String> {
+    Ok(request.extension::<BasicConstraints>()?.is_some_and(|constraints| constraints.ca)
+        || request.extension::<KeyUsage>()?.is_some_and(|usage| usage.key_cert_sign() || usage.crl_sign())
+        || request.extension::<ExtendedKeyUsage>()?.is_some_and(|usage| usage.0.contains(&ID_KP_OCSP_SIGNING))
+        || request.extensions.iter().any(|one| CA_LIMITS.contains(&one.extn_id)))
+}
+
+/// The caller signs with its own identity.
+pub(super) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Reply> {
+    let mut issuance = Issuance::new(mounted).await?;
+    let request = read_request(mounted)?;
+    let role = ca_role(mounted)?;
+    let issuer = &issuance.issuer.certificate;
+    let above =
+        issuer.get_extension::<BasicConstraints>().map_err(unencodable)?.and_then(|(_, own)| own.path_len_constraint);
+    let mut levels = path_length(mounted)?.or(above.map(|levels| levels.saturating_sub(1)));
+    let requested_levels =
+        request.extension::<BasicConstraints>().map_err(Error::bad)?.and_then(|asked| asked.path_len_constraint);
+    let fewer_levels = requested_levels.filter(|asked| levels.is_none_or(|levels| *asked < levels));
+    let mut limits = [&CA_LIMITS[..], &[ExtendedKeyUsage::OID]].concat();
+
+    let mut extensions = Vec::new();
+    let name = if mounted.call.fields.flag("use_csr_values")? == Some(true) {
+        // Under other usages, the new CA could issue nothing.
+        let usage = request.extension::<KeyUsage>().map_err(Error::bad)?;
+        match usage {
+            Some(usage) if usage.key_cert_sign() => limits.push(KeyUsage::OID),
+            Some(_) => issuance.warnings.push("the CSR's key usage lacks keyCertSign, and was not copied".to_owned()),
+            None => {}
+        }
+        let copied = Copied::of(&request, &limits, &[KeyUsage::OID])?;
+        issuance.warnings.extend(copied.warning);
+        extensions = copied.extensions;
+        levels = fewer_levels.or(levels);
+        check_name(&request.subject.name).map_err(Error::bad)?;
+        request.subject.name
+    } else {
+        if fewer_levels.is_some() || request.extensions.iter().any(|one| limits.contains(&one.extn_id)) {
+            let warning = "the new CA lacks the constraints or usages of its CSR: set use_csr_values=true to copy them";
+            issuance.warnings.push(warning.to_owned());
+        }
+        let common_name = mounted.text("common_name")?.map(str::to_owned).or_else(|| common_name_of(&request.subject));
+        role.subject(&common_name.ok_or_else(|| Error::bad("the common_name field is required"))?)?
+    };
+    check_issuer(issuer, Some(levels)).map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
+    let subject = Subject { name, key: request.subject.key, alternative_names: given_names(mounted)? };
+    let constraints = BasicConstraints { ca: true, path_len_constraint: levels };
+    issuance.certify(Signer::Caller, &role, Content { subject, constraints, extensions }).await
+}

@@ -1,0 +1,136 @@
+//! The keys of certificates. `issue` generates one whole, sends it, and keeps no copy.
+
+use pkcs8::PrivateKeyInfoRef;
+use rcgen::{KeyPair, PublicKeyData as _, RsaKeySize};
+use sec1::{EcParameters, EcPrivateKey};
+use tokio::sync::Semaphore;
+use x509_cert::der::asn1::UintRef;
+use x509_cert::der::oid::db::{rfc5912, rfc8410};
+use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
+use zeroize::Zeroizing;
+
+use super::issuer::unencodable;
+use crate::api::vault::Result;
+use crate::api::vault::error::{Error, bad};
+use crate::base::fields::Bytes;
+
+/// An RSA key takes up to seconds, and must leave time for other calls.
+static RSA_GENERATIONS: Semaphore = Semaphore::const_new(4);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeyType {
+    Rsa(u32),
+    Ec(u32),
+    Ed25519,
+}
+
+impl KeyType {
+    /// From Vault's `key_type` and `key_bits`, where 0 is the default size.
+    pub(super) fn parse(name: &str, bits: i64) -> Result<Self> {
+        match (name, u32::try_from(bits)) {
+            ("rsa", Ok(0)) => Ok(Self::Rsa(2048)),
+            ("rsa", Ok(bits @ (2048 | 3072 | 4096))) => Ok(Self::Rsa(bits)),
+            ("ec", Ok(0)) => Ok(Self::Ec(256)),
+            ("ec", Ok(bits @ (256 | 384 | 521))) => Ok(Self::Ec(bits)),
+            ("ed25519", _) => Ok(Self::Ed25519),
+            _ => bad("`key_type` is rsa with 2048, 3072 or 4096 `key_bits`, ec with 256, 384 or 521, or ed25519"),
+        }
+    }
+
+    fn of(key: &SubjectPublicKeyInfoOwned) -> Option<Self> {
+        match key.algorithm.oid {
+            rfc8410::ID_ED_25519 => Some(Self::Ed25519),
+            rfc5912::RSA_ENCRYPTION => {
+                let modulus =
+                    Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes()).ok()?.first()?.as_bytes();
+                Some(Self::Rsa(u32::try_from(modulus.len() * 8).ok()? - modulus.first()?.leading_zeros()))
+            }
+            rfc5912::ID_EC_PUBLIC_KEY => {
+                match key.algorithm.parameters.as_ref()?.decode_as::<ObjectIdentifier>().ok()? {
+                    rfc5912::SECP_256_R_1 => Some(Self::Ec(256)),
+                    rfc5912::SECP_384_R_1 => Some(Self::Ec(384)),
+                    rfc5912::SECP_521_R_1 => Some(Self::Ec(521)),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Rsa(_) => "rsa",
+            Self::Ec(_) => "ec",
+            Self::Ed25519 => "ed25519",
+        }
+    }
+
+    pub(super) const fn bits(self) -> u32 {
+        match self {
+            Self::Rsa(bits) | Self::Ec(bits) => bits,
+            Self::Ed25519 => 0,
+        }
+    }
+
+    /// Refuses a key of another type, or a smaller one.
+    pub(super) fn check(self, key: &SubjectPublicKeyInfoOwned) -> Result<()> {
+        match Self::of(key).filter(|given| given.name() == self.name()) {
+            None => bad(format!("role requires keys of type {}", self.name())),
+            Some(given) if given.bits() < self.bits() => bad(format!(
+                "role requires a minimum of a {}-bit key, but CSR's key is {} bits",
+                self.bits(),
+                given.bits()
+            )),
+            Some(_) => Ok(()),
+        }
+    }
+
+    pub(super) async fn generate(self) -> Result<LeafKey> {
+        let failed = || Error::new(500, "the key could not be generated");
+        let pair = match self {
+            Self::Ed25519 => KeyPair::generate_for(&rcgen::PKCS_ED25519),
+            Self::Ec(..=256) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+            Self::Ec(..=384) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
+            Self::Ec(_) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512),
+            Self::Rsa(bits) => {
+                let size = match bits {
+                    ..=2048 => RsaKeySize::_2048,
+                    2049..=3072 => RsaKeySize::_3072,
+                    _ => RsaKeySize::_4096,
+                };
+                let _turn = RSA_GENERATIONS.acquire().await;
+                let generate = move || KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size);
+                tokio::task::spawn_blocking(generate).await.map_err(|_| failed())?
+            }
+        };
+        let pair = pair.map_err(|_| failed())?;
+        let public = SubjectPublicKeyInfoOwned::from_der(&pair.subject_public_key_info()).map_err(unencodable)?;
+        Ok(LeafKey { kind: self, public, pkcs8: Zeroizing::new(pair.serialize_der()) })
+    }
+}
+
+pub(super) struct LeafKey {
+    pub(super) kind: KeyType,
+    pub(super) public: SubjectPublicKeyInfoOwned,
+    pkcs8: Bytes,
+}
+
+impl LeafKey {
+    /// Its PEM label and its DER: PKCS#8 if asked for, else the format of its algorithm.
+    pub(super) fn private(&self, as_pkcs8: bool) -> Result<(&'static str, Vec<u8>)> {
+        let info = PrivateKeyInfoRef::from_der(&self.pkcs8).map_err(unencodable)?;
+        let inner = info.private_key.as_bytes();
+        Ok(match (self.kind, as_pkcs8) {
+            (KeyType::Rsa(_), false) => ("RSA PRIVATE KEY", inner.to_vec()),
+            (KeyType::Ec(_), false) => {
+                let curve = EcParameters::NamedCurve(info.algorithm.parameters_oid().map_err(unencodable)?);
+                let key =
+                    EcPrivateKey { parameters: Some(curve), ..EcPrivateKey::from_der(inner).map_err(unencodable)? };
+                ("EC PRIVATE KEY", key.to_der().map_err(unencodable)?)
+            }
+            // Without the public key of version 2, which OpenSSL 3.0 does not read.
+            _ => ("PRIVATE KEY", PrivateKeyInfoRef { public_key: None, ..info }.to_der().map_err(unencodable)?),
+        })
+    }
+}

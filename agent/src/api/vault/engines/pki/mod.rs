@@ -1,0 +1,132 @@
+//! Vault's PKI engine. A mount has one issuer, and keeps no record of the certificates that it issues.
+
+mod certificates;
+mod issuance;
+mod issuer;
+mod leaf_key;
+mod request;
+mod revocation;
+mod role;
+mod setup;
+
+use serde_json::json;
+use symbolon_client::Name;
+use symbolon_client::mounts::Mount;
+
+use self::issuer::{CrlSettings, Issuer, Urls, pem};
+use self::role::Role;
+use super::{Engines, Mounted, unsupported_path};
+use crate::api::vault::error::{Error, bad};
+use crate::api::vault::{NO_EXPORT, Reply, Result, Verb, data};
+use crate::backend::{Age, Cache};
+
+/// What the agent keeps in memory.
+#[derive(Default)]
+pub(super) struct State {
+    /// By mount. Failures are kept too, since callers need no token.
+    issuers: Cache<Name, Result<std::sync::Arc<Issuer>>>,
+    lists: revocation::Lists,
+}
+
+/// What anybody may read.
+#[derive(Clone, Copy)]
+pub(super) enum Published {
+    Certificate(Encoding),
+    Chain(Encoding),
+    Crl(Encoding),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Encoding {
+    Der,
+    Pem,
+    /// PEM in the field with this name.
+    Json(&'static str),
+}
+
+impl Published {
+    pub(super) fn at(path: &[&str]) -> Option<Self> {
+        use Encoding::{Der, Json, Pem};
+        Some(match path {
+            ["ca"] | ["issuer", "default", "der"] => Self::Certificate(Der),
+            ["ca", "pem"] | ["issuer", "default", "pem"] => Self::Certificate(Pem),
+            ["cert", "ca"] | ["issuer", "default"] | ["issuer", "default", "json"] => {
+                Self::Certificate(Json("certificate"))
+            }
+            ["ca_chain"] => Self::Chain(Pem),
+            ["cert", "ca_chain"] => Self::Chain(Json("certificate")),
+            ["crl"] | ["issuer", "default", "crl", "der"] => Self::Crl(Der),
+            ["crl", "pem"] | ["issuer", "default", "crl", "pem"] => Self::Crl(Pem),
+            ["cert", "crl"] => Self::Crl(Json("certificate")),
+            ["issuer", "default", "crl"] => Self::Crl(Json("crl")),
+            _ => return None,
+        })
+    }
+
+    pub(super) async fn send(self, engines: &Engines, mount: &Mount) -> Result<Reply> {
+        let issuer = Issuer::of(engines, mount, Age::Recent).await?;
+        let (encoding, content_type, der, text) = match self {
+            Self::Certificate(encoding) => (encoding, "application/pkix-cert", issuer.der()?, issuer.pem().to_owned()),
+            Self::Chain(encoding) => (encoding, "application/pkix-cert", Vec::new(), issuer.chain_pem.join("\n")),
+            Self::Crl(encoding) => {
+                let der = engines.pki.lists.current(engines, mount, &issuer, Age::Recent).await?;
+                (encoding, "application/pkix-crl", der.clone(), pem("X509 CRL", der))
+            }
+        };
+        match encoding {
+            Encoding::Der => Ok(Reply::file(content_type, der)),
+            Encoding::Pem if matches!(self, Self::Crl(_)) => Ok(Reply::file("application/x-pem-file", text + "\n")),
+            Encoding::Pem if matches!(self, Self::Chain(_)) => Ok(Reply::file(content_type, text + "\n")),
+            Encoding::Pem => Ok(Reply::file("application/pem-certificate-chain", text + "\n")),
+            Encoding::Json(name) => data(
+                json!({name: text, "ca_chain": issuer.chain_pem, "revocation_time": 0, "revocation_time_rfc3339": ""}),
+            ),
+        }
+    }
+}
+
+/// A path without the name of the mount's one issuer. The parameter table and the handler are both chosen by this.
+pub(super) fn usual_path<'a>(path: &'a [&'a str]) -> &'a [&'a str] {
+    match path.strip_prefix(&["issuer", "default"]).filter(|_| Published::at(path).is_none()).unwrap_or(path) {
+        ["sign-intermediate"] => &["root", "sign-intermediate"],
+        usual => usual,
+    }
+}
+
+pub(super) async fn dispatch(mounted: &Mounted<'_>, path: &[&str]) -> Result<Reply> {
+    use Verb::{Delete, List, Read, Write};
+    if let Some(published) = Published::at(path).filter(|_| mounted.call.verb == Read) {
+        return published.send(mounted.engines, &mounted.mount).await;
+    }
+    match (mounted.call.verb, path) {
+        (Write, ["issue", role]) => certificates::issue(mounted, role).await,
+        (Write, ["sign", role]) => certificates::sign(mounted, role).await,
+        (Write, ["sign-verbatim", role @ ..]) if role.len() <= 1 => {
+            certificates::sign_verbatim(mounted, role.first().copied()).await
+        }
+        (Write, ["root", "sign-intermediate"]) => certificates::sign_intermediate(mounted).await,
+        (_, ["roles", rest @ ..]) => mounted.roles::<Role>(rest).await,
+        (Write, ["revoke"]) => revocation::revoke(mounted).await,
+        (Write, ["tidy"]) => revocation::tidy(mounted).await,
+        (Read, ["crl", "rotate"]) => revocation::rotate(mounted).await,
+        (List, ["certs", "revoked"]) => revocation::list(mounted).await,
+        (List, ["certs"]) | (Read, ["cert", _]) => {
+            Err(Error::new(404, "issued certificates are not stored, as with no_store=true"))
+        }
+        (Write, ["root" | "intermediate", "generate", "exported"]) => bad(NO_EXPORT),
+        (Write, ["root", "generate", kind] | ["issuers", "generate", "root", kind]) => {
+            Box::pin(setup::generate_root(&mounted.refreshed().await?, kind)).await
+        }
+        (Write, ["intermediate", "generate", kind] | ["issuers", "generate", "intermediate", kind]) => {
+            Box::pin(setup::generate_request(&mounted.refreshed().await?, kind)).await
+        }
+        (Write, ["intermediate", "set-signed"]) => {
+            Box::pin(setup::install(&mounted.refreshed().await?, "certificate")).await
+        }
+        (Write, ["config", "ca"]) => Box::pin(setup::install(&mounted.refreshed().await?, "pem_bundle")).await,
+        (Delete, ["root"]) => mounted.unbind().await,
+        (Read | Write, ["config", "urls"]) => setup::configure::<Urls>(mounted, issuer::URLS).await,
+        (Read | Write, ["config", "crl"]) => setup::configure::<CrlSettings>(mounted, issuer::CRL).await,
+        _ => unsupported_path(),
+    }
+}

@@ -1,0 +1,45 @@
+//! A failure that is repeated to callers for a moment. Some callers need no token, and must not multiply the load on a
+//! cluster that is in trouble.
+
+use std::time::{Duration, Instant};
+
+use crate::api::vault::Result;
+use crate::api::vault::error::Error;
+use crate::backend::Age;
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The last failure of some work.
+#[derive(Default)]
+pub(super) struct Setback(Option<(Instant, Error)>);
+
+impl Setback {
+    /// Does the work, unless it has just failed and a recent answer will do.
+    pub(super) async fn attempt<T>(&mut self, age: Age, work: impl Future<Output = Result<T>>) -> Result<T> {
+        if let Some((_, error)) = self.0.as_ref().filter(|(at, _)| age == Age::Recent && at.elapsed() < PAUSE) {
+            return Err(error.clone());
+        }
+        let result = work.await;
+        self.0 = result.as_ref().err().map(|error| (Instant::now(), error.clone()));
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failure_is_repeated_until_it_is_old_or_a_fresh_attempt_succeeds() {
+        let mut setback = Setback::default();
+        let fails = || async { Err::<(), _>(Error::new(503, "down")) };
+        let works = || async { Ok(()) };
+        assert!(setback.attempt(Age::Recent, fails()).await.is_err());
+        assert!(setback.attempt(Age::Recent, works()).await.is_err_and(|error| error.message == "down"));
+        assert!(setback.attempt(Age::Fresh, works()).await.is_ok());
+        assert!(setback.attempt(Age::Recent, works()).await.is_ok());
+
+        setback.0 = Instant::now().checked_sub(PAUSE).map(|at| (at, Error::new(503, "down")));
+        assert!(setback.attempt(Age::Recent, works()).await.is_ok());
+    }
+}
