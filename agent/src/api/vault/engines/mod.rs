@@ -36,7 +36,7 @@ type Labels = BTreeMap<String, String>;
 
 /// The agent's own access to the cluster, and what it has read through that.
 pub(crate) struct Engines {
-    backend: Arc<Backend>,
+    pub(crate) backend: Arc<Backend>,
     settings: EngineSettings,
     mounts: Cache<Name, Mount>,
     /// Catalog entries, by name.

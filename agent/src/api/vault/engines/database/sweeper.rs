@@ -5,21 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use symbolon_client::leases::{LeaseCommand, LeaseId};
-use symbolon_client::mounts::Engine;
 use symbolon_client::{Client, Name};
 use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::api::vault::Result;
 use crate::api::vault::engines::{Engines, own};
 use crate::api::vault::error::Error;
-use crate::http::Access;
 
-/// The pause between two looks at the mounts.
-const MOUNTS_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest pause between two looks at a mount's leases.
 const PAUSE: Duration = Duration::from_millis(500);
 /// A pause is this many times as long as listing the leases took, which bounds the load on the nodes.
@@ -34,32 +28,7 @@ const STRAYS_PAUSE: Duration = Duration::from_secs(300);
 /// More pages than a mount's leases fill, so that no node can hold up a round for ever.
 const PAGES: usize = 256;
 
-/// Keeps one task for each database mount, and starts them again after a reload.
-pub(crate) async fn end_leases(mut access: watch::Receiver<Arc<Access>>) {
-    let mut tasks = HashMap::<Name, JoinHandle<()>>::new();
-    loop {
-        if access.has_changed().unwrap_or(false) {
-            tasks.drain().for_each(|(_, task)| task.abort());
-        }
-        let engines = access.borrow_and_update().engines.clone();
-        if let Some(engines) = engines
-            && engines.backend.is_upgraded().await == Ok(true)
-            && let Ok(page) = engines.backend.client().by_majority().mounts("").await
-        {
-            let mounts = page.mounts.iter().filter(|mount| mount.engine == Engine::Database);
-            let mounts = BTreeSet::from_iter(mounts.map(|mount| &mount.path));
-            tasks
-                .extract_if(|mount, task| task.is_finished() || !mounts.contains(mount))
-                .for_each(|(_, task)| task.abort());
-            for mount in mounts {
-                tasks.entry(mount.clone()).or_insert_with(|| tokio::spawn(Sweeper::new(&engines, mount).run()));
-            }
-        }
-        sleep(MOUNTS_PAUSE).await;
-    }
-}
-
-struct Sweeper {
+pub(crate) struct Sweeper {
     engines: Arc<Engines>,
     mount: Name,
     /// When leases whose users could not be dropped are tried again.
@@ -69,11 +38,11 @@ struct Sweeper {
 }
 
 impl Sweeper {
-    fn new(engines: &Arc<Engines>, mount: &Name) -> Self {
+    pub(crate) fn new(engines: &Arc<Engines>, mount: &Name) -> Self {
         Self { engines: Arc::clone(engines), mount: mount.clone(), postponed: HashMap::new(), problem: String::new() }
     }
 
-    async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut strays_due = Instant::now();
         for round in 0.. {
             // Each round asks another node first, so that no single one can hide a lease.

@@ -11,15 +11,15 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_files::escape;
 use tokio::sync::watch;
 
-use crate::Args;
-use crate::access::{self, Identities};
-use crate::api::vault::engines::database::sweeper::end_leases;
+use super::access::{self, Identities};
+use super::args::Args;
+use super::leases::end_leases;
+use super::reload::Reloader;
 use crate::api::{aws, console, gcp, kubernetes, pkcs11, ssh, tls, vault};
 use crate::backend::SigningKeys;
 use crate::base::error::misconfigured;
 use crate::base::socket::{self, Socket, Users};
 use crate::http::{Access, Listener};
-use crate::reload::Reloader;
 
 type Listeners = Vec<LocalBoxFuture<'static, ()>>;
 

@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
-use crate::Args;
-use crate::access::{self, Identities};
+use super::access::{self, Identities};
+use super::args::Args;
 use crate::api::tls::Proxy;
 use crate::base::error::misconfigured;
 use crate::http::Access;

@@ -6,7 +6,7 @@ use symbolon_client::Error;
 use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
 
-use crate::Args;
+use super::args::Args;
 use crate::api::vault::engines::Engines;
 use crate::auth::credentials::Credentials;
 use crate::auth::login::Broker;

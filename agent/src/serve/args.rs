@@ -1,0 +1,86 @@
+//! The command line.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Parser};
+use symbolon_client::Name;
+use symbolon_client::connection::ConnectionArgs;
+use symbolon_files::secret::SecretFile;
+
+use super::init;
+
+/// Lets ssh, git, TLS servers, PKCS#11 programs, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
+///
+/// Runs in the foreground until SIGINT or SIGTERM, and reloads credentials and certificates on SIGHUP. Logs the reason for each
+/// refusal, and each SSH or PKCS#11 signature, to standard error.
+#[derive(Debug, Parser)]
+#[command(name = "symbolon-agent", version, arg_required_else_help = true)]
+#[command(group = ArgGroup::new("task").required(true).multiple(true))]
+#[command(group = ArgGroup::new("certified").args(["tls", "pkcs11"]))]
+pub(crate) struct Args {
+    /// Serve the SSH agent protocol on this Unix socket, created with mode 0600
+    #[arg(long, value_name = "SOCKET", group = "task")]
+    pub(super) ssh: Option<PathBuf>,
+    /// Serve libsymbolon_pkcs11.so on this Unix socket, created with mode 0600
+    #[arg(long, value_name = "SOCKET", group = "task", conflicts_with = "kubernetes")]
+    pub(super) pkcs11: Option<PathBuf>,
+    /// Create the socket of --pkcs11 with mode 0660, so that members of the agent's group can sign
+    #[arg(long, requires = "pkcs11")]
+    pub(super) pkcs11_group: bool,
+    /// Serve Vault's Transit, KV version 2, PKI, SSH and database engines on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    pub(super) vault: Option<String>,
+    /// Serve the AWS KMS API on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    pub(super) aws: Option<String>,
+    /// Serve Google Cloud KMS, over REST and gRPC, on this HOST:PORT
+    #[arg(long, value_name = "ADDR", group = "task")]
+    pub(super) gcp: Option<String>,
+    /// Serve a read-only web console on this HOST:PORT; a browser gives a token as the password
+    #[arg(long, value_name = "ADDR", group = "task")]
+    pub(super) console: Option<String>,
+    /// Serve Kubernetes KMS v2 on this Unix socket, created with mode 0600
+    #[arg(long, value_name = "SOCKET", group = "task", requires = "keys", conflicts_with = "ssh")]
+    pub(super) kubernetes: Option<PathBuf>,
+    /// Terminate TLS 1.3 on this HOST:PORT, with a key of the cluster
+    #[arg(long, value_name = "ADDR", group = "task", requires_all = ["keys", "upstream", "cert"], conflicts_with_all = ["ssh", "kubernetes"])]
+    pub(super) tls: Option<String>,
+    /// The HOST:PORT to which --tls relays connections, unencrypted
+    #[arg(long, value_name = "ADDR", requires = "tls")]
+    pub(super) upstream: Option<String>,
+    /// In PEM: the certificate of --tls, followed by its intermediates; or those of the keys of --pkcs11 and of their issuers
+    #[arg(long, value_name = "FILE", requires = "certified")]
+    pub(super) cert: Option<PathBuf>,
+    /// For browsers: --key and --cert are those of a CA, which certifies a short-lived local key for these DNS names or addresses
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',', requires = "tls")]
+    pub(super) leaf: Vec<String>,
+    /// The lifetime of a --leaf certificate, which is renewed halfway
+    #[arg(long, value_name = "SECONDS", requires = "leaf", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(20..=90 * 86_400))]
+    pub(super) leaf_seconds: u64,
+    /// For --kubernetes or --tls, its key. For --ssh and --pkcs11, offer only these keys, in this order [default: every key that the identity may sign with]
+    #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
+    pub(super) keys: Vec<Name>,
+    /// Tokens that --vault, --gcp and --console accept, one on each line
+    #[arg(long, value_name = "FILE")]
+    pub(super) token_file: Option<SecretFile>,
+    /// Access keys that --aws accepts, in the format of ~/.aws/credentials
+    #[arg(long, value_name = "FILE")]
+    pub(super) aws_credentials: Option<SecretFile>,
+    /// Serve logins, for the login roles that name the agent's identity as their broker
+    #[arg(long)]
+    pub(super) broker: bool,
+    /// TOML file with TLS settings, and with credentials for further identities
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+    /// Write a token, an access key, a TLS certificate and agent.toml into this directory, unless they exist, and exit
+    #[arg(long, value_name = "DIR", group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls"])]
+    pub(crate) init: Option<PathBuf>,
+    /// A further name or address for the certificate of --init
+    #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]
+    pub(crate) hosts: Vec<String>,
+    /// Print as JSON which parameters of Vault, AWS and Google Cloud KMS each endpoint applies, refuses or ignores, and exit
+    #[arg(long, group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls", "init"])]
+    pub(crate) parameters: bool,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+}
