@@ -1,20 +1,14 @@
 //! Aliases, as entries of the catalog. Unless there is such an entry, `alias/NAME` is the key called NAME.
 
 use serde_json::{Value, json};
-use symbolon_client::Name;
 use symbolon_client::catalog::{Entry, EntryChange};
 
-use super::error::{Error, invalid};
-use super::keys::changeable;
-use super::{Call, PREFIX, Result, page, timestamp};
-use crate::backend::{Age, Failure, fit};
+use super::call::{Call, PREFIX, changeable, page, timestamp};
+use super::error::{Error, Result, invalid};
+use crate::backend::{Age, Failure};
 
 /// The label with the alias itself, since the entry's name may be shortened.
 const ALIAS: &str = "alias";
-
-pub(super) fn entry_name(call: &Call<'_>, alias: &str) -> Result<Name> {
-    Ok(fit(&format!("{}{PREFIX}{alias}", call.root))?)
-}
 
 fn given<'a>(call: &'a Call<'_>) -> Result<&'a str> {
     let alias = call.text("AliasName")?;
@@ -42,7 +36,7 @@ async fn is_implicit(call: &Call<'_>, alias: &str) -> Result<bool> {
 pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
     let alias = given(call)?;
     let key = changeable(call, "TargetKeyId").await?.key;
-    let name = entry_name(call, alias)?;
+    let name = call.alias_entry(alias)?;
     let before = match call.backend.alias(&name, Age::Fresh).await? {
         Some(before) => Some(call.backend.key(&before, Age::Fresh).await?.filter(|key| !key.is_destroyed())),
         None => None,
@@ -75,7 +69,7 @@ pub(super) async fn set(call: &Call<'_>, is_update: bool) -> Result<Value> {
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Result<Value> {
-    call.backend.lifecycle.remove_entry(&entry_name(call, given(call)?)?).await?;
+    call.backend.lifecycle.remove_entry(&call.alias_entry(given(call)?)?).await?;
     Ok(json!({}))
 }
 

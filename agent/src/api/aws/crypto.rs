@@ -7,9 +7,9 @@ use symbolon_client::{KeyPurpose, Name, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::wire;
 
-use super::error::{Error, invalid};
+use super::call::{Call, Target};
+use super::error::{Error, Result, invalid};
 use super::metadata::{SYMMETRIC, algorithms, material_id, rsa_algorithm, usage};
-use super::{Call, Result, Target};
 use crate::backend::{Age, Failure, Input, mac};
 use crate::base::fields::{Bytes, base64, extend};
 use crate::base::random::random;

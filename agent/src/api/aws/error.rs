@@ -2,12 +2,14 @@
 
 use serde_json::json;
 
-use super::{Result, respond};
+use super::response::respond;
 use crate::auth::login;
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
 use crate::http::{ApiError, Rejection, Response};
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug)]
 pub(crate) struct Error {

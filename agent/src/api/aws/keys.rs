@@ -9,10 +9,11 @@ use symbolon_client::deletion::scheduled_steps;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::DAY_MS;
 
-use super::error::{Error, invalid, unsupported};
+use super::call::{Call, PREFIX, Target, changeable, timestamp};
+use super::error::{Error, Result, invalid, unsupported};
 use super::metadata::{self, DESCRIPTION, SIGNING_SPECS, SYMMETRIC, usage_of};
 use super::policy::with_policy;
-use super::{Call, PREFIX, Result, Target, tags, timestamp};
+use super::tags;
 use crate::backend::mac::{BITS_TAG, Hash};
 use crate::backend::{Template, fit};
 use crate::base::random::random_uuid;
@@ -84,12 +85,6 @@ pub(super) async fn create(call: &Call<'_>) -> Result<Value> {
             Err(error.into())
         }
     }
-}
-
-/// The key of a change, unless it is pending deletion.
-pub(super) async fn changeable(call: &Call<'_>, field: &str) -> Result<Target> {
-    let target = call.managed_key(field).await?;
-    target.check_not_deleted().map(|()| target)
 }
 
 pub(super) async fn set_description(call: &Call<'_>) -> Result<Value> {

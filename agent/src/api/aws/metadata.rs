@@ -7,8 +7,8 @@ use symbolon_client::{KeyPurpose, KeySuite, RsaScheme};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::KeyVersion;
 
-use super::error::{Error, invalid, unsupported};
-use super::{Call, Result, Target, page, page_of, timestamp};
+use super::call::{Call, Target, page, page_of, timestamp};
+use super::error::{Error, Result, invalid, unsupported};
 use crate::backend::{Age, Key, SigningAlgorithm};
 use crate::base::fields::{base64, extend};
 

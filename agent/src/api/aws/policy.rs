@@ -5,9 +5,8 @@ use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 
 use super::account::Account;
-use super::error::{Error, unsupported};
-use super::keys::changeable;
-use super::{Call, Result, page};
+use super::call::{Call, changeable, page};
+use super::error::{Error, Result, unsupported};
 
 /// The label with the policy as it was given. Tools compare its `Id` and `Sid` with their own.
 const POLICY: &str = "aws.policy";

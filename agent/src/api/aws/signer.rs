@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use symbolon_client::logins::Session;
 
-use super::error::Error;
-use super::{Result, sigv4};
+use super::error::{Error, Result};
+use super::sigv4;
 use crate::auth::credentials::Credentials;
 use crate::auth::sessions::Purpose;
 use crate::backend::Backend;

@@ -9,8 +9,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use subtle::ConstantTimeEq as _;
 
-use super::Result;
-use super::error::Error;
+use super::error::{Error, Result};
 use crate::http::Request;
 
 /// How far a signature's time may be from this clock. For that long a captured request can be replayed, as with AWS.

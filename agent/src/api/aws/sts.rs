@@ -8,9 +8,8 @@ use symbolon_client::{millis, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339;
 
-use super::Result;
 use super::account::Account;
-use super::error::{Error, invalid};
+use super::error::{Error, Result, invalid};
 use super::signer::{ACCOUNT_DIGITS, Signer, TEMPORARY};
 use crate::auth::credentials::Credentials;
 use crate::auth::login::{DURATIONS_S, Login, NO_BROKER, Nonce, WebIdentity};

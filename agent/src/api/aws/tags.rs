@@ -3,9 +3,8 @@
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 
-use super::error::{Error, invalid};
-use super::keys::changeable;
-use super::{Call, Result, page_of};
+use super::call::{Call, changeable, page_of};
+use super::error::{Error, Result, invalid};
 
 /// What the name of a label starts with, if it is a tag.
 const LABEL: &str = "tag:";
