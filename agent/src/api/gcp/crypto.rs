@@ -7,9 +7,10 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_protocol::id::KeyVersion;
 
-use super::error::{invalid, precondition};
-use super::keys::{PROTECTION, algorithm, purpose_name, rsa_scheme};
-use super::{Call, CryptoKey, Result, camel_case, enumerated};
+use super::call::{Call, camel_case, enumerated};
+use super::error::{Result, invalid, precondition};
+use super::properties::{PROTECTION, algorithm, purpose_name, rsa_scheme};
+use super::resources::CryptoKey;
 use crate::backend::{Input, mac};
 use crate::base::fields::{Bytes, URL_SAFE, base64, decode, extend, integer};
 use crate::base::random::random;

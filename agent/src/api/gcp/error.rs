@@ -2,10 +2,12 @@
 
 use serde_json::json;
 
-use super::{Result, respond};
+use super::response::respond;
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::http::{ApiError, Rejection, Response};
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Code {
@@ -108,4 +110,8 @@ impl From<Rejection> for Error {
         };
         Self::new(code, rejection.to_string())
     }
+}
+
+pub(super) fn no_route() -> Error {
+    Error::new(Code::Unimplemented, "this method is not supported")
 }

@@ -9,9 +9,9 @@ use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, ServiceDescriptor};
 use serde_json::Value;
 
-use super::error::{Code, Error, invalid};
+use super::error::{Code, Error, Result, invalid, no_route};
 use super::methods::Binding;
-use super::{BODY_BYTES, RestCall, Result, no_route};
+use super::rest::{BODY_BYTES, RestCall};
 use crate::base::fields::{Bytes, Fields};
 use crate::http::{Request, Response};
 

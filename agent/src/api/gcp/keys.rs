@@ -6,98 +6,26 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
-use symbolon_client::{KeyPurpose, KeySuite, RsaScheme, now_ms};
+use symbolon_client::{KeyPurpose, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
-use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::suite::NO_RSA;
 
-use super::error::{Code, Error, invalid, precondition};
-use super::{Call, CryptoKey, Result, Ring, check_id, enumerated, page, rings, versions};
+use super::call::{Call, enumerated, page};
+use super::error::{Code, Error, Result, invalid, precondition};
+use super::properties::{
+    ALGORITHMS, DAY, DEFAULT_DESTROY_AFTER, DESTROY_AFTER_TAG, PROTECTION, PURPOSES, RSA_ALGORITHMS, SUITES, algorithm,
+    destroy_after, purpose_name,
+};
+use super::resources::{CryptoKey, Ring, check_id};
+use super::{rings, versions};
 use crate::backend::mac::BITS_TAG;
-use crate::backend::{Age, Key, Scope, Template};
+use crate::backend::{Age, Scope, Template};
 use crate::base::fields::{Fields, extend};
 
-pub(super) const PROTECTION: &str = "SOFTWARE";
-const SYMMETRIC: &str = "GOOGLE_SYMMETRIC_ENCRYPTION";
-const ED25519: &str = "EC_SIGN_ED25519";
-const P256: &str = "EC_SIGN_P256_SHA256";
-const SECP256K1: &str = "EC_SIGN_SECP256K1_SHA256";
-const SUITES: [(&str, KeySuite); 3] =
-    [(ED25519, KeySuite::Ed25519), (P256, KeySuite::EcdsaP256), (SECP256K1, KeySuite::EcdsaSecp256k1)];
-const PURPOSES: [(i64, &str); 3] = [(1, "ENCRYPT_DECRYPT"), (5, "ASYMMETRIC_SIGN"), (9, "MAC")];
-const ALGORITHMS: [(i64, &str); 8] = [
-    (1, SYMMETRIC),
-    (40, ED25519),
-    (12, P256),
-    (31, SECP256K1),
-    (36, "HMAC_SHA224"),
-    (32, "HMAC_SHA256"),
-    (34, "HMAC_SHA384"),
-    (35, "HMAC_SHA512"),
-];
-const RSA_ALGORITHMS: [(i64, &str); 8] = [
-    (2, "RSA_SIGN_PSS_2048_SHA256"),
-    (3, "RSA_SIGN_PSS_3072_SHA256"),
-    (4, "RSA_SIGN_PSS_4096_SHA256"),
-    (15, "RSA_SIGN_PSS_4096_SHA512"),
-    (5, "RSA_SIGN_PKCS1_2048_SHA256"),
-    (6, "RSA_SIGN_PKCS1_3072_SHA256"),
-    (7, "RSA_SIGN_PKCS1_4096_SHA256"),
-    (16, "RSA_SIGN_PKCS1_4096_SHA512"),
-];
-const RSA_SCHEME_TAG: &str = "gcp.rsa-scheme";
 /// What the name of a label in the catalog starts with, if it is one of Google's.
 const LABEL: &str = "gcp.label:";
-const DESTROY_AFTER_TAG: &str = "gcp.destroy-after";
-const DAY: u64 = 86_400;
-const DEFAULT_DESTROY_AFTER: u64 = 30 * DAY;
 /// Keys of a page that are looked up at once.
 const CONCURRENCY: usize = 16;
-
-/// How an RSA key signs. In this API that belongs to the key, so a tag states it.
-pub(super) fn rsa_scheme(key: &Key) -> Result<Option<RsaScheme>> {
-    match key.tag(RSA_SCHEME_TAG).map(str::parse) {
-        _ if key.suite() != KeySuite::Rsa => Ok(None),
-        None => Ok(Some(RsaScheme::default())),
-        Some(Ok(scheme)) => Ok(Some(scheme)),
-        Some(Err(_)) => precondition(format!("the key's tag `{RSA_SCHEME_TAG}` names no RSA scheme")),
-    }
-}
-
-pub(super) fn algorithm(key: &Key, version: KeyVersion) -> String {
-    match key.purpose() {
-        KeyPurpose::Sign if key.suite() == KeySuite::Rsa => {
-            let name = rsa_scheme(key).ok().flatten().zip(key.rsa_bits(version)).map(|(scheme, bits)| {
-                format!(
-                    "RSA_SIGN_{}_{bits}_SHA{}",
-                    if scheme.is_pss() { "PSS" } else { "PKCS1" },
-                    scheme.digest_bytes() * 8
-                )
-            });
-            let is_known = |name: &String| RSA_ALGORITHMS.iter().any(|(_, known)| known == name);
-            name.filter(is_known).unwrap_or_else(|| "CRYPTO_KEY_VERSION_ALGORITHM_UNSPECIFIED".to_owned())
-        }
-        KeyPurpose::Sign => {
-            SUITES.into_iter().find(|(_, suite)| *suite == key.suite()).unwrap_or_default().0.to_owned()
-        }
-        KeyPurpose::Derive => format!("HMAC_SHA{}", key.mac_bits()),
-        _ => SYMMETRIC.to_owned(),
-    }
-}
-
-pub(super) const fn purpose_name(purpose: KeyPurpose) -> &'static str {
-    match purpose {
-        KeyPurpose::Sign => "ASYMMETRIC_SIGN",
-        KeyPurpose::Derive => "MAC",
-        _ => "ENCRYPT_DECRYPT",
-    }
-}
-
-pub(super) fn destroy_after(key: &Key) -> Duration {
-    Duration::from_secs(
-        key.tag(DESTROY_AFTER_TAG).and_then(|seconds| seconds.parse().ok()).unwrap_or(DEFAULT_DESTROY_AFTER).max(DAY),
-    )
-}
 
 /// A duration such as `86400s`, of one day up to so many.
 fn seconds(fields: &Fields, name: &str, most_days: u64) -> Result<Option<u64>> {

@@ -7,8 +7,9 @@ use symbolon_client::Name;
 use symbolon_client::catalog::EntryChange;
 use symbolon_protocol::date::rfc3339_ms;
 
-use super::error::{Code, Error};
-use super::{Call, DEFAULT_RING, Result, Ring, check_id, page_of};
+use super::call::{Call, page_of};
+use super::error::{Code, Error, Result};
+use super::resources::{DEFAULT_RING, Ring, check_id};
 use crate::backend::{Failure, Key, Scope, fit};
 
 /// The label with a ring's id, since the entry's name may be shortened.

@@ -13,9 +13,10 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::Controls;
 use symbolon_protocol::state::view::VersionView;
 
-use super::error::{invalid, precondition};
-use super::keys::{PROTECTION, algorithm, destroy_after};
-use super::{Call, CryptoKey, Result, enumerated, page_of};
+use super::call::{Call, enumerated, page_of};
+use super::error::{Result, invalid, precondition};
+use super::properties::{PROTECTION, algorithm, destroy_after};
+use super::resources::CryptoKey;
 use crate::backend::{Age, Key};
 use crate::base::fields::extend;
 
