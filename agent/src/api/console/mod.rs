@@ -6,6 +6,7 @@ mod key_access;
 mod keys;
 mod overview;
 mod page;
+mod response;
 mod sign_in;
 
 use std::time::Duration;
@@ -14,37 +15,20 @@ use askama::Template as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt as _;
-use hyper::header::HeaderValue;
 use symbolon_client::{Client, Error, Health};
 use symbolon_files::escape;
-use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
 use self::page::{Page, Query};
+use self::response::{Failure, secure};
 use crate::auth::credentials::{Bearer, Credentials};
-use crate::auth::login;
 use crate::auth::sessions::Purpose;
-use crate::http::{self, Access, ApiError, Rejection, Request, Response, respond};
+use crate::http::{self, Access, Request, Response, respond};
 
 /// Short, so that a page without a quorum still shows what it can.
 const DEADLINE: Duration = Duration::from_secs(3);
-const HEADERS: [(&str, &str); 4] = [
-    (
-        "content-security-policy",
-        "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; \
-         base-uri 'none'; frame-ancestors 'none'",
-    ),
-    ("x-content-type-options", "nosniff"),
-    ("referrer-policy", "no-referrer"),
-    ("cross-origin-resource-policy", "same-origin"),
-];
 
 pub(crate) struct Api;
-
-pub(crate) struct Failure {
-    status: u16,
-    message: String,
-}
 
 /// A browser sends the cookie of a sign-in, or a token as the password of basic authentication, with any user name.
 async fn authenticate(credentials: &Credentials, request: &Request) -> Result<Option<Bearer>, Error> {
@@ -117,64 +101,5 @@ fn asset(path: &str) -> Option<(&'static str, &'static str)> {
         "/console.js" => Some(("text/javascript; charset=utf-8", include_str!("../../../templates/console.js"))),
         "/icon.svg" => Some(("image/svg+xml", include_str!("../../../templates/icon.svg"))),
         _ => None,
-    }
-}
-
-fn secure(mut response: Response) -> Response {
-    for (name, value) in HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
-}
-
-impl Failure {
-    fn new(status: u16, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::new(if error.code() == ErrorCode::PermissionDenied { 403 } else { 503 }, error.message())
-    }
-}
-
-impl From<login::Failure> for Failure {
-    fn from(failure: login::Failure) -> Self {
-        match failure {
-            login::Failure::Refused(reason) | login::Failure::Expired(reason) | login::Failure::Invalid(reason) => {
-                Self::new(403, reason)
-            }
-            login::Failure::Limited => Self::new(429, failure.to_string()),
-            login::Failure::IssuerDown(error) | login::Failure::Unavailable(error) => error.into(),
-        }
-    }
-}
-
-impl From<Rejection> for Failure {
-    fn from(rejection: Rejection) -> Self {
-        Self::new(403, rejection.to_string())
-    }
-}
-
-impl ApiError for Failure {
-    fn message(&self) -> &str {
-        &self.message
-    }
-
-    fn is_logged(&self) -> bool {
-        self.status == 429
-    }
-
-    fn response(&self) -> Response {
-        let mut response = secure(respond(self.status, "text/plain; charset=utf-8", format!("{}\n", self.message)));
-        match self.status {
-            401 => {
-                response.headers_mut().insert("www-authenticate", HeaderValue::from_static("Basic realm=\"Symbolon\""))
-            }
-            405 => response.headers_mut().insert("allow", HeaderValue::from_static("GET, HEAD")),
-            _ => None,
-        };
-        response
     }
 }

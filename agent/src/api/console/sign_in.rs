@@ -7,7 +7,7 @@ use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::{Attempt, DEFAULT_SCOPE, NONCE_PREFIX, SignIn, random_text};
 use zeroize::Zeroizing;
 
-use super::Failure;
+use super::response::Failure;
 use crate::auth::credentials::{Bearer, Credentials};
 use crate::auth::login::{Broker, ConsoleLogin, Login, Nonce};
 use crate::auth::sessions::Purpose;
