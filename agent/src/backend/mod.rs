@@ -17,6 +17,7 @@ pub(crate) mod mac;
 mod mounts;
 mod moves;
 mod names;
+mod secrets;
 mod signing_keys;
 
 pub(crate) use self::batch::LogIn;

@@ -15,4 +15,4 @@ pub(crate) use self::api::{Api, ApiError};
 pub(crate) use self::listener::{Listener, finish_open_requests};
 pub(crate) use self::rejection::Rejection;
 pub(crate) use self::request::Request;
-pub(crate) use self::response::{Response, respond};
+pub(crate) use self::response::{JSON, Response, respond};

@@ -8,6 +8,8 @@ use hyper::StatusCode;
 use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 
+pub(crate) const JSON: &str = "application/json";
+
 pub(crate) type Response = hyper::Response<BoxBody<Bytes, Infallible>>;
 
 pub(crate) fn respond(status: u16, content_type: &'static str, body: impl Into<Bytes>) -> Response {

@@ -4,9 +4,10 @@
 use serde_json::{Map, Value};
 use symbolon_files::escape::excerpt;
 
-use super::error::bad;
+use super::call::{Call, Verb};
+use super::error::{Result, bad};
+use super::reply::{NO_CONTENT, Reply};
 use super::route::{Endpoint, KeyAction, Route};
-use super::{Call, NO_CONTENT, Reply, Result, Verb};
 use crate::base::fields::Fields;
 use crate::base::parameters::{self, Admitted, VAULT, system, transit};
 use crate::http::Request;

@@ -7,12 +7,13 @@ use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::nonce_for;
 use symbolon_protocol::wire::decode;
 
-use super::error::{Error, bad};
-use super::token::{Terms, metadata};
-use super::{Reply, Result, Verb, admission, data, sign_in};
+use super::call::Verb;
+use super::error::{Error, Result, bad};
+use super::reply::{Reply, data};
+use super::token::log_in;
+use super::{admission, sign_in};
 use crate::auth::credentials::Credentials;
 use crate::auth::login::{Broker, Login, NO_BROKER, Nonce};
-use crate::auth::sessions::Purpose;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::logins;
 use crate::http::Request;
@@ -95,18 +96,4 @@ impl<'a> Anonymous<'a> {
             Self::FinishSignIn => sign_in::finish(broker, peer, fields).await,
         }
     }
-}
-
-/// Opens a session, and replies with its token.
-pub(super) async fn log_in(broker: &Broker, login: &Login<'_>) -> Result<Reply> {
-    let (token, identity) = broker.minter().mint(Purpose::Token);
-    let opened = broker.open(login, SessionKey::of(&identity)).await?;
-    let role = &opened.role.role;
-    let terms = Terms {
-        metadata: metadata(role.name.as_str(), &opened.subject),
-        ttl: opened.ttl,
-        is_renewable: role.ttl_ms < role.max_ttl_ms,
-        is_orphan: true,
-    };
-    Ok(terms.grant(&token, &identity.public()))
 }

@@ -3,8 +3,9 @@
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::error::{Error, bad};
-use super::{Call, Reply, Result, data};
+use super::call::Call;
+use super::error::{Error, Result, bad};
+use super::reply::{Reply, data};
 use crate::base::fields::{Fields, extend};
 
 const MAX_ITEMS: usize = 10_000;

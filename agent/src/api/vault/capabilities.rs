@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
+use super::call::{Call, Verb};
 use super::engines::rights;
-use super::error::bad;
+use super::error::{Result, bad};
+use super::kv::lookup::secret_path;
+use super::mounts;
 use super::namespace::Namespace;
+use super::need::Need;
+use super::reply::{Reply, data};
 use super::route::{Endpoint, KeyAction, Route};
-use super::{Call, Reply, Result, Verb, data, kv, mounts};
 use crate::backend::Scope;
 
 const MAX_PATHS: usize = 32;
@@ -20,14 +24,6 @@ const VERBS: [(Verb, &[&str]); 5] = [
     (Verb::Delete, &["delete"]),
 ];
 
-/// What a call needs.
-pub(super) enum Need {
-    Nothing,
-    /// An action in policies, on a key or a secret. All calls at one path have the same target.
-    Action(&'static str, String),
-    Impossible,
-}
-
 async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
     use Verb::{List, Read, Write};
     let mount = route.mount.join("/");
@@ -36,7 +32,7 @@ async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
         (List, Endpoint::Kv("metadata", _) | Endpoint::ListKeys)
         | (Read, Endpoint::KvConfig | Endpoint::KeysConfig)
         | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Ok(Need::Nothing),
-        (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), kv::secret_path(route.mount, path)),
+        (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), secret_path(route.mount, path)),
         (_, Endpoint::Key(id, action)) => (on_key(action), Scope::new(&mount, "transit").name(id)?.to_string()),
         (_, Endpoint::Engine(path)) => return Box::pin(rights::need(call, verb, &mount, path)).await,
         _ => return Ok(Need::Impossible),

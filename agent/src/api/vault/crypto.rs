@@ -7,9 +7,10 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
-use super::error::{Error, bad};
+use super::call::Call;
+use super::error::{Error, Result, bad};
 use super::keys::{Creation, Named, check_newest, is_derived, type_of};
-use super::{Call, Reply, Result, data};
+use super::reply::{Reply, data};
 use crate::backend::{Age, Backend, Key, version};
 use crate::base::fields::{Bytes, Fields, PADDED, base64, decode, extend};
 use crate::base::parameters::transit;

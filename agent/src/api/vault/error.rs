@@ -2,12 +2,15 @@
 
 use serde_json::json;
 
-use super::{JSON, Result};
 use crate::auth::login;
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
-use crate::http::{self, ApiError, Rejection, Response};
+use crate::http::{self, ApiError, JSON, Rejection, Response};
+
+pub(super) const NO_EXPORT: &str = "no whole key exists in the cluster, so none can be exported or sent to it: see `symbolon backup` and `symbolon key import`";
+
+pub(super) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Error {

@@ -19,8 +19,9 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::error::{Error, bad};
-use super::{Call, Reply, Result, data, listing, no_content};
+use super::call::Call;
+use super::error::{Error, Result, bad};
+use super::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
 

@@ -6,6 +6,7 @@
 mod admission;
 mod auth;
 mod batch;
+mod call;
 mod capabilities;
 mod crypto;
 pub(crate) mod engines;
@@ -14,6 +15,8 @@ mod keys;
 mod kv;
 mod mounts;
 mod namespace;
+mod need;
+mod reply;
 mod route;
 mod sign_in;
 mod signing;
@@ -21,144 +24,25 @@ mod sys;
 mod token;
 mod tools;
 
-use serde::Serialize;
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::admission::Admission;
-use self::engines::Engines;
+use self::call::{Call, Verb};
 use self::engines::database::leases;
-use self::error::{Error, bad};
+use self::error::{Error, NO_EXPORT, Result, bad};
+use self::kv::lookup::secret_path;
 use self::namespace::Namespace;
+use self::reply::{Reply, data};
 use self::route::{Endpoint, KeyAction, Route};
 use crate::auth::credentials::{Bearer, Credentials};
-use crate::backend::{Backend, Scope};
-use crate::base::fields::{Fields, extend};
+use crate::backend::Scope;
+use crate::base::fields::Fields;
 use crate::base::parameters::system;
-use crate::base::random::random_uuid;
 use crate::http::{self, Access, Request, Response};
 
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;
-const NO_CONTENT: u16 = 204;
-const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
-const NO_EXPORT: &str = "no whole key exists in the cluster, so none can be exported or sent to it: see `symbolon backup` and `symbolon key import`";
-
-type Result<T> = std::result::Result<T, Error>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verb {
-    Read,
-    List,
-    Write,
-    Patch,
-    Delete,
-}
-
-/// An authenticated request.
-struct Call<'a> {
-    backend: &'a Backend,
-    engines: Option<&'a Engines>,
-    verb: Verb,
-    /// Of the body, or for a read of the query.
-    fields: Fields,
-}
-
-impl Verb {
-    fn of(request: &Request, query: &Fields) -> Result<Self> {
-        Ok(match request.method() {
-            "GET" if query.flag("list")? == Some(true) => Self::List,
-            "GET" | "HEAD" => Self::Read,
-            "LIST" => Self::List,
-            "POST" | "PUT" => Self::Write,
-            "PATCH" => Self::Patch,
-            "DELETE" => Self::Delete,
-            _ => return Err(Error::unsupported_operation()),
-        })
-    }
-}
-
-/// Vault's envelope, without the fields that are always the same.
-struct Reply {
-    status: u16,
-    data: Data,
-    auth: Value,
-    warnings: Vec<String>,
-    /// The id of its lease, and the seconds that are left of it.
-    lease: Option<(String, u64)>,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Data {
-    Parsed(Value),
-    /// Holds a secret as it was written, so that no number is rounded.
-    Exact(Box<RawValue>),
-    /// A file with this content type, which is sent without the envelope.
-    #[serde(skip)]
-    File(&'static str, Vec<u8>),
-}
-
-impl Reply {
-    const fn new(data: Value) -> Self {
-        Self { status: 200, data: Data::Parsed(data), auth: Value::Null, warnings: Vec::new(), lease: None }
-    }
-
-    fn file(content_type: &'static str, content: impl Into<Vec<u8>>) -> Self {
-        Self { data: Data::File(content_type, content.into()), ..Self::new(Value::Null) }
-    }
-
-    fn exact(data: Box<RawValue>) -> Self {
-        Self { data: Data::Exact(data), ..Self::new(Value::Null) }
-    }
-
-    fn send(self) -> Result<Response> {
-        #[derive(Serialize)]
-        struct Envelope {
-            #[serde(flatten)]
-            rest: Value,
-            data: Data,
-        }
-        if self.status == NO_CONTENT {
-            return Ok(http::respond(NO_CONTENT, JSON, String::new()));
-        }
-        if let Data::File(content_type, content) = self.data {
-            return Ok(http::respond(self.status, content_type, content));
-        }
-        let renewable = self.lease.is_some();
-        let (id, seconds) = self.lease.unwrap_or_default();
-        let mut rest =
-            json!({"request_id": random_uuid(), "lease_id": id, "renewable": renewable, "lease_duration": seconds});
-        let warnings = Some(self.warnings).filter(|warnings| !warnings.is_empty());
-        extend(&mut rest, json!({"wrap_info": null, "warnings": warnings, "auth": self.auth, "mount_type": ""}));
-        let body = serde_json::to_string(&Envelope { rest, data: self.data });
-        Ok(http::respond(self.status, JSON, body.map_err(|_| Error::new(500, "the reply cannot be encoded"))?))
-    }
-}
-
-fn data(data: Value) -> Result<Reply> {
-    Ok(Reply::new(data))
-}
-
-fn no_content() -> Result<Reply> {
-    Ok(Reply { status: NO_CONTENT, ..Reply::new(Value::Null) })
-}
-
-/// A reply that has only a warning.
-fn warned(warning: String) -> Result<Reply> {
-    Ok(Reply { warnings: vec![warning], ..Reply::new(Value::Null) })
-}
-
-/// The reply to a LIST.
-fn listing(keys: impl IntoIterator<Item = String>, is_truncated: bool) -> Result<Reply> {
-    let keys: Vec<String> = keys.into_iter().collect();
-    if keys.is_empty() {
-        return Err(Error::absent());
-    }
-    let warnings = Vec::from_iter(is_truncated.then(|| "the list is too long, and was cut short".to_owned()));
-    Ok(Reply { warnings, ..Reply::new(json!({"keys": keys})) })
-}
 
 #[derive(Default)]
 pub(crate) struct Api {
@@ -273,7 +157,7 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
     match route.endpoint {
         Endpoint::KvConfig => Box::pin(kv::config(call, &route.mount.join("/"))).await,
         Endpoint::Kv(word, path) => {
-            let path = kv::secret_path(route.mount, path);
+            let path = secret_path(route.mount, path);
             if call.verb == Verb::Delete
                 && let Some(other) = route.other_secret()
             {

@@ -9,11 +9,13 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 
-use super::error::{Error, bad};
+use super::call::{Call, Verb};
+use super::error::{Error, Result, bad};
 use super::keys::Named;
+use super::kv::lookup::{is_visible, secret_path};
 use super::namespace::Namespace;
+use super::reply::{Reply, data, no_content, warned};
 use super::route::{Endpoint, Route, is_kv_word};
-use super::{Call, Reply, Result, Verb, data, kv, no_content, warned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 
@@ -73,7 +75,7 @@ impl Place {
             is_found = !mounted.iter().any(|prefix| secret.starts_with(prefix));
             !is_found
         };
-        kv::scan(backend, &format!("@{path}/"), goes_on).await?;
+        backend.scan_secrets(&format!("@{path}/"), goes_on).await?;
         Ok(is_found)
     }
 
@@ -139,7 +141,7 @@ pub(super) async fn route<'a>(
 /// Whether a route leads to an existing key or secret.
 async fn exists(backend: &Backend, route: &Route<'_>) -> Result<bool> {
     Ok(match route.endpoint {
-        Endpoint::Kv(_, path) => kv::is_visible(backend, &kv::secret_path(route.mount, path)).await?,
+        Endpoint::Kv(_, path) => is_visible(backend, &secret_path(route.mount, path)).await?,
         Endpoint::Key(id, _) => {
             let scope = Scope::new(&route.mount.join("/"), "transit");
             Box::pin(Named::new(backend, &scope, id)?.find(Age::Recent)).await?.is_some()
@@ -251,7 +253,7 @@ async fn is_older(
     match path.filter(|_| place.reserved.is_none()) {
         Some(path) if own.len() == 1 => place.has_loose_secret(backend, &path).await,
         // A longer folder may be meant as the mount, and the command would then drop all but its first segment.
-        Some(path) => kv::is_visible(backend, &format!("@{path}")).await,
+        Some(path) => is_visible(backend, &format!("@{path}")).await,
         None => Ok(false),
     }
 }

@@ -3,8 +3,7 @@
 use symbolon_client::tenants::Tenant;
 use symbolon_files::escape::excerpt;
 
-use super::Result;
-use super::error::Error;
+use super::error::{Error, Result};
 
 /// The segments that come before a mount's own.
 pub(super) struct Namespace<'a> {

@@ -6,9 +6,10 @@
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_files::escape::excerpt;
 
-use super::error::{Error, bad};
-use super::kv::secret_path;
-use super::{NO_EXPORT, Result, Verb, tools};
+use super::call::Verb;
+use super::error::{Error, NO_EXPORT, Result, bad};
+use super::kv::lookup::secret_path;
+use super::tools;
 
 const TRANSIT_WORDS: [&str; 19] = [
     "keys",

@@ -10,9 +10,9 @@ use serde_json::json;
 use symbolon_client::now_ms;
 use symbolon_client::oidc::{Attempt, NONCE_PREFIX, random_text};
 
-use super::auth::log_in;
-use super::error::{Error, bad};
-use super::{Reply, Result, data};
+use super::error::{Error, Result, bad};
+use super::reply::{Reply, data};
+use super::token::log_in;
 use crate::auth::login::{Broker, Login, Nonce};
 use crate::base::fields::{Fields, URL_SAFE, decode};
 

@@ -8,12 +8,14 @@ use symbolon_client::{KeyPurpose, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 
 use super::batch::{self, OnFailure};
+use super::call::Call;
 use super::crypto::{split, versioned};
-use super::error::{Error, bad};
+use super::error::{Error, Result, bad};
 use super::keys::{
     Named, companion_template, is_companion, mac_version, min_decryption_version, signing_version, type_of,
 };
-use super::{Call, Reply, Result, mounts, tools};
+use super::reply::Reply;
+use super::{mounts, tools};
 use crate::backend::mac::{self, Hash};
 use crate::backend::{Age, Backend, Failure, Input, Key, SigningAlgorithm};
 use crate::base::fields::{Bytes, Fields, PADDED, URL_SAFE, base64, decode};

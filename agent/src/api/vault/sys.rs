@@ -8,11 +8,10 @@ use serde_json::{Value, json};
 use symbolon_client::now_ms;
 use tokio::sync::Mutex;
 
-use super::error::bad;
-use super::{JSON, Result};
+use super::error::{Result, bad};
 use crate::auth::credentials::Credentials;
 use crate::base::fields::{Fields, extend};
-use crate::http::{self, Response};
+use crate::http::{self, JSON, Response};
 
 /// The release whose API the agent follows. Clients choose features by it.
 const VERSION: &str = "1.19.0+symbolon";

@@ -9,10 +9,12 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::SESSION_MS;
 
-use super::error::{Error, bad};
+use super::call::{Call, Verb};
+use super::error::{Error, Result, bad};
 use super::namespace::Namespace;
-use super::{Call, Reply, Result, Verb, data, no_content};
+use super::reply::{Reply, data, no_content};
 use crate::auth::credentials::{Bearer, Credentials};
+use crate::auth::login::{Broker, Login};
 use crate::auth::sessions::Purpose;
 use crate::backend::{Age, Backend};
 use crate::base::fields::extend;
@@ -167,4 +169,18 @@ pub(super) async fn create(call: &Call<'_>, parent: &Bearer, namespace: &Namespa
     let session = current(&call.backend.for_session(identity)).await?;
     let warnings = Vec::from_iter(fields.is_set("meta").then(|| "`meta` is not kept".to_owned()));
     Ok(Reply { warnings, ..Terms::of(&session).grant(&token, &session.identity) })
+}
+
+/// Opens a session, and replies with its token.
+pub(super) async fn log_in(broker: &Broker, login: &Login<'_>) -> Result<Reply> {
+    let (token, identity) = broker.minter().mint(Purpose::Token);
+    let opened = broker.open(login, SessionKey::of(&identity)).await?;
+    let role = &opened.role.role;
+    let terms = Terms {
+        metadata: metadata(role.name.as_str(), &opened.subject),
+        ttl: opened.ttl,
+        is_renewable: role.ttl_ms < role.max_ttl_ms,
+        is_orphan: true,
+    };
+    Ok(terms.grant(&token, &identity.public()))
 }

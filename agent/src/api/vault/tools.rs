@@ -3,8 +3,9 @@
 use serde_json::json;
 use symbolon_files::escape::excerpt;
 
-use super::error::{Error, bad};
-use super::{Call, Reply, Result, data};
+use super::call::Call;
+use super::error::{Error, Result, bad};
+use super::reply::{Reply, data};
 use crate::backend::mac::Hash;
 use crate::base::fields::{Fields, base64};
 use crate::base::random::random as random_bytes;

@@ -14,8 +14,9 @@ use symbolon_protocol::payload::ContentRule;
 
 use super::settings::Settings;
 use super::{Engines, Labels, Mounted, named, own, unsupported_path};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Reply, Result, Verb, data, listing, no_content, warned};
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, data, listing, no_content, warned};
 use crate::backend::{Age, Backend, Input, Key, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;

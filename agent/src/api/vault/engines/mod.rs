@@ -23,9 +23,11 @@ use symbolon_protocol::limits::{NAME_BYTES, TAG_BYTES};
 
 use self::setback::Setback;
 use super::admission::Admission;
-use super::error::{Error, bad};
+use super::call::Call;
+use super::error::{Error, Result, bad};
+use super::mounts;
 use super::namespace::Namespace;
-use super::{Call, Reply, Result, mounts};
+use super::reply::Reply;
 use crate::backend::{Age, Backend, Cache, Failure};
 use crate::base::config::EngineSettings;
 

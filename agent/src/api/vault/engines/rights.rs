@@ -3,8 +3,9 @@
 use symbolon_client::mounts::{Engine, Mount};
 
 use super::{Mounted, pki, ssh};
-use crate::api::vault::capabilities::Need;
-use crate::api::vault::{Call, Result, Verb};
+use crate::api::vault::call::{Call, Verb};
+use crate::api::vault::error::Result;
+use crate::api::vault::need::Need;
 
 pub(in crate::api::vault) async fn need(call: &Call<'_>, verb: Verb, mount: &str, path: &[&str]) -> Result<Need> {
     let mount = match Mounted::new(call, mount).await {

@@ -3,8 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::api::vault::Result;
-use crate::api::vault::error::Error;
+use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 
 const PAUSE: Duration = Duration::from_secs(1);

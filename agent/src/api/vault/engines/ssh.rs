@@ -20,8 +20,9 @@ use symbolon_protocol::payload::ContentRule;
 use super::authority::{self, KeySource, longest_lifetime};
 use super::settings::{self, Settings, check_lifetimes, split};
 use super::{Engines, Mounted, now_s, own, unsupported_path};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Data, Reply, Result, Verb, data, no_content};
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Data, Reply, data, no_content};
 use crate::backend::{Age, Key};
 use crate::base::fields::extend;
 

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use symbolon_client::mounts::{Engine, Mount};
-use symbolon_client::secrets::{Availability, SecretDetails, SecretRules};
+use symbolon_client::secrets::{Availability, SecretDetails, SecretPath, SecretRules};
 use symbolon_client::{Name, millis};
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::limits;
 
-use super::Secret;
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Call, Reply, Result, Verb, data, mounts, no_content};
+use crate::api::vault::call::{Call, Verb};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::mounts;
+use crate::api::vault::reply::{Reply, data, no_content};
 use crate::base::fields::{Fields, extend};
 
 /// The widest range of versions for which metadata also lists those that are gone.
@@ -44,7 +45,7 @@ fn settings(rules: SecretRules) -> Value {
 }
 
 /// Reads or changes the settings of a mount. A change records the mount.
-pub(in crate::api::vault) async fn config(call: &Call<'_>, path: &str) -> Result<Reply> {
+pub(crate) async fn config(call: &Call<'_>, path: &str) -> Result<Reply> {
     let before = mounts::record(call.backend, path).await?;
     let present = before.as_ref().map(|mount| mount.rules).unwrap_or_default();
     let rules = match call.verb {
@@ -63,9 +64,7 @@ pub(in crate::api::vault) async fn config(call: &Call<'_>, path: &str) -> Result
 }
 
 /// A write replaces all labels if it gives any, and a patch merges them.
-pub(super) async fn change(secret: &Secret<'_>, body: &[u8]) -> Result<Reply> {
-    let call = secret.call;
-    let details = secret.details().await?;
+pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDetails, body: &[u8]) -> Result<Reply> {
     let is_new = details.record.is_none() && details.metadata.is_none();
     if call.verb == Verb::Patch && is_new {
         return Err(Error::absent());
@@ -81,7 +80,7 @@ pub(super) async fn change(secret: &Secret<'_>, body: &[u8]) -> Result<Reply> {
     labels.retain(|name, value| present.labels.get(name) != value.as_ref());
     let rules = Some(changed(present.rules, &call.fields)?).filter(|rules| *rules != present.rules);
     if rules.is_some() || !labels.is_empty() || (is_new && call.backend.is_upgraded().await?) {
-        call.backend.client().change_secret_metadata(&secret.path, labels, rules).await?;
+        call.backend.client().change_secret_metadata(path, labels, rules).await?;
     }
     no_content()
 }

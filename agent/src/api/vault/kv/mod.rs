@@ -1,5 +1,6 @@
 //! KV version 2 over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
 
+pub(super) mod lookup;
 mod metadata;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,25 +17,23 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-pub(super) use self::metadata::config;
+use self::lookup::{found, is_visible};
+pub(crate) use self::metadata::config;
 use self::metadata::numbered;
-use super::error::{Error, bad};
-use super::{Call, Reply, Result, Verb, data, listing, mounts, no_content};
-use crate::backend::{Age, Backend, Failure, Template};
+use super::call::{Call, Verb};
+use super::error::{Error, Result, bad};
+use super::mounts;
+use super::reply::{Reply, data, listing, no_content};
+use crate::backend::{Age, Backend, Template};
 use crate::base::fields::{base64, integer};
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);
-const LISTED: usize = 100_000;
 /// How often a patch starts over because the secret changed.
 const PATCH_ATTEMPTS: usize = 8;
 const CAS_FAILED: &str = "check-and-set parameter did not match the current version";
 
 type Object = BTreeMap<String, Box<RawValue>>;
-
-pub(super) fn secret_path(mount: &[&str], path: &[&str]) -> String {
-    Engine::Kv.prefix(&mount.join("/")) + &path.join("/")
-}
 
 /// Refuses to delete an absent secret if the `other` one that the caller may mean exists.
 pub(super) async fn check_deletion(backend: &Backend, path: &str, other: &str) -> Result<()> {
@@ -46,15 +45,6 @@ pub(super) async fn check_deletion(backend: &Backend, path: &str, other: &str) -
          If `{other}` is meant, use `symbolon secret delete {other}`",
         excerpt(path)
     ))
-}
-
-/// Whether a secret exists and the caller may see it.
-pub(super) async fn is_visible(backend: &Backend, path: &str) -> Result<bool> {
-    let Ok(path) = SecretPath::new(path) else { return Ok(false) };
-    match backend.client().show_secret(&path).await {
-        Err(error) if matches!(Failure::of(&error), Failure::Denied) => Ok(false),
-        result => Ok(found(result)?.is_some()),
-    }
 }
 
 pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Reply> {
@@ -83,19 +73,14 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
         (Verb::Read, "metadata") => metadata::read(&secret.details().await?),
-        (Verb::Write | Verb::Patch, "metadata") => metadata::change(&secret, body).await,
+        (Verb::Write | Verb::Patch, "metadata") => {
+            metadata::change(call, &secret.path, secret.details().await?, body).await
+        }
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
             no_content()
         }
         _ => Err(Error::unsupported_operation()),
-    }
-}
-
-fn found<T>(result: std::result::Result<T, symbolon_client::Error>) -> Result<Option<T>> {
-    match result {
-        Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
-        result => Ok(Some(result?)),
     }
 }
 
@@ -299,24 +284,6 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
     Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
 }
 
-/// Visits the paths of the secrets below a prefix, until `visit` returns false or there are too many. Returns whether it saw them all.
-pub(super) async fn scan(backend: &Backend, prefix: &str, mut visit: impl FnMut(&str) -> bool) -> Result<bool> {
-    let mut after = None;
-    let mut seen = 0;
-    while seen < LISTED {
-        let page = backend.client().list_secrets(prefix, after.as_ref()).await?;
-        if !page.secrets.iter().all(|secret| visit(secret.record.path.as_str())) {
-            return Ok(false);
-        }
-        after = page.next;
-        seen = seen + page.secrets.len().max(1);
-        if after.is_none() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
     let hidden = other_mounts(backend, &prefix).await?;
@@ -326,7 +293,7 @@ async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
         names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
         true
     };
-    let has_more = !scan(backend, &prefix, note_child).await?;
+    let has_more = !backend.scan_secrets(&prefix, note_child).await?;
     listing(names, has_more)
 }
 

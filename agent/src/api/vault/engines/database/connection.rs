@@ -16,10 +16,11 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use super::postgres::{Password, Pool, Server};
 use super::{Folder, statements};
+use crate::api::vault::call::Verb;
 use crate::api::vault::engines::settings::{Settings, matches};
 use crate::api::vault::engines::{Engines, Mounted};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Reply, Result, Verb, data, no_content, warned};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, data, no_content, warned};
 use crate::backend::Age;
 use crate::base::fields::extend;
 

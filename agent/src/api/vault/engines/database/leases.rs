@@ -12,11 +12,13 @@ use symbolon_protocol::date::rfc3339_ms;
 
 use super::postgres::{Password, User};
 use super::{Folder, Role, revocation, statements};
+use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::{Engines, Mounted, own, unsupported_path, within};
-use crate::api::vault::error::{Error, bad};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::mounts;
 use crate::api::vault::namespace::Namespace;
-use crate::api::vault::{Call, Reply, Result, Verb, data, listing, mounts};
+use crate::api::vault::reply::{Reply, data, listing};
 use crate::backend::Age;
 
 /// Users that one agent drops at a time in one database.

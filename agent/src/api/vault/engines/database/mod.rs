@@ -19,9 +19,11 @@ use symbolon_protocol::error::ErrorCode;
 
 use super::settings::{Settings, check_lifetimes};
 use super::{Engines, Mounted, named, own, unsupported_path};
-use crate::api::vault::error::{Error, bad};
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::kv;
 use crate::api::vault::namespace::Namespace;
-use crate::api::vault::{Reply, Result, Verb, data, kv, listing, no_content};
+use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend, Cache, changing};
 use crate::base::fields::extend;
 
@@ -95,7 +97,7 @@ impl Folder {
             names.extend(path.strip_prefix(&prefix).map(str::to_owned));
             true
         };
-        let is_complete = kv::scan(backend, &prefix, note).await?;
+        let is_complete = backend.scan_secrets(&prefix, note).await?;
         Ok((names, is_complete))
     }
 }

@@ -20,8 +20,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::statements::{self, expiration};
-use crate::api::vault::Result;
-use crate::api::vault::error::Error;
+use crate::api::vault::error::{Error, Result};
 use crate::base::random::random;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,9 +11,9 @@ use super::leases::{below, shown_id};
 use super::postgres::Standing;
 use super::strays::{Scope, Search, Stray};
 use crate::api::vault::engines::{Mounted, own};
-use crate::api::vault::error::Error;
+use crate::api::vault::error::{Error, Result};
 use crate::api::vault::namespace::Namespace;
-use crate::api::vault::{Reply, Result, no_content};
+use crate::api::vault::reply::{Reply, no_content};
 
 /// How many lease ids an error lists.
 const LISTED_STRAYS: usize = 10;

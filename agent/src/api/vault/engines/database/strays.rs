@@ -13,9 +13,8 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
 use super::Folder;
 use super::postgres::{Standing, User};
-use crate::api::vault::Result;
 use crate::api::vault::engines::{Engines, own};
-use crate::api::vault::error::Error;
+use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 
 /// The users that a search is about.

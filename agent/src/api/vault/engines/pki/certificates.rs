@@ -17,8 +17,8 @@ use super::request::{Copied, ca_role, common_name_of, given_names, path_length, 
 use super::role::{self, Role, host_name};
 use crate::api::vault::engines::Mounted;
 use crate::api::vault::engines::settings::list;
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Data, Reply, Result};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Data, Reply};
 use crate::base::fields::extend;
 
 const ALTERNATIVE_NAMES: usize = 512;

@@ -15,8 +15,8 @@ use super::request::name_warnings;
 use super::role::Role;
 use crate::api::vault::engines::authority::{self, longest_lifetime};
 use crate::api::vault::engines::{Mounted, now_s, own};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Reply, Result};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::Reply;
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
 

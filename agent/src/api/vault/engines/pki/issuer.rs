@@ -18,8 +18,7 @@ use x509_cert::{Certificate, TbsCertificate};
 
 use crate::api::vault::engines::settings::Settings;
 use crate::api::vault::engines::{Engines, Labels, named};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{NO_EXPORT, Result};
+use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
 use crate::backend::{Age, Key};
 
 pub(super) const URLS: &str = "vault.urls";

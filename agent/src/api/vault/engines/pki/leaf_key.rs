@@ -11,8 +11,7 @@ use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
 use super::issuer::unencodable;
-use crate::api::vault::Result;
-use crate::api::vault::error::{Error, bad};
+use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::Bytes;
 
 /// An RSA key takes up to seconds, and must leave time for other calls.

@@ -16,8 +16,9 @@ use symbolon_client::mounts::Mount;
 use self::issuer::{CrlSettings, Issuer, Urls, pem};
 use self::role::Role;
 use super::{Engines, Mounted, unsupported_path};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{NO_EXPORT, Reply, Result, Verb, data};
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
+use crate::api::vault::reply::{Reply, data};
 use crate::backend::{Age, Cache};
 
 /// What the agent keeps in memory.

@@ -23,8 +23,8 @@ use super::issuer::{self, Issuer, unencodable};
 use crate::api::vault::engines::authority::{self, entries, longest_lifetime};
 use crate::api::vault::engines::setback::Setback;
 use crate::api::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Reply, Result, data, listing};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, data, listing};
 use crate::backend::{Age, Cache};
 
 /// With 128 labels in each, a full list stays below the size of a message.

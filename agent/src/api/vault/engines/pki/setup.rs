@@ -15,11 +15,12 @@ use x509_cert::time::Validity;
 use super::issuance::{Format, serial_text};
 use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
 use super::request::{ca_role, given_names, path_length};
+use crate::api::vault::call::Verb;
 use crate::api::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
 use crate::api::vault::engines::settings::Settings;
 use crate::api::vault::engines::{Mounted, now_s};
-use crate::api::vault::error::{Error, bad};
-use crate::api::vault::{Reply, Result, Verb, data};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, data};
 use crate::backend::{Age, Key};
 
 /// What the rule of a generated intermediate allows, in seconds.

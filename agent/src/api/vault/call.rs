@@ -1,0 +1,39 @@
+//! What every handler works with.
+
+use super::engines::Engines;
+use super::error::{Error, Result};
+use crate::backend::Backend;
+use crate::base::fields::Fields;
+use crate::http::Request;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Read,
+    List,
+    Write,
+    Patch,
+    Delete,
+}
+
+impl Verb {
+    pub(super) fn of(request: &Request, query: &Fields) -> Result<Self> {
+        Ok(match request.method() {
+            "GET" if query.flag("list")? == Some(true) => Self::List,
+            "GET" | "HEAD" => Self::Read,
+            "LIST" => Self::List,
+            "POST" | "PUT" => Self::Write,
+            "PATCH" => Self::Patch,
+            "DELETE" => Self::Delete,
+            _ => return Err(Error::unsupported_operation()),
+        })
+    }
+}
+
+/// An authenticated request.
+pub(super) struct Call<'a> {
+    pub(super) backend: &'a Backend,
+    pub(super) engines: Option<&'a Engines>,
+    pub(super) verb: Verb,
+    /// Of the body, or for a read of the query.
+    pub(super) fields: Fields,
+}
