@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 
-use crate::api::vault::engines::Engines;
+use crate::api::vault::engines::state::Engines;
 use crate::auth::credentials::Credentials;
 
 /// One reading of the files. A request keeps the one that it began with.

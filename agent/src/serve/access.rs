@@ -7,7 +7,7 @@ use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
 
 use super::args::Args;
-use crate::api::vault::engines::Engines;
+use crate::api::vault::engines::state::Engines;
 use crate::auth::credentials::Credentials;
 use crate::auth::login::Broker;
 use crate::backend::Backend;

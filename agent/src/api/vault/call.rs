@@ -1,6 +1,6 @@
 //! What every handler works with.
 
-use super::engines::Engines;
+use super::engines::state::Engines;
 use super::error::{Error, Result};
 use crate::backend::Backend;
 use crate::base::fields::Fields;

@@ -115,3 +115,7 @@ impl From<Rejection> for Error {
         Self::new(status, rejection.to_string())
     }
 }
+
+pub(super) fn unsupported_path<T>() -> Result<T> {
+    Err(Error::new(404, "unsupported path"))
+}

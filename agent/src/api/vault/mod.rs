@@ -28,7 +28,7 @@ use serde_json::json;
 
 use self::admission::Admission;
 use self::call::{Call, Verb};
-use self::engines::database::leases;
+use self::engines::database::lease_routes;
 use self::error::{Error, NO_EXPORT, Result, bad};
 use self::kv::lookup::secret_path;
 use self::namespace::Namespace;
@@ -133,9 +133,9 @@ async fn use_system(
         (Verb::Write, ["auth", "token", "create"]) => Box::pin(token::create(call, caller.0, namespace)).await,
         (_, ["auth", "token", action]) => Box::pin(token::handle(call, credentials, caller, action)).await,
         (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(call, namespace)).await,
-        (_, ["sys", "leases", rest @ ..]) => Box::pin(leases::dispatch(call, namespace, rest)).await,
+        (_, ["sys", "leases", rest @ ..]) => Box::pin(lease_routes::dispatch(call, namespace, rest)).await,
         (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
-            Box::pin(leases::dispatch(call, namespace, below)).await
+            Box::pin(lease_routes::dispatch(call, namespace, below)).await
         }
         _ => Box::pin(mounts::system(call, namespace, below)).await,
     }

@@ -10,6 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 
 use super::call::{Call, Verb};
+use super::engines::lifetimes::{LEASES, lease, lifetimes};
 use super::error::{Error, Result, bad};
 use super::keys::Named;
 use super::kv::lookup::{is_visible, secret_path};
@@ -20,11 +21,7 @@ use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 
 const DESCRIPTION: &str = "description";
-/// They limit certificates and database users. KV and Transit have no leases.
-const LEASES: [&str; 2] = ["default_lease_ttl", "max_lease_ttl"];
 const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];
-/// Vault's default for both of those, in seconds.
-const DEFAULT_LEASE: u64 = 2_764_800;
 /// Leaves room for the names of its key, roles and revocations.
 const AUTHORITY_PATH_BYTES: usize = 48;
 const ENABLE: &str = "enable it with `vault secrets enable`";
@@ -183,15 +180,6 @@ pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&
 
 fn existing(place: &Place) -> Result<Mount> {
     place.exact().ok_or_else(|| Error::bad(format!("No secret engine mount at {}/", excerpt(&place.path))))
-}
-
-fn lease(mount: &Mount, name: &str) -> Option<u64> {
-    mount.labels.get(name)?.parse().ok()
-}
-
-/// The default and the longest lifetime of what a mount hands out, in seconds.
-pub(super) fn lifetimes(mount: &Mount) -> [u64; 2] {
-    LEASES.map(|name| lease(mount, name).unwrap_or(DEFAULT_LEASE))
 }
 
 fn options(mount: &Mount) -> Value {

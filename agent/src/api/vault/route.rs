@@ -230,6 +230,12 @@ impl<'a> Route<'a> {
     }
 }
 
+/// The segments of a path after its mount, if it lies in this one.
+pub(super) fn within<'a, 's>(mount: &Mount, segments: &'a [&'s str]) -> Option<&'a [&'s str]> {
+    let (head, rest) = segments.split_at_checked(mount.path.as_str().split('/').count())?;
+    (head.join("/") == mount.path.as_str()).then_some(rest)
+}
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {

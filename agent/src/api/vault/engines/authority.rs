@@ -12,10 +12,13 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
 use symbolon_protocol::payload::ContentRule;
 
+use super::catalog::{Labels, entries, named};
+use super::error::own;
+use super::mounted::Mounted;
 use super::settings::Settings;
-use super::{Engines, Labels, Mounted, named, own, unsupported_path};
+use super::state::Engines;
 use crate::api::vault::call::Verb;
-use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, listing, no_content, warned};
 use crate::backend::{Age, Backend, Input, Key, Template};
 use crate::base::fields::Fields;
@@ -234,20 +237,4 @@ pub(super) fn label_text(label: &str, settings: &Value) -> Result<String> {
 
 fn parse_role<R: Settings>(labels: Option<&Labels>) -> Result<Option<R>> {
     labels.and_then(|labels| labels.get(ROLE)).map(|stored| R::parse(stored.as_bytes())).transpose()
-}
-
-/// The catalog entries below a prefix that an identity may see, according to a majority of the voters.
-pub(super) async fn entries(
-    backend: &Backend,
-    prefix: &str,
-) -> std::result::Result<Vec<(Name, Labels)>, symbolon_client::Error> {
-    let client = backend.client().by_majority();
-    let mut all = Vec::new();
-    let mut after = Some(String::new());
-    while let Some(last) = after {
-        let page = Box::pin(client.list_catalog(prefix, &last)).await?;
-        all.extend(page.entries.into_iter().map(|entry| (entry.name, entry.labels)));
-        after = page.next.map(|name| name.to_string());
-    }
-    Ok(all)
 }

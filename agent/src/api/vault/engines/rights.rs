@@ -2,7 +2,8 @@
 
 use symbolon_client::mounts::{Engine, Mount};
 
-use super::{Mounted, pki, ssh};
+use super::mounted::Mounted;
+use super::{pki, ssh};
 use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::Result;
 use crate::api::vault::need::Need;

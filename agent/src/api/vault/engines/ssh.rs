@@ -18,10 +18,13 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 
 use super::authority::{self, KeySource, longest_lifetime};
+use super::error::own;
+use super::lifetimes::now_s;
+use super::mounted::Mounted;
 use super::settings::{self, Settings, check_lifetimes, split};
-use super::{Engines, Mounted, now_s, own, unsupported_path};
+use super::state::Engines;
 use crate::api::vault::call::Verb;
-use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Data, Reply, data, no_content};
 use crate::backend::{Age, Key};
 use crate::base::fields::extend;

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 use symbolon_client::mounts::Engine;
+use symbolon_client::now_ms;
 use symbolon_client::secrets::{Availability, PutOptions, SecretDetails, SecretPath, SecretRecord};
-use symbolon_client::{KeyPurpose, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
@@ -21,10 +21,11 @@ use self::lookup::{found, is_visible};
 pub(crate) use self::metadata::config;
 use self::metadata::numbered;
 use super::call::{Call, Verb};
+use super::engines::default_key::provide_key;
 use super::error::{Error, Result, bad};
 use super::mounts;
 use super::reply::{Reply, data, listing, no_content};
-use crate::backend::{Age, Backend, Template};
+use crate::backend::{Age, Backend};
 use crate::base::fields::{base64, integer};
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
@@ -237,16 +238,6 @@ impl Secret<'_> {
         }
         no_content()
     }
-}
-
-/// Creates the default key for a secret's path, unless it exists.
-pub(super) async fn provide_key(backend: &Backend, path: &SecretPath) -> Result<()> {
-    let Some(name) = backend.client().missing_default_key(path).await else { return Ok(()) };
-    let created = backend.generator.provide(&name, Template::new(KeyPurpose::Encrypt)).await;
-    created.map(drop).map_err(|error| {
-        let Error { status, message, .. } = error.into();
-        Error::new(status, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
-    })
 }
 
 /// A value that is no JSON object, as `symbolon secret put` may write, becomes one field.

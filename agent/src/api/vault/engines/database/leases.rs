@@ -6,19 +6,21 @@ use futures::{StreamExt as _, stream};
 use rand_core::{OsRng, RngCore as _};
 use serde_json::{Value, json};
 use symbolon_client::leases::{Lease, LeaseCommand, LeaseId, LeaseTerms};
-use symbolon_client::mounts::Engine;
 use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
 
 use super::postgres::{Password, User};
-use super::{Folder, Role, revocation, statements};
-use crate::api::vault::call::{Call, Verb};
+use super::records::Folder;
+use super::role::Role;
+use super::statements;
+use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::lifetimes::lifetimes;
+use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings as _;
-use crate::api::vault::engines::{Engines, Mounted, own, unsupported_path, within};
+use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::mounts;
 use crate::api::vault::namespace::Namespace;
-use crate::api::vault::reply::{Reply, data, listing};
+use crate::api::vault::reply::{Reply, data};
 use crate::backend::Age;
 
 /// Users that one agent drops at a time in one database.
@@ -34,7 +36,7 @@ pub(super) fn shown_id(namespace: &Namespace<'_>, mount: &Name, role: &Name, id:
 /// The default and the longest lifetime of a role's leases, in milliseconds.
 fn lifetimes_ms(mounted: &Mounted<'_>, role: &Role, asked: Option<u64>) -> [u64; 2] {
     let (ttl, max_ttl) = mounted.lifetime(asked, (role.default_ttl, role.max_ttl));
-    let [_, of_mount] = mounts::lifetimes(&mounted.mount);
+    let [_, of_mount] = lifetimes(&mounted.mount);
     [ttl, max_ttl].map(|seconds| seconds.min(of_mount).min(LONGEST_S) * 1000)
 }
 
@@ -170,64 +172,7 @@ impl Engines {
     }
 }
 
-/// The database mount that a lease id or a prefix lies in, and the segments after it.
-async fn locate<'a>(
-    call: &'a Call<'a>,
-    namespace: &Namespace<'_>,
-    path: &'a str,
-) -> Result<Option<(Mounted<'a>, Vec<&'a str>)>> {
-    let own = Vec::from_iter(path.split('/').filter(|segment| !segment.is_empty()));
-    let full = namespace.with(&own);
-    let page = call.backend.mounts(full.first().unwrap_or(&""), Age::Fresh).await?;
-    for mount in page.mounts.iter().filter(|mount| mount.engine == Engine::Database) {
-        if let Some(rest) = within(mount, &full) {
-            let rest = own.get(own.len().saturating_sub(rest.len())..).unwrap_or_default().to_vec();
-            return Ok(Some((Mounted::new(call, mount.path.as_str()).await?, rest)));
-        }
-    }
-    Ok(None)
-}
-
-/// The calls below `sys/leases`. A lease id or prefix is in the path or in a parameter.
-pub(in crate::api::vault) async fn dispatch(
-    call: &Call<'_>,
-    namespace: &Namespace<'_>,
-    path: &[&str],
-) -> Result<Reply> {
-    let [action, rest @ ..] = path else { return unsupported_path() };
-    // Only the tables of the calls for one lease have this parameter.
-    let target =
-        call.fields.text("lease_id")?.filter(|id| !id.is_empty()).map_or_else(|| rest.join("/"), str::to_owned);
-    let located = locate(call, namespace, &target).await?;
-    match (call.verb, *action, located) {
-        (Verb::List, "lookup", Some((mounted, prefix))) => {
-            let paths = below(&mounted, &prefix).await?.into_iter().map(|lease| segments(&lease));
-            let child =
-                |path: [String; 3]| Some(path.get(prefix.len())?.clone() + if prefix.len() < 2 { "/" } else { "" });
-            listing(BTreeSet::from_iter(paths.filter_map(child)), false)
-        }
-        (Verb::List, "lookup", None) => Err(Error::absent()),
-        (Verb::Write, "revoke-prefix" | "revoke-force", Some((mounted, prefix))) => {
-            Box::pin(revocation::by_prefix(&mounted, namespace, &prefix, *action == "revoke-force")).await
-        }
-        (Verb::Write, "revoke-prefix" | "revoke-force", None) => bad("the prefix must start with a database mount"),
-        (Verb::Write, "lookup" | "renew" | "revoke", located) => {
-            let parsed = located.and_then(|(mounted, rest)| match rest.as_slice() {
-                ["creds", role, id] => Some((mounted, Name::new(role).ok()?, id.parse().ok()?)),
-                _ => None,
-            });
-            let (mounted, role, id) = parsed.ok_or_else(|| Error::bad("invalid lease ID"))?;
-            match *action {
-                "lookup" => look_up(&mounted, (&role, id), target.clone()).await,
-                "renew" => renew(&mounted, (&role, id), target.clone()).await,
-                _ => Box::pin(revocation::by_id(&mounted, &role, id)).await,
-            }
-        }
-        _ => unsupported_path(),
-    }
-}
-
-fn segments(lease: &Lease) -> [String; 3] {
+pub(super) fn segments(lease: &Lease) -> [String; 3] {
     ["creds".to_owned(), lease.terms.role.to_string(), lease.id.to_string()]
 }
 
@@ -245,7 +190,7 @@ fn live(found: Vec<Lease>, role: &Name) -> Result<Lease> {
 }
 
 /// For those who may use its role, or list the mount's leases.
-async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
+pub(super) async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
     let caller = mounted.call.backend;
     let mount = &mounted.mount.path;
     let reader = if caller.authorise("read secret", &LeaseTerms::path(mount, role)).await.is_ok() {
@@ -260,7 +205,7 @@ async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: Str
     }))
 }
 
-async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
+pub(super) async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
     let Mounted { engines, call, .. } = mounted;
     let mount = &mounted.mount.path;
     let path = LeaseTerms::path(mount, role_name);

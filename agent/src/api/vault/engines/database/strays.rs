@@ -11,9 +11,10 @@ use symbolon_client::leases::LeaseId;
 use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
-use super::Folder;
 use super::postgres::{Standing, User};
-use crate::api::vault::engines::{Engines, own};
+use super::records::Folder;
+use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 

@@ -10,7 +10,8 @@ use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use tokio::time::sleep;
 
-use crate::api::vault::engines::{Engines, own};
+use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result};
 
 /// The shortest pause between two looks at a mount's leases.

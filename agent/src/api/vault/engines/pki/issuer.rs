@@ -1,7 +1,5 @@
 //! A mount's issuer: its key, and the certificates and settings in the catalog entry `MOUNT/issuer`.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use symbolon_client::mounts::Mount;
 use symbolon_client::x509::{ClusterKey, authority_key_id, chain, check_issuer, crl_location, names};
@@ -16,10 +14,10 @@ use x509_cert::ext::pkix::{AccessDescription, AuthorityInfoAccessSyntax};
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::{Certificate, TbsCertificate};
 
+use crate::api::vault::engines::catalog::{Labels, named};
 use crate::api::vault::engines::settings::Settings;
-use crate::api::vault::engines::{Engines, Labels, named};
 use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
-use crate::backend::{Age, Key};
+use crate::backend::Key;
 
 pub(super) const URLS: &str = "vault.urls";
 pub(super) const CRL: &str = "vault.crl";
@@ -100,10 +98,6 @@ pub(super) fn entry_name(mount: &Mount) -> Result<Name> {
     named(&format!("{}/", mount.path), "issuer")
 }
 
-pub(super) async fn labels(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Labels>> {
-    Ok(engines.entry(&entry_name(mount)?, age).await?.unwrap_or_default())
-}
-
 pub(super) struct Issuer {
     pub(super) key: Key,
     /// The version that its certificate is for.
@@ -119,23 +113,6 @@ pub(super) struct Issuer {
 }
 
 impl Issuer {
-    pub(super) async fn of(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Self>> {
-        let load = async { Ok(Some(Self::load(engines, mount).await.map(Arc::new))) };
-        engines.pki.issuers.get(&mount.path, age, Box::pin(load)).await?.ok_or_else(Error::absent)?
-    }
-
-    async fn load(engines: &Engines, mount: &Mount) -> Result<Self> {
-        let missing = || Error::bad("no default issuer currently configured");
-        let key = engines.key_of(mount, Age::Recent).await?.ok_or_else(missing)?;
-        let labels = labels(engines, mount, Age::Fresh).await?;
-        let entry = entry_name(mount)?;
-        let chain = labels.get(&format!("{CHAIN}{}", key.name())).filter(|chain| !chain.is_empty());
-        let hidden = || {
-            Error::bad(format!("the mount has no CA certificate; or the agent's own identity has no role on `{entry}`"))
-        };
-        Self::new(key, &certificates(chain.ok_or_else(hidden)?)?, &labels)
-    }
-
     /// Finds the certificate of the key's newest version among some, and the chain above it.
     pub(super) fn new(key: Key, given: &[Certificate], labels: &Labels) -> Result<Self> {
         let certified = key.versions().rev().find_map(|version| {

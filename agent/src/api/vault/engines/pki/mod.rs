@@ -4,30 +4,24 @@ mod certificates;
 mod issuance;
 mod issuer;
 mod leaf_key;
+mod lookup;
 mod request;
 mod revocation;
 mod role;
 mod setup;
+pub(super) mod state;
 
 use serde_json::json;
-use symbolon_client::Name;
 use symbolon_client::mounts::Mount;
 
 use self::issuer::{CrlSettings, Issuer, Urls, pem};
 use self::role::Role;
-use super::{Engines, Mounted, unsupported_path};
+use super::mounted::Mounted;
+use super::state::Engines;
 use crate::api::vault::call::Verb;
-use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
+use crate::api::vault::error::{Error, NO_EXPORT, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data};
-use crate::backend::{Age, Cache};
-
-/// What the agent keeps in memory.
-#[derive(Default)]
-pub(super) struct State {
-    /// By mount. Failures are kept too, since callers need no token.
-    issuers: Cache<Name, Result<std::sync::Arc<Issuer>>>,
-    lists: revocation::Lists,
-}
+use crate::backend::Age;
 
 /// What anybody may read.
 #[derive(Clone, Copy)]

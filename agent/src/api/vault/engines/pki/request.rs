@@ -11,7 +11,7 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
-use crate::api::vault::engines::Mounted;
+use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::{Settings as _, list};
 use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::Fields;

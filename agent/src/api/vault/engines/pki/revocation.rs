@@ -2,14 +2,14 @@
 //!
 //! They are labels of the catalog entries `MOUNT/revoked/XX`, by the serial's last byte, so that a few pages hold them all.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
 
 use serde_json::json;
 use symbolon_client::mounts::Mount;
 use symbolon_client::x509::crl::{self, Serial};
 use symbolon_client::x509::{check_crl_issuer, time};
-use symbolon_client::{Name, RsaScheme, now_ms};
+use symbolon_client::{RsaScheme, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::limits::LABELS;
@@ -20,12 +20,16 @@ use x509_cert::time::Validity;
 
 use super::issuance::serial_text;
 use super::issuer::{self, Issuer, unencodable};
-use crate::api::vault::engines::authority::{self, entries, longest_lifetime};
-use crate::api::vault::engines::setback::Setback;
-use crate::api::vault::engines::{Engines, Labels, Mounted, named, now_s, own};
+use super::state::{Lists, Signed, Slot};
+use crate::api::vault::engines::authority::{self, longest_lifetime};
+use crate::api::vault::engines::catalog::{Labels, entries, named};
+use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::lifetimes::now_s;
+use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Reply, data, listing};
-use crate::backend::{Age, Cache};
+use crate::backend::Age;
 
 /// With 128 labels in each, a full list stays below the size of a message.
 const ENTRIES: u8 = 128;
@@ -59,34 +63,6 @@ impl Revocation {
 
 fn prefix(mount: &Mount) -> String {
     format!("{}/revoked/", mount.path)
-}
-
-/// A list, and what it was made from.
-struct Signed {
-    issuer: String,
-    revocations: Arc<Labels>,
-    number: u64,
-    lifetime_s: u64,
-    renewal_s: u64,
-    expiry_s: u64,
-    der: Vec<u8>,
-}
-
-/// The last list of a mount, and the last failure to make one.
-#[derive(Default)]
-struct Slot {
-    signed: Option<Signed>,
-    failure: Setback,
-    /// The last failure to read the revocations.
-    outage: Setback,
-}
-
-#[derive(Default)]
-pub(super) struct Lists {
-    /// By mount, with the time in milliseconds at which reading them began.
-    revocations: Cache<Name, (u64, Arc<Labels>)>,
-    /// By mount. One call at a time reads the revocations and signs, since callers need no token.
-    slots: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<Slot>>>>,
 }
 
 impl Lists {

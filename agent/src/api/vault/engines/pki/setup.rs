@@ -14,11 +14,13 @@ use x509_cert::time::Validity;
 
 use super::issuance::{Format, serial_text};
 use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
+use super::lookup;
 use super::request::{ca_role, given_names, path_length};
 use crate::api::vault::call::Verb;
 use crate::api::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
+use crate::api::vault::engines::lifetimes::now_s;
+use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings;
-use crate::api::vault::engines::{Mounted, now_s};
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Reply, data};
 use crate::backend::{Age, Key};
@@ -117,7 +119,7 @@ fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<Strin
 /// Stores an issuer's certificates and binds its key. Then drops the certificates of keys that the mount had before.
 /// Returns warnings.
 async fn commit(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Vec<String>> {
-    let labels = issuer::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    let labels = lookup::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
     let earlier =
         labels.get(&format!("{CHAIN}{}", issuer.key.name())).and_then(|chain| issuer::certificates(chain).ok());
     let earlier = earlier.iter().flatten().next();
@@ -195,7 +197,7 @@ pub(super) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Resul
 /// Takes the certificate in a parameter for the key that `key_ref` names, or else for one that the mount knows.
 pub(super) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Reply> {
     let given = issuer::certificates(mounted.required(parameter)?)?;
-    let labels = issuer::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    let labels = lookup::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
     let candidates = match mounted.text("key_ref")?.or(mounted.mount.authority.as_ref().map(|key| key.as_str())) {
         Some(key) => vec![key],
         None => labels.keys().filter_map(|label| label.strip_prefix(CHAIN)).collect(),

@@ -1,0 +1,127 @@
+//! The calls that set up connections and roles, and the rotation of the administrator's password.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use symbolon_client::Name;
+use symbolon_client::secrets::{Secret, SecretPath};
+
+use super::connection::{Connection, PLAIN_TEXT, PLUGIN};
+use super::pools::unknown;
+use super::postgres::Password;
+use super::records::Folder;
+use super::statements;
+use crate::api::vault::call::Verb;
+use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::settings::Settings as _;
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, data, no_content, warned};
+use crate::base::fields::extend;
+
+const PLAIN_TEXT_WARNING: &str = "new passwords go to the server as plain text, and may appear in its log: prefer password_authentication=scram-sha-256";
+
+async fn existing(
+    mounted: &Mounted<'_>,
+    action: &'static str,
+    name: &Name,
+) -> Result<(SecretPath, Arc<Secret>, Connection)> {
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
+    let missing = || if mounted.call.verb == Verb::Read { Error::absent() } else { unknown(name) };
+    let secret = mounted.record(action, &path).await?.ok_or_else(missing)?;
+    let settings = Connection::parse(&secret.value)?;
+    Ok((path, secret, settings))
+}
+
+pub(super) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+    let (.., settings) = existing(mounted, "show secret", name).await?;
+    let mut details = json!({
+        "connection_url": settings.connection_url, "username": settings.username,
+        "max_open_connections": settings.max_open_connections,
+    });
+    if !settings.password_authentication.is_empty() {
+        extend(&mut details, json!({"password_authentication": settings.password_authentication}));
+    }
+    data(json!({
+        "connection_details": details, "plugin_name": PLUGIN, "plugin_version": "", "password_policy": "", "verify_connection": settings.verify_connection,
+        "allowed_roles": settings.allowed_roles, "root_credentials_rotate_statements": settings.root_rotation_statements,
+    }))
+}
+
+pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+    let fields = &mounted.call.fields;
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
+    let stored = mounted.record("write secret", &path).await?;
+    let before = stored.as_ref().and_then(|secret| Connection::parse(&secret.value).ok()).unwrap_or_default();
+    let mut settings = before.updated(fields)?;
+    let destination = |of: &Connection| [of.connection_url.clone(), of.username.clone(), of.tls_ca.clone()];
+    let is_moved = destination(&before) != destination(&settings);
+    if fields.get("password").is_some() {
+        // The same password says nothing about a rotation that is under way.
+        settings.next_password.take_if(|_| is_moved || before.password != settings.password);
+    } else if !before.password.is_empty() && is_moved {
+        // A writer may not read the password, and so must not send it elsewhere.
+        return bad("changing `connection_url`, `username` or `tls_ca` takes `password` too");
+    }
+    let server = mounted.engines.server(&mounted.mount.path, &settings).await?;
+    if settings.verify_connection {
+        server.connect().await.map_err(|error| Error::bad(format!("error verifying connection: {}", error.message)))?;
+    }
+    mounted.store(&path, &settings, stored.map(|secret| secret.version)).await?;
+    if settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT {
+        // Terraform does not show the warnings of an answer.
+        tracing::warn!("database connection `{path}`: {PLAIN_TEXT_WARNING}");
+        return warned(PLAIN_TEXT_WARNING.to_owned());
+    }
+    no_content()
+}
+
+/// The cluster refuses this while the connection has leases.
+pub(super) async fn remove(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
+    let reply = mounted.delete(&path).await?;
+    mounted.engines.database.pools.lock().remove(&path);
+    Ok(reply)
+}
+
+pub(super) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+    let (path, ..) = existing(mounted, "write secret", name).await?;
+    mounted.engines.database.pools.lock().remove(&path);
+    no_content()
+}
+
+/// The secret has both passwords before the database gets the new one, so one of them works wherever this is cut off.
+pub(super) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+    let mount = &mounted.mount.path;
+    let (.., first) = existing(mounted, "write secret", name).await?;
+    let (session, _) = mounted.engines.server(mount, &first).await?.connect().await?;
+    session.begin_rotation().await?;
+    // Only under the lock can no other rotation change which password works.
+    let (path, secret, mut settings) = existing(mounted, "write secret", name).await?;
+    if (&settings.connection_url, &settings.username) != (&first.connection_url, &first.username) {
+        return bad("the connection was changed meanwhile");
+    }
+    statements::ROTATION.check_password(&settings.root_rotation_statements)?;
+    let server = mounted.engines.server(mount, &settings).await?;
+    let next = Password::random();
+    settings.password = server.connect().await?.1;
+    settings.next_password = Some(next.clone());
+    let version = mounted.store(&path, &settings, Some(secret.version)).await?;
+    let username = server.config.get_user().unwrap_or_default();
+    session.finish_rotation(username, &settings.encode(&next), &settings.root_rotation_statements).await?;
+    // Custom statements may have set no password.
+    let working = mounted.engines.server(mount, &settings).await?.preferring_last().connect().await?.1;
+    if working != next {
+        return bad("`root_rotation_statements` did not set the new password");
+    }
+    settings.password = next.clone();
+    settings.next_password = None;
+    let Err(error) = mounted.store(&path, &settings, Some(version)).await else { return no_content() };
+    let (.., now) = existing(mounted, "write secret", name).await?;
+    if now.password != next && now.next_password != Some(next) {
+        let message = format!(
+            "the connection was changed during the rotation; the new password is in version {version} of `{path}`"
+        );
+        return Err(Error::new(500, message));
+    }
+    warned(format!("the password is rotated, and the secret still has the old one too: {}", error.message))
+}

@@ -1,0 +1,100 @@
+//! Reads and writes the secrets that hold connections and roles.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use symbolon_client::Name;
+use symbolon_client::mounts::Engine;
+use symbolon_client::secrets::{PutOptions, Secret, SecretPath};
+use symbolon_protocol::error::ErrorCode;
+
+use super::role::Role;
+use crate::api::vault::engines::default_key::provide_key;
+use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::settings::Settings as _;
+use crate::api::vault::engines::state::Engines;
+use crate::api::vault::error::{Error, Result};
+use crate::api::vault::reply::{Reply, no_content};
+use crate::backend::{Age, Backend, changing};
+
+/// The two kinds of records of a mount.
+#[derive(Clone, Copy)]
+pub(super) enum Folder {
+    Connections,
+    Roles,
+}
+
+impl Folder {
+    fn prefix(self, mount: &Name) -> String {
+        let word = match self {
+            Self::Connections => "config",
+            Self::Roles => "roles",
+        };
+        format!("{}{word}/", Engine::Database.prefix(mount.as_str()))
+    }
+
+    pub(super) fn path(self, mount: &Name, name: &Name) -> Result<SecretPath> {
+        SecretPath::new(&format!("{}{name}", self.prefix(mount))).map_err(|error| Error::bad(error.to_string()))
+    }
+
+    /// The names that an identity may see, and whether those are all.
+    pub(super) async fn names(self, backend: &Backend, mount: &Name) -> Result<(Vec<String>, bool)> {
+        let prefix = self.prefix(mount);
+        let mut names = Vec::new();
+        let note = |path: &str| {
+            names.extend(path.strip_prefix(&prefix).map(str::to_owned));
+            true
+        };
+        let is_complete = backend.scan_secrets(&prefix, note).await?;
+        Ok((names, is_complete))
+    }
+}
+
+impl Engines {
+    /// A secret, read with the agent's own identity. Its holders confirm that it is the current version.
+    pub(super) async fn secret(&self, path: &SecretPath, age: Age) -> Result<Option<Arc<Secret>>> {
+        let read = async {
+            match self.backend.client().without_proposals().get_secret(path, None).await {
+                Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+                secret => secret.map(|secret| Some(Arc::new(secret))),
+            }
+        };
+        self.database.secrets.get(path, age, Box::pin(read)).await.map_err(own)
+    }
+
+    pub(super) async fn role(&self, mount: &Name, name: &Name, age: Age) -> Result<Option<Role>> {
+        self.secret(&Folder::Roles.path(mount, name)?, age).await?.map(|secret| Role::parse(&secret.value)).transpose()
+    }
+}
+
+impl Mounted<'_> {
+    /// A record as it is now, for a caller that may take an action on it.
+    pub(super) async fn record(&self, action: &'static str, path: &SecretPath) -> Result<Option<Arc<Secret>>> {
+        self.call.backend.authorise(action, path.as_str()).await?;
+        self.engines.secret(path, Age::Fresh).await
+    }
+
+    /// Replaces a version of a record, with the caller's rights. Returns the new version.
+    pub(super) async fn store(&self, path: &SecretPath, record: &impl Serialize, before: Option<u32>) -> Result<u32> {
+        let value = zeroize::Zeroizing::new(
+            serde_json::to_vec(record).map_err(|_| Error::new(500, "the record cannot be encoded"))?,
+        );
+        let backend = self.call.backend;
+        let latest = match before {
+            // After a rollback, the current version is not the highest.
+            Some(version) => Some(backend.client().show_secret(path).await?.record)
+                .filter(|now| now.current == version)
+                .map_or(version, |now| now.latest),
+            None => Box::pin(provide_key(backend, path)).await.map(|()| 0)?,
+        };
+        Ok(Box::pin(backend.lifecycle.put_secret(path, &value, &PutOptions::default().with_if_latest(latest))).await?)
+    }
+
+    pub(super) async fn delete(&self, path: &SecretPath) -> Result<Reply> {
+        match changing(Box::pin(self.call.backend.lifecycle.delete_secret(path, None))).await {
+            Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
+            _ => no_content(),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! What every call of an engine works with.
+
+use symbolon_client::mounts::Mount;
+
+use super::lifetimes::lifetimes;
+use super::state::Engines;
+use crate::api::vault::call::Call;
+use crate::api::vault::error::{Error, Result};
+use crate::backend::Age;
+
+const NO_IDENTITY: &str =
+    "this agent has no identity for the PKI, SSH and database engines: set `identity` under [engines]";
+
+/// A call in a mount.
+pub(super) struct Mounted<'a> {
+    pub(super) call: &'a Call<'a>,
+    pub(super) engines: &'a Engines,
+    pub(super) mount: Mount,
+}
+
+impl<'a> Mounted<'a> {
+    pub(super) async fn new(call: &'a Call<'a>, mount: &str) -> Result<Self> {
+        let engines = call.engines.ok_or_else(|| Error::bad(NO_IDENTITY))?;
+        Ok(Self { call, engines, mount: engines.mount(mount, Age::Recent).await? })
+    }
+
+    /// The same call, with the mount as it is now.
+    pub(super) async fn refreshed(&self) -> Result<Self> {
+        Ok(Self { mount: self.engines.mount(self.mount.path.as_str(), Age::Fresh).await?, ..*self })
+    }
+
+    /// A lifetime in seconds and its upper limit: as asked or else by default, within the maximum. A role's zeros mean
+    /// the mount's values.
+    pub(super) fn lifetime(&self, asked: Option<u64>, (default, max): (u64, u64)) -> (u64, u64) {
+        let [mount_default, mount_max] = lifetimes(&self.mount);
+        let max = if max == 0 { mount_max } else { max };
+        (asked.unwrap_or(if default == 0 { mount_default } else { default }).min(max), max)
+    }
+
+    /// The seconds in a parameter.
+    pub(super) fn seconds(&self, name: &str) -> Result<Option<u64>> {
+        Ok(self.call.fields.duration(name)?.map(|duration| duration.as_secs()))
+    }
+
+    /// A parameter that is not empty.
+    pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>> {
+        Ok(self.call.fields.text(name)?.map(str::trim).filter(|text| !text.is_empty()))
+    }
+
+    pub(super) fn required(&self, name: &str) -> Result<&'a str> {
+        self.text(name)?.ok_or_else(|| Error::bad(format!("missing {name}")))
+    }
+}
