@@ -1,10 +1,14 @@
 //! What every handler works with.
 
+use super::engines::mounted::Mounted;
 use super::engines::state::Engines;
 use super::error::{Error, Result};
 use crate::backend::Backend;
 use crate::base::fields::Fields;
 use crate::http::Request;
+
+const NO_IDENTITY: &str =
+    "this agent has no identity for the PKI, SSH and database engines: set `identity` under [engines]";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
@@ -36,4 +40,12 @@ pub(super) struct Call<'a> {
     pub(super) verb: Verb,
     /// Of the body, or for a read of the query.
     pub(super) fields: Fields,
+}
+
+impl Call<'_> {
+    /// The same call in a PKI, SSH or database mount.
+    pub(super) async fn in_mount(&self, mount: &str) -> Result<Mounted<'_>> {
+        let engines = self.engines.ok_or_else(|| Error::bad(NO_IDENTITY))?;
+        Ok(Mounted::new(engines, self.backend, &self.fields, mount).await?)
+    }
 }

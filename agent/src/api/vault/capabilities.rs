@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::call::{Call, Verb};
-use super::engines::rights;
+use super::engine_routes::rights;
 use super::error::{Result, bad};
 use super::kv::lookup::secret_path;
 use super::mounts;

@@ -9,6 +9,7 @@ mod batch;
 mod call;
 mod capabilities;
 mod crypto;
+mod engine_routes;
 pub(crate) mod engines;
 mod error;
 mod keys;
@@ -28,7 +29,7 @@ use serde_json::json;
 
 use self::admission::Admission;
 use self::call::{Call, Verb};
-use self::engines::database::lease_routes;
+use self::engine_routes::leases;
 use self::error::{Error, NO_EXPORT, Result, bad};
 use self::kv::lookup::secret_path;
 use self::namespace::Namespace;
@@ -74,7 +75,10 @@ impl http::Api for Api {
         let Some(bearer) = credentials.by_token(&token).await? else {
             let (namespace, own) = Namespace::of(None, request.header("x-vault-namespace"), &segments)?;
             let engines = engines.filter(|_| verb == Verb::Read).ok_or_else(Error::invalid_token)?;
-            return Box::pin(engines.published(&namespace.with(own))).await?.ok_or_else(Error::invalid_token)?.send();
+            return Box::pin(engine_routes::published(engines, &namespace.with(own)))
+                .await?
+                .ok_or_else(Error::invalid_token)?
+                .send();
         };
         if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
             return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
@@ -133,9 +137,9 @@ async fn use_system(
         (Verb::Write, ["auth", "token", "create"]) => Box::pin(token::create(call, caller.0, namespace)).await,
         (_, ["auth", "token", action]) => Box::pin(token::handle(call, credentials, caller, action)).await,
         (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(call, namespace)).await,
-        (_, ["sys", "leases", rest @ ..]) => Box::pin(lease_routes::dispatch(call, namespace, rest)).await,
+        (_, ["sys", "leases", rest @ ..]) => Box::pin(leases::dispatch(call, namespace, rest)).await,
         (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
-            Box::pin(lease_routes::dispatch(call, namespace, below)).await
+            Box::pin(leases::dispatch(call, namespace, below)).await
         }
         _ => Box::pin(mounts::system(call, namespace, below)).await,
     }
@@ -170,7 +174,9 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
         Endpoint::KeysConfig => data(json!({"disable_upsert": false})),
         Endpoint::Random(rest) => tools::random(call, rest),
         Endpoint::Hash(rest) => tools::hash(call, rest),
-        Endpoint::Engine(rest) => Box::pin(engines::dispatch(call, namespace, &route.mount.join("/"), rest)).await,
+        Endpoint::Engine(rest) => {
+            Box::pin(engine_routes::dispatch(call, namespace, &route.mount.join("/"), rest)).await
+        }
     }
 }
 

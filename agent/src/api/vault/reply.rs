@@ -4,6 +4,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::engines::outcome::{Leased, Outcome};
 use super::error::{Error, Result};
 use crate::base::fields::extend;
 use crate::base::random::random_uuid;
@@ -69,6 +70,18 @@ impl Reply {
     }
 }
 
+impl From<Outcome> for Reply {
+    fn from(Outcome { data, warnings }: Outcome) -> Self {
+        Self { warnings, ..Self::new(data) }
+    }
+}
+
+impl From<Leased> for Reply {
+    fn from(Leased { id, seconds, outcome }: Leased) -> Self {
+        Self { lease: Some((id, seconds)), ..Self::from(outcome) }
+    }
+}
+
 pub(super) fn data(data: Value) -> Result<Reply> {
     Ok(Reply::new(data))
 }
@@ -80,6 +93,11 @@ pub(super) fn no_content() -> Result<Reply> {
 /// A reply that has only a warning.
 pub(super) fn warned(warning: String) -> Result<Reply> {
     Ok(Reply { warnings: vec![warning], ..Reply::new(Value::Null) })
+}
+
+/// The reply to a change that has no result, and may have a warning.
+pub(super) fn done(warning: Option<String>) -> Result<Reply> {
+    warning.map_or_else(no_content, warned)
 }
 
 /// The reply to a LIST.

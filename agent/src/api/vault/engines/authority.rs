@@ -17,9 +17,7 @@ use super::error::own;
 use super::mounted::Mounted;
 use super::settings::Settings;
 use super::state::Engines;
-use crate::api::vault::call::Verb;
-use crate::api::vault::error::{Error, Result, bad, unsupported_path};
-use crate::api::vault::reply::{Reply, data, listing, no_content, warned};
+use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Backend, Input, Key, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;
@@ -72,7 +70,7 @@ impl Mounted<'_> {
     /// A key that the caller names.
     pub(super) async fn existing_key(&self, name: &str) -> Result<Key> {
         let missing = || Error::bad(format!("there is no signing key {:?} in the cluster", excerpt(name)));
-        let key = Box::pin(self.call.backend.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
+        let key = Box::pin(self.caller.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
         key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
     }
 
@@ -84,7 +82,7 @@ impl Mounted<'_> {
         suite: Option<KeySuite>,
         use_imported: &str,
     ) -> Result<Key> {
-        let bits = self.call.fields.integer("key_bits")?.unwrap_or(0);
+        let bits = self.fields.integer("key_bits")?.unwrap_or(0);
         // Without `key_type`, the size is that of Vault's default, RSA. A curve of 256 bits is as strong as 3072 of those.
         let fits_curve = suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits);
         match source {
@@ -110,9 +108,9 @@ impl Mounted<'_> {
     /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
     async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
         let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
-        self.call.backend.authorise("sign", name.as_str()).await?;
+        self.caller.authorise("sign", name.as_str()).await?;
         let template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
-        Ok(Box::pin(self.call.backend.generator.create(&name, template)).await?)
+        Ok(Box::pin(self.caller.generator.create(&name, template)).await?)
     }
 
     /// Makes a key the mount's authority.
@@ -120,7 +118,7 @@ impl Mounted<'_> {
         let mut mount = self.mount.clone();
         mount.authority = key.map(|key| key.name().clone());
         if mount != self.mount {
-            Box::pin(self.call.backend.put_mount(mount, Some(self.mount.clone()))).await?;
+            Box::pin(self.caller.put_mount(mount, Some(self.mount.clone()))).await?;
         }
         Ok(())
     }
@@ -128,19 +126,19 @@ impl Mounted<'_> {
     /// Warns if no backup will hold a CA's key. None also if the caller may not see that.
     pub(super) async fn backup_warning(&self, key: &Key) -> Option<String> {
         let name = key.name();
-        let overview = Box::pin(self.call.backend.client().backups_of(name)).await.ok()?;
+        let overview = Box::pin(self.caller.client().backups_of(name)).await.ok()?;
         let first_step = if overview.custody.is_some() { "" } else { "`symbolon custodian set`, and then " };
         overview.keys.first()?.inclusion.from_ms.is_none().then(|| {
             format!("key `{name}` is not included in backups, so this CA is lost with the cluster: run {first_step}`symbolon backup include {name}`")
         })
     }
 
-    /// Takes the key from the mount, and deletes nothing.
-    pub(super) async fn unbind(&self) -> Result<Reply> {
+    /// Takes the key from the mount. It deletes nothing, and returns a warning of that.
+    pub(crate) async fn unbind(&self) -> Result<Option<String>> {
         let now = self.refreshed().await?;
-        let Some(key) = &now.mount.authority else { return no_content() };
+        let Some(key) = &now.mount.authority else { return Ok(None) };
         now.bind(None).await?;
-        warned(format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it"))
+        Ok(Some(format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it")))
     }
 
     /// Sets or removes labels of a catalog entry, with the caller's rights.
@@ -151,55 +149,47 @@ impl Mounted<'_> {
     ) -> Result<()> {
         let mut change = EntryChange::default();
         change.labels = labels.into_iter().collect();
-        Ok(Box::pin(self.call.backend.lifecycle.change_entry(entry, change)).await?)
+        Ok(Box::pin(self.caller.lifecycle.change_entry(entry, change)).await?)
     }
 
     /// A role that the caller may use, and whom the caller acts for.
     pub(super) async fn use_role<R: Settings>(&self, role: &str) -> Result<(Name, R, Owner)> {
         let name = named(&self.mount.roles_prefix(), role)?;
-        let caller = self.call.backend.authorise("sign", name.as_str()).await?;
+        let caller = self.caller.authorise("sign", name.as_str()).await?;
         let labels = self.engines.entry(&name, Age::Recent).await?;
         let unknown =
             || Error::bad(format!("unknown role: {role}; or the agent's own identity has no role on `{name}`"));
         Ok((name.clone(), parse_role(labels.as_deref())?.ok_or_else(unknown)?, caller))
     }
 
-    /// The calls below `roles`.
-    pub(super) async fn roles<R: Settings>(&self, path: &[&str]) -> Result<Reply> {
+    /// The roles that the caller may see.
+    pub(crate) async fn role_names(&self) -> Result<Vec<String>> {
         let prefix = self.mount.roles_prefix();
-        let client = self.call.backend.client().by_majority();
-        let name = match (self.call.verb, path) {
-            (Verb::List, []) => {
-                let names = entries(self.call.backend, &prefix)
-                    .await?
-                    .into_iter()
-                    .filter(|(_, labels)| labels.contains_key(ROLE));
-                return listing(
-                    names.filter_map(|(name, _)| name.as_str().strip_prefix(&prefix).map(str::to_owned)),
-                    false,
-                );
-            }
-            (Verb::List, _) | (_, [] | [_, _, ..]) => return unsupported_path(),
-            (_, [role]) => named(&prefix, role)?,
-        };
-        let stored = async || {
-            parse_role::<R>(client.catalog_entry(&name).await?.map(|entry| entry.labels).as_ref())?
-                .ok_or_else(Error::absent)
-        };
-        let before = match self.call.verb {
-            Verb::Write => R::default(),
-            Verb::Patch => stored().await?,
-            Verb::Read | Verb::List => return data(json!(stored().await?)),
-            Verb::Delete => {
-                return match Box::pin(self.call.backend.lifecycle.remove_entry(&name)).await {
-                    Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
-                    _ => no_content(),
-                };
-            }
-        };
-        let role = json!(before.updated(&self.call.fields)?);
+        let roles = entries(self.caller, &prefix).await?.into_iter().filter(|(_, labels)| labels.contains_key(ROLE));
+        Ok(roles.filter_map(|(name, _)| name.as_str().strip_prefix(&prefix).map(str::to_owned)).collect())
+    }
+
+    /// A role as it is now, read with the caller's rights.
+    pub(crate) async fn stored_role<R: Settings>(&self, role: &str) -> Result<R> {
+        let name = named(&self.mount.roles_prefix(), role)?;
+        let entry = self.caller.client().by_majority().catalog_entry(&name).await?;
+        parse_role(entry.map(|entry| entry.labels).as_ref())?.ok_or_else(Error::absent)
+    }
+
+    /// Stores `before` with the call's parameters applied, and returns that.
+    pub(crate) async fn write_role<R: Settings>(&self, role: &str, before: R) -> Result<Value> {
+        let name = named(&self.mount.roles_prefix(), role)?;
+        let role = json!(before.updated(self.fields)?);
         self.label(&name, [(ROLE.to_owned(), Some(label_text(ROLE, &role)?))]).await?;
-        data(role)
+        Ok(role)
+    }
+
+    pub(crate) async fn delete_role(&self, role: &str) -> Result<()> {
+        let name = named(&self.mount.roles_prefix(), role)?;
+        match Box::pin(self.caller.lifecycle.remove_entry(&name)).await {
+            Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -214,7 +204,7 @@ fn size(value: &Value) -> usize {
 }
 
 /// Refuses a parameter that is far too long, before anything copies it.
-pub(super) fn check_sizes(fields: &Fields) -> Result<()> {
+pub(crate) fn check_sizes(fields: &Fields) -> Result<()> {
     match fields.names().find(|name| fields.get(name).is_some_and(|value| size(value) > PARAMETER_BYTES)) {
         None => Ok(()),
         Some("common_name") => bad(LONG_COMMON_NAME),

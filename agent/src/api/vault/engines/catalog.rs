@@ -12,7 +12,7 @@ use crate::backend::Backend;
 pub(super) type Labels = BTreeMap<String, String>;
 
 /// The name of a role or connection, after a prefix.
-pub(super) fn named(prefix: &str, own: &str) -> Result<Name> {
+pub(crate) fn named(prefix: &str, own: &str) -> Result<Name> {
     let room = NAME_BYTES.saturating_sub(prefix.len());
     let name = Name::new(own).ok().and_then(|_| Name::new(&format!("{prefix}{own}")).ok());
     name.ok_or_else(|| {

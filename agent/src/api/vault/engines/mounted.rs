@@ -4,28 +4,32 @@ use symbolon_client::mounts::Mount;
 
 use super::lifetimes::lifetimes;
 use super::state::Engines;
-use crate::api::vault::call::Call;
 use crate::api::vault::error::{Error, Result};
-use crate::backend::Age;
-
-const NO_IDENTITY: &str =
-    "this agent has no identity for the PKI, SSH and database engines: set `identity` under [engines]";
+use crate::backend::{Age, Backend};
+use crate::base::fields::Fields;
 
 /// A call in a mount.
-pub(super) struct Mounted<'a> {
-    pub(super) call: &'a Call<'a>,
-    pub(super) engines: &'a Engines,
-    pub(super) mount: Mount,
+pub(crate) struct Mounted<'a> {
+    /// The caller's access to the cluster.
+    pub(crate) caller: &'a Backend,
+    /// The call's parameters.
+    pub(crate) fields: &'a Fields,
+    pub(crate) engines: &'a Engines,
+    pub(crate) mount: Mount,
 }
 
 impl<'a> Mounted<'a> {
-    pub(super) async fn new(call: &'a Call<'a>, mount: &str) -> Result<Self> {
-        let engines = call.engines.ok_or_else(|| Error::bad(NO_IDENTITY))?;
-        Ok(Self { call, engines, mount: engines.mount(mount, Age::Recent).await? })
+    pub(crate) async fn new(
+        engines: &'a Engines,
+        caller: &'a Backend,
+        fields: &'a Fields,
+        mount: &str,
+    ) -> Result<Self> {
+        Ok(Self { caller, fields, engines, mount: engines.mount(mount, Age::Recent).await? })
     }
 
     /// The same call, with the mount as it is now.
-    pub(super) async fn refreshed(&self) -> Result<Self> {
+    pub(crate) async fn refreshed(&self) -> Result<Self> {
         Ok(Self { mount: self.engines.mount(self.mount.path.as_str(), Age::Fresh).await?, ..*self })
     }
 
@@ -39,12 +43,12 @@ impl<'a> Mounted<'a> {
 
     /// The seconds in a parameter.
     pub(super) fn seconds(&self, name: &str) -> Result<Option<u64>> {
-        Ok(self.call.fields.duration(name)?.map(|duration| duration.as_secs()))
+        Ok(self.fields.duration(name)?.map(|duration| duration.as_secs()))
     }
 
     /// A parameter that is not empty.
     pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>> {
-        Ok(self.call.fields.text(name)?.map(str::trim).filter(|text| !text.is_empty()))
+        Ok(self.fields.text(name)?.map(str::trim).filter(|text| !text.is_empty()))
     }
 
     pub(super) fn required(&self, name: &str) -> Result<&'a str> {

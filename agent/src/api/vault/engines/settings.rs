@@ -10,7 +10,7 @@ use symbolon_files::escape::excerpt;
 use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::{Fields, PADDED, decode};
 
-pub(super) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
+pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
     /// Refuses values that would not work, and fills in those that depend on others.
     fn validate(&mut self) -> Result<()>;
 

@@ -21,16 +21,12 @@ use super::authority::{self, KeySource, longest_lifetime};
 use super::error::own;
 use super::lifetimes::now_s;
 use super::mounted::Mounted;
+use super::outcome::Outcome;
 use super::settings::{self, Settings, check_lifetimes, split};
 use super::state::Engines;
-use crate::api::vault::call::Verb;
-use crate::api::vault::error::{Error, Result, bad, unsupported_path};
-use crate::api::vault::reply::{Data, Reply, data, no_content};
+use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Key};
-use crate::base::fields::extend;
 
-/// The path of the CA's public key.
-pub(super) const PUBLIC_KEY: [&str; 1] = ["public_key"];
 const NO_KEY: &str = "keys haven't been configured yet";
 const KEY_ID_BYTES: usize = 512;
 const PUBLIC_KEY_BYTES: usize = 16 * 1024;
@@ -40,7 +36,7 @@ type Options = BTreeMap<String, String>;
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "Vault's parameters")]
-struct Role {
+pub(crate) struct Role {
     key_type: String,
     allow_user_certificates: bool,
     allowed_users: String,
@@ -221,34 +217,6 @@ impl Role {
     }
 }
 
-pub(super) async fn dispatch(mounted: &Mounted<'_>, path: &[&str]) -> Result<Reply> {
-    let Mounted { engines, mount, .. } = mounted;
-    match (mounted.call.verb, path) {
-        (Verb::Write, ["sign", role]) => sign(mounted, role, Age::Recent).await,
-        (_, ["roles", rest @ ..]) => {
-            let mut reply = mounted.roles::<Role>(rest).await?;
-            match (mounted.call.verb, &mut reply.data) {
-                (Verb::Write, _) => return no_content(),
-                (Verb::List, Data::Parsed(list)) => {
-                    let names =
-                        list.get("keys").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-                    let details = Value::from_iter(names.map(|name| (name, json!({"key_type": "ca"}))));
-                    extend(list, json!({"key_info": details}));
-                }
-                _ => {}
-            }
-            Ok(reply)
-        }
-        (Verb::Read, _) if path == PUBLIC_KEY => public_key_file(engines, mount).await,
-        (Verb::Read, ["config", "ca"]) => {
-            data(json!({"public_key": public_key(&key_of(engines, mount, Age::Recent).await?)?}))
-        }
-        (Verb::Write, ["config", "ca"]) => Box::pin(configure(&mounted.refreshed().await?)).await,
-        (Verb::Delete, ["config", "ca"]) => mounted.unbind().await,
-        _ => unsupported_path(),
-    }
-}
-
 async fn key_of(engines: &Engines, mount: &Mount, age: Age) -> Result<Key> {
     engines.key_of(mount, age).await?.ok_or_else(|| Error::bad(NO_KEY))
 }
@@ -264,14 +232,19 @@ fn public_key(key: &Key) -> Result<String> {
     Ok(ssh_key::PublicKey::from(data).to_openssh().map_err(|error| Error::bad(error.to_string()))? + "\n")
 }
 
-pub(super) async fn public_key_file(engines: &Engines, mount: &Mount) -> Result<Reply> {
+/// The same for callers without a token.
+pub(crate) async fn published_key(engines: &Engines, mount: &Mount) -> Result<String> {
     let load = async { public_key(&engines.key_of(mount, Age::Fresh).await?.ok_or_else(Error::absent)?) };
     let name = mount.authority.as_ref().ok_or_else(Error::absent)?;
     let known = engines.ssh_keys.get(name, Age::Recent, async { Ok(Some(load.await)) }).await?;
-    Ok(Reply::file("text/plain", known.ok_or_else(Error::absent)??))
+    known.ok_or_else(Error::absent)?
 }
 
-async fn configure(mounted: &Mounted<'_>) -> Result<Reply> {
+pub(crate) async fn show(mounted: &Mounted<'_>) -> Result<Value> {
+    Ok(json!({"public_key": public_key(&key_of(mounted.engines, &mounted.mount, Age::Recent).await?)?}))
+}
+
+pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
     if mounted.mount.authority.is_some() {
         return bad("keys are already configured; delete them before reconfiguring");
     }
@@ -282,7 +255,7 @@ async fn configure(mounted: &Mounted<'_>) -> Result<Reply> {
         Some("rsa" | "ssh-rsa") => Some(KeySuite::Rsa),
         Some(_) => return bad("`key_type` is ssh-ed25519 or ecdsa-sha2-nistp256"),
     };
-    let source = match (mounted.text("key_ref")?, mounted.call.fields.flag("generate_signing_key")?) {
+    let source = match (mounted.text("key_ref")?, mounted.fields.flag("generate_signing_key")?) {
         (Some(name), _) => KeySource::Existing(name),
         (None, Some(false)) => return bad("missing key_ref"),
         (None, _) => KeySource::New { default: KeySuite::Ed25519, rule: ContentRule::default() },
@@ -291,12 +264,12 @@ async fn configure(mounted: &Mounted<'_>) -> Result<Reply> {
     let public_key = public_key(&key)?;
     mounted.bind(Some(&key)).await?;
     let warnings = Vec::from_iter(mounted.backup_warning(&key).await);
-    Ok(Reply { warnings, ..Reply::new(json!({"public_key": public_key, "key_name": key.name().as_str()})) })
+    Ok(Outcome { data: json!({"public_key": public_key, "key_name": key.name().as_str()}), warnings })
 }
 
-async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Reply> {
+pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Value> {
     let (name, role, caller): (_, Role, _) = mounted.use_role(role_name).await?;
-    let fields = &mounted.call.fields;
+    let fields = mounted.fields;
     let key = key_of(mounted.engines, &mounted.mount, age).await?;
     let unparsed =
         |problem: &dyn std::fmt::Display| Error::bad(format!("failed to parse public_key as SSH key: {problem}"));
@@ -343,10 +316,10 @@ async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Reply>
         signature => signature.map_err(own)?,
     };
     let certificate = unsigned.signed(&signature).map_err(Error::bad)?;
-    data(json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())}))
+    Ok(json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())}))
 }
 
-fn sign_again<'a>(mounted: &'a Mounted<'a>, role: &'a str) -> futures::future::BoxFuture<'a, Result<Reply>> {
+fn sign_again<'a>(mounted: &'a Mounted<'a>, role: &'a str) -> futures::future::BoxFuture<'a, Result<Value>> {
     Box::pin(sign(mounted, role, Age::Fresh))
 }
 

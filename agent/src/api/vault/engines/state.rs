@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use symbolon_client::Name;
 use symbolon_client::logins::Owner;
-use symbolon_client::mounts::Mount;
+use symbolon_client::mounts::{Mount, MountPage};
 use symbolon_protocol::limits::TAG_BYTES;
 
 use super::catalog::Labels;
@@ -26,7 +26,7 @@ pub(crate) struct Engines {
     /// By role and caller.
     deputies: Cache<(String, String), Arc<Backend>>,
     /// Callers without a token look up their mounts one at a time.
-    pub(super) public_lookups: tokio::sync::Mutex<Setback>,
+    public_lookups: tokio::sync::Mutex<Setback>,
     /// The public keys of SSH mounts, by key. Failures are kept too, since callers need no token.
     pub(super) ssh_keys: Cache<Name, Result<String>>,
     pub(super) pki: PkiState,
@@ -47,6 +47,23 @@ impl Engines {
             Ok(page.mounts.into_iter().find(|mount| mount.path == path))
         };
         self.mounts.get(&path, age, Box::pin(ask)).await.map_err(own)?.ok_or_else(missing)
+    }
+
+    /// All mounts, for callers without a token. One list for all paths keeps them from causing a query with each call.
+    pub(crate) async fn public_mounts(&self) -> Result<Arc<MountPage>> {
+        self.backend.mounts("", Age::Recent).await.map_err(own)
+    }
+
+    /// One of those, according to a majority of the voters.
+    pub(crate) async fn public_mount(&self, path: &Name) -> Result<Mount> {
+        // Only an outage concerns the other mounts too.
+        let lookup = async {
+            match self.mount(path.as_str(), Age::Recent).await {
+                Err(error) if error.status >= 500 => Err(error),
+                found => Ok(found),
+            }
+        };
+        self.public_lookups.lock().await.attempt(Age::Recent, lookup).await?
     }
 
     /// The labels of a catalog entry; none if it does not exist, or the agent may not see it.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use symbolon_client::Name;
 use symbolon_client::secrets::{Secret, SecretPath};
 
@@ -10,30 +10,27 @@ use super::connection::{Connection, PLAIN_TEXT, PLUGIN};
 use super::pools::unknown;
 use super::postgres::Password;
 use super::records::Folder;
+use super::role::Role;
 use super::statements;
-use crate::api::vault::call::Verb;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::{Reply, data, no_content, warned};
 use crate::base::fields::extend;
 
 const PLAIN_TEXT_WARNING: &str = "new passwords go to the server as plain text, and may appear in its log: prefer password_authentication=scram-sha-256";
 
-async fn existing(
-    mounted: &Mounted<'_>,
-    action: &'static str,
-    name: &Name,
-) -> Result<(SecretPath, Arc<Secret>, Connection)> {
+/// A connection as it is now, for a caller that may change it.
+async fn existing(mounted: &Mounted<'_>, name: &Name) -> Result<(SecretPath, Arc<Secret>, Connection)> {
     let path = Folder::Connections.path(&mounted.mount.path, name)?;
-    let missing = || if mounted.call.verb == Verb::Read { Error::absent() } else { unknown(name) };
-    let secret = mounted.record(action, &path).await?.ok_or_else(missing)?;
+    let secret = mounted.record("write secret", &path).await?.ok_or_else(|| unknown(name))?;
     let settings = Connection::parse(&secret.value)?;
     Ok((path, secret, settings))
 }
 
-pub(super) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let (.., settings) = existing(mounted, "show secret", name).await?;
+pub(crate) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Value> {
+    let path = Folder::Connections.path(&mounted.mount.path, name)?;
+    let secret = mounted.record("show secret", &path).await?.ok_or_else(Error::absent)?;
+    let settings = Connection::parse(&secret.value)?;
     let mut details = json!({
         "connection_url": settings.connection_url, "username": settings.username,
         "max_open_connections": settings.max_open_connections,
@@ -41,14 +38,15 @@ pub(super) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
     if !settings.password_authentication.is_empty() {
         extend(&mut details, json!({"password_authentication": settings.password_authentication}));
     }
-    data(json!({
+    Ok(json!({
         "connection_details": details, "plugin_name": PLUGIN, "plugin_version": "", "password_policy": "", "verify_connection": settings.verify_connection,
         "allowed_roles": settings.allowed_roles, "root_credentials_rotate_statements": settings.root_rotation_statements,
     }))
 }
 
-pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let fields = &mounted.call.fields;
+/// May return a warning.
+pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Option<String>> {
+    let fields = mounted.fields;
     let path = Folder::Connections.path(&mounted.mount.path, name)?;
     let stored = mounted.record("write secret", &path).await?;
     let before = stored.as_ref().and_then(|secret| Connection::parse(&secret.value).ok()).unwrap_or_default();
@@ -70,33 +68,34 @@ pub(super) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Repl
     if settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT {
         // Terraform does not show the warnings of an answer.
         tracing::warn!("database connection `{path}`: {PLAIN_TEXT_WARNING}");
-        return warned(PLAIN_TEXT_WARNING.to_owned());
+        return Ok(Some(PLAIN_TEXT_WARNING.to_owned()));
     }
-    no_content()
+    Ok(None)
 }
 
 /// The cluster refuses this while the connection has leases.
-pub(super) async fn remove(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+pub(crate) async fn remove(mounted: &Mounted<'_>, name: &Name) -> Result<()> {
     let path = Folder::Connections.path(&mounted.mount.path, name)?;
-    let reply = mounted.delete(&path).await?;
+    mounted.delete(&path).await?;
     mounted.engines.database.pools.lock().remove(&path);
-    Ok(reply)
+    Ok(())
 }
 
-pub(super) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
-    let (path, ..) = existing(mounted, "write secret", name).await?;
+pub(crate) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<()> {
+    let (path, ..) = existing(mounted, name).await?;
     mounted.engines.database.pools.lock().remove(&path);
-    no_content()
+    Ok(())
 }
 
 /// The secret has both passwords before the database gets the new one, so one of them works wherever this is cut off.
-pub(super) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> {
+/// May return a warning.
+pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<String>> {
     let mount = &mounted.mount.path;
-    let (.., first) = existing(mounted, "write secret", name).await?;
+    let (.., first) = existing(mounted, name).await?;
     let (session, _) = mounted.engines.server(mount, &first).await?.connect().await?;
     session.begin_rotation().await?;
     // Only under the lock can no other rotation change which password works.
-    let (path, secret, mut settings) = existing(mounted, "write secret", name).await?;
+    let (path, secret, mut settings) = existing(mounted, name).await?;
     if (&settings.connection_url, &settings.username) != (&first.connection_url, &first.username) {
         return bad("the connection was changed meanwhile");
     }
@@ -115,13 +114,27 @@ pub(super) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Reply> 
     }
     settings.password = next.clone();
     settings.next_password = None;
-    let Err(error) = mounted.store(&path, &settings, Some(version)).await else { return no_content() };
-    let (.., now) = existing(mounted, "write secret", name).await?;
+    let Err(error) = mounted.store(&path, &settings, Some(version)).await else { return Ok(None) };
+    let (.., now) = existing(mounted, name).await?;
     if now.password != next && now.next_password != Some(next) {
         let message = format!(
             "the connection was changed during the rotation; the new password is in version {version} of `{path}`"
         );
         return Err(Error::new(500, message));
     }
-    warned(format!("the password is rotated, and the secret still has the old one too: {}", error.message))
+    Ok(Some(format!("the password is rotated, and the secret still has the old one too: {}", error.message)))
+}
+
+pub(crate) async fn show_role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<Value> {
+    let secret = mounted.record("show secret", path).await?.ok_or_else(Error::absent)?;
+    let mut shown = json!(Role::parse(&secret.value)?);
+    extend(&mut shown, json!({"rollback_statements": []}));
+    Ok(shown)
+}
+
+pub(crate) async fn configure_role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<()> {
+    let stored = mounted.record("write secret", path).await?;
+    let before = stored.as_ref().and_then(|secret| Role::parse(&secret.value).ok()).unwrap_or_default();
+    let role = before.updated(mounted.fields)?;
+    mounted.store(path, &role, stored.map(|secret| secret.version)).await.map(drop)
 }

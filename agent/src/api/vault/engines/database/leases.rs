@@ -1,4 +1,4 @@
-//! The life of a lease: `creds`, and the calls below `sys/leases`.
+//! The life of a lease: opening it, looking it up, renewing and closing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +16,10 @@ use super::statements;
 use crate::api::vault::engines::error::own;
 use crate::api::vault::engines::lifetimes::lifetimes;
 use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::outcome::{Leased, Outcome};
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::namespace::Namespace;
-use crate::api::vault::reply::{Reply, data};
 use crate::backend::Age;
 
 /// Users that one agent drops at a time in one database.
@@ -28,9 +27,9 @@ const DROPS_AT_ONCE: usize = 4;
 /// A lease lasts at most this many seconds, whatever its role and mount allow.
 const LONGEST_S: u64 = 10 * 366 * 86_400;
 
-/// A lease's id as Vault's clients see it: relative to their namespace.
-pub(super) fn shown_id(namespace: &Namespace<'_>, mount: &Name, role: &Name, id: &LeaseId) -> String {
-    format!("{}/creds/{role}/{id}", mount.as_str().strip_prefix(&namespace.prefix()).unwrap_or(mount.as_str()))
+/// A lease's id as Vault's clients see it: without `namespace`, which is empty or ends in a slash.
+pub(super) fn shown_id(namespace: &str, mount: &Name, role: &Name, id: &LeaseId) -> String {
+    format!("{}/creds/{role}/{id}", mount.as_str().strip_prefix(namespace).unwrap_or(mount.as_str()))
 }
 
 /// The default and the longest lifetime of a role's leases, in milliseconds.
@@ -45,11 +44,11 @@ fn capped(seconds: u64) -> String {
 }
 
 /// The lease is recorded before its user exists, so no failure leaves a user that nobody knows of.
-pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_name: &Name) -> Result<Reply> {
-    let Mounted { engines, call, .. } = mounted;
+pub(crate) async fn open(mounted: &Mounted<'_>, namespace: &str, role_name: &Name) -> Result<Leased> {
+    let engines = mounted.engines;
     let mount = &mounted.mount.path;
     let path = LeaseTerms::path(mount, role_name);
-    let caller = call.backend.authorise("read secret", &path).await?;
+    let caller = mounted.caller.authorise("read secret", &path).await?;
     let role = engines
         .role(mount, role_name, Age::Recent)
         .await?
@@ -73,7 +72,7 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
     let [ttl_ms, max_ttl_ms] = lifetimes_ms(mounted, &role, None);
     let now_ms = now_ms();
     let terms = LeaseTerms::new(role_name.clone(), connection, &(now_ms + ttl_ms..=now_ms + max_ttl_ms));
-    let holder = call.backend.client().identity();
+    let holder = mounted.caller.client().identity();
     deputy.client().change_leases(LeaseCommand::Open { mount: mount.clone(), id, holder, terms }).await.map_err(own)?;
     if let Err(error) =
         borrowed.session.finish_creation(mount, &user, &role.creation_statements, &encoded, now_ms + ttl_ms).await
@@ -87,10 +86,11 @@ pub(super) async fn open(mounted: &Mounted<'_>, namespace: &Namespace<'_>, role_
         return Err(error);
     }
     borrowed.give_back();
-    let lease = Some((shown_id(namespace, mount, role_name, &id), ttl_ms / 1000));
+
     let is_capped = role.default_ttl > ttl_ms / 1000;
     let warnings = Vec::from_iter(is_capped.then(|| capped(ttl_ms / 1000)));
-    Ok(Reply { lease, warnings, ..Reply::new(json!({"username": user.name(), "password": password})) })
+    let outcome = Outcome { data: json!({"username": user.name(), "password": password}), warnings };
+    Ok(Leased { id: shown_id(namespace, mount, role_name, &id), seconds: ttl_ms / 1000, outcome })
 }
 
 /// Every lease of a mount, according to a majority of the voters.
@@ -172,13 +172,13 @@ impl Engines {
     }
 }
 
-pub(super) fn segments(lease: &Lease) -> [String; 3] {
+pub(crate) fn segments(lease: &Lease) -> [String; 3] {
     ["creds".to_owned(), lease.terms.role.to_string(), lease.id.to_string()]
 }
 
 /// The leases whose ids start with some segments, if the caller may list them.
-pub(super) async fn below(mounted: &Mounted<'_>, prefix: &[&str]) -> Result<Vec<Lease>> {
-    let mut leases = all(mounted.call.backend.client(), &mounted.mount.path).await?;
+pub(crate) async fn below(mounted: &Mounted<'_>, prefix: &[&str]) -> Result<Vec<Lease>> {
+    let mut leases = all(mounted.caller.client(), &mounted.mount.path).await?;
     leases.retain(|lease| prefix.len() <= 3 && segments(lease).iter().zip(prefix).all(|(own, given)| own == given));
     Ok(leases)
 }
@@ -190,8 +190,8 @@ fn live(found: Vec<Lease>, role: &Name) -> Result<Lease> {
 }
 
 /// For those who may use its role, or list the mount's leases.
-pub(super) async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
-    let caller = mounted.call.backend;
+pub(crate) async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId), shown: String) -> Result<Value> {
+    let caller = mounted.caller;
     let mount = &mounted.mount.path;
     let reader = if caller.authorise("read secret", &LeaseTerms::path(mount, role)).await.is_ok() {
         &mounted.engines.backend
@@ -199,17 +199,17 @@ pub(super) async fn look_up(mounted: &Mounted<'_>, (role, id): (&Name, LeaseId),
         caller
     };
     let Lease { terms, opened_ms, .. } = live(reader.client().leases(mount, [id].into()).await?, role)?;
-    data(json!({
+    Ok(json!({
         "id": shown, "issue_time": rfc3339_ms(opened_ms), "expire_time": rfc3339_ms(terms.expires_ms), "last_renewal": null,
         "renewable": true, "ttl": terms.expires_ms.saturating_sub(now_ms()) / 1000,
     }))
 }
 
-pub(super) async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: String) -> Result<Reply> {
-    let Mounted { engines, call, .. } = mounted;
+pub(crate) async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseId), shown: String) -> Result<Leased> {
+    let engines = mounted.engines;
     let mount = &mounted.mount.path;
     let path = LeaseTerms::path(mount, role_name);
-    let deputy = engines.deputy(&path, &call.backend.authorise("read secret", &path).await?).await?;
+    let deputy = engines.deputy(&path, &mounted.caller.authorise("read secret", &path).await?).await?;
     let lease = live(deputy.client().leases(mount, [id].into()).await.map_err(own)?, role_name)?;
     let deleted = || Error::bad(format!("error during renew: could not find role with name \"{role_name}\""));
     let role = engines.role(mount, role_name, Age::Recent).await?.ok_or_else(deleted)?;
@@ -223,12 +223,12 @@ pub(super) async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseI
     if expires_ms <= now_ms {
         return bad("past the max TTL, cannot renew");
     }
-    let holder = call.backend.client().identity();
+    let holder = mounted.caller.client().identity();
     deputy.client().change_leases(LeaseCommand::Renew { mount: mount.clone(), id, holder, expires_ms }).await?;
     borrowed.session.renew(&User::of(role_name, &id), &role.renew_statements, expires_ms).await?;
     borrowed.give_back();
     let seconds = (expires_ms - now_ms) / 1000;
     let is_capped = seconds < asked.unwrap_or(ttl_ms / 1000);
     let warnings = Vec::from_iter(is_capped.then(|| capped(seconds)));
-    Ok(Reply { warnings, lease: Some((shown, seconds)), ..Reply::new(Value::Null) })
+    Ok(Leased { id: shown, seconds, outcome: Outcome { data: Value::Null, warnings } })
 }

@@ -15,12 +15,11 @@ use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result};
-use crate::api::vault::reply::{Reply, no_content};
 use crate::backend::{Age, Backend, changing};
 
 /// The two kinds of records of a mount.
 #[derive(Clone, Copy)]
-pub(super) enum Folder {
+pub(crate) enum Folder {
     Connections,
     Roles,
 }
@@ -34,12 +33,12 @@ impl Folder {
         format!("{}{word}/", Engine::Database.prefix(mount.as_str()))
     }
 
-    pub(super) fn path(self, mount: &Name, name: &Name) -> Result<SecretPath> {
+    pub(crate) fn path(self, mount: &Name, name: &Name) -> Result<SecretPath> {
         SecretPath::new(&format!("{}{name}", self.prefix(mount))).map_err(|error| Error::bad(error.to_string()))
     }
 
     /// The names that an identity may see, and whether those are all.
-    pub(super) async fn names(self, backend: &Backend, mount: &Name) -> Result<(Vec<String>, bool)> {
+    pub(crate) async fn names(self, backend: &Backend, mount: &Name) -> Result<(Vec<String>, bool)> {
         let prefix = self.prefix(mount);
         let mut names = Vec::new();
         let note = |path: &str| {
@@ -71,7 +70,7 @@ impl Engines {
 impl Mounted<'_> {
     /// A record as it is now, for a caller that may take an action on it.
     pub(super) async fn record(&self, action: &'static str, path: &SecretPath) -> Result<Option<Arc<Secret>>> {
-        self.call.backend.authorise(action, path.as_str()).await?;
+        self.caller.authorise(action, path.as_str()).await?;
         self.engines.secret(path, Age::Fresh).await
     }
 
@@ -80,7 +79,7 @@ impl Mounted<'_> {
         let value = zeroize::Zeroizing::new(
             serde_json::to_vec(record).map_err(|_| Error::new(500, "the record cannot be encoded"))?,
         );
-        let backend = self.call.backend;
+        let backend = self.caller;
         let latest = match before {
             // After a rollback, the current version is not the highest.
             Some(version) => Some(backend.client().show_secret(path).await?.record)
@@ -91,10 +90,10 @@ impl Mounted<'_> {
         Ok(Box::pin(backend.lifecycle.put_secret(path, &value, &PutOptions::default().with_if_latest(latest))).await?)
     }
 
-    pub(super) async fn delete(&self, path: &SecretPath) -> Result<Reply> {
-        match changing(Box::pin(self.call.backend.lifecycle.delete_secret(path, None))).await {
+    pub(crate) async fn delete(&self, path: &SecretPath) -> Result<()> {
+        match changing(Box::pin(self.caller.lifecycle.delete_secret(path, None))).await {
             Err(error) if error.code() != ErrorCode::NotFound => Err(error.into()),
-            _ => no_content(),
+            _ => Ok(()),
         }
     }
 }

@@ -13,19 +13,17 @@ use super::strays::{Scope, Search, Stray};
 use crate::api::vault::engines::error::own;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::error::{Error, Result};
-use crate::api::vault::namespace::Namespace;
-use crate::api::vault::reply::{Reply, no_content};
 
 /// How many lease ids an error lists.
 const LISTED_STRAYS: usize = 10;
 
 async fn may_use(mounted: &Mounted<'_>, role: &Name) -> bool {
-    mounted.call.backend.authorise("read secret", &LeaseTerms::path(&mounted.mount.path, role)).await.is_ok()
+    mounted.caller.authorise("read secret", &LeaseTerms::path(&mounted.mount.path, role)).await.is_ok()
 }
 
 /// Its owner needs no further right, and anybody else the right to manage leases.
-pub(super) async fn by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Result<Reply> {
-    let caller = mounted.call.backend.client();
+pub(crate) async fn by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Result<()> {
+    let caller = mounted.caller.client();
     let mount = &mounted.mount.path;
     let agent = mounted.engines.backend.client().without_proposals();
     let Some(lease) = agent.leases(mount, [id].into()).await.map_err(own)?.pop() else {
@@ -40,20 +38,20 @@ pub(super) async fn by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Re
         Some(revoked) => revoked?,
         None => caller.change_leases(command(None)).await?,
     }
-    finish(mounted, [id].into()).await.and_then(|()| no_content())
+    finish(mounted, [id].into()).await
 }
 
 /// Usually the lease has ended, and its user is gone. Otherwise nobody is known as its owner.
-async fn unknown_by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Result<Reply> {
+async fn unknown_by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Result<()> {
     let mount = &mounted.mount.path;
     // A stranger must not make the agent query the databases.
     if !may_use(mounted, role).await {
-        mounted.call.backend.client().leases(mount, [id].into()).await?;
+        mounted.caller.client().leases(mount, [id].into()).await?;
     }
     let Search { strays, failure } = mounted.engines.find_strays(mount, &Scope::Lease(role.clone(), id)).await?;
     match failure {
         Some(error) if strays.is_empty() => Err(unsearched(&error)),
-        _ => drop_strays(mounted, &strays).await.and_then(|()| no_content()),
+        _ => drop_strays(mounted, &strays).await,
     }
 }
 
@@ -65,7 +63,7 @@ fn unsearched(error: &Error) -> Error {
 async fn revoke(mounted: &Mounted<'_>, batches: &[BTreeSet<LeaseId>]) -> Result<()> {
     for ids in batches.iter().cloned() {
         let command = LeaseCommand::Revoke { mount: mounted.mount.path.clone(), ids, holder: None };
-        mounted.call.backend.client().change_leases(command).await?;
+        mounted.caller.client().change_leases(command).await?;
     }
     Ok(())
 }
@@ -100,26 +98,21 @@ async fn finish(mounted: &Mounted<'_>, ids: BTreeSet<LeaseId>) -> Result<()> {
 }
 
 /// With `force`, leases are closed even if their users cannot be dropped, and no database needs to answer.
-pub(super) async fn by_prefix(
-    mounted: &Mounted<'_>,
-    namespace: &Namespace<'_>,
-    prefix: &[&str],
-    force: bool,
-) -> Result<Reply> {
+pub(crate) async fn by_prefix(mounted: &Mounted<'_>, namespace: &str, prefix: &[&str], force: bool) -> Result<()> {
     let mount = &mounted.mount.path;
-    let includes_unknown = mounted.call.fields.flag("include_unknown")? == Some(true);
+    let includes_unknown = mounted.fields.flag("include_unknown")? == Some(true);
     let batches = batches(below(mounted, prefix).await?.iter().map(|lease| lease.id));
     revoke(mounted, &batches).await?;
     let mut failure = None;
     for ids in batches {
         match finish(mounted, ids.clone()).await {
             Err(_) if force => {
-                mounted.call.backend.client().change_leases(LeaseCommand::Close(mount.clone(), ids)).await?;
+                mounted.caller.client().change_leases(LeaseCommand::Close(mount.clone(), ids)).await?;
             }
             finished => failure = failure.or(finished.err()),
         }
     }
-    let Some(scope) = scope_of(prefix) else { return no_content() };
+    let Some(scope) = scope_of(prefix) else { return Ok(()) };
     let search = match mounted.engines.find_strays(mount, &scope).await {
         Ok(search) => search,
         Err(error) => Search { failure: Some(error), ..Search::default() },
@@ -134,7 +127,7 @@ pub(super) async fn by_prefix(
         dropped?;
         search.failure.map_or(Ok(()), |error| Err(unsearched(&error)))?;
     }
-    no_content()
+    Ok(())
 }
 
 /// `None` if no lease's id starts with these segments.
@@ -147,7 +140,7 @@ fn scope_of(prefix: &[&str]) -> Option<Scope> {
     }
 }
 
-fn check_none_works(namespace: &Namespace<'_>, mount: &Name, strays: &[Stray]) -> Result<()> {
+fn check_none_works(namespace: &str, mount: &Name, strays: &[Stray]) -> Result<()> {
     let active = strays.iter().filter(|stray| stray.standing == Standing::Active);
     let roles = BTreeMap::from_iter(active.map(|stray| (stray.user.lease(), &stray.role)));
     if roles.is_empty() {

@@ -16,9 +16,9 @@ use super::leaf_key::KeyType;
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
 use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::settings::list;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::{Data, Reply};
 use crate::base::fields::extend;
 
 const ALTERNATIVE_NAMES: usize = 512;
@@ -50,7 +50,7 @@ fn allowed_names(
     if asked.len() > ALTERNATIVE_NAMES {
         return bad(format!("a certificate has at most {ALTERNATIVE_NAMES} alternative names"));
     }
-    let is_excluded = mounted.call.fields.flag("exclude_cn_from_sans")? == Some(true);
+    let is_excluded = mounted.fields.flag("exclude_cn_from_sans")? == Some(true);
     let mut names = Vec::new();
     for name in common_name.filter(|_| !is_excluded).and_then(host_name).into_iter().chain(asked) {
         role.check_alternative_name(&name)?;
@@ -59,7 +59,7 @@ fn allowed_names(
     Ok((role.subject(common_name.unwrap_or_default())?, names))
 }
 
-pub(super) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
+pub(crate) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> {
     let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
     let issuance = Issuance::new(mounted).await?;
     let request = read_request(mounted)?.subject;
@@ -71,12 +71,12 @@ pub(super) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
     issuance.certify(Signer::Deputy(deputy), &role, content).await
 }
 
-pub(super) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
+pub(crate) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> {
     let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
     let mut issuance = Issuance::new(mounted).await?;
     let (name, alternative_names) = allowed_names(mounted, &role, None)?;
     let asked_type = mounted.text("key_type")?;
-    let asked_bits = mounted.call.fields.integer("key_bits")?.unwrap_or(0);
+    let asked_bits = mounted.fields.integer("key_bits")?.unwrap_or(0);
     let kind = match (role.key_type()?, asked_type) {
         (Some(kind), _) => kind,
         (None, Some(name)) => KeyType::parse(name, asked_bits)?,
@@ -98,19 +98,18 @@ pub(super) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Reply> {
     let subject = Subject { name, key: key.public, alternative_names };
     let content = Content { subject, constraints: LEAF, extensions: role.usages()? };
     let deputy = mounted.engines.deputy(role_name.as_str(), &caller).await?;
-    let mut reply = issuance.certify(Signer::Deputy(deputy), &role, content).await?;
-    if let Data::Parsed(data) = &mut reply.data {
-        if let Some(Value::String(certificate)) = data.get_mut("certificate").filter(|_| format == Format::Bundle) {
-            *certificate = format!("{private_key}\n{certificate}");
-        }
-        extend(data, json!({"private_key": private_key, "private_key_type": key.kind.name()}));
+    let mut issued = issuance.certify(Signer::Deputy(deputy), &role, content).await?;
+
+    if let Some(Value::String(certificate)) = issued.data.get_mut("certificate").filter(|_| format == Format::Bundle) {
+        *certificate = format!("{private_key}\n{certificate}");
     }
-    Ok(reply)
+    extend(&mut issued.data, json!({"private_key": private_key, "private_key_type": key.kind.name()}));
+    Ok(issued)
 }
 
 /// No role limits the names, so the caller signs with its own identity, within the key's payload rule.
-pub(super) async fn sign_verbatim(mounted: &Mounted<'_>, role: Option<&str>) -> Result<Reply> {
-    let fields = &mounted.call.fields;
+pub(crate) async fn sign_verbatim(mounted: &Mounted<'_>, role: Option<&str>) -> Result<Outcome> {
+    let fields = mounted.fields;
     let mut role = if let Some(role) = role { mounted.use_role(role).await?.1 } else { Role::default() };
     if fields.is_set("signature_bits") {
         role.signature_bits = ca_role(mounted)?.signature_bits;
@@ -153,7 +152,7 @@ fn is_of_a_ca(request: &Request) -> std::result::Result<bool, String> {
 }
 
 /// The caller signs with its own identity.
-pub(super) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Reply> {
+pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Outcome> {
     let mut issuance = Issuance::new(mounted).await?;
     let request = read_request(mounted)?;
     let role = ca_role(mounted)?;
@@ -167,7 +166,7 @@ pub(super) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Reply> {
     let mut limits = [&CA_LIMITS[..], &[ExtendedKeyUsage::OID]].concat();
 
     let mut extensions = Vec::new();
-    let name = if mounted.call.fields.flag("use_csr_values")? == Some(true) {
+    let name = if mounted.fields.flag("use_csr_values")? == Some(true) {
         // Under other usages, the new CA could issue nothing.
         let usage = request.extension::<KeyUsage>().map_err(Error::bad)?;
         match usage {

@@ -17,8 +17,8 @@ use crate::api::vault::engines::authority::{self, longest_lifetime};
 use crate::api::vault::engines::error::own;
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::Reply;
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
 
@@ -109,7 +109,7 @@ impl<'a> Issuance<'a> {
     }
 
     /// Has the cluster sign.
-    pub(super) async fn certify(mut self, signer: Signer, role: &Role, content: Content) -> Result<Reply> {
+    pub(super) async fn certify(mut self, signer: Signer, role: &Role, content: Content) -> Result<Outcome> {
         let Content { subject, constraints, mut extensions } = content;
         let validity = self.validity(role)?;
         let issuer = &*self.issuer;
@@ -132,7 +132,7 @@ impl<'a> Issuance<'a> {
         let sign = |backend| authority::sign(backend, (&issuer.key, issuer.version), scheme, &unsigned.payload);
         let signature = match &signer {
             Signer::Deputy(deputy) => sign(deputy).await.map_err(own),
-            Signer::Caller => sign(self.mounted.call.backend).await.map_err(Error::from),
+            Signer::Caller => sign(self.mounted.caller).await.map_err(Error::from),
         };
         let explain = |error: Error| match issuer.version == issuer.key.current {
             true => error,
@@ -158,6 +158,6 @@ impl<'a> Issuance<'a> {
         }
         let expiration = validity.not_after.to_unix_duration().as_secs();
         let data = json!({"certificate": certificate, "issuing_ca": chain.first(), "ca_chain": ca_chain, "serial_number": serial, "expiration": expiration, "authority_key_id": serial_text(&issuer.key_id())});
-        Ok(Reply { warnings: self.warnings, ..Reply::new(data) })
+        Ok(Outcome { data, warnings: self.warnings })
     }
 }

@@ -19,8 +19,8 @@ use crate::api::vault::engines::settings::Settings;
 use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
 use crate::backend::Key;
 
-pub(super) const URLS: &str = "vault.urls";
-pub(super) const CRL: &str = "vault.crl";
+pub(crate) const URLS: &str = "vault.urls";
+pub(crate) const CRL: &str = "vault.crl";
 /// Followed by the name of a key, the label of its certificate and those above it. It is empty while a request is pending.
 pub(super) const CHAIN: &str = "vault.chain:";
 const CHAIN_LENGTH: usize = 8;
@@ -28,7 +28,7 @@ const CHAIN_LENGTH: usize = 8;
 /// Where verifiers find the issuer's certificate and revocation list.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Urls {
+pub(crate) struct Urls {
     issuing_certificates: Vec<String>,
     crl_distribution_points: Vec<String>,
 }
@@ -60,7 +60,7 @@ impl Urls {
 
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct CrlSettings {
+pub(crate) struct CrlSettings {
     /// Seconds for which a list is valid.
     pub(super) expiry: u64,
 }
@@ -98,7 +98,7 @@ pub(super) fn entry_name(mount: &Mount) -> Result<Name> {
     named(&format!("{}/", mount.path), "issuer")
 }
 
-pub(super) struct Issuer {
+pub(crate) struct Issuer {
     pub(super) key: Key,
     /// The version that its certificate is for.
     pub(super) version: KeyVersion,
@@ -106,7 +106,7 @@ pub(super) struct Issuer {
     pub(super) certificate: TbsCertificate,
     /// Its own certificate first.
     pub(super) chain: Vec<Certificate>,
-    pub(super) chain_pem: Vec<String>,
+    pub(crate) chain_pem: Vec<String>,
     /// What [`Urls`] adds to certificates.
     pub(super) extensions: Vec<Extension>,
     pub(super) crl: CrlSettings,
@@ -142,11 +142,11 @@ impl Issuer {
         })
     }
 
-    pub(super) fn pem(&self) -> &str {
+    pub(crate) fn pem(&self) -> &str {
         self.chain_pem.first().map_or("", String::as_str)
     }
 
-    pub(super) fn der(&self) -> Result<Vec<u8>> {
+    pub(crate) fn der(&self) -> Result<Vec<u8>> {
         self.chain.first().map_or(Ok(Vec::new()), Certificate::to_der).map_err(unencodable)
     }
 
@@ -180,7 +180,7 @@ pub(super) fn certificates(text: &str) -> Result<Vec<Certificate>> {
 }
 
 /// PEM as Vault sends it: without a final line break.
-pub(super) fn pem(label: &str, der: Vec<u8>) -> String {
+pub(crate) fn pem(label: &str, der: Vec<u8>) -> String {
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let mut text = pem::encode_config(&pem::Pem::new(label, der), config);
     text.truncate(text.trim_end().len());

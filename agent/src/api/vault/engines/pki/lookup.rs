@@ -15,7 +15,7 @@ pub(super) async fn labels(engines: &Engines, mount: &Mount, age: Age) -> Result
 }
 
 impl Issuer {
-    pub(super) async fn of(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Self>> {
+    pub(crate) async fn of(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Self>> {
         let load = async { Ok(Some(Self::load(engines, mount).await.map(Arc::new))) };
         engines.pki.issuers.get(&mount.path, age, Box::pin(load)).await?.ok_or_else(Error::absent)?
     }

@@ -48,7 +48,7 @@ pub(super) fn common_name_of(subject: &Subject) -> Option<String> {
 pub(super) fn given_names(mounted: &Mounted<'_>) -> Result<Vec<GeneralName>> {
     let mut all = Vec::new();
     for (parameter, parse) in ALTERNATIVE_NAMES {
-        for text in list(&mounted.call.fields, parameter)? {
+        for text in list(mounted.fields, parameter)? {
             let invalid = || Error::bad(format!("the value {:?} is not valid in {parameter}", excerpt(&text)));
             all.push(parse(&text).ok_or_else(invalid)?);
         }
@@ -58,7 +58,7 @@ pub(super) fn given_names(mounted: &Mounted<'_>) -> Result<Vec<GeneralName>> {
 
 /// Warns of names in a call's parameters that the certificate lacks, and of a common name that no verifier would match.
 pub(super) fn name_warnings(mounted: &Mounted<'_>, subject: &Subject) -> Result<Vec<String>> {
-    let fields = &mounted.call.fields;
+    let fields = mounted.fields;
     let common_name = common_name_of(subject);
     let is_attribute = |text: &String| subject.name.iter().any(|attribute| attribute.value.value() == text.as_bytes());
     let mut unused = Vec::new();
@@ -107,13 +107,13 @@ impl Copied {
 pub(super) fn ca_role(mounted: &Mounted<'_>) -> Result<Role> {
     let mut fields = Fields::default();
     for name in ATTRIBUTES.into_iter().chain(["not_before_duration", "signature_bits"]) {
-        fields.set(name, mounted.call.fields.get(name).cloned());
+        fields.set(name, mounted.fields.get(name).cloned());
     }
     Role::default().updated(&fields)
 }
 
 /// The levels of CAs that a call allows below a new one; none for any number.
 pub(super) fn path_length(mounted: &Mounted<'_>) -> Result<Option<u8>> {
-    let levels = mounted.call.fields.integer("max_path_length")?.filter(|levels| *levels >= 0);
+    let levels = mounted.fields.integer("max_path_length")?.filter(|levels| *levels >= 0);
     levels.map(|levels| u8::try_from(levels).or_else(|_| bad("`max_path_length` is at most 255"))).transpose()
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use symbolon_client::mounts::Mount;
 use symbolon_client::x509::crl::{self, Serial};
 use symbolon_client::x509::{check_crl_issuer, time};
@@ -20,15 +20,15 @@ use x509_cert::time::Validity;
 
 use super::issuance::serial_text;
 use super::issuer::{self, Issuer, unencodable};
-use super::state::{Lists, Signed, Slot};
+use super::state::{Signed, Slot};
 use crate::api::vault::engines::authority::{self, longest_lifetime};
 use crate::api::vault::engines::catalog::{Labels, entries, named};
 use crate::api::vault::engines::error::own;
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::{Reply, data, listing};
 use crate::backend::Age;
 
 /// With 128 labels in each, a full list stays below the size of a message.
@@ -65,27 +65,27 @@ fn prefix(mount: &Mount) -> String {
     format!("{}/revoked/", mount.path)
 }
 
-impl Lists {
-    /// An entry that the agent may not see would silently be left out, so its grant must reach from the first to the last.
-    async fn read(engines: &Engines, mount: &Mount) -> std::result::Result<Labels, symbolon_client::Error> {
-        for entry in [0, ENTRIES - 1] {
-            engines.backend.authorise("show key", &format!("{}{entry:02x}", prefix(mount))).await?;
-        }
-        Ok(entries(&engines.backend, &prefix(mount)).await?.into_iter().flat_map(|(_, labels)| labels).collect())
+/// An entry that the agent may not see would silently be left out, so its grant must reach from the first to the last.
+async fn read_revocations(engines: &Engines, mount: &Mount) -> std::result::Result<Labels, symbolon_client::Error> {
+    for entry in [0, ENTRIES - 1] {
+        engines.backend.authorise("show key", &format!("{}{entry:02x}", prefix(mount))).await?;
     }
+    Ok(entries(&engines.backend, &prefix(mount)).await?.into_iter().flat_map(|(_, labels)| labels).collect())
+}
 
-    /// The list in DER. It is signed again when the revocations change, after half of its lifetime, or if a fresh one is
+impl Engines {
+    /// A mount's list in DER. It is signed again when the revocations change, after half of its lifetime, or if a fresh one is
     /// asked for. While that fails, the last one serves as long as it is complete and valid.
-    pub(super) async fn current(&self, engines: &Engines, mount: &Mount, issuer: &Issuer, age: Age) -> Result<Vec<u8>> {
+    pub(crate) async fn revocation_list(&self, mount: &Mount, issuer: &Issuer, age: Age) -> Result<Vec<u8>> {
         let slot = Arc::clone(
-            self.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(mount.path.clone()).or_default(),
+            self.pki.lists.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(mount.path.clone()).or_default(),
         );
         let Slot { signed, failure, outage } = &mut *slot.lock().await;
         let read = async {
             let started_ms = now_ms();
-            Ok(Some((started_ms, Arc::new(Self::read(engines, mount).await?))))
+            Ok(Some((started_ms, Arc::new(read_revocations(self, mount).await?))))
         };
-        let read = async { self.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own) };
+        let read = async { self.pki.lists.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own) };
         let (read_ms, revocations) = outage.attempt(age, read).await?.unwrap_or_default();
         let now_s = now_s();
         let lifetime_s = issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S));
@@ -100,7 +100,7 @@ impl Lists {
         let renewal_s = now_s + lifetime_s.div_ceil(2);
         let expiry_s = now_s + lifetime_s;
         let signing = async {
-            Box::pin(sign(engines, issuer, &revocations, (number, expiry_s))).await.inspect_err(|error| {
+            Box::pin(sign(self, issuer, &revocations, (number, expiry_s))).await.inspect_err(|error| {
                 tracing::warn!("cannot sign the revocation list of `{}`: {}", mount.path, escape::line(&error.message));
             })
         };
@@ -176,7 +176,7 @@ impl Target {
     }
 }
 
-pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
+pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
     let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
     let Target { serial, expiry_s, warning } = Target::of(mounted, &issuer)?;
     check_crl_issuer(&issuer.certificate)
@@ -187,7 +187,7 @@ pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
     let entry = format!("{:02x}", serial.as_bytes().last().map_or(0, |byte| byte % ENTRIES));
     let entry = named(&prefix(&mounted.mount), &entry)?;
     let label = hex::encode(serial.as_bytes());
-    let stored = mounted.call.backend.client().by_majority().catalog_entry(&entry).await?;
+    let stored = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
     let stored = stored.map(|entry| entry.labels).unwrap_or_default();
     let earlier = stored.get(&label).map(|value| Revocation::parse(value));
     if earlier.is_none() && stored.len() >= LABELS {
@@ -198,47 +198,45 @@ pub(super) async fn revoke(mounted: &Mounted<'_>) -> Result<Reply> {
     let revoked_s = earlier.map_or_else(now_s, |earlier| earlier.revoked_s);
     let expiry_s = expiry_s.or(earlier.and_then(|earlier| earlier.expiry_s));
     mounted.label(&entry, [(label, Some(Revocation { revoked_s, expiry_s }.encode()))]).await?;
-    if let Err(error) = mounted.engines.pki.lists.current(mounted.engines, &mounted.mount, &issuer, Age::Fresh).await {
+    if let Err(error) = mounted.engines.revocation_list(&mounted.mount, &issuer, Age::Fresh).await {
         return Err(Error::new(
             error.status,
             format!("the revocation is stored, but no list could be signed: {}", error.message),
         ));
     }
-    let reply =
+    let data =
         json!({"revocation_time": revoked_s, "revocation_time_rfc3339": rfc3339(revoked_s * 1000), "state": "revoked"});
-    Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::new(reply) })
+    Ok(Outcome { data, warnings: Vec::from_iter(warning) })
 }
 
-pub(super) async fn list(mounted: &Mounted<'_>) -> Result<Reply> {
-    let all = entries(mounted.call.backend, &prefix(&mounted.mount))
-        .await?
-        .into_iter()
-        .flat_map(|(_, labels)| labels.into_keys());
-    listing(all.filter_map(|serial| hex::decode(serial).ok()).map(|serial| serial_text(&serial)), false)
+pub(crate) async fn list(mounted: &Mounted<'_>) -> Result<Vec<String>> {
+    let all =
+        entries(mounted.caller, &prefix(&mounted.mount)).await?.into_iter().flat_map(|(_, labels)| labels.into_keys());
+    Ok(all.filter_map(|serial| hex::decode(serial).ok()).map(|serial| serial_text(&serial)).collect())
 }
 
-pub(super) async fn rotate(mounted: &Mounted<'_>) -> Result<Reply> {
-    let Mounted { engines, mount, call } = mounted;
-    call.backend.authorise("set key policy", &format!("{}00", prefix(mount))).await?;
-    engines.pki.lists.current(engines, mount, &*Issuer::of(engines, mount, Age::Fresh).await?, Age::Fresh).await?;
-    data(json!({"success": true}))
+pub(crate) async fn rotate(mounted: &Mounted<'_>) -> Result<()> {
+    let Mounted { engines, mount, .. } = mounted;
+    mounted.caller.authorise("set key policy", &format!("{}00", prefix(mount))).await?;
+    engines.revocation_list(mount, &*Issuer::of(engines, mount, Age::Fresh).await?, Age::Fresh).await?;
+    Ok(())
 }
 
 /// Forgets the revocations of certificates that expired a while ago.
-pub(super) async fn tidy(mounted: &Mounted<'_>) -> Result<Reply> {
+pub(crate) async fn tidy(mounted: &Mounted<'_>) -> Result<Value> {
     const SAFETY_BUFFER_S: u64 = 72 * 3600;
-    let fields = &mounted.call.fields;
-    mounted.call.backend.authorise("set key policy", &format!("{}00", prefix(&mounted.mount))).await?;
+    let fields = mounted.fields;
+    mounted.caller.authorise("set key policy", &format!("{}00", prefix(&mounted.mount))).await?;
     let before_s = now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S));
     let mut removed = 0;
     if [fields.flag("tidy_revoked_certs")?, fields.flag("tidy_revocation_list")?].contains(&Some(true)) {
-        for (entry, mut labels) in entries(mounted.call.backend, &prefix(&mounted.mount)).await? {
+        for (entry, mut labels) in entries(mounted.caller, &prefix(&mounted.mount)).await? {
             labels.retain(|_, value| Revocation::parse(value).expiry_s.is_some_and(|expiry_s| expiry_s < before_s));
             removed += labels.len();
             mounted.label(&entry, labels.into_keys().map(|label| (label, None))).await?;
         }
     }
-    data(json!({"revoked_cert_deleted_count": removed}))
+    Ok(json!({"revoked_cert_deleted_count": removed}))
 }
 
 #[cfg(test)]

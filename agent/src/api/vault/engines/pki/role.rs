@@ -22,7 +22,7 @@ use crate::backend::Key;
 #[derive(Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "Vault's parameters")]
-pub(super) struct Role {
+pub(crate) struct Role {
     pub(super) ttl: u64,
     pub(super) max_ttl: u64,
     pub(super) not_before_duration: u64,

@@ -1,10 +1,10 @@
 //! Gives a mount its issuer. The certificate is stored first and the key bound last, so a call that is cut off changes no issuer.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use symbolon_client::x509::names::is_same_name;
 use symbolon_client::x509::request::{self, CA_LIMITS};
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, time};
-use symbolon_client::{KeySuite, RsaScheme};
+use symbolon_client::{KeySuite, Name, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
 use x509_cert::TbsCertificate;
 use x509_cert::der::Encode as _;
@@ -16,13 +16,13 @@ use super::issuance::{Format, serial_text};
 use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
 use super::lookup;
 use super::request::{ca_role, given_names, path_length};
-use crate::api::vault::call::Verb;
 use crate::api::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
+use crate::api::vault::engines::catalog::Labels;
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
+use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::settings::Settings;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::{Reply, data};
 use crate::backend::{Age, Key};
 
 /// What the rule of a generated intermediate allows, in seconds.
@@ -135,7 +135,7 @@ async fn commit(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-pub(super) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<Reply> {
+pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<Outcome> {
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
     let scheme = role.scheme()?;
@@ -160,20 +160,20 @@ pub(super) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<R
     let subject = Subject { name, key: public_key.info().map_err(unencodable)?, alternative_names };
     let profile = Profile { subject, parent: None, constraints, usages: &[], extensions: Vec::new() };
     let unsigned = Unsigned::new(profile, validity, public_key).map_err(unencodable)?;
-    let signature = authority::sign(mounted.call.backend, (&key, key.current), scheme, &unsigned.payload).await?;
+    let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &unsigned.payload).await?;
     let serial = serial_text(&unsigned.serial);
     let issuer = Issuer::new(key, &[unsigned.signed(&signature).map_err(unencodable)?], &Default::default())?;
     warnings.extend(commit(mounted, &issuer).await?);
     let certificate = format.encode("CERTIFICATE", issuer.der()?);
     let key = issuer.key.name().as_str();
-    let reply = json!({
+    let data = json!({
         "certificate": certificate, "issuing_ca": certificate, "serial_number": serial, "expiration": issuer.expiry_s(),
         "issuer_id": "default", "issuer_name": "", "key_id": key, "key_name": key,
     });
-    Ok(Reply { warnings, ..Reply::new(reply) })
+    Ok(Outcome { data, warnings })
 }
 
-pub(super) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Result<Reply> {
+pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Result<Outcome> {
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
     let scheme = role.scheme()?;
@@ -183,19 +183,17 @@ pub(super) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Resul
     let (key, public_key) = provide_key(mounted, kind, any_name(false, INTERMEDIATE_VALIDITY), scheme).await?;
     let info = request::unsigned(&public_key, name, names, true).map_err(unencodable)?;
     let payload = info.to_der().map_err(unencodable)?;
-    let signature = authority::sign(mounted.call.backend, (&key, key.current), scheme, &payload).await?;
+    let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &payload).await?;
     let der = request::signed(&public_key, info, &signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
     if mounted.mount.authority.is_none() {
         store(mounted, &key, String::new()).await?;
     }
-    Ok(Reply {
-        warnings: Vec::from_iter(role.hash_warning(&key)),
-        ..Reply::new(json!({"csr": format.encode("CERTIFICATE REQUEST", der), "key_id": key.name().as_str()}))
-    })
+    let data = json!({"csr": format.encode("CERTIFICATE REQUEST", der), "key_id": key.name().as_str()});
+    Ok(Outcome { data, warnings: Vec::from_iter(role.hash_warning(&key)) })
 }
 
 /// Takes the certificate in a parameter for the key that `key_ref` names, or else for one that the mount knows.
-pub(super) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Reply> {
+pub(crate) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Outcome> {
     let given = issuer::certificates(mounted.required(parameter)?)?;
     let labels = lookup::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
     let candidates = match mounted.text("key_ref")?.or(mounted.mount.authority.as_ref().map(|key| key.as_str())) {
@@ -215,20 +213,28 @@ pub(super) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Re
         return bad("the certificate has expired");
     }
     let warnings = commit(mounted, &issuer).await?;
-    let reply = json!({"imported_issuers": ["default"], "imported_keys": null, "mapping": {"default": issuer.key.name().as_str()}});
-    Ok(Reply { warnings, ..Reply::new(reply) })
+    let data = json!({"imported_issuers": ["default"], "imported_keys": null, "mapping": {"default": issuer.key.name().as_str()}});
+    Ok(Outcome { data, warnings })
 }
 
-/// Reads or changes the settings in a label of the issuer's entry.
-pub(super) async fn configure<S: Settings>(mounted: &Mounted<'_>, label: &str) -> Result<Reply> {
+/// The issuer's entry and its labels, for a caller that may see them.
+async fn read_entry(mounted: &Mounted<'_>) -> Result<(Name, Labels)> {
     let entry = entry_name(&mounted.mount)?;
-    mounted.call.backend.authorise("show key", entry.as_str()).await?;
-    let labels = mounted.call.backend.client().by_majority().catalog_entry(&entry).await?.map(|entry| entry.labels);
-    let stored = issuer::stored::<S>(&labels.unwrap_or_default(), label);
-    if mounted.call.verb == Verb::Read {
-        return data(stored?.shown());
-    }
-    let changed = stored.unwrap_or_default().updated(&mounted.call.fields)?;
+    mounted.caller.authorise("show key", entry.as_str()).await?;
+    let labels = mounted.caller.client().by_majority().catalog_entry(&entry).await?.map(|entry| entry.labels);
+    Ok((entry, labels.unwrap_or_default()))
+}
+
+/// The settings in a label of the issuer's entry.
+pub(crate) async fn show<S: Settings>(mounted: &Mounted<'_>, label: &str) -> Result<Value> {
+    let (_, labels) = read_entry(mounted).await?;
+    Ok(issuer::stored::<S>(&labels, label)?.shown())
+}
+
+/// Changes the settings in a label of the issuer's entry, and returns them.
+pub(crate) async fn configure<S: Settings>(mounted: &Mounted<'_>, label: &str) -> Result<Value> {
+    let (entry, labels) = read_entry(mounted).await?;
+    let changed = issuer::stored::<S>(&labels, label).unwrap_or_default().updated(mounted.fields)?;
     mounted.label(&entry, [(label.to_owned(), Some(label_text(label, &json!(changed))?))]).await?;
-    data(changed.shown())
+    Ok(changed.shown())
 }

@@ -2,14 +2,13 @@
 
 use symbolon_client::mounts::{Engine, Mount};
 
-use super::mounted::Mounted;
 use super::{pki, ssh};
 use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::Result;
 use crate::api::vault::need::Need;
 
-pub(in crate::api::vault) async fn need(call: &Call<'_>, verb: Verb, mount: &str, path: &[&str]) -> Result<Need> {
-    let mount = match Mounted::new(call, mount).await {
+pub(crate) async fn need(call: &Call<'_>, verb: Verb, mount: &str, path: &[&str]) -> Result<Need> {
+    let mount = match call.in_mount(mount).await {
         Err(error) if error.status < 429 => return Ok(Need::Impossible),
         mounted => mounted?.mount,
     };

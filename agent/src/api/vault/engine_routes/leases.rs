@@ -1,17 +1,17 @@
-//! The calls below `sys/leases`.
+//! The paths below `sys/leases`.
 
 use std::collections::BTreeSet;
 
 use symbolon_client::Name;
 use symbolon_client::mounts::Engine;
 
-use super::leases::{below, look_up, renew, segments};
-use super::revocation;
 use crate::api::vault::call::{Call, Verb};
+use crate::api::vault::engines::database::leases::{below, look_up, renew, segments};
+use crate::api::vault::engines::database::revocation;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::namespace::Namespace;
-use crate::api::vault::reply::{Reply, listing};
+use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::api::vault::route::within;
 use crate::backend::Age;
 
@@ -27,18 +27,14 @@ async fn locate<'a>(
     for mount in page.mounts.iter().filter(|mount| mount.engine == Engine::Database) {
         if let Some(rest) = within(mount, &full) {
             let rest = own.get(own.len().saturating_sub(rest.len())..).unwrap_or_default().to_vec();
-            return Ok(Some((Mounted::new(call, mount.path.as_str()).await?, rest)));
+            return Ok(Some((call.in_mount(mount.path.as_str()).await?, rest)));
         }
     }
     Ok(None)
 }
 
-/// The calls below `sys/leases`. A lease id or prefix is in the path or in a parameter.
-pub(in crate::api::vault) async fn dispatch(
-    call: &Call<'_>,
-    namespace: &Namespace<'_>,
-    path: &[&str],
-) -> Result<Reply> {
+/// A lease id or prefix is in the path or in a parameter.
+pub(crate) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
     let [action, rest @ ..] = path else { return unsupported_path() };
     // Only the tables of the calls for one lease have this parameter.
     let target =
@@ -53,7 +49,8 @@ pub(in crate::api::vault) async fn dispatch(
         }
         (Verb::List, "lookup", None) => Err(Error::absent()),
         (Verb::Write, "revoke-prefix" | "revoke-force", Some((mounted, prefix))) => {
-            Box::pin(revocation::by_prefix(&mounted, namespace, &prefix, *action == "revoke-force")).await
+            Box::pin(revocation::by_prefix(&mounted, &namespace.prefix(), &prefix, *action == "revoke-force")).await?;
+            no_content()
         }
         (Verb::Write, "revoke-prefix" | "revoke-force", None) => bad("the prefix must start with a database mount"),
         (Verb::Write, "lookup" | "renew" | "revoke", located) => {
@@ -63,9 +60,12 @@ pub(in crate::api::vault) async fn dispatch(
             });
             let (mounted, role, id) = parsed.ok_or_else(|| Error::bad("invalid lease ID"))?;
             match *action {
-                "lookup" => look_up(&mounted, (&role, id), target.clone()).await,
-                "renew" => renew(&mounted, (&role, id), target.clone()).await,
-                _ => Box::pin(revocation::by_id(&mounted, &role, id)).await,
+                "lookup" => data(look_up(&mounted, (&role, id), target.clone()).await?),
+                "renew" => Ok(renew(&mounted, (&role, id), target.clone()).await?.into()),
+                _ => {
+                    Box::pin(revocation::by_id(&mounted, &role, id)).await?;
+                    no_content()
+                }
             }
         }
         _ => unsupported_path(),
