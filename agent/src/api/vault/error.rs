@@ -2,13 +2,11 @@
 
 use serde_json::json;
 
+use super::engines::error::{Error as EngineError, ErrorKind};
 use crate::auth::login;
-use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
 use crate::http::{self, ApiError, JSON, Rejection, Response};
-
-pub(super) const NO_EXPORT: &str = "no whole key exists in the cluster, so none can be exported or sent to it: see `symbolon backup` and `symbolon key import`";
 
 pub(super) type Result<T> = std::result::Result<T, Error>;
 
@@ -65,17 +63,25 @@ impl ApiError for Error {
     }
 }
 
+impl From<EngineError> for Error {
+    fn from(EngineError { kind, message }: EngineError) -> Self {
+        let status = match kind {
+            ErrorKind::Invalid => 400,
+            ErrorKind::Denied => 403,
+            ErrorKind::Absent => 404,
+            ErrorKind::NoMount => return Self::no_route(&message),
+            ErrorKind::Conflict => 409,
+            ErrorKind::Throttled => 429,
+            ErrorKind::Internal => 500,
+            ErrorKind::Unavailable => 503,
+        };
+        Self::new(status, message)
+    }
+}
+
 impl From<symbolon_client::Error> for Error {
     fn from(error: symbolon_client::Error) -> Self {
-        let message = describe(&error);
-        match Failure::of(&error) {
-            Failure::Denied => Self::new(403, format!("permission denied: {message}")),
-            Failure::Unauthentic => Self::bad(format!("cipher: message authentication failed: {message}")),
-            Failure::NotFound | Failure::Exists | Failure::Invalid | Failure::WrongState => Self::bad(message),
-            Failure::Throttled => Self::new(429, message),
-            Failure::Unavailable => Self::new(503, message),
-            Failure::Internal => Self::new(500, message),
-        }
+        EngineError::from(error).into()
     }
 }
 

@@ -7,7 +7,8 @@ use symbolon_client::mounts::{Engine, Mount};
 use symbolon_files::escape::excerpt;
 
 use super::call::Verb;
-use super::error::{Error, NO_EXPORT, Result, bad};
+use super::engines::error::NO_EXPORT;
+use super::error::{Error, Result, bad};
 use super::kv::lookup::secret_path;
 use super::tools;
 

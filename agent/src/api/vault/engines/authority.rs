@@ -13,11 +13,10 @@ use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
 use symbolon_protocol::payload::ContentRule;
 
 use super::catalog::{Labels, entries, named};
-use super::error::own;
+use super::error::{Error, Result, bad, own};
 use super::mounted::Mounted;
 use super::settings::Settings;
 use super::state::Engines;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Backend, Input, Key, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;

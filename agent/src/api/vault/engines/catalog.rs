@@ -6,7 +6,7 @@ use symbolon_client::Name;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::limits::NAME_BYTES;
 
-use crate::api::vault::error::{Error, Result};
+use super::error::{Error, Result};
 use crate::backend::Backend;
 
 pub(super) type Labels = BTreeMap<String, String>;

@@ -3,7 +3,7 @@
 use symbolon_client::KeyPurpose;
 use symbolon_client::secrets::SecretPath;
 
-use crate::api::vault::error::{Error, Result};
+use super::error::{Error, Result};
 use crate::backend::{Backend, Template};
 
 /// Creates the default key for a secret's path, unless it exists.
@@ -11,7 +11,7 @@ pub(crate) async fn provide_key(backend: &Backend, path: &SecretPath) -> Result<
     let Some(name) = backend.client().missing_default_key(path).await else { return Ok(()) };
     let created = backend.generator.provide(&name, Template::new(KeyPurpose::Encrypt)).await;
     created.map(drop).map_err(|error| {
-        let Error { status, message, .. } = error.into();
-        Error::new(status, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
+        let Error { kind, message } = error.into();
+        Error::new(kind, format!("{message}; secrets need `symbolon key create {name} --purpose encrypt` first"))
     })
 }

@@ -8,7 +8,7 @@ pub(super) mod authority;
 pub(super) mod catalog;
 pub(crate) mod database;
 pub(super) mod default_key;
-mod error;
+pub(super) mod error;
 pub(super) mod lifetimes;
 pub(super) mod mounted;
 pub(super) mod outcome;

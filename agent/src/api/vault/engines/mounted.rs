@@ -2,9 +2,9 @@
 
 use symbolon_client::mounts::Mount;
 
+use super::error::{Error, Result};
 use super::lifetimes::lifetimes;
 use super::state::Engines;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::{Age, Backend};
 use crate::base::fields::Fields;
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::api::vault::error::{Error, Result};
+use super::error::{Error, Result};
 use crate::backend::Age;
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -27,18 +27,19 @@ impl Setback {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::vault::engines::error::ErrorKind;
 
     #[tokio::test]
     async fn a_failure_is_repeated_until_it_is_old_or_a_fresh_attempt_succeeds() {
         let mut setback = Setback::default();
-        let fails = || async { Err::<(), _>(Error::new(503, "down")) };
+        let fails = || async { Err::<(), _>(Error::new(ErrorKind::Unavailable, "down")) };
         let works = || async { Ok(()) };
         assert!(setback.attempt(Age::Recent, fails()).await.is_err());
         assert!(setback.attempt(Age::Recent, works()).await.is_err_and(|error| error.message == "down"));
         assert!(setback.attempt(Age::Fresh, works()).await.is_ok());
         assert!(setback.attempt(Age::Recent, works()).await.is_ok());
 
-        setback.0 = Instant::now().checked_sub(PAUSE).map(|at| (at, Error::new(503, "down")));
+        setback.0 = Instant::now().checked_sub(PAUSE).map(|at| (at, Error::new(ErrorKind::Unavailable, "down")));
         assert!(setback.attempt(Age::Recent, works()).await.is_ok());
     }
 }

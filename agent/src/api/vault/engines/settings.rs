@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use symbolon_files::escape::excerpt;
 
-use crate::api::vault::error::{Error, Result, bad};
+use super::error::{Error, Result, bad};
 use crate::base::fields::{Fields, PADDED, decode};
 
 pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {

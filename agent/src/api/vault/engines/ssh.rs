@@ -18,13 +18,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 
 use super::authority::{self, KeySource, longest_lifetime};
-use super::error::own;
+use super::error::{Error, ErrorKind, Result, bad, own};
 use super::lifetimes::now_s;
 use super::mounted::Mounted;
 use super::outcome::Outcome;
 use super::settings::{self, Settings, check_lifetimes, split};
 use super::state::Engines;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Key};
 
 const NO_KEY: &str = "keys haven't been configured yet";
@@ -223,7 +222,7 @@ async fn key_of(engines: &Engines, mount: &Mount, age: Age) -> Result<Key> {
 
 fn current(key: &Key) -> Result<&VerifyingKey> {
     key.verifying_key(key.current)
-        .ok_or_else(|| Error::new(503, format!("key `{}` has no certificate yet", key.name())))
+        .ok_or_else(|| Error::new(ErrorKind::Unavailable, format!("key `{}` has no certificate yet", key.name())))
 }
 
 /// A line for `TrustedUserCAKeys`.

@@ -9,10 +9,9 @@ use symbolon_protocol::limits::TAG_BYTES;
 
 use super::catalog::Labels;
 use super::database::state::DatabaseState;
-use super::error::own;
+use super::error::{Error, ErrorKind, Result, own};
 use super::pki::state::PkiState;
 use super::setback::Setback;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::{Age, Backend, Cache};
 use crate::base::config::EngineSettings;
 
@@ -40,7 +39,7 @@ impl Engines {
     }
 
     pub(super) async fn mount(&self, path: &str, age: Age) -> Result<Mount> {
-        let missing = || Error::no_route(path);
+        let missing = || Error::new(ErrorKind::NoMount, path);
         let path = Name::new(path).map_err(|_| missing())?;
         let ask = async {
             let page = self.backend.client().by_majority().mounts(path.as_str()).await?;
@@ -59,7 +58,7 @@ impl Engines {
         // Only an outage concerns the other mounts too.
         let lookup = async {
             match self.mount(path.as_str(), Age::Recent).await {
-                Err(error) if error.status >= 500 => Err(error),
+                Err(error) if error.kind.is_server_error() => Err(error),
                 found => Ok(found),
             }
         };

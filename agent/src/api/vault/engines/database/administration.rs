@@ -12,9 +12,9 @@ use super::postgres::Password;
 use super::records::Folder;
 use super::role::Role;
 use super::statements;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings as _;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::extend;
 
 const PLAIN_TEXT_WARNING: &str = "new passwords go to the server as plain text, and may appear in its log: prefer password_authentication=scram-sha-256";
@@ -120,7 +120,7 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
         let message = format!(
             "the connection was changed during the rotation; the new password is in version {version} of `{path}`"
         );
-        return Err(Error::new(500, message));
+        return Err(Error::new(ErrorKind::Internal, message));
     }
     Ok(Some(format!("the password is rotated, and the secret still has the old one too: {}", error.message)))
 }

@@ -11,8 +11,8 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use super::postgres::{Password, Server};
 use super::statements;
+use crate::api::vault::engines::error::{Error, Result, bad};
 use crate::api::vault::engines::settings::{Settings, matches};
-use crate::api::vault::error::{Error, Result, bad};
 use crate::base::config::EngineSettings;
 
 pub(super) const PLUGIN: &str = "postgresql-database-plugin";

@@ -13,13 +13,12 @@ use super::postgres::{Password, User};
 use super::records::Folder;
 use super::role::Role;
 use super::statements;
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, Result, bad, own};
 use crate::api::vault::engines::lifetimes::lifetimes;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::outcome::{Leased, Outcome};
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::Age;
 
 /// Users that one agent drops at a time in one database.

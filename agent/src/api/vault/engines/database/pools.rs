@@ -9,9 +9,9 @@ use super::connection::Connection;
 use super::postgres::{Pool, Server};
 use super::records::Folder;
 use super::state::Database;
+use crate::api::vault::engines::error::{Error, Result};
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 
 pub(super) fn unknown(name: &Name) -> Error {

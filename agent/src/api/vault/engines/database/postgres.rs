@@ -20,7 +20,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::statements::{self, expiration};
-use crate::api::vault::error::{Error, Result};
+use crate::api::vault::engines::error::{Error, ErrorKind, Result};
 use crate::base::random::random;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +61,7 @@ impl Password {
 
     /// A server's error may quote a part of the statement.
     fn redact(&self, error: Error) -> Error {
-        Error::new(error.status, error.message.replace(&self.0, "[password]"))
+        Error::new(error.kind, error.message.replace(&self.0, "[password]"))
     }
 }
 
@@ -157,16 +157,19 @@ fn mark(mount: &Name) -> String {
 /// The server's own message is the cause. Its details may quote a statement.
 fn failed(error: &tokio_postgres::Error) -> Error {
     match (error.as_db_error(), std::error::Error::source(error)) {
-        (Some(refusal), _) => {
-            Error::new(500, format!("the database refused: {} (SQLSTATE {})", refusal.message(), refusal.code().code()))
+        (Some(refusal), _) => Error::new(
+            ErrorKind::Internal,
+            format!("the database refused: {} (SQLSTATE {})", refusal.message(), refusal.code().code()),
+        ),
+        (None, Some(cause)) => {
+            Error::new(ErrorKind::Unavailable, format!("the database is unavailable: {error}: {cause}"))
         }
-        (None, Some(cause)) => Error::new(503, format!("the database is unavailable: {error}: {cause}")),
-        (None, None) => Error::new(503, format!("the database is unavailable: {error}")),
+        (None, None) => Error::new(ErrorKind::Unavailable, format!("the database is unavailable: {error}")),
     }
 }
 
 fn late() -> Error {
-    Error::new(503, "the database did not answer in time")
+    Error::new(ErrorKind::Unavailable, "the database did not answer in time")
 }
 
 /// Where and how to connect.
@@ -197,7 +200,7 @@ impl Server {
                 Err(error) => refusal = failed(&error),
             }
         }
-        Err(Error::new(503, refusal.message))
+        Err(Error::new(ErrorKind::Unavailable, refusal.message))
     }
 
     async fn connect_with(&self, password: &str) -> std::result::Result<Client, tokio_postgres::Error> {
@@ -237,7 +240,10 @@ impl Session {
     async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
         match self.query(&format!("{OWN_PATH}; SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
             Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
-            _ => Err(Error::new(503, "the database is a standby: `connection_url` must lead to the primary")),
+            _ => Err(Error::new(
+                ErrorKind::Unavailable,
+                "the database is a standby: `connection_url` must lead to the primary",
+            )),
         }
     }
 
@@ -297,7 +303,7 @@ impl Session {
             }
             sleep(pause).await;
         }
-        Err(Error::new(503, "the user's connections do not close"))
+        Err(Error::new(ErrorKind::Unavailable, "the user's connections do not close"))
     }
 
     /// Ends a user's logins and connections. It waits for no advisory lock, since the user could hold any.

@@ -10,11 +10,10 @@ use symbolon_protocol::error::ErrorCode;
 
 use super::role::Role;
 use crate::api::vault::engines::default_key::provide_key;
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::Settings as _;
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::{Age, Backend, changing};
 
 /// The two kinds of records of a mount.
@@ -77,7 +76,7 @@ impl Mounted<'_> {
     /// Replaces a version of a record, with the caller's rights. Returns the new version.
     pub(super) async fn store(&self, path: &SecretPath, record: &impl Serialize, before: Option<u32>) -> Result<u32> {
         let value = zeroize::Zeroizing::new(
-            serde_json::to_vec(record).map_err(|_| Error::new(500, "the record cannot be encoded"))?,
+            serde_json::to_vec(record).map_err(|_| Error::new(ErrorKind::Internal, "the record cannot be encoded"))?,
         );
         let backend = self.caller;
         let latest = match before {

@@ -10,9 +10,8 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use super::leases::{below, shown_id};
 use super::postgres::Standing;
 use super::strays::{Scope, Search, Stray};
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
 use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::error::{Error, Result};
 
 /// How many lease ids an error lists.
 const LISTED_STRAYS: usize = 10;
@@ -56,7 +55,7 @@ async fn unknown_by_id(mounted: &Mounted<'_>, role: &Name, id: LeaseId) -> Resul
 }
 
 fn unsearched(error: &Error) -> Error {
-    Error::new(error.status, format!("cannot look for users whose leases are lost: {}", error.message))
+    Error::new(error.kind, format!("cannot look for users whose leases are lost: {}", error.message))
 }
 
 /// Revokes leases with the caller's rights.
@@ -82,7 +81,7 @@ async fn drop_strays(mounted: &Mounted<'_>, strays: &[Stray]) -> Result<()> {
 async fn finish(mounted: &Mounted<'_>, ids: BTreeSet<LeaseId>) -> Result<()> {
     let pending = |error: Error| {
         Error::new(
-            error.status.max(500),
+            error.kind.as_server_error(),
             format!("the lease is revoked, and agents keep trying to drop its user: {}", error.message),
         )
     };
@@ -93,7 +92,7 @@ async fn finish(mounted: &Mounted<'_>, ids: BTreeSet<LeaseId>) -> Result<()> {
     }
     match engines.backend.client().leases(mount, ids).await.map_err(|error| pending(own(error)))?.is_empty() {
         true => Ok(()),
-        false => Err(pending(Error::new(503, "the voters have not caught up"))),
+        false => Err(pending(Error::new(ErrorKind::Unavailable, "the voters have not caught up"))),
     }
 }
 
@@ -154,5 +153,5 @@ fn check_none_works(namespace: &str, mount: &Name, strays: &[Stray]) -> Result<(
         roles.len(),
         ids.join(", ")
     );
-    Err(Error::new(409, message))
+    Err(Error::new(ErrorKind::Conflict, message))
 }

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::statements;
 use crate::api::vault::engines::catalog::named;
+use crate::api::vault::engines::error::{Result, bad};
 use crate::api::vault::engines::settings::{Settings, check_lifetimes};
-use crate::api::vault::error::{Result, bad};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -13,9 +13,8 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
 use super::postgres::{Standing, User};
 use super::records::Folder;
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 
 /// The users that a search is about.
@@ -81,7 +80,8 @@ impl Engines {
         let usual = usual.map(|role| role.db_name);
         let connections = BTreeSet::from_iter(names.iter().chain(&usual).filter_map(|name| Name::new(name).ok()));
         let found = join_all(connections.iter().map(|connection| self.strays_of(mount, connection, scope))).await;
-        let failure = (!is_complete).then(|| Error::new(500, "the mount has too many connections to search"));
+        let failure =
+            (!is_complete).then(|| Error::new(ErrorKind::Internal, "the mount has too many connections to search"));
         let mut search = Search { failure, ..Search::default() };
         for (connection, strays) in connections.iter().zip(found) {
             match strays {
@@ -89,7 +89,7 @@ impl Engines {
                 Err(_) if usual.as_ref().is_some_and(|usual| usual != connection.as_str()) => {}
                 Err(error) => {
                     let message = format!("connection `{connection}`: {}", error.message);
-                    search.failure = Some(Error::new(error.status.max(500), message));
+                    search.failure = Some(Error::new(error.kind.as_server_error(), message));
                 }
             }
         }
@@ -166,7 +166,8 @@ impl Engines {
             borrowed.give_back();
             Ok(())
         };
-        let failed = |error: Error| Error::new(error.status.max(500), format!("cannot drop {name}: {}", error.message));
+        let failed =
+            |error: Error| Error::new(error.kind.as_server_error(), format!("cannot drop {name}: {}", error.message));
         drop_user.await.map_err(failed)?;
         tracing::info!("mount `{mount}`: dropped {name}, which had no lease");
         Ok(())

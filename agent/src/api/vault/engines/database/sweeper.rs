@@ -10,9 +10,8 @@ use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use tokio::time::sleep;
 
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result};
 
 /// The shortest pause between two looks at a mount's leases.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -50,7 +49,7 @@ impl Sweeper {
                 Ok(listing) => PAUSE.max(listing * REST).min(RETRY),
                 Err(error) => {
                     self.report("cannot end leases", &error);
-                    sleep(if error.status == 403 { DENIED_RETRY } else { PAUSE }).await;
+                    sleep(if error.kind == ErrorKind::Denied { DENIED_RETRY } else { PAUSE }).await;
                     continue;
                 }
             };

@@ -15,10 +15,10 @@ use super::issuer::unencodable;
 use super::leaf_key::KeyType;
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
+use crate::api::vault::engines::error::{Error, Result, bad};
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::settings::list;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::extend;
 
 const ALTERNATIVE_NAMES: usize = 512;

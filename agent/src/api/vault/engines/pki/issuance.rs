@@ -14,11 +14,10 @@ use super::issuer::{Issuer, pem, unencodable};
 use super::request::name_warnings;
 use super::role::Role;
 use crate::api::vault::engines::authority::{self, longest_lifetime};
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, Result, bad, own};
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::outcome::Outcome;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
 
@@ -137,7 +136,7 @@ impl<'a> Issuance<'a> {
         let explain = |error: Error| match issuer.version == issuer.key.current {
             true => error,
             false => Error::new(
-                error.status,
+                error.kind,
                 format!("the mount needs a certificate for the key's new version: {}", error.message),
             ),
         };

@@ -15,8 +15,8 @@ use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::{Certificate, TbsCertificate};
 
 use crate::api::vault::engines::catalog::{Labels, named};
+use crate::api::vault::engines::error::{Error, NO_EXPORT, Result, bad};
 use crate::api::vault::engines::settings::Settings;
-use crate::api::vault::error::{Error, NO_EXPORT, Result, bad};
 use crate::backend::Key;
 
 pub(crate) const URLS: &str = "vault.urls";

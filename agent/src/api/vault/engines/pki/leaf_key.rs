@@ -11,7 +11,7 @@ use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
 use super::issuer::unencodable;
-use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
 use crate::base::fields::Bytes;
 
 /// An RSA key takes up to seconds, and must leave time for other calls.
@@ -86,7 +86,7 @@ impl KeyType {
     }
 
     pub(super) async fn generate(self) -> Result<LeafKey> {
-        let failed = || Error::new(500, "the key could not be generated");
+        let failed = || Error::new(ErrorKind::Internal, "the key could not be generated");
         let pair = match self {
             Self::Ed25519 => KeyPair::generate_for(&rcgen::PKCS_ED25519),
             Self::Ec(..=256) => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),

@@ -6,8 +6,8 @@ use symbolon_client::mounts::Mount;
 
 use super::issuer::{CHAIN, Issuer, certificates, entry_name};
 use crate::api::vault::engines::catalog::Labels;
+use crate::api::vault::engines::error::{Error, Result};
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result};
 use crate::backend::Age;
 
 pub(super) async fn labels(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Labels>> {

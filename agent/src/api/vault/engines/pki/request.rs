@@ -11,9 +11,9 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
+use crate::api::vault::engines::error::{Error, Result, bad};
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::settings::{Settings as _, list};
-use crate::api::vault::error::{Error, Result, bad};
 use crate::base::fields::Fields;
 
 const REQUEST_BYTES: usize = 64 * 1024;

@@ -23,12 +23,11 @@ use super::issuer::{self, Issuer, unencodable};
 use super::state::{Signed, Slot};
 use crate::api::vault::engines::authority::{self, longest_lifetime};
 use crate::api::vault::engines::catalog::{Labels, entries, named};
-use crate::api::vault::engines::error::own;
+use crate::api::vault::engines::error::{Error, Result, bad, own};
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::state::Engines;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::Age;
 
 /// With 128 labels in each, a full list stays below the size of a message.
@@ -200,7 +199,7 @@ pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
     mounted.label(&entry, [(label, Some(Revocation { revoked_s, expiry_s }.encode()))]).await?;
     if let Err(error) = mounted.engines.revocation_list(&mounted.mount, &issuer, Age::Fresh).await {
         return Err(Error::new(
-            error.status,
+            error.kind,
             format!("the revocation is stored, but no list could be signed: {}", error.message),
         ));
     }

@@ -15,8 +15,8 @@ use x509_cert::name::Name;
 
 use super::issuer::unencodable;
 use super::leaf_key::KeyType;
+use crate::api::vault::engines::error::{Error, Result, bad};
 use crate::api::vault::engines::settings::{Settings, check_lifetimes, matches};
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::Key;
 
 #[derive(Serialize, Deserialize)]

@@ -18,11 +18,11 @@ use super::lookup;
 use super::request::{ca_role, given_names, path_length};
 use crate::api::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
 use crate::api::vault::engines::catalog::Labels;
+use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
 use crate::api::vault::engines::lifetimes::now_s;
 use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::engines::outcome::Outcome;
 use crate::api::vault::engines::settings::Settings;
-use crate::api::vault::error::{Error, Result, bad};
 use crate::backend::{Age, Key};
 
 /// What the rule of a generated intermediate allows, in seconds.
@@ -62,8 +62,10 @@ async fn provide_key(
     let key = mounted
         .provide_key(source, suite, "use generate/existing with its name as `key_ref`; or set `key_type` to ec")
         .await?;
-    let public_key =
-        key.verifying_key(key.current).ok_or_else(|| Error::new(503, "the key has no certificate yet"))?.clone();
+    let public_key = key
+        .verifying_key(key.current)
+        .ok_or_else(|| Error::new(ErrorKind::Unavailable, "the key has no certificate yet"))?
+        .clone();
     Ok((key, ClusterKey(public_key, scheme)))
 }
 

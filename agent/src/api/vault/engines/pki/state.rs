@@ -7,8 +7,8 @@ use symbolon_client::Name;
 
 use super::issuer::Issuer;
 use crate::api::vault::engines::catalog::Labels;
+use crate::api::vault::engines::error::Result;
 use crate::api::vault::engines::setback::Setback;
-use crate::api::vault::error::Result;
 use crate::backend::Cache;
 
 /// A list, and what it was made from.
