@@ -7,6 +7,7 @@ mod api;
 mod auth;
 mod backend;
 mod base;
+mod engines;
 mod http;
 mod serve;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 
-use crate::api::vault::engines::state::Engines;
 use crate::auth::credentials::Credentials;
+use crate::engines::state::Engines;
 
 /// One reading of the files. A request keeps the one that it began with.
 pub(crate) struct Access {

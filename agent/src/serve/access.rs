@@ -7,11 +7,11 @@ use symbolon_client::connection::Connection;
 use symbolon_files::secret::SecretFile;
 
 use super::args::Args;
-use crate::api::vault::engines::state::Engines;
 use crate::auth::credentials::Credentials;
 use crate::auth::login::Broker;
 use crate::backend::Backend;
 use crate::base::config::{ClientSettings, LoginSettings, Settings};
+use crate::engines::state::Engines;
 use crate::http::{Access, tls};
 
 pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result<Access, Error> {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::api::vault::engines::database::sweeper::Sweeper;
+use crate::engines::database::sweeper::Sweeper;
 use crate::http::Access;
 
 /// The pause between two looks at the mounts.

@@ -1,10 +1,10 @@
 //! What every handler works with.
 
-use super::engines::mounted::Mounted;
-use super::engines::state::Engines;
 use super::error::{Error, Result};
 use crate::backend::Backend;
 use crate::base::fields::Fields;
+use crate::engines::mounted::Mounted;
+use crate::engines::state::Engines;
 use crate::http::Request;
 
 const NO_IDENTITY: &str =

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::engines::error::{Error as EngineError, ErrorKind};
 use crate::auth::login;
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
+use crate::engines::error::{Error as EngineError, ErrorKind};
 use crate::http::{self, ApiError, JSON, Rejection, Response};
 
 pub(super) type Result<T> = std::result::Result<T, Error>;

@@ -1,4 +1,4 @@
-//! Vault's HTTP API: the Transit and KV version 2 engines, and in [`engines`] those that hand out credentials (`docs/compatibility.md`).
+//! Vault's HTTP API: the Transit and KV version 2 engines, and in [`engine_routes`] those that hand out credentials (`docs/compatibility.md`).
 //!
 //! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
 //! where any other ends.
@@ -10,7 +10,6 @@ mod call;
 mod capabilities;
 mod crypto;
 mod engine_routes;
-pub(crate) mod engines;
 mod error;
 mod keys;
 mod kv;
@@ -30,7 +29,6 @@ use serde_json::json;
 use self::admission::Admission;
 use self::call::{Call, Verb};
 use self::engine_routes::leases;
-use self::engines::error::NO_EXPORT;
 use self::error::{Error, Result, bad};
 use self::kv::lookup::secret_path;
 use self::namespace::Namespace;
@@ -40,6 +38,7 @@ use crate::auth::credentials::{Bearer, Credentials};
 use crate::backend::Scope;
 use crate::base::fields::Fields;
 use crate::base::parameters::system;
+use crate::engines::error::NO_EXPORT;
 use crate::http::{self, Access, Request, Response};
 
 /// Vault's own default.

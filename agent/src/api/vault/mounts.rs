@@ -10,7 +10,6 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 
 use super::call::{Call, Verb};
-use super::engines::lifetimes::{LEASES, lease, lifetimes};
 use super::error::{Error, Result, bad};
 use super::keys::Named;
 use super::kv::lookup::{is_visible, secret_path};
@@ -19,6 +18,7 @@ use super::reply::{Reply, data, no_content, warned};
 use super::route::{Endpoint, Route, is_kv_word};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
+use crate::engines::lifetimes::{LEASES, lease, lifetimes};
 
 const DESCRIPTION: &str = "description";
 const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];

@@ -4,10 +4,10 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::engines::outcome::{Leased, Outcome};
 use super::error::{Error, Result};
 use crate::base::fields::extend;
 use crate::base::random::random_uuid;
+use crate::engines::outcome::{Leased, Outcome};
 use crate::http::{self, JSON, Response};
 
 pub(super) const NO_CONTENT: u16 = 204;

@@ -7,10 +7,10 @@ use symbolon_client::mounts::{Engine, Mount};
 use symbolon_files::escape::excerpt;
 
 use super::call::Verb;
-use super::engines::error::NO_EXPORT;
 use super::error::{Error, Result, bad};
 use super::kv::lookup::secret_path;
 use super::tools;
+use crate::engines::error::NO_EXPORT;
 
 const TRANSIT_WORDS: [&str; 19] = [
     "keys",

@@ -3,13 +3,13 @@
 use symbolon_client::secrets::SecretPath;
 
 use crate::api::vault::call::Verb;
-use crate::api::vault::engines::catalog::named;
-use crate::api::vault::engines::database::records::Folder;
-use crate::api::vault::engines::database::{administration, leases};
-use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::error::{Error, Result, unsupported_path};
 use crate::api::vault::namespace::Namespace;
 use crate::api::vault::reply::{Reply, data, done, listing, no_content};
+use crate::engines::catalog::named;
+use crate::engines::database::records::Folder;
+use crate::engines::database::{administration, leases};
+use crate::engines::mounted::Mounted;
 
 pub(super) async fn dispatch(
     mounted: &Mounted<'_>,

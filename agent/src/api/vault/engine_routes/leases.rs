@@ -6,14 +6,14 @@ use symbolon_client::Name;
 use symbolon_client::mounts::Engine;
 
 use crate::api::vault::call::{Call, Verb};
-use crate::api::vault::engines::database::leases::{below, look_up, renew, segments};
-use crate::api::vault::engines::database::revocation;
-use crate::api::vault::engines::mounted::Mounted;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::namespace::Namespace;
 use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::api::vault::route::within;
 use crate::backend::Age;
+use crate::engines::database::leases::{below, look_up, renew, segments};
+use crate::engines::database::revocation;
+use crate::engines::mounted::Mounted;
 
 /// The database mount that a lease id or a prefix lies in, and the segments after it.
 async fn locate<'a>(

@@ -12,13 +12,13 @@ use symbolon_client::mounts::Engine;
 use self::pki::Published;
 use super::admission::Admission;
 use super::call::Call;
-use super::engines::authority;
-use super::engines::mounted::Mounted;
-use super::engines::state::Engines;
 use super::error::{Result, bad};
 use super::namespace::Namespace;
 use super::reply::Reply;
 use super::route::within;
+use crate::engines::authority;
+use crate::engines::mounted::Mounted;
+use crate::engines::state::Engines;
 
 pub(super) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, mount: &str, rest: &[&str]) -> Result<Reply> {
     let mounted = call.in_mount(mount).await?;

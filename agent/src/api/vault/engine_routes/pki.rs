@@ -5,15 +5,15 @@ use symbolon_client::mounts::Mount;
 
 use super::roles;
 use crate::api::vault::call::Verb;
-use crate::api::vault::engines::error::NO_EXPORT;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::pki::issuer::{self, CrlSettings, Issuer, Urls, pem};
-use crate::api::vault::engines::pki::role::Role;
-use crate::api::vault::engines::pki::{certificates, revocation, setup};
-use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, done, listing};
 use crate::backend::Age;
+use crate::engines::error::NO_EXPORT;
+use crate::engines::mounted::Mounted;
+use crate::engines::pki::issuer::{self, CrlSettings, Issuer, Urls, pem};
+use crate::engines::pki::role::Role;
+use crate::engines::pki::{certificates, revocation, setup};
+use crate::engines::state::Engines;
 
 /// What anybody may read.
 #[derive(Clone, Copy)]

@@ -3,10 +3,10 @@
 use serde_json::json;
 
 use crate::api::vault::call::Verb;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::settings::Settings;
 use crate::api::vault::error::{Result, unsupported_path};
 use crate::api::vault::reply::{Reply, data, listing, no_content};
+use crate::engines::mounted::Mounted;
+use crate::engines::settings::Settings;
 
 pub(super) async fn dispatch<R: Settings>(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -> Result<Reply> {
     match (verb, path) {

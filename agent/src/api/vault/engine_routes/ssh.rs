@@ -5,13 +5,13 @@ use symbolon_client::mounts::Mount;
 
 use super::roles;
 use crate::api::vault::call::Verb;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::ssh::{self, Role};
-use crate::api::vault::engines::state::Engines;
 use crate::api::vault::error::{Result, unsupported_path};
 use crate::api::vault::reply::{Data, Reply, data, done, no_content};
 use crate::backend::Age;
 use crate::base::fields::extend;
+use crate::engines::mounted::Mounted;
+use crate::engines::ssh::{self, Role};
+use crate::engines::state::Engines;
 
 /// The path of the CA's public key.
 pub(super) const PUBLIC_KEY: [&str; 1] = ["public_key"];

@@ -21,12 +21,12 @@ use self::lookup::{found, is_visible};
 pub(crate) use self::metadata::config;
 use self::metadata::numbered;
 use super::call::{Call, Verb};
-use super::engines::default_key::provide_key;
 use super::error::{Error, Result, bad};
 use super::mounts;
 use super::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend};
 use crate::base::fields::{base64, integer};
+use crate::engines::default_key::provide_key;
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);

@@ -9,12 +9,12 @@ use symbolon_client::secrets::{PutOptions, Secret, SecretPath};
 use symbolon_protocol::error::ErrorCode;
 
 use super::role::Role;
-use crate::api::vault::engines::default_key::provide_key;
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::settings::Settings as _;
-use crate::api::vault::engines::state::Engines;
 use crate::backend::{Age, Backend, changing};
+use crate::engines::default_key::provide_key;
+use crate::engines::error::{Error, ErrorKind, Result, own};
+use crate::engines::mounted::Mounted;
+use crate::engines::settings::Settings as _;
+use crate::engines::state::Engines;
 
 /// The two kinds of records of a mount.
 #[derive(Clone, Copy)]

@@ -11,9 +11,9 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use super::postgres::{Password, Server};
 use super::statements;
-use crate::api::vault::engines::error::{Error, Result, bad};
-use crate::api::vault::engines::settings::{Settings, matches};
 use crate::base::config::EngineSettings;
+use crate::engines::error::{Error, Result, bad};
+use crate::engines::settings::{Settings, matches};
 
 pub(super) const PLUGIN: &str = "postgresql-database-plugin";
 pub(super) const PLAIN_TEXT: &str = "password";

@@ -15,11 +15,11 @@ use super::issuer::unencodable;
 use super::leaf_key::KeyType;
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
-use crate::api::vault::engines::error::{Error, Result, bad};
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::outcome::Outcome;
-use crate::api::vault::engines::settings::list;
 use crate::base::fields::extend;
+use crate::engines::error::{Error, Result, bad};
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
+use crate::engines::settings::list;
 
 const ALTERNATIVE_NAMES: usize = 512;
 const LEAF: BasicConstraints = BasicConstraints { ca: false, path_len_constraint: None };

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::statements;
-use crate::api::vault::engines::catalog::named;
-use crate::api::vault::engines::error::{Result, bad};
-use crate::api::vault::engines::settings::{Settings, check_lifetimes};
+use crate::engines::catalog::named;
+use crate::engines::error::{Result, bad};
+use crate::engines::settings::{Settings, check_lifetimes};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]

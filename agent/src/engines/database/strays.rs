@@ -13,9 +13,9 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 
 use super::postgres::{Standing, User};
 use super::records::Folder;
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
-use crate::api::vault::engines::state::Engines;
 use crate::backend::Age;
+use crate::engines::error::{Error, ErrorKind, Result, own};
+use crate::engines::state::Engines;
 
 /// The users that a search is about.
 pub(super) enum Scope {

@@ -10,8 +10,8 @@ use symbolon_files::escape;
 use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use tokio::time::sleep;
 
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
-use crate::api::vault::engines::state::Engines;
+use crate::engines::error::{Error, ErrorKind, Result, own};
+use crate::engines::state::Engines;
 
 /// The shortest pause between two looks at a mount's leases.
 const PAUSE: Duration = Duration::from_millis(500);

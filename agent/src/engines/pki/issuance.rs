@@ -13,13 +13,13 @@ use x509_cert::time::Validity;
 use super::issuer::{Issuer, pem, unencodable};
 use super::request::name_warnings;
 use super::role::Role;
-use crate::api::vault::engines::authority::{self, longest_lifetime};
-use crate::api::vault::engines::error::{Error, Result, bad, own};
-use crate::api::vault::engines::lifetimes::now_s;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::outcome::Outcome;
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
+use crate::engines::authority::{self, longest_lifetime};
+use crate::engines::error::{Error, Result, bad, own};
+use crate::engines::lifetimes::now_s;
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
 
 /// How a reply encodes documents.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -27,7 +27,7 @@ impl Setback {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::vault::engines::error::ErrorKind;
+    use crate::engines::error::ErrorKind;
 
     #[tokio::test]
     async fn a_failure_is_repeated_until_it_is_old_or_a_fresh_attempt_succeeds() {

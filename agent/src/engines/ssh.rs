@@ -1,4 +1,4 @@
-//! Vault's SSH engine, for signed certificates.
+//! The SSH engine, for signed certificates.
 
 use std::collections::BTreeMap;
 

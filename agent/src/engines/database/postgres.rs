@@ -20,8 +20,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use zeroize::{Zeroize as _, Zeroizing};
 
 use super::statements::{self, expiration};
-use crate::api::vault::engines::error::{Error, ErrorKind, Result};
 use crate::base::random::random;
+use crate::engines::error::{Error, ErrorKind, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);

@@ -21,14 +21,14 @@ use x509_cert::time::Validity;
 use super::issuance::serial_text;
 use super::issuer::{self, Issuer, unencodable};
 use super::state::{Signed, Slot};
-use crate::api::vault::engines::authority::{self, longest_lifetime};
-use crate::api::vault::engines::catalog::{Labels, entries, named};
-use crate::api::vault::engines::error::{Error, Result, bad, own};
-use crate::api::vault::engines::lifetimes::now_s;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::outcome::Outcome;
-use crate::api::vault::engines::state::Engines;
 use crate::backend::Age;
+use crate::engines::authority::{self, longest_lifetime};
+use crate::engines::catalog::{Labels, entries, named};
+use crate::engines::error::{Error, Result, bad, own};
+use crate::engines::lifetimes::now_s;
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
+use crate::engines::state::Engines;
 
 /// With 128 labels in each, a full list stays below the size of a message.
 const ENTRIES: u8 = 128;

@@ -15,9 +15,9 @@ use x509_cert::name::Name;
 
 use super::issuer::unencodable;
 use super::leaf_key::KeyType;
-use crate::api::vault::engines::error::{Error, Result, bad};
-use crate::api::vault::engines::settings::{Settings, check_lifetimes, matches};
 use crate::backend::Key;
+use crate::engines::error::{Error, Result, bad};
+use crate::engines::settings::{Settings, check_lifetimes, matches};
 
 #[derive(Serialize, Deserialize)]
 #[serde(default)]

@@ -13,13 +13,13 @@ use super::postgres::{Password, User};
 use super::records::Folder;
 use super::role::Role;
 use super::statements;
-use crate::api::vault::engines::error::{Error, Result, bad, own};
-use crate::api::vault::engines::lifetimes::lifetimes;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::outcome::{Leased, Outcome};
-use crate::api::vault::engines::settings::Settings as _;
-use crate::api::vault::engines::state::Engines;
 use crate::backend::Age;
+use crate::engines::error::{Error, Result, bad, own};
+use crate::engines::lifetimes::lifetimes;
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::{Leased, Outcome};
+use crate::engines::settings::Settings as _;
+use crate::engines::state::Engines;
 
 /// Users that one agent drops at a time in one database.
 const DROPS_AT_ONCE: usize = 4;

@@ -12,10 +12,10 @@ use super::postgres::Password;
 use super::records::Folder;
 use super::role::Role;
 use super::statements;
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::settings::Settings as _;
 use crate::base::fields::extend;
+use crate::engines::error::{Error, ErrorKind, Result, bad};
+use crate::engines::mounted::Mounted;
+use crate::engines::settings::Settings as _;
 
 const PLAIN_TEXT_WARNING: &str = "new passwords go to the server as plain text, and may appear in its log: prefer password_authentication=scram-sha-256";
 

@@ -1,4 +1,6 @@
-//! Vault's PKI engine. A mount has one issuer, and keeps no record of the certificates that it issues.
+//! The PKI engine: a mount's issuer, roles, certificates and revocations.
+//!
+//! A mount has one issuer, and keeps no record of the certificates that it issues.
 
 pub(crate) mod certificates;
 mod issuance;

@@ -4,7 +4,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339;
 
-use crate::api::vault::engines::error::{Result, bad};
+use crate::engines::error::{Result, bad};
 
 const NAMES: [&str; 2] = ["{{name}}", "{{username}}"];
 const PASSWORD: &str = "{{password}}";

@@ -16,14 +16,14 @@ use super::issuance::{Format, serial_text};
 use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
 use super::lookup;
 use super::request::{ca_role, given_names, path_length};
-use crate::api::vault::engines::authority::{self, KeySource, label_text, longest_lifetime};
-use crate::api::vault::engines::catalog::Labels;
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
-use crate::api::vault::engines::lifetimes::now_s;
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::outcome::Outcome;
-use crate::api::vault::engines::settings::Settings;
 use crate::backend::{Age, Key};
+use crate::engines::authority::{self, KeySource, label_text, longest_lifetime};
+use crate::engines::catalog::Labels;
+use crate::engines::error::{Error, ErrorKind, Result, bad};
+use crate::engines::lifetimes::now_s;
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
+use crate::engines::settings::Settings;
 
 /// What the rule of a generated intermediate allows, in seconds.
 const INTERMEDIATE_VALIDITY: u64 = 10 * 366 * 86_400;

@@ -14,10 +14,10 @@ use x509_cert::ext::pkix::{AccessDescription, AuthorityInfoAccessSyntax};
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::{Certificate, TbsCertificate};
 
-use crate::api::vault::engines::catalog::{Labels, named};
-use crate::api::vault::engines::error::{Error, NO_EXPORT, Result, bad};
-use crate::api::vault::engines::settings::Settings;
 use crate::backend::Key;
+use crate::engines::catalog::{Labels, named};
+use crate::engines::error::{Error, NO_EXPORT, Result, bad};
+use crate::engines::settings::Settings;
 
 pub(crate) const URLS: &str = "vault.urls";
 pub(crate) const CRL: &str = "vault.crl";

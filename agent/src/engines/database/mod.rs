@@ -1,4 +1,6 @@
-//! Vault's database engine, for PostgreSQL. Connections and roles are secrets of the cluster, below `@MOUNT/`.
+//! The database engine, for PostgreSQL: connections, roles, and the leases of users.
+//!
+//! Connections and roles are secrets of the cluster, below `@MOUNT/`.
 
 pub(crate) mod administration;
 mod connection;

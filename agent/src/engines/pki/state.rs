@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use symbolon_client::Name;
 
 use super::issuer::Issuer;
-use crate::api::vault::engines::catalog::Labels;
-use crate::api::vault::engines::error::Result;
-use crate::api::vault::engines::setback::Setback;
 use crate::backend::Cache;
+use crate::engines::catalog::Labels;
+use crate::engines::error::Result;
+use crate::engines::setback::Setback;
 
 /// A list, and what it was made from.
 pub(super) struct Signed {

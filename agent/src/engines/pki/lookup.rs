@@ -5,10 +5,10 @@ use std::sync::Arc;
 use symbolon_client::mounts::Mount;
 
 use super::issuer::{CHAIN, Issuer, certificates, entry_name};
-use crate::api::vault::engines::catalog::Labels;
-use crate::api::vault::engines::error::{Error, Result};
-use crate::api::vault::engines::state::Engines;
 use crate::backend::Age;
+use crate::engines::catalog::Labels;
+use crate::engines::error::{Error, Result};
+use crate::engines::state::Engines;
 
 pub(super) async fn labels(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Labels>> {
     Ok(engines.entry(&entry_name(mount)?, age).await?.unwrap_or_default())

@@ -9,10 +9,10 @@ use super::connection::Connection;
 use super::postgres::{Pool, Server};
 use super::records::Folder;
 use super::state::Database;
-use crate::api::vault::engines::error::{Error, Result};
-use crate::api::vault::engines::settings::Settings as _;
-use crate::api::vault::engines::state::Engines;
 use crate::backend::Age;
+use crate::engines::error::{Error, Result};
+use crate::engines::settings::Settings as _;
+use crate::engines::state::Engines;
 
 pub(super) fn unknown(name: &Name) -> Error {
     Error::bad(format!("failed to find entry for connection with name: \"{name}\""))

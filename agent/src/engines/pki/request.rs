@@ -11,10 +11,10 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
-use crate::api::vault::engines::error::{Error, Result, bad};
-use crate::api::vault::engines::mounted::Mounted;
-use crate::api::vault::engines::settings::{Settings as _, list};
 use crate::base::fields::Fields;
+use crate::engines::error::{Error, Result, bad};
+use crate::engines::mounted::Mounted;
+use crate::engines::settings::{Settings as _, list};
 
 const REQUEST_BYTES: usize = 64 * 1024;
 /// The parameters for the subject of a CA, beside its common name.

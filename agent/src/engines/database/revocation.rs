@@ -10,8 +10,8 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use super::leases::{below, shown_id};
 use super::postgres::Standing;
 use super::strays::{Scope, Search, Stray};
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, own};
-use crate::api::vault::engines::mounted::Mounted;
+use crate::engines::error::{Error, ErrorKind, Result, own};
+use crate::engines::mounted::Mounted;
 
 /// How many lease ids an error lists.
 const LISTED_STRAYS: usize = 10;

@@ -3,17 +3,20 @@
 //! A caller needs a right to a role, and none to the CA's key or the database's password. The cluster confirms that right, and
 //! the agent then acts with an identity of its own. Settings are written with the caller's identity, and read from a majority
 //! of the voters.
+//!
+//! A call is a function of a [`mounted::Mounted`]. Nothing here knows HTTP: the Vault API has the paths, the replies and the
+//! status codes.
 
-pub(super) mod authority;
-pub(super) mod catalog;
+pub(crate) mod authority;
+pub(crate) mod catalog;
 pub(crate) mod database;
-pub(super) mod default_key;
-pub(super) mod error;
-pub(super) mod lifetimes;
-pub(super) mod mounted;
-pub(super) mod outcome;
-pub(super) mod pki;
+pub(crate) mod default_key;
+pub(crate) mod error;
+pub(crate) mod lifetimes;
+pub(crate) mod mounted;
+pub(crate) mod outcome;
+pub(crate) mod pki;
 mod setback;
-pub(super) mod settings;
-pub(super) mod ssh;
+pub(crate) mod settings;
+pub(crate) mod ssh;
 pub(crate) mod state;

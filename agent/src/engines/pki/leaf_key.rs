@@ -11,8 +11,8 @@ use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
 use super::issuer::unencodable;
-use crate::api::vault::engines::error::{Error, ErrorKind, Result, bad};
 use crate::base::fields::Bytes;
+use crate::engines::error::{Error, ErrorKind, Result, bad};
 
 /// An RSA key takes up to seconds, and must leave time for other calls.
 static RSA_GENERATIONS: Semaphore = Semaphore::const_new(4);
