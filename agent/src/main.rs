@@ -1,7 +1,18 @@
 //! `symbolon-agent` translates the protocols of existing tools into requests to a cluster.
 //!
 //! It holds client identities and no share, keeps no state, and decides nothing: the key's holders authorise every use.
-//! Each protocol is one module. They share [`backend`], which talks to the cluster, and [`http`].
+//!
+//! The source is arranged in layers. Each uses only those above it in this table, which is also the reading order:
+//!
+//! | Folder | Contents |
+//! |---|---|
+//! | [`base`] | The configuration, secret files, sockets, the fields of requests and the parameter tables |
+//! | [`backend`] | One identity's use of keys, secrets and mounts, with its caches |
+//! | [`auth`] | Credentials from files, logins and the tokens of sessions |
+//! | [`engines`] | Short-lived credentials: PKI, SSH and database |
+//! | [`http`] | The HTTP server: TLS, limits, requests and responses |
+//! | [`api`] | Vault, AWS KMS, Google Cloud KMS, Kubernetes, SSH, PKCS#11, the TLS proxy and the console. None uses another |
+//! | [`serve`](mod@serve) | The command line, binding the listeners, and reloading |
 
 mod api;
 mod auth;

@@ -28,7 +28,12 @@ const PROTOCOL: Stack = Stack {
 
 // COMMAND_LINE
 
-// AGENT
+const AGENT: Stack = Stack {
+    directory: "../agent/src",
+    module: "crate::",
+    layers: &["base", "backend", "auth", "engines", "http", "api", "serve"],
+    top: &["main.rs"],
+};
 
 impl Stack {
     /// The lines that reach above the layer of a file, whose path is relative to the directory.
@@ -96,7 +101,18 @@ fn the_protocol_imports_from_no_higher_layer() {
 
 // COMMAND_LINE test
 
-// AGENT test
+#[test]
+fn the_agent_imports_from_no_higher_layer() {
+    AGENT.check();
+}
+
+#[test]
+fn no_api_of_the_agent_uses_another() {
+    const ENTRIES: &[&str] = &["aws", "console", "gcp", "kubernetes.rs", "mod.rs", "pkcs11", "ssh", "tls", "vault"];
+    for api in ENTRIES.chunks(1).filter(|entry| *entry != ["mod.rs"]) {
+        Stack { directory: "../agent/src/api", module: "crate::api::", layers: api, top: ENTRIES }.check();
+    }
+}
 
 #[test]
 fn every_way_to_reach_upward_is_found() {
