@@ -26,13 +26,8 @@ pub(crate) trait Api: Send + Sync + 'static {
 
 /// An error in a service's own form.
 pub(crate) trait ApiError: From<Rejection> + Send {
-    /// For the log.
-    fn message(&self) -> &str;
-
-    /// Whether the log has it already, or must not get a line for each.
-    fn is_logged(&self) -> bool {
-        false
-    }
+    /// `None` if the log has it already, or must not get a line for each.
+    fn log_message(&self) -> Option<&str>;
 
     fn response(&self) -> Response;
 }

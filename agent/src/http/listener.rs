@@ -156,7 +156,9 @@ impl<A: Api> Server<A> {
         request.discard_body().await;
         result.unwrap_or_else(|error| {
             let response = error.response();
-            if response.status() != StatusCode::NOT_FOUND && !error.is_logged() {
+            if response.status() != StatusCode::NOT_FOUND
+                && let Some(message) = error.log_message()
+            {
                 // Older Vault clients put a token into these paths.
                 let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
                 let method = escape::excerpt(request.method());
@@ -165,7 +167,7 @@ impl<A: Api> Server<A> {
                     "{}: {method} {path}: {} {}",
                     self.name,
                     response.status().as_u16(),
-                    escape::line(error.message())
+                    escape::line(message)
                 );
             }
             A::adapt_error(&request, &error).unwrap_or(response)

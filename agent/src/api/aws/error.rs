@@ -15,7 +15,7 @@ pub(super) type Result<T> = std::result::Result<T, Error>;
 pub(crate) struct Error {
     pub(super) status: u16,
     pub(super) kind: &'static str,
-    message: String,
+    pub(super) message: String,
     is_logged: bool,
 }
 
@@ -44,12 +44,8 @@ impl Error {
 }
 
 impl ApiError for Error {
-    fn message(&self) -> &str {
-        &self.message
-    }
-
-    fn is_logged(&self) -> bool {
-        self.is_logged
+    fn log_message(&self) -> Option<&str> {
+        (!self.is_logged).then_some(&self.message)
     }
 
     fn response(&self) -> Response {

@@ -17,7 +17,7 @@ use crate::auth::sessions::Purpose;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::{Admitted, Table, sts};
 use crate::base::random::random_uuid;
-use crate::http::{self, ApiError as _, Request, Response};
+use crate::http::{self, Request, Response};
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 const ASSUME_ROLE: &str = "AssumeRoleWithWebIdentity";
@@ -162,7 +162,7 @@ pub(super) fn error_response(error: &Error) -> Response {
     document(
         status,
         "ErrorResponse",
-        &format!("<Error>{}</Error>", elements(&[("Type", side), ("Code", code), ("Message", error.message())])),
+        &format!("<Error>{}</Error>", elements(&[("Type", side), ("Code", code), ("Message", &error.message)])),
     )
 }
 

@@ -61,12 +61,8 @@ impl From<Rejection> for Failure {
 }
 
 impl ApiError for Failure {
-    fn message(&self) -> &str {
-        &self.message
-    }
-
-    fn is_logged(&self) -> bool {
-        self.status == 429
+    fn log_message(&self) -> Option<&str> {
+        (self.status != 429).then_some(&self.message)
     }
 
     fn response(&self) -> Response {

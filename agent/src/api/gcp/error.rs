@@ -66,8 +66,8 @@ impl Error {
 }
 
 impl ApiError for Error {
-    fn message(&self) -> &str {
-        &self.message
+    fn log_message(&self) -> Option<&str> {
+        Some(&self.message)
     }
 
     fn response(&self) -> Response {

@@ -49,12 +49,8 @@ impl Error {
 }
 
 impl ApiError for Error {
-    fn message(&self) -> &str {
-        &self.message
-    }
-
-    fn is_logged(&self) -> bool {
-        self.is_logged
+    fn log_message(&self) -> Option<&str> {
+        (!self.is_logged).then_some(&self.message)
     }
 
     fn response(&self) -> Response {
