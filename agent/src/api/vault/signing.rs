@@ -93,7 +93,7 @@ fn signature_form(key: &Key, fields: &Fields, hash: &[&str]) -> Result<Form> {
     }
 }
 
-/// Only an item of a batch must have one, and not to verify a signature.
+/// The message. A missing `input` counts as empty, except in a batch that signs or that verifies MACs.
 fn input(call: &Call<'_>, item: &Fields) -> Result<Bytes> {
     match item.bytes("input")? {
         None if batch::is_batch(call) && !item.is_set("signature") => bad("missing input"),
