@@ -15,10 +15,13 @@ use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::proposals::ProposalState;
 
-use super::change::{BARRIER_DEADLINE, enforced};
-use super::context::{Context, DEADLINE};
-use super::out::{Done, usage};
-use super::{json, parse, sign};
+use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::out::{Done, usage};
+use crate::cli::parse;
+use crate::cli::side_effects;
+use crate::cli::sign;
 
 pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
 
@@ -184,10 +187,7 @@ async fn what(client: &Client, proposal: &Proposal) -> Done<String> {
 
 async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal) {
     if proposal.view.state == ProposalState::Waiting {
-        super::side_effects::of(client, &proposal.body.action)
-            .await
-            .iter()
-            .for_each(|warning| context.out.warn(warning));
+        side_effects::of(client, &proposal.body.action).await.iter().for_each(|warning| context.out.warn(warning));
     }
 }
 

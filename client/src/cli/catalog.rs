@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use symbolon_client::Name;
 
-use super::context::{Context, DEADLINE};
-use super::json::catalog::{Entry, Listing, Removed};
-use super::out::Done;
-use super::parse;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json::catalog::{Entry, Listing, Removed};
+use crate::cli::out::Done;
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

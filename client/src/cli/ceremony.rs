@@ -13,9 +13,14 @@ use symbolon_protocol::request::{
     Action, AsCommand as _, KeyCeremony, KeyClass, Participant, RosterPlan, check_value_of,
 };
 
-use super::context::{Context, DEADLINE, KEY_DEADLINE, node_names};
-use super::out::{Done, fail, usage};
-use super::{approvals, clients, files, json, keys, parse};
+use crate::cli::approvals;
+use crate::cli::clients;
+use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE, node_names};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::keys::create;
+use crate::cli::out::{Done, fail, usage};
+use crate::cli::parse;
 
 /// Longest record of a ceremony, bytes.
 const FILE_BYTES: usize = 16 << 20;
@@ -53,7 +58,7 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Plan {
     #[command(flatten)]
-    key: keys::Create,
+    key: create::Create,
     /// Signature suite of the key
     #[arg(long, value_parser = parse::suite, default_value = "ed25519")]
     suite: symbolon_client::KeySuite,
@@ -117,7 +122,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn plan(context: &Context, mut args: Plan) -> Done {
     args.key.policy = args.key.policy.or_class(KeyClass::Master);
-    let (client, name, mut key) = keys::planned(context, args.key, KeyPurpose::Sign).await?;
+    let (client, name, mut key) = create::planned(context, args.key, KeyPurpose::Sign).await?;
     // Who holds shares is confirmed before: nobody steps in.
     key.plan.spares = Vec::new();
     let ceremony = ceremony(&client, &key.plan, args.participants).await?;

@@ -10,10 +10,12 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
 
-use super::backup::coverage;
-use super::context::{Context, DEADLINE, node_names};
-use super::out::{Done, Out, usage};
-use super::{json, keys, parse};
+use crate::cli::backup::coverage;
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::json;
+use crate::cli::keys;
+use crate::cli::out::{Done, Out, usage};
+use crate::cli::parse;
 
 /// Deadline where a right is taken away, unless the user set one: its end is waited for.
 pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);

@@ -4,10 +4,11 @@ use clap::Subcommand;
 use symbolon_client::{ClassRules, KeyClass, Quorum};
 use symbolon_protocol::id::RequestId;
 
-use super::context::{Context, DEADLINE};
-use super::keys::RuleOptions;
-use super::out::Done;
-use super::{json, parse};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::keys::rules::RuleOptions;
+use crate::cli::out::Done;
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -16,11 +16,19 @@ use symbolon_protocol::readiness::span;
 use symbolon_protocol::request::{Action, ClientCommand, Command as Request, Grant, LoginCommand, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
-use super::change::{BARRIER_DEADLINE, enforced};
-use super::context::{Context, DEADLINE};
-use super::out::{Done, Stop, fail, usage};
-use super::roles::{self, Assignment};
-use super::{approvers, credentials, files, json, parse, policies, side_effects, tenants};
+use crate::cli::approvers;
+use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::credentials;
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::login::exact;
+use crate::cli::out::{Done, Stop, fail, usage};
+use crate::cli::parse;
+use crate::cli::policies;
+use crate::cli::roles::{self, Assignment};
+use crate::cli::side_effects;
+use crate::cli::tenants;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -60,7 +68,7 @@ pub(crate) enum Command {
         #[arg(value_parser = parse::name)]
         name: Name,
         /// All its subjects, such as alice@example.com [default: show them]
-        #[arg(value_parser = super::login::exact::subject)]
+        #[arg(value_parser = exact::subject)]
         subjects: Vec<String>,
         /// Remove all its subjects
         #[arg(long, conflicts_with = "subjects")]
@@ -308,10 +316,7 @@ fn described(assignments: &[Assignment]) -> String {
 
 /// A subject that was copied from a record, with its role, matches no login and so protects no approval.
 async fn warn_if_copied(context: &Context, client: &Client, subjects: &[String]) {
-    subjects
-        .iter()
-        .filter_map(|subject| super::login::exact::doubt(subject))
-        .for_each(|doubt| context.out.warn(&doubt));
+    subjects.iter().filter_map(|subject| exact::doubt(subject)).for_each(|doubt| context.out.warn(&doubt));
     let roles = client.login_roles().await.unwrap_or_default();
     let prefixes: Vec<String> =
         roles.iter().map(|record| format!("{}:", record.role.name)).chain(["login/".to_owned()]).collect();

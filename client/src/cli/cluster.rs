@@ -8,10 +8,13 @@ use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::state::LACKING;
 use symbolon_rpc::tls::{MEMBER_NAME, trust_anchor};
 
-use super::context::{Context, DEADLINE};
-use super::member::Limit;
-use super::out::Done;
-use super::{json, parse, set_time, settings};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::member::Limit;
+use crate::cli::out::Done;
+use crate::cli::parse;
+use crate::cli::set_time;
+use crate::cli::settings;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -18,9 +18,10 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::multiparty::PROGRESS;
 use tokio::time::timeout;
 
-use super::Global;
-use super::out::{Done, Out, Stop, usage};
-use super::outputs::Outputs;
+use crate::cli::Global;
+use crate::cli::login;
+use crate::cli::out::{Done, Out, Stop, usage};
+use crate::cli::outputs::Outputs;
 
 /// Deadline of most calls.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
@@ -119,7 +120,7 @@ impl Context {
 
     /// Says how to go on if a session has ended.
     pub(crate) fn explain_ended_session(&self, stop: Stop) -> Stop {
-        let is_login = || self.identity_path().is_ok_and(|path| super::login::is_login(&path));
+        let is_login = || self.identity_path().is_ok_and(|path| login::is_login(&path));
         match stop {
             Stop::Error(error) if error.code() == ErrorCode::UnknownClient && is_login() => {
                 let ended = Error::new(ErrorCode::UnknownClient, "the session has expired or was revoked");

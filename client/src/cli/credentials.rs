@@ -7,11 +7,13 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 
-use super::change::{BARRIER_DEADLINE, enforced};
-use super::clients::all;
-use super::context::{Context, DEADLINE};
-use super::out::{Done, fail};
-use super::{files, json, parse};
+use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::clients::all;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::out::{Done, fail};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -6,8 +6,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::context::node_names;
-use super::out::Out;
+use crate::cli::context::node_names;
+use crate::cli::out::Out;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Degraded {

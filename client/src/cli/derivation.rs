@@ -15,11 +15,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use zeroize::Zeroizing;
 
-use super::context::{Context, DEADLINE, versioned};
-use super::json::derivation as json;
-use super::out::{Done, is_terminal, usage};
-use super::secrets::repeat_when_approved;
-use super::{files, parse};
+use crate::cli::context::{Context, DEADLINE, versioned};
+use crate::cli::files;
+use crate::cli::json::derivation as json;
+use crate::cli::out::{Done, is_terminal, usage};
+use crate::cli::parse;
+use crate::cli::secrets::repeat_when_approved;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

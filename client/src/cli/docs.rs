@@ -7,9 +7,10 @@ use clap_complete::Shell;
 use symbolon_client::Error;
 use symbolon_protocol::error::{Fault, TABLE};
 
-use super::context::Context;
-use super::json::ErrorRow;
-use super::out::{Done, usage};
+use crate::cli::context::Context;
+use crate::cli::help;
+use crate::cli::json::ErrorRow;
+use crate::cli::out::{Done, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Completions {
@@ -39,7 +40,7 @@ pub(crate) fn completions(context: &Context, args: &Completions) -> Done {
 }
 
 pub(crate) fn man(context: &Context, args: &Man) -> Done {
-    let command = super::help::command();
+    let command = help::command();
     let Some(directory) = &args.dir else {
         let mut page = Vec::new();
         let rendered = clap_mangen::Man::new(command).render(&mut page);
@@ -56,7 +57,7 @@ pub(crate) fn help(context: &Context, args: &Help) -> Done {
     if args.topic.first().is_some_and(|topic| topic == "errors") {
         return errors(context);
     }
-    let mut command = super::help::command();
+    let mut command = help::command();
     command.build();
     let mut found = &mut command;
     for name in &args.topic {

@@ -16,10 +16,11 @@ use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::context::{Context, node_names, versioned};
-use super::member::{Limit, leave};
-use super::out::{Done, NAMED, Stop, first_of};
-use super::{approvers, keys};
+use crate::cli::approvers;
+use crate::cli::context::{Context, node_names, versioned};
+use crate::cli::keys::list;
+use crate::cli::member::{Limit, leave};
+use crate::cli::out::{Done, NAMED, Stop, first_of};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -135,7 +136,7 @@ impl Drain<'_> {
         let mut stuck = Vec::new();
         let mut has_data = false;
         let moves_deleted = self.client.supports_deletion().await?;
-        for key in keys::all(self.client, &BTreeMap::new(), None).await? {
+        for key in list::all(self.client, &BTreeMap::new(), None).await? {
             let name = &key.view.name;
             let purpose = key.purpose();
             for version in &key.view.versions {

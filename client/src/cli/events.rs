@@ -12,10 +12,12 @@ use symbolon_protocol::events::question::{EventPage, Filter};
 use symbolon_protocol::events::webhook::{Message, Secret, by_cluster, is_said_by_cluster};
 use symbolon_protocol::events::{Event, KINDS, Place, Severity};
 
-use super::audit::log_key;
-use super::context::{Context, DEADLINE};
-use super::out::{Done, Out, Stop, fail, usage};
-use super::{files, json, parse};
+use crate::cli::audit::log_key;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::out::{Done, Out, Stop, fail, usage};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -5,9 +5,10 @@ use symbolon_client::{Error, NodeExplanation};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::RequestId;
 
-use super::context::{Context, DEADLINE};
-use super::out::{Done, fail};
-use super::{json, parse};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::out::{Done, fail};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -18,9 +18,10 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
-use super::context::{Context, DEADLINE, versioned};
-use super::out::{Done, Stop, fail, is_terminal, usage};
-use super::{json, parse};
+use crate::cli::context::{Context, DEADLINE, versioned};
+use crate::cli::json;
+use crate::cli::out::{Done, Stop, fail, is_terminal, usage};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -9,7 +9,7 @@ use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::public_key::is_inline;
 use symbolon_protocol::error::ErrorCode;
 
-use super::out::{Done, Stop};
+use crate::cli::out::{Done, Stop};
 
 /// Opens a file; `-` is standard input.
 pub(crate) fn open(path: &Path) -> Done<File> {

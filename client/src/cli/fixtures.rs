@@ -1,5 +1,4 @@
 //! Members and key versions for unit tests.
-#![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::{BTreeMap, BTreeSet};
 

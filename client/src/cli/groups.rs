@@ -6,10 +6,14 @@ use clap::Subcommand;
 use symbolon_client::Name;
 use symbolon_protocol::request::Action;
 
-use super::change::BARRIER_DEADLINE;
-use super::context::{Context, DEADLINE};
-use super::out::Done;
-use super::{approvers, json, parse, policies, side_effects};
+use crate::cli::approvers;
+use crate::cli::change::BARRIER_DEADLINE;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::out::Done;
+use crate::cli::parse;
+use crate::cli::policies;
+use crate::cli::side_effects;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -1,14 +1,14 @@
 //! `symbolon key`: its commands, and what several of them share.
 
 mod attest;
-mod create;
+pub(super) mod create;
 mod deletion;
 pub(super) mod earlier;
 pub(super) mod import;
-mod list;
+pub(super) mod list;
 mod migrate;
 mod policy;
-mod rules;
+pub(super) mod rules;
 mod show;
 
 use std::collections::BTreeMap;
@@ -20,13 +20,15 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::controls::ControlsView;
 
-pub(super) use self::create::{Create, Holders, next_step, planned, warn_left_behind};
-pub(super) use self::list::{all, some};
-pub(super) use self::rules::{RuleOptions, kept, serves};
-use super::context::Context;
-use super::degraded::Degraded;
-use super::out::{Done, usage};
-use super::{change, export, parse, schedule, shares};
+use self::create::Create;
+use crate::cli::change;
+use crate::cli::context::Context;
+use crate::cli::degraded::Degraded;
+use crate::cli::export;
+use crate::cli::out::{Done, usage};
+use crate::cli::parse;
+use crate::cli::schedule;
+use crate::cli::shares;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

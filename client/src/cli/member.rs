@@ -12,12 +12,16 @@ use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
-use super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::drain::Drain;
-use super::lost::check_loss;
-use super::out::{Done, fail, usage};
-use super::outputs::Output;
-use super::{files, json, parse};
+use crate::cli::change;
+use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::drain::Drain;
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::lost::check_loss;
+use crate::cli::out::{Done, fail, usage};
+use crate::cli::outputs::Output;
+use crate::cli::parse;
+use crate::cli::protection;
 
 /// How long a change of members waits for nodes, unless `--wait` says otherwise.
 const WAIT: Duration = Duration::from_secs(600);
@@ -214,7 +218,7 @@ fn done(
             enforcement: json::Enforcement::new(client, enforcement),
         })?;
     }
-    super::change::enforced(&context.out, client, enforcement)
+    change::enforced(&context.out, client, enforcement)
 }
 
 /// A member by name or number, as the cluster has it now.
@@ -244,7 +248,7 @@ async fn remove(context: &Context, args: Remove) -> Done {
         context.out.warn(&format!("{} key versions count a share of {name} as leaked: reshare them", leaving.needed));
     }
     if args.lost {
-        super::protection::warn_of_exposed(context, &client).await;
+        protection::warn_of_exposed(context, &client).await;
     }
     done(context, &client, &name, Some(&change), None)
 }
@@ -314,7 +318,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
         last = Some(left);
     }
     if args.lost {
-        super::protection::warn_of_exposed(context, &client).await;
+        protection::warn_of_exposed(context, &client).await;
     }
     // The keys of a lost node are reshared only now, by their other holders.
     let moved = drain.move_shares().await;

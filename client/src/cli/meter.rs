@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::context::Context;
-use super::out::Out;
+use crate::cli::context::Context;
+use crate::cli::out::Out;
 
 /// Steps with fewer items are only reported when they are done.
 const FEW: usize = 100;

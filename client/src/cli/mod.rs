@@ -76,8 +76,8 @@ use symbolon_files::secret;
 use symbolon_files::usage::safe_error;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 
-use context::Context;
-use out::{Done, Out, Stop, Style};
+use self::context::Context;
+use self::out::{Done, Out, Stop, Style};
 
 /// Sign, encrypt and keep secrets with the threshold keys of a Symbolon cluster, and manage it.
 ///

@@ -12,9 +12,10 @@ use symbolon_protocol::limits;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{OperationPhase, OperationView};
 
-use super::context::{Context, DEADLINE, node_names};
-use super::out::Done;
-use super::{json, parse};
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::json;
+use crate::cli::out::Done;
+use crate::cli::parse;
 
 /// The time for looking up which generations are imports.
 const ORIGIN_LOOKUP: Duration = Duration::from_secs(1);

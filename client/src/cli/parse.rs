@@ -6,9 +6,7 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
-use symbolon_client::Name;
-use symbolon_client::millis;
-use symbolon_client::{DataRole, KeyPurpose};
+use symbolon_client::{DataRole, KeyPurpose, Name, millis};
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
 

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use serde_json::Value;
-use symbolon_client::KeyPolicy;
-use symbolon_client::millis;
+use symbolon_client::{KeyPolicy, millis};
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, IpNetwork, Jws, Pattern, Patterns, SshCertificate, SshUserauth,
     Sshsig, TLS13_SERVER, TYPES, X509,
 };
 
-use super::context::Context;
-use super::out::{Done, usage};
-use super::{json, parse};
+use crate::cli::context::Context;
+use crate::cli::json;
+use crate::cli::out::{Done, usage};
+use crate::cli::parse;
 
 /// Type of tokens where none is named.
 const TOKEN: &str = "JWT";

@@ -18,10 +18,15 @@ use symbolon_protocol::limits;
 use symbolon_protocol::policy::{self, Approval, Decision};
 use symbolon_protocol::request::Action;
 
-use super::change::{BARRIER_DEADLINE, enforced};
-use super::context::{Context, DEADLINE};
-use super::out::{Done, Stop, fail, usage};
-use super::{approvers, clients, files, json, parse, side_effects};
+use crate::cli::approvers;
+use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::clients;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::out::{Done, Stop, fail, usage};
+use crate::cli::parse;
+use crate::cli::side_effects;
 
 /// Clients that are asked about at the same time.
 const AT_ONCE: usize = 16;

@@ -9,9 +9,9 @@ use symbolon_client::{Error, Name};
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 
-use super::context::Context;
-use super::out::Done;
-use super::parse;
+use crate::cli::context::Context;
+use crate::cli::out::Done;
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -6,12 +6,12 @@ use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 
-use super::context::Context;
-use super::keys;
-use super::out::{Done, first_of};
+use crate::cli::context::Context;
+use crate::cli::keys::list;
+use crate::cli::out::{Done, first_of};
 
 /// A version of a key.
-type Version = (Name, KeyVersion);
+pub(super) type Version = (Name, KeyVersion);
 
 /// What a run of moves does to the keys below the moved ciphertexts.
 #[derive(Clone, Copy)]
@@ -71,7 +71,7 @@ pub(super) async fn warn_of_exposed(context: &Context, client: &Client) {
 
 async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
     let mut names = Vec::new();
-    for key in keys::all(client, &BTreeMap::new(), None).await? {
+    for key in list::all(client, &BTreeMap::new(), None).await? {
         let is_in_use = |number| key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state));
         if client.exposed_versions(&key).await?.into_keys().any(is_in_use) {
             names.push(key.view.name);

@@ -7,11 +7,12 @@ use symbolon_client::now_ms;
 use symbolon_files::input::read_text;
 use symbolon_protocol::error::ErrorCode;
 
-use super::audit::log_key;
-use super::context::{Context, DEADLINE};
-use super::out::Done;
-use super::parse::{age, rfc3339};
-use super::{files, json};
+use crate::cli::audit::log_key;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::out::Done;
+use crate::cli::parse::{age, rfc3339};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

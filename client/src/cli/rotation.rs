@@ -12,9 +12,13 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, KeyCommand};
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::KeyView;
 
-use super::context::{Context, KEY_DEADLINE};
-use super::out::{Done, Stop, usage};
-use super::{degraded, json, keys, parse, protection};
+use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::degraded;
+use crate::cli::json;
+use crate::cli::keys::{self, create, earlier, list};
+use crate::cli::out::{Done, Stop, usage};
+use crate::cli::parse;
+use crate::cli::protection;
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -122,7 +126,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     if before_ms > now_ms {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
-    let mut found = keys::all(&client, &tags, many.class).await?;
+    let mut found = list::all(&client, &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let settings = Settings { before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();
@@ -198,9 +202,9 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
-    keys::warn_left_behind(context, &key, (&created.key, created.version));
-    keys::earlier::warn_of_rotated_authority(context, client, &key).await;
-    keys::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
+    create::warn_left_behind(context, &key, (&created.key, created.version));
+    earlier::warn_of_rotated_authority(context, client, &key).await;
+    create::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         degraded::warn_of(&context.out, client, name, version);
     }

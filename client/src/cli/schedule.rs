@@ -8,10 +8,11 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::{KeyView, ScheduledView};
 
-use super::context::{Context, DEADLINE};
-use super::out::{Done, usage};
-use super::parse::{self, When};
-use super::{json, keys};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
+use crate::cli::keys::list;
+use crate::cli::out::{Done, usage};
+use crate::cli::parse::{self, When};
 
 /// What can be scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -101,7 +102,7 @@ async fn list(context: &Context, key: Option<&Name>) -> Done {
     let client = context.client(DEADLINE).await?;
     let found = match key {
         Some(key) => vec![client.peek_key(key).await?],
-        None => keys::all(&client, &BTreeMap::new(), None).await?,
+        None => list::all(&client, &BTreeMap::new(), None).await?,
     };
     let all = || found.iter().flat_map(|key| key.view.schedules.iter().map(move |action| (&key.view, action)));
     if context.out.is_json() {

@@ -4,9 +4,9 @@ use serde::Serialize;
 use symbolon_client::now_ms;
 use symbolon_protocol::readiness::span;
 
-use super::context::{Context, DEADLINE};
-use super::out::Done;
-use super::parse::rfc3339;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::Done;
+use crate::cli::parse::rfc3339;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -8,11 +8,13 @@ use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use super::context::{Context, KEY_DEADLINE, named_nodes, node_names};
-use super::degraded::{self, Degraded};
-use super::operation::{self, Progress};
-use super::out::{Done, Out, Stop};
-use super::{json, keys, parse};
+use crate::cli::context::{Context, KEY_DEADLINE, named_nodes, node_names};
+use crate::cli::degraded::{self, Degraded};
+use crate::cli::json;
+use crate::cli::keys;
+use crate::cli::operation::{self, Progress};
+use crate::cli::out::{Done, Out, Stop};
+use crate::cli::parse;
 
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]

@@ -10,9 +10,9 @@ use symbolon_protocol::internal::widening::{AccessRules, ClientAccess, Grantee};
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, Command, LoginCommand, TenantCommand};
 
-use super::clients;
-use super::context::Context;
-use super::out::{Done, Stop, first_of};
+use crate::cli::clients;
+use crate::cli::context::Context;
+use crate::cli::out::{Done, Stop, first_of};
 
 /// Makes a change, and warns of the side effects of its command unless it is refused.
 pub(super) async fn reported<T>(

@@ -19,11 +19,14 @@ use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::{limits, payload};
 
-use super::context::{Context, DEADLINE, node_names};
-use super::out::{Done, Stop, fail, is_terminal, usage};
-use super::outputs::Output;
-use super::rsa::RsaOptions;
-use super::{files, json, keys, parse};
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::keys::{self, list};
+use crate::cli::out::{Done, Stop, fail, is_terminal, usage};
+use crate::cli::outputs::Output;
+use crate::cli::parse;
+use crate::cli::rsa::RsaOptions;
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.
 pub(crate) const NAMESPACE: &str = "file";
@@ -224,7 +227,7 @@ fn target(args: &Args) -> Done<(Option<Name>, &[PathBuf])> {
 /// The one active signing key with all of these tags, of this class.
 async fn meant(client: &Client, tags: Vec<(String, String)>, class: Option<KeyClass>) -> Done<Name> {
     let tags = keys::tag_map(tags)?;
-    let mut found = keys::all(client, &tags, class).await?;
+    let mut found = list::all(client, &tags, class).await?;
     found.retain(|key| !key.purpose().protects_data());
     let state = |key: &KeyView| key.current.and_then(|number| key.version(number)).map(|version| version.state);
     Ok(only(found.into_iter().filter_map(|key| Some((state(&key.view)?, key.view.name))).collect())?)

@@ -6,11 +6,14 @@ use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::readiness::Impact;
 
-use super::backup::coverage;
-use super::context::{Context, DEADLINE, node_names};
-use super::json::backup::{Summary, With};
-use super::out::{Done, Out, Stop};
-use super::{json, operation, parse};
+use crate::cli::backup::coverage;
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::degraded;
+use crate::cli::json;
+use crate::cli::json::backup::{Summary, With};
+use crate::cli::operation;
+use crate::cli::out::{Done, Out, Stop};
+use crate::cli::parse;
 
 const KEY_HEADINGS: [&str; 11] =
     ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "EPOCH", "AGE", "STALE", "OPEN EPOCHS"];
@@ -113,7 +116,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
     for key in &status.keys {
         let awaited: Vec<_> = key.stale.iter().copied().filter(|node| !key.holders.contains(node)).collect();
         let spare = key.holders.len().saturating_sub(key.threshold.get());
-        super::degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
+        degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
     }
     backup.iter().flat_map(coverage::lines).try_for_each(|line| out.line(&line))?;
     for problem in problems {

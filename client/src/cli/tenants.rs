@@ -10,11 +10,14 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::policy::TENANT_RULE;
 use symbolon_protocol::request::TenantCommand;
 
-use super::change::BARRIER_DEADLINE;
-use super::context::{Context, DEADLINE};
-use super::json::logins::{TenantEntry, Tenants};
-use super::out::{Done, Stop};
-use super::{parse, policies, side_effects};
+use crate::cli::change::BARRIER_DEADLINE;
+use crate::cli::clients;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json::logins::{TenantEntry, Tenants};
+use crate::cli::out::{Done, Stop};
+use crate::cli::parse;
+use crate::cli::policies;
+use crate::cli::side_effects;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -101,7 +104,7 @@ pub(super) fn warn_if_outside(context: &Context, tenant: &Tenant, pattern: &str)
 
 /// Warns of the roles that a client had before it joined a tenant, and that now give it nothing.
 pub(super) async fn warn_of_lost_roles(context: &Context, client: &Client, tenant: &Tenant, name: &Name) {
-    let records = super::clients::all(client).await.unwrap_or_default().into_iter();
+    let records = clients::all(client).await.unwrap_or_default().into_iter();
     let on_keys =
         records.filter(|record| record.name == *name).flat_map(|record| record.grants).map(|grant| grant.keys);
     let on_data = client.list_data_grants().await.unwrap_or_default().remove(name).into_iter().flatten();

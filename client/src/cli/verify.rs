@@ -13,11 +13,14 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use super::clients::read_public_key;
-use super::context::{Context, DEADLINE, versioned};
-use super::out::{Done, fail, usage};
-use super::sign::{NAMESPACE, read_digest};
-use super::{files, json, keys, parse};
+use crate::cli::clients::read_public_key;
+use crate::cli::context::{Context, DEADLINE, versioned};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::keys;
+use crate::cli::out::{Done, fail, usage};
+use crate::cli::parse;
+use crate::cli::sign::{NAMESPACE, read_digest};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
 pub(super) const SIGNATURE_BYTES: usize = 256 * 1024;
@@ -293,8 +296,8 @@ fn print_verdict(
 mod tests {
     use symbolon_client::format::sshsig;
 
-    use super::super::out::Stop;
     use super::*;
+    use crate::cli::out::Stop;
 
     fn code<T>(result: Done<T>) -> Option<ErrorCode> {
         match result {

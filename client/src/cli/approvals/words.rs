@@ -15,9 +15,11 @@ use symbolon_protocol::request::{
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
 
-use super::super::context::node_names;
-use super::super::{credentials, keys, parse};
 use super::data;
+use crate::cli::context::node_names;
+use crate::cli::credentials;
+use crate::cli::keys::{import, rules};
+use crate::cli::parse;
 
 /// The whole request. `key` is how to refer to the key that it names.
 pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
@@ -33,7 +35,7 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     if let Command::Import(ImportCommand::Begin { public_key, .. } | ImportCommand::Rotate { public_key, .. }) =
         &body.action
     {
-        let (fingerprint, _) = keys::import::fingerprints(public_key);
+        let (fingerprint, _) = import::fingerprints(public_key);
         text.push_str(&format!(
             "\nimported, not generated: the requester has the whole private key\nfingerprint {fingerprint}"
         ));
@@ -198,7 +200,7 @@ fn describe_roster(plan: &RosterPlan, purpose: KeyPurpose, nodes: impl Fn(&[Node
 }
 
 fn describe_policy(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
-    format!("{}; {}", keys::serves(policy, purpose), keys::kept(policy, purpose))
+    format!("{}; {}", rules::serves(policy, purpose), rules::kept(policy, purpose))
 }
 
 fn joins(member: &Member) -> String {

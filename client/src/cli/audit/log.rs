@@ -9,9 +9,9 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::{Done, Stop};
+use crate::cli::json;
+use crate::cli::out::{Done, Stop, usage};
 use crate::cli::parse::{self, When};
-use crate::cli::{json, out::usage};
 
 /// Between two looks for new entries.
 const LOOK: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 mod archive;
 mod follow;
 mod log;
-mod proofs;
+pub(super) mod proofs;
 mod stores;
 mod witness;
 
@@ -14,11 +14,12 @@ use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::error::ErrorCode;
 
-pub(super) use self::proofs::{FILE_BYTES, current_checkpoint, read_audit_file, write_export};
-use super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::keys::warn_if_fragile;
-use super::out::Done;
-use super::{files, json, parse};
+use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
+use crate::cli::keys::warn_if_fragile;
+use crate::cli::out::Done;
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -8,25 +8,25 @@ use symbolon_client::audit::offline::{ExportHead, ExportedLeaf, Verifier, is_exp
 use symbolon_client::{Client, Error};
 use symbolon_files::escape::excerpt;
 use symbolon_files::input::read_lines;
-use symbolon_protocol::audit::Record;
 use symbolon_protocol::audit::event::Filter;
-use symbolon_protocol::audit::note;
 use symbolon_protocol::audit::proof::{Proven, Shown};
 use symbolon_protocol::audit::question::{Page, Target};
+use symbolon_protocol::audit::{Record, note};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use super::log_key;
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
 use crate::cli::out::Done;
 use crate::cli::outputs::Output;
-use crate::cli::{files, json};
 
 /// The longest file that is verified, bytes.
-pub(in crate::cli) const FILE_BYTES: usize = 1 << 30;
+pub(crate) const FILE_BYTES: usize = 1 << 30;
 
 /// Reads a proof, checkpoint or export. Only an export, which is JSON, can be large.
-pub(in crate::cli) fn read_audit_file(path: &Path) -> std::io::Result<String> {
+pub(crate) fn read_audit_file(path: &Path) -> std::io::Result<String> {
     let is_json = |start: Vec<u8>| start.into_iter().find(u8::is_ascii_graphic) == Some(b'{');
     if !symbolon_files::input::start_if_large(path, FILE_BYTES).is_none_or(is_json) {
         return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, "it is not an export of the audit log"));
@@ -199,7 +199,7 @@ pub(crate) async fn export(context: &Context, args: Export) -> Done {
     Ok(())
 }
 
-pub(in crate::cli) async fn current_checkpoint(context: &Context, client: &Client) -> Done<SignedCheckpoint> {
+pub(crate) async fn current_checkpoint(context: &Context, client: &Client) -> Done<SignedCheckpoint> {
     // The latest checkpoint can be a minute old, and a restore would miss what was withdrawn since.
     let size = client.audit_log(Page { from: 0, down: false, limit: 1 }, &Filter::default()).await?.size;
     let (signed, _) = match client.checkpoint_since_size(size).await {
@@ -214,12 +214,7 @@ pub(in crate::cli) async fn current_checkpoint(context: &Context, client: &Clien
 }
 
 /// Writes the entries from an index up to a checkpoint.
-pub(in crate::cli) async fn write_export(
-    client: &Client,
-    signed: &SignedCheckpoint,
-    mut from: u64,
-    out: &Output,
-) -> Done {
+pub(crate) async fn write_export(client: &Client, signed: &SignedCheckpoint, mut from: u64, out: &Output) -> Done {
     let checkpoint = &signed.checkpoint;
     let mut file = out.open()?;
     let mut write = |line: serde_json::Result<String>| -> Done {

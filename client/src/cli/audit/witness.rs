@@ -7,8 +7,9 @@ use symbolon_protocol::audit::note::{Checkpoint, KeyKind, Note, VerifierKey};
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
 use crate::cli::out::{Done, Stop};
-use crate::cli::{files, json};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -7,10 +7,10 @@ use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
-use super::super::context::{Context, DEADLINE};
-use super::super::json::backup as json;
-use super::super::out::{Done, first_of};
-use super::super::parse::rfc3339;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json::backup as json;
+use crate::cli::out::{Done, first_of};
+use crate::cli::parse::rfc3339;
 
 /// Keys that `symbolon status` examines.
 const STATUS_KEYS: usize = 1_024;
@@ -58,7 +58,7 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
 }
 
 /// Adds the option that skips the check of backups to the hint of its refusal.
-pub(in crate::cli) fn suggest_override(error: Error) -> Error {
+pub(crate) fn suggest_override(error: Error) -> Error {
     if !matches!(error.code(), ErrorCode::WrongState | ErrorCode::PermissionDenied) {
         return error;
     }
@@ -67,7 +67,7 @@ pub(in crate::cli) fn suggest_override(error: Error) -> Error {
 }
 
 /// Warns that a rewrap to these versions has missed a newer one, which is staged or became current in the meantime.
-pub(in crate::cli) async fn warn_of_newer(context: &Context, client: &Client, targets: BTreeSet<(Name, KeyVersion)>) {
+pub(crate) async fn warn_of_newer(context: &Context, client: &Client, targets: BTreeSet<(Name, KeyVersion)>) {
     for (key, used) in targets {
         if let Some(version) = client.find_staged(&key).await {
             context.out.warn(&format!("version {version} of key `{key}` is staged: rewrap again once it is written"));
@@ -87,12 +87,12 @@ pub(super) async fn changed(context: &Context, client: &Client, name: &Name) -> 
 }
 
 /// None if the cluster cannot tell, as before state version 2.
-pub(in crate::cli) async fn of_key(client: &Client, name: &Name) -> Option<json::Key> {
+pub(crate) async fn of_key(client: &Client, name: &Name) -> Option<json::Key> {
     json::Status::new(&client.backup_status_of(name).await.ok()?).keys.pop()
 }
 
 /// For `symbolon status`; none if the cluster cannot tell.
-pub(in crate::cli) async fn summary(client: &Client) -> Option<json::Summary> {
+pub(crate) async fn summary(client: &Client) -> Option<json::Summary> {
     let BackupStatus { overview, exposures, .. } = client.backup_status(STATUS_KEYS).await.ok()?;
     let Overview { custody, next, is_restoring, .. } = overview;
     let keys = exposures.iter().filter(|(_, key)| !key.unwritten.is_empty()).map(|(name, _)| name.to_string());
@@ -105,7 +105,7 @@ pub(in crate::cli) async fn summary(client: &Client) -> Option<json::Summary> {
 }
 
 /// The lines of a summary.
-pub(in crate::cli) fn lines(summary: &json::Summary) -> Vec<String> {
+pub(crate) fn lines(summary: &json::Summary) -> Vec<String> {
     let keys = &summary.keys_without_backup;
     let next = match summary.has_custodians {
         true => "`symbolon backup status` says why",
@@ -120,7 +120,7 @@ pub(in crate::cli) fn lines(summary: &json::Summary) -> Vec<String> {
 }
 
 /// The lines that `key show` adds.
-pub(in crate::cli) fn key_lines(key: &json::Key) -> Vec<String> {
+pub(crate) fn key_lines(key: &json::Key) -> Vec<String> {
     let copies = "backups of it may exist; refreshing or destroying the key does not reach them";
     [String::new(), format!("backup: {}", key.summary())]
         .into_iter()

@@ -12,11 +12,12 @@ use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::identity::Identity;
 
-use super::super::context::{Context, DEADLINE};
-use super::super::json::backup as json;
-use super::super::out::{Done, usage};
-use super::super::parse;
 use super::{custodian_key, load};
+use crate::cli::approvers;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json::backup as json;
+use crate::cli::out::{Done, usage};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -79,7 +80,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             if threshold == custodians.len() {
                 context.out.warn("losing one custodian's key loses every backup");
             }
-            crate::cli::approvers::note_if_no_approvers(context, &client).await;
+            approvers::note_if_no_approvers(context, &client).await;
             changed(context, &client).await
         }
         Command::List => list(context, &context.client(DEADLINE).await?).await,

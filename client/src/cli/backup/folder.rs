@@ -20,6 +20,7 @@ use symbolon_protocol::internal::backup::{
 };
 use symbolon_protocol::membership::Followed;
 
+use super::restore;
 use crate::cli::context::{Context, versioned};
 use crate::cli::json::backup as json;
 use crate::cli::meter::Meter;
@@ -229,7 +230,7 @@ impl<'a> Opened<'a> {
         let dealer = Dealer::Custodian { name, identity: identity.public(), files, later: changes };
         write(&writer.finish(&accepted, dealer, identity))?;
         file.commit().map_err(|error| out.failed(&error))?;
-        super::restore::show_dealt(self.context, &document, invitation, &out.path)?;
+        restore::show_dealt(self.context, &document, invitation, &out.path)?;
         let Origin { index, time_ms, .. } = self.chain.origin;
         self.context.out.note(&format!("the state is that of entry {index}, {}", parse::rfc3339(time_ms)));
         if let Some(later) = later {

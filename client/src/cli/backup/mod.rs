@@ -21,12 +21,13 @@ use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::Identity;
 
 use self::folder::Opened;
-use super::change::{BARRIER_DEADLINE, enforced};
-use super::context::{Context, DEADLINE};
-use super::json::backup as json;
-use super::meter::Meter;
-use super::out::{Done, Stop, fail, first_of, usage};
-use super::{files, parse};
+use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json::backup as json;
+use crate::cli::meter::Meter;
+use crate::cli::out::{Done, Stop, fail, first_of, usage};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -20,14 +20,16 @@ use symbolon_protocol::internal::backup::StateFile;
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 
-use super::super::audit::{FILE_BYTES, log_key, read_audit_file};
-use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::super::json::backup as json;
-use super::super::meter::Meter;
-use super::super::out::{Done, first_of, usage};
-use super::super::{files, parse};
 use super::folder::Opened;
 use super::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
+use crate::cli::audit::log_key;
+use crate::cli::audit::proofs::{FILE_BYTES, read_audit_file};
+use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::files;
+use crate::cli::json::backup as json;
+use crate::cli::meter::Meter;
+use crate::cli::out::{Done, first_of, usage};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

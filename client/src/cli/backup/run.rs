@@ -10,7 +10,7 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
-use crate::cli::audit::{current_checkpoint, write_export};
+use crate::cli::audit::proofs::{current_checkpoint, write_export};
 use crate::cli::context::Context;
 use crate::cli::encryption::transfer::interruptible;
 use crate::cli::json::backup as json;

@@ -7,10 +7,10 @@ use serde::Serialize;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{Page, Target};
 
-use super::super::context::{Context, DEADLINE};
-use super::super::out::Done;
 use super::figures::Times;
 use super::{Audit, Sign, load};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::Done;
 
 /// Far more than a page of the history: those who ask are spread over it.
 const STRIDE: u64 = 7_919_777;

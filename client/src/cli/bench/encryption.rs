@@ -19,12 +19,12 @@ use symbolon_protocol::payload::RAW;
 use symbolon_protocol::request::{Command, MessageDigest, Purpose, RequestBody, SignedRequest, VersionSelector};
 use symbolon_protocol::sign::HolderShare;
 
-use super::super::context::{Context, DEADLINE};
-use super::super::out::{Done, fail};
-use super::super::parse;
 use super::load::{Limit, measured, random_message};
 use super::tally::{Measured, Tally};
 use super::{CLIENTS, SECONDS, cores, limit};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::{Done, fail};
+use crate::cli::parse;
 
 const METHOD: &str = "evaluation-v1";
 

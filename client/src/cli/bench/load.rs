@@ -12,12 +12,12 @@ use symbolon_client::{Client, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::suite::KeySuite;
 
-use super::super::context::{Context, DEADLINE, node_names};
-use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
 use super::keygen::existing;
 use super::tally::Tally;
 use super::{Sign, arithmetic, cores, limit, rsa};
+use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::out::{Done, fail};
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;

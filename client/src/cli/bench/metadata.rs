@@ -7,11 +7,11 @@ use serde::Serialize;
 use symbolon_client::{Client, Error, KeyPolicy, Name};
 use tokio::task::JoinSet;
 
-use super::super::context::{Context, DEADLINE};
-use super::super::out::Done;
 use super::Metadata;
 use super::figures::{Times, rounded};
 use super::tally::Tally;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::Done;
 
 /// What was measured.
 #[derive(Debug, Serialize)]

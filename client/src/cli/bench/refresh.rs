@@ -11,13 +11,13 @@ use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 use tokio::task::JoinSet;
 
-use super::super::context::{Context, DEADLINE, KEY_DEADLINE};
-use super::super::out::{Done, fail};
 use super::Refresh;
 use super::figures::{Times, rounded};
 use super::keygen::{clean_up, existing, for_each, make};
 use super::load::{random_message, warm_up};
 use super::tally::Tally;
+use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::out::{Done, fail};
 
 /// What was measured.
 #[derive(Debug, Serialize)]

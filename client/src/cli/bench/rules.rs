@@ -7,11 +7,11 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::request::{Grant, Role};
 
-use super::super::context::{Context, KEY_DEADLINE};
-use super::super::out::Done;
 use super::figures::rounded;
 use super::keygen::for_each;
 use super::{Rules, Sign, load};
+use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::out::Done;
 
 /// Changes that are on the way at the same time.
 const PARALLEL: u32 = 16;

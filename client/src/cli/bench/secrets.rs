@@ -11,12 +11,12 @@ use symbolon_client::{Client, Config, DataGrant, DataRole, Error, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::Identity;
 
-use super::super::context::{Context, KEY_DEADLINE};
-use super::super::out::{Done, usage};
 use super::figures::rounded;
 use super::load::random_message;
 use super::tally::{Measured, Tally};
 use super::{CLIENTS, KEYS, SECONDS};
+use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::out::{Done, usage};
 
 /// Temporary identities that write: each may order only 100 changes a second.
 const WRITERS: u32 = 16;

@@ -9,8 +9,8 @@ use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use tokio::task::JoinSet;
 
-use super::super::out::{Done, fail};
 use super::figures::{Times, rounded};
+use crate::cli::out::{Done, fail};
 
 /// Pause of a client after an error, so that a cluster that refuses is not asked in a tight loop.
 const AFTER_ERROR: Duration = Duration::from_millis(50);

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use symbolon_client::Error;
-use symbolon_client::Name;
 use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
 use symbolon_client::file::Encoding;
 use symbolon_client::format::kem::PublicKey;
 use symbolon_client::wrapped::{PREFIX, WrappedKey};
+use symbolon_client::{Error, Name};
 use symbolon_files::secret::SecretFile;
 use symbolon_files::{is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
@@ -18,10 +17,11 @@ use zeroize::Zeroizing;
 
 use super::{TimeLock, about, decrypt_options, encrypt_options, recipient};
 use crate::cli::context::Context;
+use crate::cli::files;
 use crate::cli::json::encryption as json;
 use crate::cli::out::{Done, usage};
 use crate::cli::outputs::{Output, Outputs};
-use crate::cli::{files, parse};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

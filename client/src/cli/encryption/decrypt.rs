@@ -14,10 +14,12 @@ use zeroize::Zeroizing;
 use super::transfer::{self, Failed};
 use super::{about, decrypt_options, unreadable};
 use crate::cli::context::{Context, versioned};
+use crate::cli::files;
 use crate::cli::json::encryption as json;
+use crate::cli::meter;
 use crate::cli::out::{Done, usage};
 use crate::cli::outputs::Output;
-use crate::cli::{files, meter, parse};
+use crate::cli::parse;
 
 /// The longest text that is shown on a terminal, bytes.
 const SHOWN_BYTES: usize = 64 << 10;

@@ -9,9 +9,11 @@ use symbolon_files::secret::SecretFile;
 use super::transfer::{self, Failed};
 use super::{TimeLock, encrypt_options};
 use crate::cli::context::{Context, versioned};
+use crate::cli::files;
 use crate::cli::json::encryption as json;
+use crate::cli::meter;
 use crate::cli::out::{Done, usage};
-use crate::cli::{files, meter, parse};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

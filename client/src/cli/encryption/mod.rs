@@ -20,9 +20,9 @@ use symbolon_files::is_stdio;
 use symbolon_files::secret::show_path;
 use symbolon_protocol::error::ErrorCode;
 
-use super::context::Context;
-use super::out::Done;
-use super::parse::{self, When};
+use crate::cli::context::Context;
+use crate::cli::out::Done;
+use crate::cli::parse::{self, When};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

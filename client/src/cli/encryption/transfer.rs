@@ -53,7 +53,7 @@ pub(super) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send
 }
 
 /// Drops the work at SIGINT, SIGQUIT, SIGTERM or SIGHUP, which removes its temporary files, and ends with the shell's code for that signal.
-pub(in crate::cli) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Done<T> {
+pub(crate) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Done<T> {
     // Whoever ignores a signal, as `nohup` and a shell's background jobs do, wants the work to go on.
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());

@@ -21,13 +21,16 @@ use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::payload::{ContentRule, Pattern, Patterns};
 use symbolon_protocol::state::proposals::ProposalState;
 
-use super::context::{Context, DEADLINE};
-use super::export::key_id;
-use super::out::{Done, Stop, fail, usage};
-use super::outputs::Output;
-use super::payload::signs;
-use super::rsa::RsaOptions;
-use super::{json, keys, parse, sign};
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::export::key_id;
+use crate::cli::json;
+use crate::cli::keys;
+use crate::cli::out::{Done, Stop, fail, usage};
+use crate::cli::outputs::Output;
+use crate::cli::parse;
+use crate::cli::payload::signs;
+use crate::cli::rsa::RsaOptions;
+use crate::cli::sign;
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
 const BACKDATE_S: u64 = 60;

@@ -29,8 +29,10 @@ use super::csr::{distinguished_name, read_certificates, read_request};
 use super::x509_names::AlternativeNames;
 use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
 use crate::cli::context::{Context, versioned};
+use crate::cli::json;
+use crate::cli::keys::{self, earlier};
 use crate::cli::out::{Done, Stop, fail, usage};
-use crate::cli::{json, parse};
+use crate::cli::parse;
 
 const ROOT_VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
 const INTERMEDIATE_VALIDITY: Duration = Duration::from_hours(5 * 365 * 24);
@@ -131,7 +133,7 @@ async fn root(context: &Context, args: Root) -> Done {
         let at = parse::rfc3339(at_ms);
         context.out.warn(&format!("the certificate outlasts its key, which signs no certificates or CRLs after {at}"));
     }
-    crate::cli::keys::earlier::note_missing_rule(context, &issuer.client, &issuer.key).await;
+    earlier::note_missing_rule(context, &issuer.client, &issuer.key).await;
     Ok(())
 }
 
@@ -220,7 +222,7 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, request: Option<Request>, is
         (Some(request), _) => request.subject,
         (None, Some(name)) => {
             let key = issuer.client.show_key(name).await?;
-            crate::cli::keys::check_signs(&key)?;
+            keys::check_signs(&key)?;
             key.suite().check_signs("x509")?;
             let Some(active) = key.any_active() else {
                 return fail(ErrorCode::WrongState, format!("key `{name}` has no active version"));

@@ -26,8 +26,9 @@ use super::csr::{read_certificates, read_der};
 use super::x509::{cluster_key, key_info, own_certificate, time, unencodable};
 use super::{BACKDATE_S, Common, Issuer, invalid};
 use crate::cli::context::Context;
+use crate::cli::json;
 use crate::cli::out::{Done, usage};
-use crate::cli::{json, parse};
+use crate::cli::parse;
 
 const VALIDITY: Duration = Duration::from_hours(7 * 24);
 

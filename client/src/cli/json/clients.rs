@@ -8,8 +8,8 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 use symbolon_protocol::state::records::ClientRecord;
 
-use super::super::parse::rfc3339;
-use super::Enforcement;
+use super::keys::Enforcement;
+use crate::cli::parse::rfc3339;
 
 /// `identity new` and `identity show`.
 #[derive(Debug, Serialize)]

@@ -4,7 +4,7 @@ use serde::Serialize;
 use symbolon_client::Examination;
 use symbolon_protocol::state::view::{Check, Level};
 
-use super::NodeError;
+use super::signatures::NodeError;
 
 /// `doctor`.
 #[derive(Debug, Serialize)]

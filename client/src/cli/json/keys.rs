@@ -9,10 +9,10 @@ use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, VersionView};
 
-use super::super::context::node_names;
-use super::super::parse::rfc3339;
 use super::schedules::ScheduledAction;
 use super::shares::{Ended, Operation, Policy, Shares};
+use crate::cli::context::node_names;
+use crate::cli::parse::rfc3339;
 
 /// `key show`, and each item of `key list`.
 #[derive(Debug, Serialize)]

@@ -9,55 +9,57 @@ mod approvals;
 mod archives;
 mod attestation;
 mod audit;
-pub(crate) mod backup;
+pub(super) mod backup;
 mod blame;
-pub(crate) mod catalog;
+pub(super) mod catalog;
 mod ceremony;
 mod classes;
 mod clients;
-pub(crate) mod derivation;
+pub(super) mod derivation;
 mod doctor;
-pub(crate) mod encryption;
+pub(super) mod encryption;
 mod errors;
 mod events;
 mod issued;
 mod keys;
-pub(crate) mod logins;
+pub(super) mod logins;
 mod members;
 mod payload;
 mod policies;
 mod schedules;
-pub(crate) mod secrets;
-pub(crate) mod settings;
+pub(super) mod secrets;
+pub(super) mod settings;
 mod shares;
 mod signatures;
 mod status;
 
-pub(crate) use approvals::{Proposal, Proposals, Spoken, requester, still_needs};
-pub(crate) use archives::UsageArchives;
-pub(crate) use attestation::Attested;
-pub(crate) use audit::{
+pub(crate) use self::approvals::{Proposal, Proposals, Spoken, requester, still_needs};
+pub(crate) use self::archives::UsageArchives;
+pub(crate) use self::attestation::Attested;
+pub(crate) use self::audit::{
     ExportLine, FilesVerified, Log, LogEntry, LogKeys, ProvedEntry, Refusals, RefusedEntry, RevocationList,
     StoreChecked, Stores, Usage, UsageEntry, Witnessed,
 };
-pub(crate) use blame::{Blames, Proof};
-pub(crate) use ceremony::{CeremonyPlanned, CeremonyProved, CeremonyRun, CeremonyShown, NodeShows};
-pub(crate) use classes::{Class, Classes};
-pub(crate) use clients::{ClientChanged, Clients, CredentialChanged, Credentials, Identity, Upgraded, credentials};
-pub(crate) use doctor::{Doctor, NodeExamined};
-pub(crate) use errors::{ErrorDocument, ErrorRow};
-pub(crate) use events::{Event, EventKinds, EventVerified, Events};
-pub(crate) use issued::{Document, Issued};
-pub(crate) use keys::{
+pub(crate) use self::blame::{Blames, Proof};
+pub(crate) use self::ceremony::{CeremonyPlanned, CeremonyProved, CeremonyRun, CeremonyShown, NodeShows};
+pub(crate) use self::classes::{Class, Classes};
+pub(crate) use self::clients::{
+    ClientChanged, Clients, CredentialChanged, Credentials, Identity, Upgraded, credentials,
+};
+pub(crate) use self::doctor::{Doctor, NodeExamined};
+pub(crate) use self::errors::{ErrorDocument, ErrorRow};
+pub(crate) use self::events::{Event, EventKinds, EventVerified, Events};
+pub(crate) use self::issued::{Document, Issued};
+pub(crate) use self::keys::{
     CancelledImport, Changed, Deletion, EarlierSigning, EarlierVersion, Enforcement, Exported, Imported, Key, Keys,
     Made, Planned, Rotations, VersionState,
 };
-pub(crate) use members::{Authorities, MemberChanged, Members, Unbanned};
-pub(crate) use payload::Payload;
-pub(crate) use policies::{
+pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned};
+pub(crate) use self::payload::Payload;
+pub(crate) use self::policies::{
     AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
 };
-pub(crate) use schedules::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};
-pub(crate) use shares::{Cause, Ended, KeptBy, KeyOperations, NewShares, Operation, Operations, SharesMoved};
-pub(crate) use signatures::{Decision, Explained, NodeError, NodeExplained, Signed, SignedFile, Verified};
-pub(crate) use status::Status;
+pub(crate) use self::schedules::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};
+pub(crate) use self::shares::{Cause, Ended, KeptBy, KeyOperations, NewShares, Operation, Operations, SharesMoved};
+pub(crate) use self::signatures::{Decision, Explained, NodeError, NodeExplained, Signed, SignedFile, Verified};
+pub(crate) use self::status::Status;

@@ -6,9 +6,10 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::records::{self, AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, OperationView, SharesView, VersionView};
 
-use super::super::context::node_names;
-use super::super::parse::rfc3339;
-use super::{Enforcement, Payload};
+use super::keys::{self, Enforcement};
+use super::payload::Payload;
+use crate::cli::context::node_names;
+use crate::cli::parse::rfc3339;
 
 /// `key refresh` and `key reshare`.
 #[derive(Debug, Serialize)]
@@ -93,9 +94,9 @@ pub(crate) struct KeptBy {
     pub(crate) policy: Policy,
     /// Earlier versions are refused; null for a signing key.
     pub(crate) min_version: Option<u32>,
-    pub(crate) deletion: Option<super::Deletion>,
+    pub(crate) deletion: Option<keys::Deletion>,
     /// Null unless earlier versions sign.
-    pub(crate) earlier_signing: Option<super::EarlierSigning>,
+    pub(crate) earlier_signing: Option<keys::EarlierSigning>,
     /// Null when nothing was changed.
     pub(crate) request_id: Option<String>,
     #[serde(flatten)]

@@ -4,7 +4,7 @@ use serde::Serialize;
 use symbolon_client::Client;
 use symbolon_protocol::state::view::ExplainView;
 
-use super::super::parse::rfc3339;
+use crate::cli::parse::rfc3339;
 
 /// `sign`.
 #[derive(Debug, Serialize)]

@@ -7,9 +7,9 @@ use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
 
-use super::super::context::node_names;
-use super::super::parse::rfc3339;
 use super::shares::Operation;
+use crate::cli::context::node_names;
+use crate::cli::parse::rfc3339;
 
 /// `status`.
 #[derive(Debug, Serialize)]

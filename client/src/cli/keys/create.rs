@@ -17,14 +17,17 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::OperationPhase;
 
 use super::rules::{self, PolicyOptions};
-use super::{check_post_quantum, import, tag_map, warn_if_fragile, warn_if_inexact};
+use super::{check_post_quantum, earlier, import, tag_map, warn_if_fragile, warn_if_inexact};
 use crate::cli::backup::coverage;
+use crate::cli::change;
 use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
 use crate::cli::degraded::{self, Degraded};
+use crate::cli::json;
+use crate::cli::operation;
 use crate::cli::out::{Done, Stop, usage};
 use crate::cli::parse::{self, When};
 use crate::cli::payload::PayloadOptions;
-use crate::cli::{change, json, operation, rotation};
+use crate::cli::rotation;
 
 /// Pause between two looks at a key that is being made.
 const LOOK: Duration = Duration::from_millis(250);
@@ -53,7 +56,7 @@ impl From<Holders> for PlanOptions {
 pub(crate) struct Create {
     /// Name of the key; cannot be reused once the key has had an active version
     #[arg(value_parser = parse::name)]
-    pub(super) name: Name,
+    pub(crate) name: Name,
     #[command(flatten)]
     holders: Holders,
     /// Expiry: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d
@@ -156,7 +159,7 @@ pub(super) async fn create(
         });
     }
     if created.key.view.policy.rotate_every_ms.is_some() {
-        super::earlier::warn_of_automatic_rotation(context, &client, &created.key).await;
+        earlier::warn_of_automatic_rotation(context, &client, &created.key).await;
     }
     if let Some(notice) = suite.spec().preview {
         context.out.note(notice);
@@ -196,7 +199,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
         let imported = client.import_key_version(&name, &private, plan, rotation).await?;
         if imported.is_new {
             warn_left_behind(context, &key, (&imported.key, imported.version));
-            super::earlier::warn_of_rotated_authority(context, &client, &key).await;
+            earlier::warn_of_rotated_authority(context, &client, &key).await;
         }
         return import::report(context, &client, &imported, &asked).await;
     }
@@ -204,7 +207,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     let made = client.rotate_key_with(&name, plan, rotation);
     let created = watched(context, &client, &name, made).await?;
     warn_left_behind(context, &key, (&created.key, created.version));
-    super::earlier::warn_of_rotated_authority(context, &client, &key).await;
+    earlier::warn_of_rotated_authority(context, &client, &key).await;
     print_created(context, &client, &created, started)?;
     next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     change::enforced(&context.out, &client, created.enforcement.as_ref())

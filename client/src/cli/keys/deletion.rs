@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use symbolon_client::deletion::{self, DeletionRules, DeletionStatus};
-use symbolon_client::millis;
-use symbolon_client::{Client, Error, KeyChange, Name, VerifiedKey};
+use symbolon_client::{Client, Error, KeyChange, Name, VerifiedKey, millis};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
+use crate::cli::change;
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
 use crate::cli::out::Done;
-use crate::cli::{change, json, parse};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {

@@ -7,8 +7,9 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{PayloadRule, X509};
 
 use crate::cli::context::Context;
+use crate::cli::json;
 use crate::cli::out::Done;
-use crate::cli::{json, parse};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct EarlierOptions {

@@ -18,10 +18,13 @@ use zeroize::Zeroizing;
 
 use super::create::{Create, planned};
 use super::deletion::DeletionOptions;
+use super::earlier;
 use crate::cli::context::{Context, DEADLINE, node_names};
 use crate::cli::degraded::{self, Degraded};
+use crate::cli::files;
+use crate::cli::json;
 use crate::cli::out::{Done, usage};
-use crate::cli::{files, json, parse};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {
@@ -87,7 +90,7 @@ pub(super) async fn report(context: &Context, client: &Client, imported: &Import
         out.warn(&format!("the first refresh has not finished: `symbolon key show {name}` shows its progress"));
     }
     if imported.key.view.policy.rotate_every_ms.is_some() {
-        super::earlier::warn_of_automatic_rotation(context, client, &imported.key).await;
+        earlier::warn_of_automatic_rotation(context, client, &imported.key).await;
     }
     imported.key.suite().spec().preview.iter().for_each(|notice| out.note(notice));
     let source = if is_stdio(file) { "its source".to_owned() } else { show_path(file) };
@@ -140,7 +143,7 @@ fn read_passphrase(path: &Path) -> Done<Passphrase> {
 }
 
 /// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
-pub(in crate::cli) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
+pub(crate) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
     let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
     (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
 }

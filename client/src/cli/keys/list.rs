@@ -6,8 +6,9 @@ use symbolon_client::{Client, KeyClass, KeyPurpose, Name, VerifiedKey};
 
 use super::tag_map;
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
 use crate::cli::out::Done;
-use crate::cli::{json, parse};
+use crate::cli::parse;
 
 /// Keys on one page: their certificates are what makes it long.
 const PAGE: u32 = 100;
@@ -41,7 +42,7 @@ pub(crate) async fn all(
 }
 
 /// After which name a list begins, and how long it is at most.
-type Part = (Option<Name>, Option<usize>);
+pub(crate) type Part = (Option<Name>, Option<usize>);
 
 fn of_class(class: Option<KeyClass>) -> impl Fn(&VerifiedKey) -> bool {
     move |key| class.is_none() || key.view.policy.class == class

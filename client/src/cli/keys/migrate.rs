@@ -13,9 +13,10 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::context::{Context, DEADLINE, versioned};
+use crate::cli::files;
 use crate::cli::out::{Done, fail, usage};
+use crate::cli::parse;
 use crate::cli::verify::{GivenKey, SIGNATURE_BYTES};
-use crate::cli::{files, parse};
 
 const FORMAT: &str = "symbolon-migration-v1";
 

@@ -8,10 +8,12 @@ use super::deletion::{DeletionOptions, Summary};
 use super::earlier::{self, EarlierOptions};
 use super::rules::{self, PolicyOptions};
 use super::{controls, secrets, warn_if_inexact};
+use crate::cli::change;
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::json;
 use crate::cli::out::{Done, usage};
+use crate::cli::parse;
 use crate::cli::payload::PayloadOptions;
-use crate::cli::{change, json, parse};
 
 /// The group that approves reopening.
 const CUSTODIANS: &str = "custodians";

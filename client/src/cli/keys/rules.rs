@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use symbolon_client::millis;
-use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum};
+use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum, millis};
 
 use crate::cli::context::Context;
 use crate::cli::out::{Done, usage};

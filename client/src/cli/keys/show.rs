@@ -9,11 +9,15 @@ use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::Due;
 
 use super::deletion::Summary;
-use super::{controls, kind, last_use, rules, secrets};
+use super::{controls, earlier, import, kind, last_use, rules, secrets};
 use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::degraded;
+use crate::cli::json;
 use crate::cli::out::{Done, Out};
-use crate::cli::{degraded, json, parse, schedule, shares};
+use crate::cli::parse;
+use crate::cli::schedule;
+use crate::cli::shares;
 
 pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Done {
     let client = context.client(DEADLINE).await?;
@@ -23,7 +27,7 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         None => client.peek_key(name).await?,
     };
     let (deletion, earlier) =
-        tokio::join!(Summary::of(context, &client, &key), super::earlier::summary(context, &client, &key));
+        tokio::join!(Summary::of(context, &client, &key), earlier::summary(context, &client, &key));
     if let Some(version) = version {
         key.view.versions.retain(|shown| shown.number == version);
     }
@@ -37,7 +41,7 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
         return context.out.json(&json::backup::With { document, backup });
     }
     print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed)?;
-    earlier.iter().try_for_each(|rule| context.out.line(&super::earlier::line(rule)))?;
+    earlier.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     backup.iter().flat_map(coverage::key_lines).try_for_each(|line| context.out.line(&line))
 }
 
@@ -111,7 +115,7 @@ fn print_key(
         if view.id.origin_of(version.number) == KeyOrigin::Imported {
             out.line("  imported: the private key was once whole")?;
             if let Some(public) = key.verifying_key(version.number) {
-                out.line(&format!("  fingerprint {}", super::import::fingerprints(public).0))?;
+                out.line(&format!("  fingerprint {}", import::fingerprints(public).0))?;
             }
             if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
                 out.line(&format!(

@@ -24,7 +24,7 @@ pub(super) fn issuer(given: &str) -> Result<String, &'static str> {
 }
 
 /// One of the subjects that a client logs in as.
-pub(in crate::cli) fn subject(given: &str) -> Result<String, &'static str> {
+pub(crate) fn subject(given: &str) -> Result<String, &'static str> {
     if given.contains('*') {
         return Err("a subject is matched exactly, without wildcards");
     }
@@ -43,7 +43,7 @@ fn is_distinguished_name(text: &str) -> bool {
 }
 
 /// What is probably a mistake in a value that may also be meant.
-pub(in crate::cli) fn doubt(value: &str) -> Option<String> {
+pub(crate) fn doubt(value: &str) -> Option<String> {
     if value.contains('*') {
         return Some(format!("`{value}` is matched exactly: * is no wildcard here"));
     }

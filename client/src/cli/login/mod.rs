@@ -26,9 +26,10 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::wire::encode;
 use zeroize::Zeroizing;
 
-use super::context::Context;
-use super::out::{Done, fail, usage};
-use super::{files, parse};
+use crate::cli::context::Context;
+use crate::cli::files;
+use crate::cli::out::{Done, fail, usage};
+use crate::cli::parse;
 
 /// Below the directory of the profiles, where each login has a directory.
 const LOGINS: &str = "logins";

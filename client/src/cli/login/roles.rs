@@ -16,12 +16,15 @@ use symbolon_protocol::request::{Command as Request, Grant, LoginCommand};
 use symbolon_protocol::wire::encode;
 
 use super::exact;
+use crate::cli::approvers;
 use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::logins as json;
 use crate::cli::out::{Done, usage};
-use crate::cli::parse::AnyRole;
-use crate::cli::{approvers, parse, policies, side_effects, tenants};
+use crate::cli::parse::{self, AnyRole};
+use crate::cli::policies;
+use crate::cli::side_effects;
+use crate::cli::tenants;
 
 /// What a request leaves for a role, beside its header.
 const ROLE_BYTES: usize = limits::REQUEST_BODY_BYTES - 196;

@@ -12,7 +12,8 @@ use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::context::{Context, DEADLINE};
 use crate::cli::json::logins as json;
 use crate::cli::out::{Done, usage};
-use crate::cli::{parse, policies};
+use crate::cli::parse;
+use crate::cli::policies;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -4,9 +4,6 @@ mod detector;
 mod metrics;
 mod requests;
 mod state;
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod tests;
 mod webhook;
 
 use std::path::PathBuf;
@@ -23,11 +20,11 @@ use self::metrics::Metrics;
 use self::requests::Requests;
 use self::state::State;
 use self::webhook::{Queued, Webhook};
-use super::context::Context;
-use super::out::{Done, Out, Stop};
-use super::outputs::Output;
-use super::parse::{self, When};
-use super::usage_logs::{DEADLINE, Item, Logs, POLL_INTERVAL};
+use crate::cli::context::Context;
+use crate::cli::out::{Done, Out, Stop};
+use crate::cli::outputs::Output;
+use crate::cli::parse::{self, When};
+use crate::cli::usage_logs::{DEADLINE, Item, Logs, POLL_INTERVAL};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -220,3 +217,7 @@ impl Monitor<'_> {
         }
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;

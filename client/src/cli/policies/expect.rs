@@ -18,9 +18,10 @@ use symbolon_protocol::state::policies::PolicyRecord;
 
 use super::{action, answer, describe_question, paths, read_policy};
 use crate::cli::context::{Context, DEADLINE};
+use crate::cli::files;
+use crate::cli::json;
 use crate::cli::out::{Done, Stop, fail};
-use crate::cli::parse::AnyRole;
-use crate::cli::{files, json, parse};
+use crate::cli::parse::{self, AnyRole};
 
 /// Exit code when something is not as expected.
 const MISSED: u8 = 1;

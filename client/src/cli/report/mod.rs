@@ -20,10 +20,10 @@ use symbolon_protocol::error::ErrorCode;
 
 use self::access::Access;
 use self::document::Document;
-use super::context::{Context, DEADLINE};
-use super::out::{Done, Stop};
-use super::outputs::{Output, Outputs};
-use super::parse;
+use crate::cli::context::{Context, DEADLINE};
+use crate::cli::out::{Done, Stop};
+use crate::cli::outputs::{Output, Outputs};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

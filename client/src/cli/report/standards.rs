@@ -1,6 +1,8 @@
 //! Which clauses of each standard the checks bear on. Titles are paraphrases.
 
-use super::checks::Check::{self, *};
+use super::checks::Check::*;
+
+use super::checks::Check;
 
 /// A clause, what it asks for, and how that is checked.
 pub(super) type Control = (&'static str, &'static str, Check);

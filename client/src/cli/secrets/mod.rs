@@ -17,8 +17,9 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
 
-use super::context::Context;
-use super::out::{Done, Stop};
+use crate::cli::context::Context;
+use crate::cli::out::{Done, Stop};
+use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -144,7 +145,7 @@ fn folder(text: &str) -> Result<String, &'static str> {
 }
 
 fn version(text: &str) -> Result<u32, String> {
-    super::parse::version(text).map(|version| version.get())
+    parse::version(text).map(|version| version.get())
 }
 
 #[cfg(test)]

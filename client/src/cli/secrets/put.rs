@@ -15,9 +15,10 @@ use zeroize::Zeroizing;
 
 use super::{change, default_key};
 use crate::cli::context::Context;
+use crate::cli::files;
 use crate::cli::json::secrets::{Changed, CreatedKey, Written};
 use crate::cli::out::{Done, usage};
-use crate::cli::{files, parse};
+use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

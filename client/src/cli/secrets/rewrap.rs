@@ -18,7 +18,8 @@ use crate::cli::backup::coverage;
 use crate::cli::context::{Context, DEADLINE, is_outage};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
 use crate::cli::out::{Done, Stop, fail};
-use crate::cli::{parse, protection};
+use crate::cli::parse;
+use crate::cli::protection;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

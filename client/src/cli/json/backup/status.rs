@@ -5,7 +5,8 @@ use symbolon_client::backup::{Backlog, BackupStatus, Coverage, Exposure};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::backups::BackupRecord;
 
-use super::{Custodians, numbers, texts};
+use super::custodians::Custodians;
+use super::{numbers, texts};
 use crate::cli::parse::rfc3339;
 
 /// A backup as the cluster has recorded it.
