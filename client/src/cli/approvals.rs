@@ -16,10 +16,10 @@ use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::proposals::ProposalState;
 
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{self, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 use crate::cli::side_effects;
 use crate::cli::sign;
 
@@ -287,7 +287,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
             state: state.name(),
             still_needs: json::still_needs(&missing),
             request_id: request.to_string(),
-            enforcement: json::Enforcement::new(&client, enforcement),
+            enforcement: common::json::Enforcement::new(&client, enforcement),
         })?;
     } else {
         context.out.line(&match &said {

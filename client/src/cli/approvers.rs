@@ -9,7 +9,7 @@ use symbolon_protocol::policy::{self, Approval};
 use symbolon_protocol::request::Command;
 use symbolon_protocol::state::proposals::ProposalState;
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
 
 /// What the built-in policies require for master keys, and to reopen a version.
 const BUILT_IN: &str = "1 of custodians";

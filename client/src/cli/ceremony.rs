@@ -15,12 +15,12 @@ use symbolon_protocol::request::{
 
 use crate::cli::approvals;
 use crate::cli::clients;
-use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE, node_names};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json;
 use crate::cli::keys::create;
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::parse;
 
 /// Longest record of a ceremony, bytes.
 const FILE_BYTES: usize = 16 << 20;

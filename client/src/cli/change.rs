@@ -11,11 +11,12 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
 
 use crate::cli::backup::coverage;
-use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, Out, usage};
+use crate::cli::common::{self, parse};
 use crate::cli::json;
 use crate::cli::keys;
-use crate::cli::out::{Done, Out, usage};
-use crate::cli::parse;
 
 /// Deadline where a right is taken away, unless the user set one: its end is waited for.
 pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);
@@ -209,7 +210,7 @@ pub(super) fn print_change(
             versions: change.versions.iter().map(state).collect(),
             request_id: change.request_id.to_string(),
             index: change.index,
-            enforcement: json::Enforcement::new(client, enforcement),
+            enforcement: common::json::Enforcement::new(client, enforcement),
         })?;
     } else {
         for (version, state) in &change.versions {

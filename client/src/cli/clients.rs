@@ -18,13 +18,12 @@ use symbolon_protocol::state::records::ClientRecord;
 
 use crate::cli::approvers;
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Stop, fail, usage};
+use crate::cli::common::{self, files, parse};
 use crate::cli::credentials;
-use crate::cli::files;
 use crate::cli::json;
 use crate::cli::login::exact;
-use crate::cli::out::{Done, Stop, fail, usage};
-use crate::cli::parse;
 use crate::cli::policies;
 use crate::cli::roles::{self, Assignment};
 use crate::cli::side_effects;
@@ -131,7 +130,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             context.out.note(&format!("whatever {name} has scheduled or proposed will not be carried out"));
             approvers::warn_after_removal(context, &client, &groups.into_keys().collect()).await;
             let enforcement = enforcement.as_ref();
-            let shown = json::Enforcement::new(&client, enforcement);
+            let shown = common::json::Enforcement::new(&client, enforcement);
             changed(context, &name, &request.to_string(), "is removed", shown)?;
             enforced(&context.out, &client, enforcement)
         }
@@ -166,7 +165,7 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
         _ => assign_all(&client, &name, key, &assignments).await?,
     };
     let enforcement = joined.as_ref().and_then(|joined| joined.enforcement.as_ref());
-    changed(context, &name, &request.to_string(), &text, json::Enforcement::new(&client, enforcement))?;
+    changed(context, &name, &request.to_string(), &text, common::json::Enforcement::new(&client, enforcement))?;
     enforced(&context.out, &client, enforcement)
 }
 
@@ -260,7 +259,7 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
             context
                 .out
                 .note("the change was approved before; the last approval reported whether every holder enforces it");
-            return changed(context, name, &request.to_string(), &text, json::Enforcement::new(&client, None));
+            return changed(context, name, &request.to_string(), &text, common::json::Enforcement::new(&client, None));
         }
         Err(error) if error.code() == ErrorCode::AlreadyExists => {
             return Err(error.with_hint("make another identity with `symbolon identity new`").into());
@@ -339,7 +338,13 @@ async fn add_backup_service(client: &Client, name: &Name, key: PublicKey) -> Res
     Ok(client.add_to_group(&group, [name.clone()].into()).await?.request_id)
 }
 
-fn changed(context: &Context, name: &Name, request_id: &str, text: &str, enforcement: json::Enforcement) -> Done {
+fn changed(
+    context: &Context,
+    name: &Name,
+    request_id: &str,
+    text: &str,
+    enforcement: common::json::Enforcement,
+) -> Done {
     if context.out.is_json() {
         let document = json::ClientChanged { client: name.to_string(), request_id: request_id.to_owned(), enforcement };
         return context.out.json(&document);

@@ -8,11 +8,11 @@ use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::state::LACKING;
 use symbolon_rpc::tls::{MEMBER_NAME, trust_anchor};
 
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json;
 use crate::cli::member::Limit;
-use crate::cli::out::Done;
-use crate::cli::parse;
 use crate::cli::set_time;
 use crate::cli::settings;
 

@@ -9,11 +9,10 @@ use symbolon_protocol::request::CredentialKind;
 
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
 use crate::cli::clients::all;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, fail};
+use crate::cli::common::{self, files, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, fail};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -72,7 +71,7 @@ async fn add(context: &Context, target: &Target) -> Done {
             .out
             .warn("--second-factor needs this key's private file, not an agent: try it before a policy requires it");
     }
-    changed(context, target, key, &request.to_string(), &words, json::Enforcement::new(&client, None))
+    changed(context, target, key, &request.to_string(), &words, common::json::Enforcement::new(&client, None))
 }
 
 async fn remove(context: &Context, target: &Target) -> Done {
@@ -80,7 +79,7 @@ async fn remove(context: &Context, target: &Target) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     let (request, enforcement) = client.remove_credential(&target.name, key).await?;
     let enforcement = enforcement.as_ref();
-    let shown = json::Enforcement::new(&client, enforcement);
+    let shown = common::json::Enforcement::new(&client, enforcement);
     changed(context, target, key, &request.to_string(), "no longer has this credential", shown)?;
     enforced(&context.out, &client, enforcement)
 }
@@ -91,7 +90,7 @@ fn changed(
     key: PublicKey,
     request_id: &str,
     words: &str,
-    enforcement: json::Enforcement,
+    enforcement: common::json::Enforcement,
 ) -> Done {
     if context.out.is_json() {
         let client = target.name.to_string();

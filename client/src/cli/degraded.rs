@@ -6,8 +6,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use crate::cli::context::node_names;
-use crate::cli::out::Out;
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::Out;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Degraded {

@@ -15,11 +15,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use zeroize::Zeroizing;
 
-use crate::cli::context::{Context, DEADLINE, versioned};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, is_terminal, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json::derivation as json;
-use crate::cli::out::{Done, is_terminal, usage};
-use crate::cli::parse;
 use crate::cli::secrets::repeat_when_approved;
 
 #[derive(Debug, Subcommand)]

@@ -7,10 +7,10 @@ use clap_complete::Shell;
 use symbolon_client::Error;
 use symbolon_protocol::error::{Fault, TABLE};
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::json::ErrorRow;
+use crate::cli::common::out::{Done, usage};
 use crate::cli::help;
-use crate::cli::json::ErrorRow;
-use crate::cli::out::{Done, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Completions {

@@ -17,10 +17,11 @@ use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
 
 use crate::cli::approvers;
-use crate::cli::context::{Context, node_names, versioned};
+use crate::cli::common::context::Context;
+use crate::cli::common::names::{node_names, versioned};
+use crate::cli::common::out::{Done, NAMED, Stop, first_of};
 use crate::cli::keys::list;
 use crate::cli::member::{Limit, leave};
-use crate::cli::out::{Done, NAMED, Stop, first_of};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
 const AGAIN: Duration = Duration::from_secs(5);

@@ -13,11 +13,10 @@ use symbolon_protocol::events::webhook::{Message, Secret, by_cluster, is_said_by
 use symbolon_protocol::events::{Event, KINDS, Place, Severity};
 
 use crate::cli::audit::log_key;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Out, Stop, fail, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, Out, Stop, fail, usage};
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

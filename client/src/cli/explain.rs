@@ -5,10 +5,10 @@ use symbolon_client::{Error, NodeExplanation};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::RequestId;
 
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, fail};
+use crate::cli::common::{self, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, fail};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -45,11 +45,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         .iter()
         .map(|node| json::NodeExplained {
             node: node.node.clone(),
-            error: node
-                .result
-                .as_ref()
-                .err()
-                .map(|error| json::NodeError { code: error.code().row().name, message: error.message().to_owned() }),
+            error: node.result.as_ref().err().map(|error| common::json::NodeError {
+                code: error.code().row().name,
+                message: error.message().to_owned(),
+            }),
             records: node.result.iter().flatten().map(|record| json::Decision::new(&client, record)).collect(),
         })
         .collect();

@@ -18,10 +18,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
-use crate::cli::context::{Context, DEADLINE, versioned};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::{Done, Stop, fail, is_terminal, usage};
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -8,10 +8,10 @@ use symbolon_protocol::request::Action;
 
 use crate::cli::approvers;
 use crate::cli::change::BARRIER_DEADLINE;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::parse;
 use crate::cli::policies;
 use crate::cli::side_effects;
 

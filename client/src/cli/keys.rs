@@ -22,11 +22,11 @@ use symbolon_protocol::state::controls::ControlsView;
 
 use self::create::Create;
 use crate::cli::change;
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::degraded::Degraded;
 use crate::cli::export;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 use crate::cli::schedule;
 use crate::cli::shares;
 

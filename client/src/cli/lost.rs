@@ -9,8 +9,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
+use crate::cli::common::out::{Done, first_of, usage};
 use crate::cli::keys::list;
-use crate::cli::out::{Done, first_of, usage};
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {

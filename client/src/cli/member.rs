@@ -13,14 +13,13 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
 use crate::cli::change;
-use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::outputs::Output;
+use crate::cli::common::{self, files, parse};
 use crate::cli::drain::Drain;
-use crate::cli::files;
 use crate::cli::json;
 use crate::cli::lost::check_loss;
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::outputs::Output;
-use crate::cli::parse;
 use crate::cli::protection;
 
 /// How long a change of members waits for nodes, unless `--wait` says otherwise.
@@ -215,7 +214,7 @@ fn done(
             membership: change.map_or_else(|| client.members().version, |change| change.version),
             request_id: change.map(|change| change.request_id.to_string()),
             ticket,
-            enforcement: json::Enforcement::new(client, enforcement),
+            enforcement: common::json::Enforcement::new(client, enforcement),
         })?;
     }
     change::enforced(&context.out, client, enforcement)

@@ -12,7 +12,7 @@ mod change;
 mod classes;
 mod clients;
 mod cluster;
-mod context;
+mod common;
 mod credentials;
 mod degraded;
 mod derivation;
@@ -23,7 +23,6 @@ mod encryption;
 mod events;
 mod explain;
 mod export;
-mod files;
 #[cfg(test)]
 mod fixtures;
 mod groups;
@@ -32,16 +31,11 @@ mod identity;
 mod issue;
 mod json;
 mod keys;
-mod lint;
 mod login;
 mod lost;
 mod member;
-mod meter;
 mod monitor;
 mod operation;
-mod out;
-mod outputs;
-mod parse;
 mod payload;
 mod policies;
 mod profile;
@@ -63,21 +57,18 @@ mod tenants;
 mod usage_logs;
 mod verify;
 
-use std::future::Future;
-use std::pin::Pin;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use symbolon_client::Error;
-use symbolon_client::connection::ConnectionArgs;
 use symbolon_files::secret;
 use symbolon_files::usage::safe_error;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 
-use self::context::Context;
-use self::out::{Done, Out, Stop, Style};
+use self::common::context::{Context, Global};
+use self::common::out::{Done, Out, Stop, Style};
+use self::common::runtime::block_on;
 
 /// Sign, encrypt and keep secrets with the threshold keys of a Symbolon cluster, and manage it.
 ///
@@ -94,31 +85,6 @@ pub(crate) struct Args {
     global: Global,
     #[command(subcommand)]
     command: Command,
-}
-
-/// Options common to all commands. Flags override environment variables.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Global {
-    #[command(flatten)]
-    pub(crate) connection: ConnectionArgs,
-    /// Timeout of each call, in seconds or as a duration such as 30s [default: 10; 30 to withdraw a permission; 60 to
-    /// generate, refresh or reshare a key]
-    #[arg(long, global = true, value_name = "SECONDS", value_parser = parse::seconds, help_heading = "Common options")]
-    pub(crate) timeout: Option<Duration>,
-    /// Request attribute for policies, or the encryption context where a command has one; may be repeated
-    #[arg(long, global = true, value_name = "NAME=VALUE", value_parser = parse::tag, help_heading = "Common options")]
-    pub(crate) context: Vec<(String, String)>,
-    /// Output format
-    #[arg(
-        short = 'o',
-        long = "output",
-        global = true,
-        value_enum,
-        default_value_t = Style::Table,
-        value_name = "FORM",
-        help_heading = "Common options"
-    )]
-    pub(crate) output: Style,
 }
 
 #[derive(Debug, Subcommand)]
@@ -257,7 +223,7 @@ pub(crate) fn main() -> ExitCode {
         Err(error) => return refused(&safe_error(without_common(error), &Args::command())),
     };
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
-    lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
+    common::lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
     let result = run(&context, args.command).map_err(tenants::explain_confinement);
     context.out.finish(result.err().map(|stop| context.mention_commit(context.explain_ended_session(stop))))
 }
@@ -390,17 +356,6 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Man(args) => docs::man(context, &args),
         Command::Help(args) => docs::help(context, &args),
     }
-}
-
-/// One thread is enough for one command. Behind a pointer all commands have one type, and the runtime is compiled for that once.
-fn block_on<'a>(command: impl Future<Output = Done> + 'a) -> Done {
-    let command: Pin<Box<dyn Future<Output = Done> + 'a>> = Box::pin(command);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| no_runtime(&error))?.block_on(command)
-}
-
-fn no_runtime(error: &std::io::Error) -> Stop {
-    Error::new(ErrorCode::Internal, format!("cannot start the runtime: {error}")).into()
 }
 
 #[cfg(test)]

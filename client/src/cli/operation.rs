@@ -12,10 +12,11 @@ use symbolon_protocol::limits;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{OperationPhase, OperationView};
 
-use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 /// The time for looking up which generations are imports.
 const ORIGIN_LOOKUP: Duration = Duration::from_secs(1);

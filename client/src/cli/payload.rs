@@ -11,10 +11,10 @@ use symbolon_protocol::payload::{
     Sshsig, TLS13_SERVER, TYPES, X509,
 };
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 /// Type of tokens where none is named.
 const TOKEN: &str = "JWT";

@@ -21,11 +21,10 @@ use symbolon_protocol::request::Action;
 use crate::cli::approvers;
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
 use crate::cli::clients;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Stop, fail, usage};
+use crate::cli::common::{self, files, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, Stop, fail, usage};
-use crate::cli::parse;
 use crate::cli::side_effects;
 
 /// Clients that are asked about at the same time.
@@ -188,7 +187,7 @@ pub(super) fn changed(context: &Context, client: &Client, name: &Name, change: &
         context.out.json(&json::AccessChanged {
             name: name.to_string(),
             request_id: change.request_id.to_string(),
-            enforcement: json::Enforcement::new(client, enforcement),
+            enforcement: common::json::Enforcement::new(client, enforcement),
         })?;
     } else {
         context.out.line(text)?;

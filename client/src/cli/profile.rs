@@ -9,9 +9,9 @@ use symbolon_client::{Error, Name};
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::Context;
-use crate::cli::out::Done;
-use crate::cli::parse;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -6,9 +6,9 @@ use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, first_of};
 use crate::cli::keys::list;
-use crate::cli::out::{Done, first_of};
 
 /// A version of a key.
 pub(super) type Version = (Name, KeyVersion);

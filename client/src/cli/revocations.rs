@@ -8,11 +8,11 @@ use symbolon_files::input::read_text;
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::audit::log_key;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::files;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse::{age, rfc3339};
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::parse::{age, rfc3339};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

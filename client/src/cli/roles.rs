@@ -6,8 +6,8 @@ use symbolon_client::{DataGrant, Name};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{Action, Command, Grant, GrantCommand};
 
-use crate::cli::out::{Done, usage};
-use crate::cli::parse::{self, AnyRole};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse::{self, AnyRole};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

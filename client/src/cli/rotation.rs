@@ -12,12 +12,12 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, KeyCommand};
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::KeyView;
 
-use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::{Done, Stop, usage};
+use crate::cli::common::parse;
 use crate::cli::degraded;
 use crate::cli::json;
 use crate::cli::keys::{self, create, earlier, list};
-use crate::cli::out::{Done, Stop, usage};
-use crate::cli::parse;
 use crate::cli::protection;
 
 /// Keys that are rotated at once, unless the user says otherwise.

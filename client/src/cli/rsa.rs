@@ -3,7 +3,7 @@
 use symbolon_client::{Client, KeySuite, RsaScheme};
 use symbolon_protocol::error::Refusal;
 
-use crate::cli::out::{Done, usage};
+use crate::cli::common::out::{Done, usage};
 
 /// The payload types of SSH, which has names for only two schemes.
 const SSH_TYPES: [&str; 2] = ["sshsig", "ssh-certificate"];

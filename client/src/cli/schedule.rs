@@ -8,11 +8,11 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::{KeyView, ScheduledView};
 
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse::{self, When};
 use crate::cli::json;
 use crate::cli::keys::list;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse::{self, When};
 
 /// What can be scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

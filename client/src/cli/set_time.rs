@@ -4,9 +4,9 @@ use serde::Serialize;
 use symbolon_client::now_ms;
 use symbolon_protocol::readiness::span;
 
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::Done;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::parse::rfc3339;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

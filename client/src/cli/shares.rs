@@ -8,13 +8,14 @@ use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
-use crate::cli::context::{Context, KEY_DEADLINE, named_nodes, node_names};
+use crate::cli::common::context::{Context, KEY_DEADLINE, named_nodes};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, Out, Stop};
+use crate::cli::common::{self, parse};
 use crate::cli::degraded::{self, Degraded};
 use crate::cli::json;
 use crate::cli::keys;
 use crate::cli::operation::{self, Progress};
-use crate::cli::out::{Done, Out, Stop};
-use crate::cli::parse;
 
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]
@@ -76,7 +77,7 @@ struct AllMoved<'a> {
 struct Failed {
     version: u32,
     #[serde(flatten)]
-    error: json::ErrorDocument,
+    error: common::json::ErrorDocument,
 }
 
 pub(crate) async fn refresh(context: &Context, Refresh { key, how, degraded }: Refresh) -> Done {
@@ -136,7 +137,10 @@ async fn each_version(
                 context.out.note(&format!("error: version {number}: {}", error.message()));
                 context.out.note(&format!("hint: {}", error.hint()));
                 exit.get_or_insert(error.code().row().exit);
-                failed.push(Failed { version: number.get(), error: json::ErrorDocument::new(&error, Vec::new()) });
+                failed.push(Failed {
+                    version: number.get(),
+                    error: common::json::ErrorDocument::new(&error, Vec::new()),
+                });
             }
             Err(stop) => return Err(stop),
         }

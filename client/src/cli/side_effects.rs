@@ -11,8 +11,8 @@ use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, Command, LoginCommand, TenantCommand};
 
 use crate::cli::clients;
-use crate::cli::context::Context;
-use crate::cli::out::{Done, Stop, first_of};
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Stop, first_of};
 
 /// Makes a change, and warns of the side effects of its command unless it is refused.
 pub(super) async fn reported<T>(

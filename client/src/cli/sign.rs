@@ -19,13 +19,13 @@ use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::{limits, payload};
 
-use crate::cli::context::{Context, DEADLINE, node_names};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
+use crate::cli::common::outputs::Output;
+use crate::cli::common::{files, parse};
 use crate::cli::json;
 use crate::cli::keys::{self, list};
-use crate::cli::out::{Done, Stop, fail, is_terminal, usage};
-use crate::cli::outputs::Output;
-use crate::cli::parse;
 use crate::cli::rsa::RsaOptions;
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.

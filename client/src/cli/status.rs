@@ -7,13 +7,14 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::readiness::Impact;
 
 use crate::cli::backup::coverage;
-use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, Out, Stop};
+use crate::cli::common::parse;
 use crate::cli::degraded;
 use crate::cli::json;
 use crate::cli::json::backup::{Summary, With};
 use crate::cli::operation;
-use crate::cli::out::{Done, Out, Stop};
-use crate::cli::parse;
 
 const KEY_HEADINGS: [&str; 11] =
     ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "EPOCH", "AGE", "STALE", "OPEN EPOCHS"];

@@ -12,10 +12,10 @@ use symbolon_protocol::request::TenantCommand;
 
 use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::clients;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::parse;
 use crate::cli::json::logins::{TenantEntry, Tenants};
-use crate::cli::out::{Done, Stop};
-use crate::cli::parse;
 use crate::cli::policies;
 use crate::cli::side_effects;
 

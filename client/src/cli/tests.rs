@@ -1,5 +1,7 @@
 //! Arguments.
 
+use std::time::Duration;
+
 use clap::CommandFactory as _;
 
 use super::*;

@@ -17,8 +17,8 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits::PAGE_ITEMS;
 
-use crate::cli::files;
-use crate::cli::out::{Done, Out};
+use crate::cli::common::files;
+use crate::cli::common::out::{Done, Out};
 
 /// Short, because a silent node holds up the others.
 pub(super) const DEADLINE: Duration = Duration::from_secs(3);

@@ -14,12 +14,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use crate::cli::clients::read_public_key;
-use crate::cli::context::{Context, DEADLINE, versioned};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json;
 use crate::cli::keys;
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::parse;
 use crate::cli::sign::{NAMESPACE, read_digest};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
@@ -297,7 +297,7 @@ mod tests {
     use symbolon_client::format::sshsig;
 
     use super::*;
-    use crate::cli::out::Stop;
+    use crate::cli::common::out::Stop;
 
     fn code<T>(result: Done<T>) -> Option<ErrorCode> {
         match result {

@@ -4,7 +4,7 @@ use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Command, DeletionCommand, EvaluateCommand, GrantCommand, KeyCommand, SecretCommand};
 
-use crate::cli::parse;
+use crate::cli::common::parse;
 
 /// `key` is what the request's key is called, and `version` the same with its version. None for another kind of request.
 pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<String> {

@@ -16,10 +16,10 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
 
 use super::data;
-use crate::cli::context::node_names;
+use crate::cli::common::names::node_names;
+use crate::cli::common::parse;
 use crate::cli::credentials;
 use crate::cli::keys::{import, rules};
-use crate::cli::parse;
 
 /// The whole request. `key` is how to refer to the key that it names.
 pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key: &str) -> String {

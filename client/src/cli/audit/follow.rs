@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Stop};
 use crate::cli::json::UsageEntry;
-use crate::cli::out::{Done, Stop};
 use crate::cli::usage_logs::{Cursors, DEADLINE, Gap, Item, Logs, POLL_INTERVAL, SavedKind};
 
 const KIND: SavedKind =

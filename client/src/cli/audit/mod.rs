@@ -14,12 +14,11 @@ use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::{files, parse};
 use crate::cli::json;
 use crate::cli::keys::warn_if_fragile;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -16,11 +16,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use super::log_key;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::files;
+use crate::cli::common::out::Done;
+use crate::cli::common::outputs::Output;
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::outputs::Output;
 
 /// The longest file that is verified, bytes.
 pub(crate) const FILE_BYTES: usize = 1 << 30;

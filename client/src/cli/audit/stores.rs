@@ -5,9 +5,10 @@ use std::time::Duration;
 use symbolon_client::audit::stores::StoreReport;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::Context;
+use crate::cli::common;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Stop};
 use crate::cli::json;
-use crate::cli::out::{Done, Stop};
 
 /// Deadline of one question: a node reads thousands of records for it.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -34,8 +35,10 @@ fn checked(report: &StoreReport) -> json::StoreChecked {
     let error = report.result.as_ref().err();
     json::StoreChecked {
         node: report.node.clone(),
-        error: error
-            .map(|error| json::NodeError { code: error.code().row().name, message: error.message().to_owned() }),
+        error: error.map(|error| common::json::NodeError {
+            code: error.code().row().name,
+            message: error.message().to_owned(),
+        }),
         records: report.result.as_ref().map_or(0, |(_, read)| *read),
         findings: report.result.iter().flat_map(|(findings, _)| findings).map(Into::into).collect(),
         gaps: report.gaps.clone(),

@@ -7,10 +7,10 @@ use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, first_of};
+use crate::cli::common::parse::rfc3339;
 use crate::cli::json::backup as json;
-use crate::cli::out::{Done, first_of};
-use crate::cli::parse::rfc3339;
 
 /// Keys that `symbolon status` examines.
 const STATUS_KEYS: usize = 1_024;

@@ -14,10 +14,10 @@ use symbolon_protocol::identity::Identity;
 
 use super::{custodian_key, load};
 use crate::cli::approvers;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::json::backup as json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -21,12 +21,13 @@ use symbolon_protocol::internal::backup::{
 use symbolon_protocol::membership::Followed;
 
 use super::restore;
-use crate::cli::context::{Context, versioned};
+use crate::cli::common::context::Context;
+use crate::cli::common::meter::Meter;
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, Stop, first_of};
+use crate::cli::common::outputs::Output;
+use crate::cli::common::parse;
 use crate::cli::json::backup as json;
-use crate::cli::meter::Meter;
-use crate::cli::out::{Done, Stop, first_of};
-use crate::cli::outputs::Output;
-use crate::cli::parse;
 
 /// A folder with its verified state.
 pub(super) struct Opened<'a> {

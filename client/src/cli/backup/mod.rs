@@ -22,12 +22,11 @@ use symbolon_protocol::identity::Identity;
 
 use self::folder::Opened;
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::meter::Meter;
+use crate::cli::common::out::{Done, Stop, fail, first_of, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json::backup as json;
-use crate::cli::meter::Meter;
-use crate::cli::out::{Done, Stop, fail, first_of, usage};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -10,9 +10,9 @@ use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::internal::backup::Receipts;
 
 use super::load;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, first_of};
 use crate::cli::json::backup as json;
-use crate::cli::out::{Done, first_of};
 
 /// Batches of a folder's receipt that are recorded at once.
 const PARALLEL: usize = 8;

@@ -24,12 +24,11 @@ use super::folder::Opened;
 use super::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
 use crate::cli::audit::log_key;
 use crate::cli::audit::proofs::{FILE_BYTES, read_audit_file};
-use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::meter::Meter;
+use crate::cli::common::out::{Done, first_of, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json::backup as json;
-use crate::cli::meter::Meter;
-use crate::cli::out::{Done, first_of, usage};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -11,11 +11,11 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
 use crate::cli::audit::proofs::{current_checkpoint, write_export};
-use crate::cli::context::Context;
-use crate::cli::encryption::transfer::interruptible;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Stop, first_of};
+use crate::cli::common::parse;
+use crate::cli::common::transfer::interruptible;
 use crate::cli::json::backup as json;
-use crate::cli::out::{Done, Stop, first_of};
-use crate::cli::parse;
 
 /// A full snapshot of a large cluster takes longer than most calls.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -9,8 +9,8 @@ use symbolon_protocol::audit::question::{Page, Target};
 
 use super::figures::Times;
 use super::{Audit, Sign, load};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::Done;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
 
 /// Far more than a page of the history: those who ask are spread over it.
 const STRIDE: u64 = 7_919_777;

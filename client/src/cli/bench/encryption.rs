@@ -22,9 +22,9 @@ use symbolon_protocol::sign::HolderShare;
 use super::load::{Limit, measured, random_message};
 use super::tally::{Measured, Tally};
 use super::{CLIENTS, SECONDS, cores, limit};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::{Done, fail};
-use crate::cli::parse;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, fail};
+use crate::cli::common::parse;
 
 const METHOD: &str = "evaluation-v1";
 

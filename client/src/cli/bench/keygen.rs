@@ -15,9 +15,9 @@ use super::figures::{Times, rounded};
 use super::load::{Limit, measured};
 use super::tally::Tally;
 use super::{Keygen, limit};
-use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::{Done, fail};
 use crate::cli::keys::list;
-use crate::cli::out::{Done, fail};
 
 /// Name of the way to measure the limit: generations in a loop with the frost crate, all holders' work counted.
 const METHOD: &str = "frost-crate-dkg-v1";

@@ -16,8 +16,9 @@ use super::figures::{Times, rounded};
 use super::keygen::existing;
 use super::tally::Tally;
 use super::{Sign, arithmetic, cores, limit, rsa};
-use crate::cli::context::{Context, DEADLINE, node_names};
-use crate::cli::out::{Done, fail};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, fail};
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;

@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use super::Metadata;
 use super::figures::{Times, rounded};
 use super::tally::Tally;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::Done;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
 
 /// What was measured.
 #[derive(Debug, Serialize)]

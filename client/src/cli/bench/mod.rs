@@ -21,11 +21,11 @@ use symbolon_client::Name;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::limits;
 
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
+use crate::cli::common::runtime::no_runtime;
 use crate::cli::keys::create::Holders;
-use crate::cli::no_runtime;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 /// Most clients of one run: each is a task with a request on the way.
 const CLIENTS: i64 = 65_536;

@@ -16,8 +16,8 @@ use super::figures::{Times, rounded};
 use super::keygen::{clean_up, existing, for_each, make};
 use super::load::{random_message, warm_up};
 use super::tally::Tally;
-use crate::cli::context::{Context, DEADLINE, KEY_DEADLINE};
-use crate::cli::out::{Done, fail};
+use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::out::{Done, fail};
 
 /// What was measured.
 #[derive(Debug, Serialize)]

@@ -10,8 +10,8 @@ use symbolon_protocol::request::{Grant, Role};
 use super::figures::rounded;
 use super::keygen::for_each;
 use super::{Rules, Sign, load};
-use crate::cli::context::{Context, KEY_DEADLINE};
-use crate::cli::out::Done;
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::Done;
 
 /// Changes that are on the way at the same time.
 const PARALLEL: u32 = 16;

@@ -15,8 +15,8 @@ use super::figures::rounded;
 use super::load::random_message;
 use super::tally::{Measured, Tally};
 use super::{CLIENTS, KEYS, SECONDS};
-use crate::cli::context::{Context, KEY_DEADLINE};
-use crate::cli::out::{Done, usage};
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::{Done, usage};
 
 /// Temporary identities that write: each may order only 100 changes a second.
 const WRITERS: u32 = 16;

@@ -10,7 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::task::JoinSet;
 
 use super::figures::{Times, rounded};
-use crate::cli::out::{Done, fail};
+use crate::cli::common::out::{Done, fail};
 
 /// Pause of a client after an error, so that a cluster that refuses is not asked in a tight loop.
 const AFTER_ERROR: Duration = Duration::from_millis(50);

@@ -5,10 +5,10 @@ use symbolon_client::Name;
 use symbolon_client::file::plugin;
 
 use super::{TimeLock, encrypt_options};
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json::encryption as json;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 /// The longest line that age reads from a file of recipients.
 const RECIPIENT_LINE_BYTES: usize = 8_192;

@@ -16,12 +16,11 @@ use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
 use super::{TimeLock, about, decrypt_options, encrypt_options, recipient};
-use crate::cli::context::Context;
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::outputs::{Output, Outputs};
+use crate::cli::common::{files, parse};
 use crate::cli::json::encryption as json;
-use crate::cli::out::{Done, usage};
-use crate::cli::outputs::{Output, Outputs};
-use crate::cli::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

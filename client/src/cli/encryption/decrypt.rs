@@ -11,15 +11,14 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use super::transfer::{self, Failed};
 use super::{about, decrypt_options, unreadable};
-use crate::cli::context::{Context, versioned};
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::outputs::Output;
+use crate::cli::common::transfer::{self, Failed};
+use crate::cli::common::{files, meter, parse};
 use crate::cli::json::encryption as json;
-use crate::cli::meter;
-use crate::cli::out::{Done, usage};
-use crate::cli::outputs::Output;
-use crate::cli::parse;
 
 /// The longest text that is shown on a terminal, bytes.
 const SHOWN_BYTES: usize = 64 << 10;

@@ -6,14 +6,13 @@ use symbolon_client::Name;
 use symbolon_client::file::Encoding;
 use symbolon_files::secret::SecretFile;
 
-use super::transfer::{self, Failed};
 use super::{TimeLock, encrypt_options};
-use crate::cli::context::{Context, versioned};
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::transfer::{self, Failed};
+use crate::cli::common::{files, meter, parse};
 use crate::cli::json::encryption as json;
-use crate::cli::meter;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

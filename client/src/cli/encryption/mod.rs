@@ -7,7 +7,6 @@ mod embedded;
 mod encrypt;
 mod recipient;
 mod rewrap;
-pub(super) mod transfer;
 mod walk;
 
 use std::path::Path;
@@ -20,9 +19,9 @@ use symbolon_files::is_stdio;
 use symbolon_files::secret::show_path;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::Context;
-use crate::cli::out::Done;
-use crate::cli::parse::{self, When};
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse::{self, When};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

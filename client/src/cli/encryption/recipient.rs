@@ -15,10 +15,10 @@ use zeroize::Zeroizing;
 
 use super::about;
 use super::datakey::{claim_raw, deliver, print};
-use crate::cli::context::Context;
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::files;
+use crate::cli::common::out::{Done, usage};
 use crate::cli::json::encryption as json;
-use crate::cli::out::{Done, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct KeygenArgs {

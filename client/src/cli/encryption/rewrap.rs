@@ -12,12 +12,12 @@ use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
 
 use super::walk::{Found, Original, inspect, walk};
-use super::{embedded, transfer, unreadable};
+use super::{embedded, unreadable};
 use crate::cli::backup::coverage;
-use crate::cli::context::{Context, is_outage};
+use crate::cli::common::context::{Context, is_outage};
+use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::{parse, transfer};
 use crate::cli::json::encryption as json;
-use crate::cli::out::{Done, Stop};
-use crate::cli::parse;
 use crate::cli::protection::{self, Moved};
 
 const SAME_DATA_KEY: &str = "a data key keeps its value: replace it to protect its data from old copies";

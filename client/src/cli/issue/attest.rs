@@ -10,11 +10,10 @@ use symbolon_protocol::payload::ContentRule;
 
 use super::object::Object;
 use super::{Common, Issuer, invalid, only_allowed};
-use crate::cli::context::Context;
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
+use crate::cli::common::{files, parse};
 use crate::cli::json::Document;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 

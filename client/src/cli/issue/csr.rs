@@ -11,8 +11,8 @@ use x509_cert::der::Decode as _;
 use x509_cert::name::Name;
 
 use super::invalid;
-use crate::cli::files;
-use crate::cli::out::Done;
+use crate::cli::common::files;
+use crate::cli::common::out::Done;
 
 const SUBJECT_BYTES: usize = 1024;
 

@@ -11,10 +11,10 @@ use symbolon_protocol::payload::ContentRule;
 
 use super::object::Object;
 use super::{Common, Issuer, only_allowed};
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 const DEFAULT_VALIDITY: Duration = Duration::from_mins(15);
 

@@ -10,8 +10,8 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use super::invalid;
-use crate::cli::files;
-use crate::cli::out::Done;
+use crate::cli::common::files;
+use crate::cli::common::out::Done;
 
 /// An object, with the text of its members, since parsing rounds numbers.
 #[derive(Default)]

@@ -12,11 +12,10 @@ use symbolon_files::{escape, public_key, text};
 use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
 use super::{BACKDATE_S, Common, Issuer, invalid};
-use crate::cli::context::Context;
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
 /// What ssh-keygen grants a user certificate.

@@ -25,10 +25,10 @@ use x509_cert::{TbsCertificate, Version};
 use super::csr::{read_certificates, read_der};
 use super::x509::{cluster_key, key_info, own_certificate, time, unencodable};
 use super::{BACKDATE_S, Common, Issuer, invalid};
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 const VALIDITY: Duration = Duration::from_hours(7 * 24);
 

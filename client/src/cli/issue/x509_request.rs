@@ -9,9 +9,9 @@ use super::csr::distinguished_name;
 use super::x509::{cluster_key, unencodable};
 use super::x509_names::AlternativeNames;
 use super::{Common, Issuer};
-use crate::cli::context::Context;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
 use crate::cli::json;
-use crate::cli::out::Done;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -7,8 +7,8 @@ use symbolon_protocol::audit::event::data_detail;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::request::{AsCommand, MessageDigest, RequestBody};
 
-use super::keys::Enforcement;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::parse::rfc3339;
 
 /// `approval list`.
 #[derive(Debug, Serialize)]

@@ -10,8 +10,8 @@ use symbolon_protocol::audit::event::Event;
 use symbolon_protocol::audit::question::{Finding, UsageLine};
 use symbolon_protocol::id::Name;
 
-use super::signatures::NodeError;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::NodeError;
+use crate::cli::common::parse::rfc3339;
 
 /// An entry of the history: a line of `audit log --follow` and of `audit export`.
 #[derive(Debug, Serialize)]

@@ -5,7 +5,7 @@ use symbolon_client::Client;
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::wire::encode;
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `blame show` and `blame verify`: proofs that hold.
 #[derive(Debug, Serialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use symbolon_client::catalog;
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `catalog list`.
 #[derive(Debug, Serialize)]

@@ -8,8 +8,8 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 use symbolon_protocol::state::records::ClientRecord;
 
-use super::keys::Enforcement;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::parse::rfc3339;
 
 /// `identity new` and `identity show`.
 #[derive(Debug, Serialize)]

@@ -4,7 +4,7 @@ use serde::Serialize;
 use symbolon_client::Examination;
 use symbolon_protocol::state::view::{Check, Level};
 
-use super::signatures::NodeError;
+use crate::cli::common::json::NodeError;
 
 /// `doctor`.
 #[derive(Debug, Serialize)]

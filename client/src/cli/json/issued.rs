@@ -3,7 +3,7 @@
 use serde::Serialize;
 use symbolon_client::{Name, Signed};
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// A certificate, token or envelope.
 #[derive(Debug, Serialize)]

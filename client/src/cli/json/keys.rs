@@ -11,8 +11,9 @@ use symbolon_protocol::state::view::{OperationPhase, VersionView};
 
 use super::schedules::ScheduledAction;
 use super::shares::{Ended, Operation, Policy, Shares};
-use crate::cli::context::node_names;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::names::node_names;
+use crate::cli::common::parse::rfc3339;
 
 /// `key show`, and each item of `key list`.
 #[derive(Debug, Serialize)]
@@ -315,25 +316,6 @@ pub(crate) struct Changed {
     pub(crate) index: u64,
     #[serde(flatten)]
     pub(crate) enforcement: Enforcement,
-}
-
-/// How far a right is gone that was taken away.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Enforcement {
-    /// `byzantine`: gone, though one voter may lie; `crash`: gone, as long as none does; `no`: ordered, and nodes that have not
-    /// heard of it may still act. Null for what takes nothing away.
-    enforced: Option<&'static str>,
-    /// Voters and holders that did not confirm.
-    missing: Vec<String>,
-}
-
-impl Enforcement {
-    pub(crate) fn new(client: &Client, enforcement: Option<&symbolon_client::Enforcement>) -> Self {
-        enforcement.map_or_else(Self::default, |found| Self {
-            enforced: Some(found.enforced.name()),
-            missing: node_names(client, &found.missing),
-        })
-    }
 }
 
 /// A version with its state.

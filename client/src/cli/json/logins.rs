@@ -6,7 +6,7 @@ use serde::Serialize;
 use symbolon_client::Name;
 use symbolon_client::logins::{self, LoginRoleRecord, Owner};
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `tenant list`.
 #[derive(Debug, Serialize)]

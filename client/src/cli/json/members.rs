@@ -3,9 +3,9 @@
 use serde::Serialize;
 use symbolon_protocol::state::view::{DepartedView, MemberView, MembersView};
 
-use super::keys::Enforcement;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::parse::rfc3339;
 use crate::cli::member::role_name;
-use crate::cli::parse::rfc3339;
 
 /// `member add`, `remove`, `replace` and `move`.
 #[derive(Debug, Serialize)]

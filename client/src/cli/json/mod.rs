@@ -1,9 +1,4 @@
-//! The documents that `-o json` prints: one per command, complete, and the same in every release of the same major number.
-//!
-//! Rules: times are RFC 3339 in UTC; ids and public keys are hexadecimal; nodes are named as in genesis; what is unknown or
-//! does not apply is `null`; fields may be added, never renamed or removed. Errors stand alone on standard error
-//! ([`ErrorDocument`]); a warning beside a good result is a line `{"warning": text}` there.
-//! One file for each group of commands.
+//! The documents that `-o json` prints, with one file for each group of commands.
 
 mod approvals;
 mod archives;
@@ -18,7 +13,6 @@ mod clients;
 pub(super) mod derivation;
 mod doctor;
 pub(super) mod encryption;
-mod errors;
 mod events;
 mod issued;
 mod keys;
@@ -47,12 +41,11 @@ pub(crate) use self::clients::{
     ClientChanged, Clients, CredentialChanged, Credentials, Identity, Upgraded, credentials,
 };
 pub(crate) use self::doctor::{Doctor, NodeExamined};
-pub(crate) use self::errors::{ErrorDocument, ErrorRow};
 pub(crate) use self::events::{Event, EventKinds, EventVerified, Events};
 pub(crate) use self::issued::{Document, Issued};
 pub(crate) use self::keys::{
-    CancelledImport, Changed, Deletion, EarlierSigning, EarlierVersion, Enforcement, Exported, Imported, Key, Keys,
-    Made, Planned, Rotations, VersionState,
+    CancelledImport, Changed, Deletion, EarlierSigning, EarlierVersion, Exported, Imported, Key, Keys, Made, Planned,
+    Rotations, VersionState,
 };
 pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned};
 pub(crate) use self::payload::Payload;
@@ -61,5 +54,5 @@ pub(crate) use self::policies::{
 };
 pub(crate) use self::schedules::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};
 pub(crate) use self::shares::{Cause, Ended, KeptBy, KeyOperations, NewShares, Operation, Operations, SharesMoved};
-pub(crate) use self::signatures::{Decision, Explained, NodeError, NodeExplained, Signed, SignedFile, Verified};
+pub(crate) use self::signatures::{Decision, Explained, NodeExplained, Signed, SignedFile, Verified};
 pub(crate) use self::status::Status;

@@ -6,8 +6,8 @@ use serde::Serialize;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::state::policies::PolicyRecord;
 
-use super::keys::Enforcement;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::parse::rfc3339;
 
 /// `policy put`, `policy remove`, `group add` and `group remove`.
 #[derive(Debug, Serialize)]

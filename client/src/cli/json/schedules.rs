@@ -5,7 +5,7 @@ use symbolon_client::{Name, Planned};
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::ScheduledView;
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// Something that is to happen to a key.
 #[derive(Debug, Serialize)]

@@ -9,8 +9,8 @@ use symbolon_client::secrets::{Secret, SecretChange, SecretPath, SecretView};
 use symbolon_client::{Client, Name};
 use symbolon_protocol::identity::PublicKey;
 
-use super::keys::Enforcement;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::parse::rfc3339;
 
 /// `secret rollback` and `secret delete`, and part of other changes.
 #[derive(Debug, Serialize)]

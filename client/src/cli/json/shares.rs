@@ -6,10 +6,11 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::records::{self, AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, OperationView, SharesView, VersionView};
 
-use super::keys::{self, Enforcement};
+use super::keys;
 use super::payload::Payload;
-use crate::cli::context::node_names;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::Enforcement;
+use crate::cli::common::names::node_names;
+use crate::cli::common::parse::rfc3339;
 
 /// `key refresh` and `key reshare`.
 #[derive(Debug, Serialize)]

@@ -4,7 +4,8 @@ use serde::Serialize;
 use symbolon_client::Client;
 use symbolon_protocol::state::view::ExplainView;
 
-use crate::cli::parse::rfc3339;
+use crate::cli::common::json::NodeError;
+use crate::cli::common::parse::rfc3339;
 
 /// `sign`.
 #[derive(Debug, Serialize)]
@@ -73,13 +74,6 @@ pub(crate) struct NodeExplained {
     /// Why it does not say anything.
     pub(crate) error: Option<NodeError>,
     pub(crate) records: Vec<Decision>,
-}
-
-/// Why a node does not answer.
-#[derive(Debug, Serialize)]
-pub(crate) struct NodeError {
-    pub(crate) code: &'static str,
-    pub(crate) message: String,
 }
 
 /// A decision of a holder.

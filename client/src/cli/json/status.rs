@@ -8,8 +8,8 @@ use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
 
 use super::shares::Operation;
-use crate::cli::context::node_names;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::names::node_names;
+use crate::cli::common::parse::rfc3339;
 
 /// `status`.
 #[derive(Debug, Serialize)]

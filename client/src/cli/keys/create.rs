@@ -20,12 +20,14 @@ use super::rules::{self, PolicyOptions};
 use super::{check_post_quantum, earlier, import, tag_map, warn_if_fragile, warn_if_inexact};
 use crate::cli::backup::coverage;
 use crate::cli::change;
-use crate::cli::context::{Context, KEY_DEADLINE, node_names, versioned};
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::names::{node_names, versioned};
+use crate::cli::common::out::{Done, Stop, usage};
+use crate::cli::common::parse::{self, When};
+use crate::cli::common::{self};
 use crate::cli::degraded::{self, Degraded};
 use crate::cli::json;
 use crate::cli::operation;
-use crate::cli::out::{Done, Stop, usage};
-use crate::cli::parse::{self, When};
 use crate::cli::payload::PayloadOptions;
 use crate::cli::rotation;
 
@@ -338,7 +340,7 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
             epoch: certified.core.epoch.get(),
             request_id: created.request_id.to_string(),
             milliseconds: elapsed.as_secs_f64() * 1000.0,
-            enforcement: json::Enforcement::new(client, created.enforcement.as_ref()),
+            enforcement: common::json::Enforcement::new(client, created.enforcement.as_ref()),
         });
     }
     let holders = node_names(client, &shown.roster).join(", ");

@@ -9,10 +9,10 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
 use crate::cli::change;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {

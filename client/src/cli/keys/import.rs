@@ -19,12 +19,12 @@ use zeroize::Zeroizing;
 use super::create::{Create, planned};
 use super::deletion::DeletionOptions;
 use super::earlier;
-use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::degraded::{self, Degraded};
-use crate::cli::files;
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {

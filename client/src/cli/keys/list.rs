@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use symbolon_client::{Client, KeyClass, KeyPurpose, Name, VerifiedKey};
 
 use super::tag_map;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 use crate::cli::json;
-use crate::cli::out::Done;
-use crate::cli::parse;
 
 /// Keys on one page: their certificates are what makes it long.
 const PAGE: u32 = 100;

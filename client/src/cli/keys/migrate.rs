@@ -12,10 +12,10 @@ use symbolon_client::{KeySuite, Name};
 use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::{Context, DEADLINE, versioned};
-use crate::cli::files;
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::parse;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::versioned;
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::verify::{GivenKey, SIGNATURE_BYTES};
 
 const FORMAT: &str = "symbolon-migration-v1";

@@ -9,10 +9,10 @@ use super::earlier::{self, EarlierOptions};
 use super::rules::{self, PolicyOptions};
 use super::{controls, secrets, warn_if_inexact};
 use crate::cli::change;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{self, parse};
 use crate::cli::json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 use crate::cli::payload::PayloadOptions;
 
 /// The group that approves reopening.
@@ -106,7 +106,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             deletion: deletion.as_ref().map(Summary::json),
             earlier_signing,
             request_id: changed.as_ref().map(|(request_id, _)| request_id.to_string()),
-            enforcement: json::Enforcement::new(&client, enforcement),
+            enforcement: common::json::Enforcement::new(&client, enforcement),
         })?;
     } else {
         context.out.line(&format!("key {}: {}", args.key, rules::kept(&policy, purpose)))?;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum, millis};
 
-use crate::cli::context::Context;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse::{self, Every, Most};
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse::{self, Every, Most};
 use crate::cli::payload;
 
 /// Set on each flag: `next_help_heading` would also apply to the flags that follow these in a command.

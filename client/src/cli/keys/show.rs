@@ -11,11 +11,12 @@ use symbolon_protocol::state::view::Due;
 use super::deletion::Summary;
 use super::{controls, earlier, import, kind, last_use, rules, secrets};
 use crate::cli::backup::coverage;
-use crate::cli::context::{Context, DEADLINE, node_names};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::node_names;
+use crate::cli::common::out::{Done, Out};
+use crate::cli::common::parse;
 use crate::cli::degraded;
 use crate::cli::json;
-use crate::cli::out::{Done, Out};
-use crate::cli::parse;
 use crate::cli::schedule;
 use crate::cli::shares;
 

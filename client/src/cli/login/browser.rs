@@ -13,8 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use crate::cli::context::Context;
-use crate::cli::out::{Done, fail};
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, fail};
 
 const PATH: &str = "/oidc/callback";
 const WAIT: Duration = Duration::from_secs(300);

@@ -26,13 +26,9 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::wire::encode;
 use zeroize::Zeroizing;
 
-use crate::cli::context::Context;
-use crate::cli::files;
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::parse;
-
-/// Below the directory of the profiles, where each login has a directory.
-const LOGINS: &str = "logins";
+use crate::cli::common::context::{Context, LOGINS};
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::{files, parse};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -163,11 +159,6 @@ fn save(profile: &str, connection: &Connection, (identity, genesis): (&Identity,
         all.profiles.insert(profile.to_owned(), connection.clone());
         Ok(())
     })
-}
-
-/// Whether an identity's file is one that `login` wrote.
-pub(super) fn is_login(identity: &Path) -> bool {
-    Profiles::path().is_ok_and(|profiles| identity.starts_with(profiles.with_file_name(LOGINS)))
 }
 
 fn read_secret(file: &SecretFile) -> Done<Zeroizing<String>> {

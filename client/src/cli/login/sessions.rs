@@ -9,10 +9,10 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::PublicKey;
 
 use crate::cli::change::BARRIER_DEADLINE;
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::parse;
 use crate::cli::json::logins as json;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 use crate::cli::policies;
 
 #[derive(Debug, Subcommand)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_protocol::date::{HOUR_MS, MINUTE_MS};
 use symbolon_protocol::readiness::span;
 
-use crate::cli::parse;
+use crate::cli::common::parse;
 
 /// A key's baseline halves in this many hours without traffic.
 const HALF_LIFE_HOURS: f64 = 7.0 * 24.0;

@@ -10,7 +10,7 @@ use symbolon_rpc::http::metrics::{Page, serve};
 use tokio::net::TcpListener;
 
 use super::detector::Kind;
-use crate::cli::out::Done;
+use crate::cli::common::out::Done;
 
 #[derive(Debug, Default)]
 pub(super) struct Counts {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::detector::Detector;
 use super::webhook::Queued;
-use crate::cli::out::Done;
+use crate::cli::common::out::Done;
 use crate::cli::usage_logs::{Cursors, SavedKind};
 
 const KIND: SavedKind =

@@ -17,11 +17,11 @@ use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::policies::PolicyRecord;
 
 use super::{action, answer, describe_question, paths, read_policy};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::files;
+use crate::cli::common::out::{Done, Stop, fail};
+use crate::cli::common::parse::{self, AnyRole};
 use crate::cli::json;
-use crate::cli::out::{Done, Stop, fail};
-use crate::cli::parse::{self, AnyRole};
 
 /// Exit code when something is not as expected.
 const MISSED: u8 = 1;

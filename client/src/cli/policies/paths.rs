@@ -7,7 +7,7 @@ use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::policy::is_about_key;
 
-use crate::cli::out::{Done, usage};
+use crate::cli::common::out::{Done, usage};
 
 pub(super) fn is_about_secret(action: &str) -> bool {
     action.ends_with(" secret") && is_about_key(action).is_some()

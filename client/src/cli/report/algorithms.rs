@@ -10,8 +10,8 @@ use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
 use super::document::Document;
 use super::inventory::{self, Key, Version};
 use super::{Html, Reporter, cbom};
-use crate::cli::context::Context;
-use crate::cli::out::Done;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
 use crate::cli::protection;
 
 #[derive(Debug, clap::Args)]

@@ -8,7 +8,7 @@ use symbolon_protocol::lifecycle::KeyState;
 
 use super::algorithms::{Algorithm, INFRASTRUCTURE};
 use super::inventory::{Key, Version};
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 pub(super) fn document(client: &Client, keys: &[Key]) -> Value {
     let used = keys.iter().flat_map(|key| key.versions.iter().map(|version| Algorithm::of_version(key, version)));

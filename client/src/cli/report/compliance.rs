@@ -7,8 +7,8 @@ use super::document::Document;
 use super::evidence::Evidence;
 use super::standards::Standard;
 use super::{Html, Reporter};
-use crate::cli::context::Context;
-use crate::cli::out::Done;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::Done;
 
 const NOTICE: &str = "This report is evidence for an assessment, not a certification. Symbolon is not FIPS validated. It covers the \
                       cluster alone, as its nodes describe it.";

@@ -15,8 +15,8 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 use super::document::Document;
 use super::inventory::{self, Key};
 use super::{Html, Reporter};
-use crate::cli::context::Context;
-use crate::cli::out::{Done, Out, fail, usage};
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Out, fail, usage};
 
 const PRICES: &str = include_str!("../../../templates/prices.toml");
 const MONTH_MS: u64 = 730 * HOUR_MS;

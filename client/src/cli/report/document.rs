@@ -4,7 +4,7 @@ use askama::Template;
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::out::{Done, Out, fail};
+use crate::cli::common::out::{Done, Out, fail};
 
 /// How many names of a list a terminal gets. JSON and HTML have all.
 const NAMES_PRINTED: usize = 8;

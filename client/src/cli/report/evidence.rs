@@ -10,7 +10,7 @@ use symbolon_protocol::state::view::Safeguards;
 
 use super::access::Access;
 use super::inventory::{self, Key};
-use crate::cli::out::Done;
+use crate::cli::common::out::Done;
 
 /// What nobody may do alone to a key, and to the cluster, where it would undo the rest.
 const KEY_ACTIONS: [&str; 5] = ["destroy key", "revoke key", "reshare key", "rotate key", "set key policy"];

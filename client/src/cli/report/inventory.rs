@@ -11,7 +11,7 @@ use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
 
-use crate::cli::out::Done;
+use crate::cli::common::out::Done;
 
 const CONCURRENT_READS: usize = 8;
 

@@ -20,10 +20,10 @@ use symbolon_protocol::error::ErrorCode;
 
 use self::access::Access;
 use self::document::Document;
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::{Done, Stop};
-use crate::cli::outputs::{Output, Outputs};
-use crate::cli::parse;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::outputs::{Output, Outputs};
+use crate::cli::common::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

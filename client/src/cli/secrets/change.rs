@@ -10,10 +10,10 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
 use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, fail, usage};
+use crate::cli::common::parse::{self, When};
 use crate::cli::json::secrets::{Changed, Shared};
-use crate::cli::out::{Done, fail, usage};
-use crate::cli::parse::{self, When};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rollback {

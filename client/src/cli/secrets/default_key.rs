@@ -6,10 +6,10 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::context::{Context, KEY_DEADLINE};
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::Done;
 use crate::cli::json::secrets::CreatedKey;
 use crate::cli::keys;
-use crate::cli::out::Done;
 
 /// Pause between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(200);

@@ -6,9 +6,9 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_files::{escape, is_stdio};
 
 use super::{field, repeat_when_approved};
-use crate::cli::context::{Context, DEADLINE};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, is_terminal, usage};
 use crate::cli::json::secrets::Value;
-use crate::cli::out::{Done, is_terminal, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -13,11 +13,10 @@ use zeroize::Zeroizing;
 
 use super::run::MAX_VARIABLES;
 use super::{dotenv, list, put, repeat_when_approved};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::files;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json::secrets::Imported;
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 const FILE_BYTES: usize = 1 << 20;
 

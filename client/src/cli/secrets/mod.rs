@@ -17,9 +17,9 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
 
-use crate::cli::context::Context;
-use crate::cli::out::{Done, Stop};
-use crate::cli::parse;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -14,11 +14,10 @@ use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
 use super::{change, default_key};
-use crate::cli::context::Context;
-use crate::cli::files;
+use crate::cli::common::context::Context;
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{files, parse};
 use crate::cli::json::secrets::{Changed, CreatedKey, Written};
-use crate::cli::out::{Done, usage};
-use crate::cli::parse;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

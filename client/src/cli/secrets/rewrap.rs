@@ -15,10 +15,10 @@ use symbolon_protocol::state::proposals::ProposalState;
 
 use super::list;
 use crate::cli::backup::coverage;
-use crate::cli::context::{Context, DEADLINE, is_outage};
+use crate::cli::common::context::{Context, DEADLINE, is_outage};
+use crate::cli::common::out::{Done, Stop, fail};
+use crate::cli::common::parse;
 use crate::cli::json::secrets::{Rewrap, Rewraps};
-use crate::cli::out::{Done, Stop, fail};
-use crate::cli::parse;
 use crate::cli::protection;
 
 #[derive(Debug, clap::Args)]

@@ -19,8 +19,8 @@ use tokio::io::AsyncWriteExt as _;
 use zeroize::Zeroizing;
 
 use super::{field, list, repeat_when_approved};
-use crate::cli::context::{Context, DEADLINE};
-use crate::cli::out::{Done, Stop, fail, usage};
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::out::{Done, Stop, fail, usage};
 
 /// Secrets for one command.
 pub(super) const MAX_VARIABLES: usize = 1_024;

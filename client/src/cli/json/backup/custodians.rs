@@ -5,7 +5,7 @@ use symbolon_protocol::backup::custodian;
 use symbolon_protocol::state::custody::CustodyRecord;
 
 use super::texts;
-use crate::cli::parse::{rfc3339, span};
+use crate::cli::common::parse::{rfc3339, span};
 
 /// `custodian new` and `custodian show`.
 #[derive(Debug, Serialize)]

@@ -8,7 +8,7 @@ use symbolon_protocol::id::NodeId;
 
 use super::custodians::Custody;
 use super::texts;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `backup create` and `backup inspect`.
 #[derive(Debug, Serialize)]

@@ -9,7 +9,7 @@ use symbolon_protocol::internal::backup::{Chain, SecretEntry};
 
 use super::custodians::Custody;
 use super::texts;
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `backup run --once`.
 #[derive(Debug, Serialize)]

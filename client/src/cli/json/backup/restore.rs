@@ -5,7 +5,7 @@ use symbolon_protocol::state::restore::view::RestoreView;
 
 use super::custodians::Custody;
 use super::{numbers, texts};
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// `restore begin`.
 #[derive(Debug, Serialize)]

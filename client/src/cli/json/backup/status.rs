@@ -7,7 +7,7 @@ use symbolon_protocol::state::backups::BackupRecord;
 
 use super::custodians::Custodians;
 use super::{numbers, texts};
-use crate::cli::parse::rfc3339;
+use crate::cli::common::parse::rfc3339;
 
 /// A backup as the cluster has recorded it.
 #[derive(Debug, Serialize)]

@@ -14,7 +14,7 @@ use symbolon_files::escape;
 use symbolon_files::secret::{Missing, redact};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
-use crate::cli::json;
+use super::json;
 
 /// Items of a list that one message names.
 pub(crate) const NAMED: usize = 8;

@@ -1,12 +1,12 @@
 //! What every command needs: the output and, when it asks for one, a client.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use symbolon_client::connection::Connection;
+use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
 use symbolon_client::{Client, Error, Name, load_genesis, roster};
@@ -18,10 +18,9 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::multiparty::PROGRESS;
 use tokio::time::timeout;
 
-use crate::cli::Global;
-use crate::cli::login;
-use crate::cli::out::{Done, Out, Stop, usage};
-use crate::cli::outputs::Outputs;
+use super::out::{Done, Out, Stop, Style, usage};
+use super::outputs::Outputs;
+use super::parse;
 
 /// Deadline of most calls.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
@@ -30,6 +29,34 @@ pub(crate) const KEY_DEADLINE: Duration = Duration::from_secs(60);
 
 /// A change takes no longer while enough nodes are there.
 const SOON: Duration = Duration::from_secs(4);
+
+/// Below the directory of the profiles, where each login has a directory.
+pub(crate) const LOGINS: &str = "logins";
+
+/// Options common to all commands. Flags override environment variables.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Global {
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// Timeout of each call, in seconds or as a duration such as 30s [default: 10; 30 to withdraw a permission; 60 to
+    /// generate, refresh or reshare a key]
+    #[arg(long, global = true, value_name = "SECONDS", value_parser = parse::seconds, help_heading = "Common options")]
+    pub(crate) timeout: Option<Duration>,
+    /// Request attribute for policies, or the encryption context where a command has one; may be repeated
+    #[arg(long, global = true, value_name = "NAME=VALUE", value_parser = parse::tag, help_heading = "Common options")]
+    pub(crate) context: Vec<(String, String)>,
+    /// Output format
+    #[arg(
+        short = 'o',
+        long = "output",
+        global = true,
+        value_enum,
+        default_value_t = Style::Table,
+        value_name = "FORM",
+        help_heading = "Common options"
+    )]
+    pub(crate) output: Style,
+}
 
 /// What every command needs.
 pub(crate) struct Context {
@@ -120,7 +147,7 @@ impl Context {
 
     /// Says how to go on if a session has ended.
     pub(crate) fn explain_ended_session(&self, stop: Stop) -> Stop {
-        let is_login = || self.identity_path().is_ok_and(|path| login::is_login(&path));
+        let is_login = || self.identity_path().is_ok_and(|path| is_login(&path));
         match stop {
             Stop::Error(error) if error.code() == ErrorCode::UnknownClient && is_login() => {
                 let ended = Error::new(ErrorCode::UnknownClient, "the session has expired or was revoked");
@@ -154,11 +181,6 @@ impl Context {
     }
 }
 
-/// Names of nodes.
-pub(crate) fn node_names(client: &Client, nodes: &[NodeId]) -> Vec<String> {
-    nodes.iter().map(|node| client.node_name(*node)).collect()
-}
-
 /// The members with these names or numbers, in the current membership.
 pub(crate) async fn named_nodes(client: &Client, names: &[Name]) -> Done<Vec<NodeId>> {
     client.refresh_members().await;
@@ -170,7 +192,7 @@ pub(crate) fn is_outage(error: &Error) -> bool {
     matches!(error.code(), ErrorCode::Unreachable | ErrorCode::NoQuorum | ErrorCode::UnknownClient)
 }
 
-/// What keys are called in messages.
-pub(crate) fn versioned(key: &Name, version: impl std::fmt::Display) -> String {
-    format!("version {version} of key `{key}`")
+/// Whether an identity's file is one that `login` wrote.
+pub(super) fn is_login(identity: &Path) -> bool {
+    Profiles::path().is_ok_and(|profiles| identity.starts_with(profiles.with_file_name(LOGINS)))
 }

@@ -1,11 +1,18 @@
-//! Errors, and the table of them.
+//! The JSON views that all groups share: errors, and how far a change is enforced. Each group has its own in its `json`.
+//!
+//! `-o json` prints one document per command, complete, and the same in every release of the same major number. Times are RFC 3339
+//! in UTC; ids and public keys are hexadecimal; nodes are named as in genesis; what is unknown or does not apply is `null`; fields
+//! may be added, never renamed or removed. Errors stand alone on standard error ([`ErrorDocument`]); a warning beside a good result
+//! is a line `{"warning": text}` there.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-use symbolon_client::Error;
+use symbolon_client::{Client, Error};
 use symbolon_protocol::error::Detail;
+
+use super::names::node_names;
 
 /// Every error: `{"error": {...}}`.
 #[derive(Debug, Serialize)]
@@ -63,6 +70,32 @@ pub(crate) struct ErrorRow {
     pub(crate) fault: &'static str,
     pub(crate) retryable: bool,
     pub(crate) hint: &'static str,
+}
+
+/// How far a right is gone that was taken away.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Enforcement {
+    /// `byzantine`: gone, though one voter may lie; `crash`: gone, as long as none does; `no`: ordered, and nodes that have not
+    /// heard of it may still act. Null for what takes nothing away.
+    enforced: Option<&'static str>,
+    /// Voters and holders that did not confirm.
+    missing: Vec<String>,
+}
+
+impl Enforcement {
+    pub(crate) fn new(client: &Client, enforcement: Option<&symbolon_client::Enforcement>) -> Self {
+        enforcement.map_or_else(Self::default, |found| Self {
+            enforced: Some(found.enforced.name()),
+            missing: node_names(client, &found.missing),
+        })
+    }
+}
+
+/// Why a node does not answer.
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeError {
+    pub(crate) code: &'static str,
+    pub(crate) message: String,
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
-use crate::cli::out::{Done, Stop};
+use super::out::{Done, Stop};
 
 const BUFFER_BYTES: usize = 256 << 10;
 /// Buffers that may wait to be written.
@@ -39,13 +39,13 @@ impl Buffer {
 }
 
 /// Which side of a transfer failed.
-pub(super) enum Failed {
+pub(crate) enum Failed {
     Input(io::Error),
     Output(io::Error),
 }
 
 /// Runs blocking work on a thread that nothing waits for at exit: it may be stuck reading a pipe.
-pub(super) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+pub(crate) async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
     let (done, result) = oneshot::channel();
     let started = thread::Builder::new().spawn(move || drop(done.send(work())));
     started.map_err(|error| Error::new(ErrorCode::Internal, format!("cannot start a thread: {error}")))?;
@@ -76,10 +76,10 @@ pub(crate) async fn interruptible<T>(work: impl Future<Output = Done<T>>) -> Don
 }
 
 /// Removes an output's temporary file when its task is dropped while a thread still has the writer.
-pub(super) struct Cleanup(Option<PathBuf>);
+pub(crate) struct Cleanup(Option<PathBuf>);
 
 impl Cleanup {
-    pub(super) fn of(writer: &Writer) -> Self {
+    pub(crate) fn of(writer: &Writer) -> Self {
         Self(writer.temporary_path().map(Path::to_owned))
     }
 }
@@ -92,7 +92,7 @@ impl Drop for Cleanup {
 }
 
 /// Has `produce` fill an output, and commits that if both sides succeed and no signal comes first.
-pub(super) async fn fill<T: Send + 'static>(
+pub(crate) async fn fill<T: Send + 'static>(
     writer: Writer,
     produce: impl FnOnce(&mut Spool) -> io::Result<T> + Send + 'static,
 ) -> Done<Result<T, Failed>> {
@@ -105,7 +105,7 @@ pub(super) async fn fill<T: Send + 'static>(
 }
 
 /// Runs `produce` here, and the writing on another thread.
-pub(super) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::Result<T>) -> Result<T, Failed> {
+pub(crate) fn spool<T>(writer: &Writer, produce: impl FnOnce(&mut Spool) -> io::Result<T>) -> Result<T, Failed> {
     let (full, queue) = sync_channel::<Box<Buffer>>(QUEUED);
     let (written, empty) = channel();
     let file = writer.file();
@@ -152,7 +152,7 @@ fn join(thread: thread::ScopedJoinHandle<'_, io::Result<()>>) -> io::Result<()> 
 }
 
 /// Collects bytes for the writing thread.
-pub(super) struct Spool {
+pub(crate) struct Spool {
     buffer: Box<Buffer>,
     full: SyncSender<Box<Buffer>>,
     empty: Receiver<Box<Buffer>>,
@@ -176,7 +176,7 @@ impl Write for Spool {
 }
 
 /// As `io::copy`, through a large buffer that is wiped.
-pub(super) fn copy(mut input: impl Read, output: &mut impl Write) -> io::Result<u64> {
+pub(crate) fn copy(mut input: impl Read, output: &mut impl Write) -> io::Result<u64> {
     let mut buffer = Buffer::new();
     let mut copied = 0;
     loop {

@@ -9,7 +9,7 @@ use symbolon_files::input::{self, SMALL_BYTES};
 use symbolon_files::public_key::is_inline;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::out::{Done, Stop};
+use super::out::{Done, Stop};
 
 /// Opens a file; `-` is standard input.
 pub(crate) fn open(path: &Path) -> Done<File> {
@@ -56,7 +56,7 @@ mod tests {
     use symbolon_files::secret::SecretFile;
 
     /// The end-to-end tests give a secret to each option that has a command there.
-    const OPTIONS: &str = include_str!("../../../tests/tests/e2e/inputs/path-options.txt");
+    const OPTIONS: &str = include_str!("../../../../tests/tests/e2e/inputs/path-options.txt");
 
     fn unclassified(command: &Command, name: &str) -> Vec<String> {
         let mut found = Vec::new();

@@ -9,7 +9,7 @@ use symbolon_client::file::is_wrapped_key;
 use symbolon_files::output::{self, FileId, Writer};
 use symbolon_files::{input, is_stdio};
 
-use crate::cli::out::{Done, Out, Stop, is_terminal, usage};
+use super::out::{Done, Out, Stop, is_terminal, usage};
 
 /// The files that one command uses, each with its role.
 pub(crate) struct Outputs<'a> {

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::cli::context::Context;
-use crate::cli::out::Out;
+use super::context::Context;
+use super::out::Out;
 
 /// Steps with fewer items are only reported when they are done.
 const FEW: usize = 100;
@@ -16,14 +16,14 @@ const FEW: usize = 100;
 const LARGE_BYTES: u64 = 16 << 20;
 
 /// Wraps a file so that reading it moves a bar, if it is large and somebody watches.
-pub(super) fn reading(context: &Context, file: File) -> impl Read + Send + 'static {
+pub(crate) fn reading(context: &Context, file: File) -> impl Read + Send + 'static {
     let bytes = file.metadata().map_or(0, |metadata| metadata.len());
     let style = ProgressStyle::with_template("[{bar:24}] {bytes}/{total_bytes}, {bytes_per_sec}, {eta} left").ok();
     let style = style.filter(|_| bytes >= LARGE_BYTES && !context.out.is_json() && stderr().is_terminal());
     style.map_or_else(ProgressBar::hidden, |style| ProgressBar::new(bytes).with_style(style)).wrap_read(file)
 }
 
-pub(super) struct Meter {
+pub(crate) struct Meter {
     out: Arc<Out>,
     bar: Option<ProgressBar>,
     /// The step and quarter that were reported last.
@@ -31,14 +31,14 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context) -> Self {
         let style = ProgressStyle::with_template("{msg} [{bar:24}] {pos}/{len}, {elapsed}").ok();
         let style = style.filter(|_| !context.out.is_json() && stderr().is_terminal());
         let bar = style.map(|style| ProgressBar::new(0).with_style(style));
         Self { out: Arc::clone(&context.out), bar, last: Mutex::default() }
     }
 
-    pub(super) fn show(&self, step: &'static str, done: usize, due: usize) {
+    pub(crate) fn show(&self, step: &'static str, done: usize, due: usize) {
         if let Some(bar) = &self.bar {
             bar.set_message(step);
             bar.set_length(due as u64);
@@ -52,7 +52,7 @@ impl Meter {
     }
 
     /// A callback that counts one item of a step for each call.
-    pub(super) fn counter(&self, step: &'static str, due: usize) -> impl FnMut() {
+    pub(crate) fn counter(&self, step: &'static str, due: usize) -> impl FnMut() {
         let mut done = 0;
         move || {
             done += 1;

@@ -6,7 +6,7 @@ use clap::ArgMatches;
 use symbolon_protocol::payload::Pattern;
 
 /// Checks every `NAME=VALUE` and pattern argument of a command, whichever flag it belongs to.
-pub(super) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
+pub(crate) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
     // These refuse a repeated name of their encryption context.
     let encrypts = matches!(matches.subcommand_name(), Some("encrypt" | "decrypt" | "rewrap" | "datakey" | "age"));
     while let Some((_, inner)) = matches.subcommand() {
