@@ -15,8 +15,8 @@ use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::proposals::ProposalState;
 
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, parse};
 use crate::cli::json;

@@ -14,11 +14,10 @@ use symbolon_protocol::request::{
 };
 
 use crate::cli::approvals;
-use crate::cli::clients;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, fail, usage};
-use crate::cli::common::{files, parse};
+use crate::cli::common::{clients, files, parse};
 use crate::cli::json;
 use crate::cli::keys::create;
 

@@ -2,24 +2,19 @@
 
 use std::time::Duration;
 
-use symbolon_client::{Client, Enforcement, Error, KeyChange, KeyPurpose, Name, VerifiedKey, deletion};
-use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
-use symbolon_protocol::fresh::Enforced;
+use symbolon_client::{Client, Error, KeyChange, KeyPurpose, Name, VerifiedKey, deletion};
+use symbolon_protocol::error::Fault;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::controls::ControlsView;
 
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE};
-use crate::cli::common::names::node_names;
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Out, usage};
 use crate::cli::common::{self, parse};
 use crate::cli::json;
 use crate::cli::keys;
-
-/// Deadline where a right is taken away, unless the user set one: its end is waited for.
-pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How far a node's clock may lag behind state time.
 const CLOCK_SLACK: Duration = Duration::from_secs(60);
@@ -218,21 +213,4 @@ pub(super) fn print_change(
         }
     }
     enforced(&context.out, client, enforcement)
-}
-
-/// Says how far a right is gone, and ends with an error when it is not: the change stands all the same.
-pub(crate) fn enforced(out: &Out, client: &Client, enforcement: Option<&Enforcement>) -> Done {
-    let Some(Enforcement { enforced, missing, .. }) = enforcement else { return Ok(()) };
-    let names = node_names(client, missing).join(", ");
-    let without = if names.is_empty() { String::new() } else { format!(", without {names}") };
-    if !out.is_json() {
-        out.line(&format!("enforced: {}{without}", enforced.name()))?;
-    }
-    if *enforced != Enforced::No {
-        return Ok(());
-    }
-    let message = format!("the change is committed, but nodes that have not received it may still act{without}");
-    let hint = "bring the named nodes back or increase --timeout; enforcing any later change also enforces this one";
-    let refusal = Refusal::new(ErrorCode::NoQuorum, message).with("missing", Detail::List(node_names(client, missing)));
-    Err(Error::from(Certainty::Committed.mark(refusal)).with_hint(hint).into())
 }

@@ -4,23 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::format::parse_public;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, Error, Name, Proposal};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
-use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
 use symbolon_protocol::request::{Action, ClientCommand, Command as Request, Grant, LoginCommand, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use crate::cli::approvers;
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
+use crate::cli::common::clients::{all, public_key};
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
-use crate::cli::common::{self, files, parse};
+use crate::cli::common::{self, parse};
 use crate::cli::credentials;
 use crate::cli::json;
 use crate::cli::login::exact;
@@ -352,20 +351,6 @@ fn changed(
     context.out.line(&format!("client {name} {text}"))
 }
 
-/// All clients, by name.
-pub(super) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
-    let mut clients = Vec::new();
-    let mut after = String::new();
-    loop {
-        let page = client.list_clients(&after, limits::PAGE_ITEMS).await?;
-        clients.extend(page.clients);
-        match page.next {
-            Some(next) => after = next,
-            None => return Ok(clients),
-        }
-    }
-}
-
 async fn list(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
     let clients = all(&client).await?;
@@ -387,25 +372,6 @@ async fn list(context: &Context) -> Done {
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
     context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())
-}
-
-/// A public key that was given as text or in a file.
-pub(crate) fn public_key(text: &str) -> Done<PublicKey> {
-    read_public_key(text, |bytes| {
-        PublicKey::from_bytes(&parse_public(bytes).map_err(|error| error.to_string())?)
-            .map_err(|error| error.to_string())
-    })
-}
-
-/// The same, with any parser.
-pub(super) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result<K, String>) -> Done<K> {
-    const HINT: &str = "give the public key in hexadecimal, or the path of its file";
-    let bytes = files::key_or_file(text).map_err(|stop| stop.with_hint(HINT))?;
-    let wrong = |error: String| {
-        let message = format!("`{}` is not a public key: {error}", text.chars().take(80).collect::<String>());
-        Error::new(ErrorCode::InvalidArgument, message).with_hint(HINT)
-    };
-    Ok(parse(&bytes).map_err(wrong)?)
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::clients::all;
+use crate::cli::common::clients::all;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::{self, files, parse};
 use crate::cli::json;

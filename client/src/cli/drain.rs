@@ -18,9 +18,9 @@ use symbolon_protocol::state::view::VersionView;
 
 use crate::cli::approvers;
 use crate::cli::common::context::Context;
+use crate::cli::common::keys;
 use crate::cli::common::names::{node_names, versioned};
 use crate::cli::common::out::{Done, NAMED, Stop, first_of};
-use crate::cli::keys::list;
 use crate::cli::member::{Limit, leave};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
@@ -137,7 +137,7 @@ impl Drain<'_> {
         let mut stuck = Vec::new();
         let mut has_data = false;
         let moves_deleted = self.client.supports_deletion().await?;
-        for key in list::all(self.client, &BTreeMap::new(), None).await? {
+        for key in keys::all(self.client, &BTreeMap::new(), None).await? {
             let name = &key.view.name;
             let purpose = key.purpose();
             for version in &key.view.versions {

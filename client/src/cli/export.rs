@@ -19,6 +19,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::keys::key_id;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
 use crate::cli::common::parse;
@@ -74,11 +75,6 @@ impl ValueEnum for Format {
             Self::Age => Some(PossibleValue::new("age").help("The age recipient of an `agree` or `encrypt` key")),
         }
     }
-}
-
-/// The `kid` of a version in JWKs and tokens, and its comment as an SSH key.
-pub(super) fn key_id(name: &Name, version: KeyVersion) -> String {
-    format!("{name}/{version}")
 }
 
 /// Every version that still verifies, or only the one asked for; the newest first.

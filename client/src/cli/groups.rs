@@ -7,8 +7,8 @@ use symbolon_client::Name;
 use symbolon_protocol::request::Action;
 
 use crate::cli::approvers;
-use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
 use crate::cli::json;

@@ -4,28 +4,24 @@ mod attest;
 pub(super) mod create;
 mod deletion;
 pub(super) mod earlier;
-pub(super) mod import;
-pub(super) mod list;
+mod import;
+mod list;
 mod migrate;
 mod policy;
 pub(super) mod rules;
 mod show;
 
-use std::collections::BTreeMap;
-
 use clap::Subcommand;
 use symbolon_client::{Client, CreateOptions, Error, KeyPolicy, KeyPurpose, KeySuite, Name, VerifiedKey};
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::controls::ControlsView;
 
 use self::create::Create;
 use crate::cli::change;
 use crate::cli::common::context::Context;
-use crate::cli::common::out::{Done, usage};
+use crate::cli::common::holders::Degraded;
+use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::degraded::Degraded;
 use crate::cli::export;
 use crate::cli::schedule;
 use crate::cli::shares;
@@ -159,50 +155,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     }
 }
 
-pub(crate) fn tag_map(tags: Vec<(String, String)>) -> Done<BTreeMap<String, String>> {
-    let mut map = BTreeMap::new();
-    for (name, value) in tags {
-        if map.insert(name.clone(), value).is_some() {
-            return usage(format!("tag `{name}` is given twice"), "give each tag one value");
-        }
-    }
-    Ok(map)
-}
-
-pub(super) fn warn_if_fragile(context: &Context, plan: &RosterPlan) {
-    if plan.threshold.get() == plan.roster.len() {
-        let n = plan.roster.len();
-        context.out.warn(&format!("all {n} of {n} holders are needed: losing any one of them loses the key"));
-    }
-}
-
 /// Two sets of signers that share nobody can each be shown the same serial.
 pub(super) fn warn_if_inexact(context: &Context, policy: &KeyPolicy, t: usize, n: usize) {
     if policy.uses.is_some() && 2 * t <= n {
         let advice = "use a threshold above half of the holders";
         context.out.warn(&format!("with {t} of {n} a single Byzantine node can exceed the usage limit: {advice}"));
     }
-}
-
-/// Refuses a key that protects data: its certificate holds an Ed25519 point, but nothing is ever signed under it.
-pub(super) fn check_signs(key: &VerifiedKey) -> Done {
-    if !key.purpose().protects_data() {
-        return Ok(());
-    }
-    let message = format!("key `{}` has purpose `{}`: it does not sign", key.view.name, key.purpose());
-    Err(Error::new(ErrorCode::WrongState, message)
-        .with_hint("`symbolon key list --purpose sign` shows those that do")
-        .into())
-}
-
-/// Refuses `--post-quantum` for a key that cannot be.
-fn check_post_quantum(purpose: KeyPurpose) -> Done {
-    let hint = match purpose {
-        _ if purpose.can_be_post_quantum() => return Ok(()),
-        KeyPurpose::Sign => "for encryption add --purpose encrypt; signing keys have the suite ed25519-mldsa65",
-        _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
-    };
-    usage(format!("--post-quantum is for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
 }
 
 /// The algorithm of a signing key, or else the purpose.

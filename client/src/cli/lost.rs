@@ -9,8 +9,8 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::view::{MemberView, VersionView};
 
+use crate::cli::common::keys;
 use crate::cli::common::out::{Done, first_of, usage};
-use crate::cli::keys::list;
 
 /// Refuses to remove a node as lost if it still answers or a key would fall below its threshold, unless its name is confirmed.
 pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: Option<&Name>) -> Done {
@@ -26,7 +26,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     }
     let mut ending = Vec::new();
     let mut data = Vec::new();
-    for key in list::all(client, &BTreeMap::new(), None).await? {
+    for key in keys::all(client, &BTreeMap::new(), None).await? {
         let purpose = key.purpose();
         let mut needing = key
             .view

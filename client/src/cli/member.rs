@@ -12,15 +12,13 @@ use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
-use crate::cli::change;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::outputs::Output;
-use crate::cli::common::{self, files, parse};
+use crate::cli::common::{self, enforcement, files, parse, post_quantum};
 use crate::cli::drain::Drain;
 use crate::cli::json;
 use crate::cli::lost::check_loss;
-use crate::cli::protection;
 
 /// How long a change of members waits for nodes, unless `--wait` says otherwise.
 const WAIT: Duration = Duration::from_secs(600);
@@ -217,7 +215,7 @@ fn done(
             enforcement: common::json::Enforcement::new(client, enforcement),
         })?;
     }
-    change::enforced(&context.out, client, enforcement)
+    enforcement::enforced(&context.out, client, enforcement)
 }
 
 /// A member by name or number, as the cluster has it now.
@@ -247,7 +245,7 @@ async fn remove(context: &Context, args: Remove) -> Done {
         context.out.warn(&format!("{} key versions count a share of {name} as leaked: reshare them", leaving.needed));
     }
     if args.lost {
-        protection::warn_of_exposed(context, &client).await;
+        post_quantum::warn_of_exposed(context, &client).await;
     }
     done(context, &client, &name, Some(&change), None)
 }
@@ -317,7 +315,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
         last = Some(left);
     }
     if args.lost {
-        protection::warn_of_exposed(context, &client).await;
+        post_quantum::warn_of_exposed(context, &client).await;
     }
     // The keys of a lost node are reshared only now, by their other holders.
     let moved = drain.move_shares().await;

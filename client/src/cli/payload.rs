@@ -1,10 +1,9 @@
-//! What a key signs: `--payload TYPE` with the constraints of that type, and the same in words.
+//! What a key signs: `--payload TYPE` with the constraints of that type.
 
 use std::mem::take;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
-use serde_json::Value;
 use symbolon_client::{KeyPolicy, millis};
 use symbolon_protocol::payload::{
     CertificateKind, Checkpoint, ContentRule, Dsse, IpNetwork, Jws, Pattern, Patterns, SshCertificate, SshUserauth,
@@ -14,7 +13,6 @@ use symbolon_protocol::payload::{
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
-use crate::cli::json;
 
 /// Type of tokens where none is named.
 const TOKEN: &str = "JWT";
@@ -245,36 +243,11 @@ pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy) {
     }
 }
 
-/// A rule in words.
-pub(super) fn signs(rule: &ContentRule) -> String {
-    let document = serde_json::to_value(json::Payload::from(rule)).unwrap_or_default();
-    let constraints: Vec<String> =
-        document.as_object().into_iter().flatten().filter(|(name, _)| *name != "type").map(constraint).collect();
-    match rule {
-        ContentRule::Raw => "signs any bytes".to_owned(),
-        _ if constraints.is_empty() => format!("signs only {}", rule.name()),
-        _ => format!("signs only {}: {}", rule.name(), constraints.join("; ")),
-    }
-}
-
-fn constraint((name, value): (&String, &Value)) -> String {
-    let told = match value {
-        Value::Array(list) if list.is_empty() => "none".to_owned(),
-        // Quoted: whoever made the rule must not be able to add to what is said of it.
-        Value::Array(list) => {
-            list.iter().filter_map(Value::as_str).map(|text| format!("{text:?}")).collect::<Vec<_>>().join(", ")
-        }
-        Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
-        Value::Number(ms) => parse::span(ms.as_u64().unwrap_or(u64::MAX)),
-        other => other.as_str().unwrap_or_default().to_owned(),
-    };
-    format!("{} {told}", name.trim_end_matches("_ms").replace('_', " "))
-}
-
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::cli::common::payload::signs;
 
     fn patterns(texts: &[&str]) -> Vec<Pattern> {
         texts.iter().map(|text| pattern(text).unwrap()).collect()

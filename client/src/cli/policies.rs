@@ -19,11 +19,10 @@ use symbolon_protocol::policy::{self, Approval, Decision};
 use symbolon_protocol::request::Action;
 
 use crate::cli::approvers;
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
-use crate::cli::clients;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
-use crate::cli::common::{self, files, parse};
+use crate::cli::common::{self, clients, files, parse};
 use crate::cli::json;
 use crate::cli::side_effects;
 

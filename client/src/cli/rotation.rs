@@ -14,11 +14,9 @@ use symbolon_protocol::state::view::KeyView;
 
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::{Done, Stop, usage};
-use crate::cli::common::parse;
-use crate::cli::degraded;
+use crate::cli::common::{holders, keys, parse, post_quantum};
 use crate::cli::json;
-use crate::cli::keys::{self, create, earlier, list};
-use crate::cli::protection;
+use crate::cli::keys::{create, earlier};
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -111,14 +109,14 @@ impl Settings {
         if !self.options.post_quantum {
             return Ok(step(&key.view, self.before_ms));
         }
-        let resistant = protection::resistant_versions(client, key).await?;
+        let resistant = post_quantum::resistant_versions(client, key).await?;
         let is_done = key.view.current.is_some_and(|current| resistant.contains(&current));
         Ok(step(&key.view, if is_done { 0 } else { u64::MAX }).filter(|_| key.purpose().can_be_post_quantum()))
     }
 }
 
 pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -> Done {
-    let tags = keys::tag_map(many.tags)?;
+    let tags = parse::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
     // State time: what is made from here on is certainly not older.
     let now_ms = client.node_status().await?.time_ms;
@@ -126,7 +124,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     if before_ms > now_ms {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
-    let mut found = list::all(&client, &tags, many.class).await?;
+    let mut found = keys::all(&client, &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let settings = Settings { before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();
@@ -142,7 +140,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
         matches!(proposal.body.action.as_action(), Some(Action::RotateKey { .. }))
             && proposal.view.state == ProposalState::Waiting
     });
-    let any_will_do = !options.post_quantum || protection::is_default(&client).await?;
+    let any_will_do = !options.post_quantum || post_quantum::is_default(&client).await?;
     let will_do = |command: &Command| any_will_do || matches!(command, Command::Key(KeyCommand::RotatePostQuantum(_)));
     waiting.sort_by_key(|proposal| !will_do(&proposal.body.action));
     for proposal in waiting {
@@ -206,7 +204,7 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
     earlier::warn_of_rotated_authority(context, client, &key).await;
     create::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
-        degraded::warn_of(&context.out, client, name, version);
+        holders::warn_of(&context.out, client, name, version);
     }
     if created.enforcement.is_some_and(|found| found.enforced == Enforced::No) {
         let warning =

@@ -9,10 +9,10 @@ use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::{KeyView, ScheduledView};
 
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::keys;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, When};
 use crate::cli::json;
-use crate::cli::keys::list;
 
 /// What can be scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -102,7 +102,7 @@ async fn list(context: &Context, key: Option<&Name>) -> Done {
     let client = context.client(DEADLINE).await?;
     let found = match key {
         Some(key) => vec![client.peek_key(key).await?],
-        None => list::all(&client, &BTreeMap::new(), None).await?,
+        None => keys::all(&client, &BTreeMap::new(), None).await?,
     };
     let all = || found.iter().flat_map(|key| key.view.schedules.iter().map(move |action| (&key.view, action)));
     if context.out.is_json() {

@@ -9,12 +9,11 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::VersionView;
 
 use crate::cli::common::context::{Context, KEY_DEADLINE, named_nodes};
+use crate::cli::common::holders::{self, Degraded};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::{self, parse};
-use crate::cli::degraded::{self, Degraded};
 use crate::cli::json;
-use crate::cli::keys;
 use crate::cli::operation::{self, Progress};
 
 /// What both ways to move shares take.
@@ -96,7 +95,7 @@ pub(crate) async fn reshare(context: &Context, Reshare { key, roster, threshold,
     let options = PlanOptions { threshold, roster, ..PlanOptions::default() };
     let begin = async |version| {
         let plan = client.plan_reshare(&key, version, &options).await?;
-        keys::warn_if_fragile(context, &plan);
+        holders::warn_if_fragile(context, &plan);
         client.reshare_key(&key, version, plan, absent.as_deref()).await
     };
     each_version(context, &client, (&key, &how), begin).await
@@ -180,7 +179,7 @@ async fn finish(
     let core = &shares.certified.core;
     let awaited: Vec<NodeId> = shares.stale.iter().copied().filter(|node| !core.roster.contains(node)).collect();
     let spare = core.holders.len().saturating_sub(core.threshold.get());
-    degraded::warn(&context.out, client, (key, KeyState::Active), spare, &awaited);
+    holders::warn(&context.out, client, (key, KeyState::Active), spare, &awaited);
     let document = moved(client, begun, Some((&shares, milliseconds)));
     if context.out.is_json() {
         return Ok(document);

@@ -10,7 +10,7 @@ use symbolon_protocol::internal::widening::{AccessRules, ClientAccess, Grantee};
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, Command, LoginCommand, TenantCommand};
 
-use crate::cli::clients;
+use crate::cli::common::clients;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop, first_of};
 

@@ -23,9 +23,8 @@ use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
 use crate::cli::common::outputs::Output;
-use crate::cli::common::{files, parse};
+use crate::cli::common::{files, keys, parse};
 use crate::cli::json;
-use crate::cli::keys::{self, list};
 use crate::cli::rsa::RsaOptions;
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.
@@ -226,8 +225,8 @@ fn target(args: &Args) -> Done<(Option<Name>, &[PathBuf])> {
 
 /// The one active signing key with all of these tags, of this class.
 async fn meant(client: &Client, tags: Vec<(String, String)>, class: Option<KeyClass>) -> Done<Name> {
-    let tags = keys::tag_map(tags)?;
-    let mut found = list::all(client, &tags, class).await?;
+    let tags = parse::tag_map(tags)?;
+    let mut found = keys::all(client, &tags, class).await?;
     found.retain(|key| !key.purpose().protects_data());
     let state = |key: &KeyView| key.current.and_then(|number| key.version(number)).map(|version| version.state);
     Ok(only(found.into_iter().filter_map(|key| Some((state(&key.view)?, key.view.name))).collect())?)

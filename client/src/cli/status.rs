@@ -10,8 +10,7 @@ use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out, Stop};
-use crate::cli::common::parse;
-use crate::cli::degraded;
+use crate::cli::common::{holders, parse};
 use crate::cli::json;
 use crate::cli::json::backup::{Summary, With};
 use crate::cli::operation;
@@ -117,7 +116,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
     for key in &status.keys {
         let awaited: Vec<_> = key.stale.iter().copied().filter(|node| !key.holders.contains(node)).collect();
         let spare = key.holders.len().saturating_sub(key.threshold.get());
-        degraded::warn(out, client, (&key.name, key.state), spare, &awaited);
+        holders::warn(out, client, (&key.name, key.state), spare, &awaited);
     }
     backup.iter().flat_map(coverage::lines).try_for_each(|line| out.line(&line))?;
     for problem in problems {

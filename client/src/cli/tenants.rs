@@ -10,11 +10,10 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::policy::TENANT_RULE;
 use symbolon_protocol::request::TenantCommand;
 
-use crate::cli::change::BARRIER_DEADLINE;
-use crate::cli::clients;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::common::parse;
+use crate::cli::common::{clients, parse};
 use crate::cli::json::logins::{TenantEntry, Tenants};
 use crate::cli::policies;
 use crate::cli::side_effects;

@@ -13,13 +13,12 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use crate::cli::clients::read_public_key;
+use crate::cli::common::clients::read_public_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, fail, usage};
-use crate::cli::common::{files, parse};
+use crate::cli::common::{files, keys, parse};
 use crate::cli::json;
-use crate::cli::keys;
 use crate::cli::sign::{NAMESPACE, read_digest};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.

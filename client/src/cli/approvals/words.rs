@@ -17,9 +17,8 @@ use symbolon_protocol::suite::KeySuite;
 
 use super::data;
 use crate::cli::common::names::node_names;
-use crate::cli::common::parse;
+use crate::cli::common::{keys, parse, rules};
 use crate::cli::credentials;
-use crate::cli::keys::{import, rules};
 
 /// The whole request. `key` is how to refer to the key that it names.
 pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
@@ -35,7 +34,7 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     if let Command::Import(ImportCommand::Begin { public_key, .. } | ImportCommand::Rotate { public_key, .. }) =
         &body.action
     {
-        let (fingerprint, _) = import::fingerprints(public_key);
+        let (fingerprint, _) = keys::fingerprints(public_key);
         text.push_str(&format!(
             "\nimported, not generated: the requester has the whole private key\nfingerprint {fingerprint}"
         ));

@@ -15,10 +15,10 @@ use symbolon_protocol::audit::note::VerifierKey;
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::Done;
 use crate::cli::common::{files, parse};
 use crate::cli::json;
-use crate::cli::keys::warn_if_fragile;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

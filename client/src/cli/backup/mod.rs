@@ -21,8 +21,8 @@ use symbolon_protocol::id::{ClusterId, Digest};
 use symbolon_protocol::identity::Identity;
 
 use self::folder::Opened;
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::meter::Meter;
 use crate::cli::common::out::{Done, Stop, fail, first_of, usage};
 use crate::cli::common::{files, parse};

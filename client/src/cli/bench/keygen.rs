@@ -16,8 +16,8 @@ use super::load::{Limit, measured};
 use super::tally::Tally;
 use super::{Keygen, limit};
 use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::keys;
 use crate::cli::common::out::{Done, fail};
-use crate::cli::keys::list;
 
 /// Name of the way to measure the limit: generations in a loop with the frost crate, all holders' work counted.
 const METHOD: &str = "frost-crate-dkg-v1";
@@ -142,7 +142,7 @@ pub(super) async fn existing(
         let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
         key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active) && suits(key)
     };
-    let found = list::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
+    let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
     if found.is_empty() {
         return fail(
             ErrorCode::NotFound,

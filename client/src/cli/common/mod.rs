@@ -3,14 +3,21 @@
 //! Each command gets a [`context::Context`], reads its arguments with [`parse`] and its inputs with [`files`], claims its output
 //! files in [`outputs`], and prints through [`out`]. [`json`] has the rules for all JSON views.
 
+pub(super) mod clients;
 pub(super) mod context;
+pub(super) mod enforcement;
 pub(super) mod files;
+pub(super) mod holders;
 pub(super) mod json;
+pub(super) mod keys;
 pub(super) mod lint;
 pub(super) mod meter;
 pub(super) mod names;
 pub(super) mod out;
 pub(super) mod outputs;
 pub(super) mod parse;
+pub(super) mod payload;
+pub(super) mod post_quantum;
+pub(super) mod rules;
 pub(super) mod runtime;
 pub(super) mod transfer;

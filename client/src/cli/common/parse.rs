@@ -1,5 +1,6 @@
 //! Arguments that are more than text.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -9,6 +10,8 @@ use jiff::fmt::temporal::Pieces;
 use symbolon_client::{DataRole, KeyPurpose, Name, millis};
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
+
+use super::out::{Done, usage};
 
 /// Longest deadline, seconds: a request lives at most five minutes.
 const LONGEST_TIMEOUT: f64 = 240.0;
@@ -293,6 +296,16 @@ pub(crate) fn rfc3339(ms: u64) -> String {
 pub(crate) fn exact(ms: u64) -> String {
     let stamp = i64::try_from(ms).ok().and_then(|ms| EPOCH.checked_add(SignedDuration::from_millis(ms)).ok());
     stamp.map_or_else(|| format!("{ms} ms"), |stamp| format!("{stamp}Z"))
+}
+
+pub(crate) fn tag_map(tags: Vec<(String, String)>) -> Done<BTreeMap<String, String>> {
+    let mut map = BTreeMap::new();
+    for (name, value) in tags {
+        if map.insert(name.clone(), value).is_some() {
+            return usage(format!("tag `{name}` is given twice"), "give each tag one value");
+        }
+    }
+    Ok(map)
 }
 
 #[cfg(test)]

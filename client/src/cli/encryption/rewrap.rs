@@ -16,9 +16,9 @@ use super::{embedded, unreadable};
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, is_outage};
 use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::post_quantum::{self, Moved};
 use crate::cli::common::{parse, transfer};
 use crate::cli::json::encryption as json;
-use crate::cli::protection::{self, Moved};
 
 const SAME_DATA_KEY: &str = "a data key keeps its value: replace it to protect its data from old copies";
 const OTHER_KEY: &str = "not under the key that --key names";
@@ -97,7 +97,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
                 return Err(error.into());
             }
         }
-        protection::warn(context, client, &moved, if args.reencrypt { Moved::Contents } else { Moved::Headers }).await;
+        post_quantum::warn(context, client, &moved, if args.reencrypt { Moved::Contents } else { Moved::Headers })
+            .await;
         coverage::warn_of_newer(context, client, moved.into_iter().map(|(_, to)| to).collect()).await;
         Ok(())
     })

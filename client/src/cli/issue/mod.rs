@@ -22,13 +22,12 @@ use symbolon_protocol::payload::{ContentRule, Pattern, Patterns};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::keys::{self, key_id};
 use crate::cli::common::out::{Done, Stop, fail, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::parse;
-use crate::cli::export::key_id;
+use crate::cli::common::payload::signs;
 use crate::cli::json;
-use crate::cli::keys;
-use crate::cli::payload::signs;
 use crate::cli::rsa::RsaOptions;
 use crate::cli::sign;
 

@@ -31,9 +31,9 @@ use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
 use crate::cli::common::context::Context;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, Stop, fail, usage};
-use crate::cli::common::parse;
+use crate::cli::common::{keys, parse};
 use crate::cli::json;
-use crate::cli::keys::{self, earlier};
+use crate::cli::keys::earlier;
 
 const ROOT_VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
 const INTERMEDIATE_VALIDITY: Duration = Duration::from_hours(5 * 365 * 24);

@@ -18,7 +18,6 @@ mod issued;
 mod keys;
 pub(super) mod logins;
 mod members;
-mod payload;
 mod policies;
 mod schedules;
 pub(super) mod secrets;
@@ -48,7 +47,6 @@ pub(crate) use self::keys::{
     Rotations, VersionState,
 };
 pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned};
-pub(crate) use self::payload::Payload;
 pub(crate) use self::policies::{
     AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
 };

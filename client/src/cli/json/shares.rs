@@ -7,10 +7,10 @@ use symbolon_protocol::state::records::{self, AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, OperationView, SharesView, VersionView};
 
 use super::keys;
-use super::payload::Payload;
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
+use crate::cli::common::payload::Payload;
 
 /// `key refresh` and `key reshare`.
 #[derive(Debug, Serialize)]

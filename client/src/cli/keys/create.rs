@@ -17,15 +17,15 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::OperationPhase;
 
 use super::rules::{self, PolicyOptions};
-use super::{check_post_quantum, earlier, import, tag_map, warn_if_fragile, warn_if_inexact};
+use super::{earlier, import, warn_if_inexact};
 use crate::cli::backup::coverage;
-use crate::cli::change;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::holders::{self, Degraded, warn_if_fragile};
 use crate::cli::common::names::{node_names, versioned};
 use crate::cli::common::out::{Done, Stop, usage};
-use crate::cli::common::parse::{self, When};
-use crate::cli::common::{self};
-use crate::cli::degraded::{self, Degraded};
+use crate::cli::common::parse::{self, When, tag_map};
+use crate::cli::common::post_quantum::check_post_quantum;
+use crate::cli::common::{self, enforcement};
 use crate::cli::json;
 use crate::cli::operation;
 use crate::cli::payload::PayloadOptions;
@@ -212,7 +212,7 @@ pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
     earlier::warn_of_rotated_authority(context, &client, &key).await;
     print_created(context, &client, &created, started)?;
     next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
-    change::enforced(&context.out, &client, created.enforcement.as_ref())
+    enforcement::enforced(&context.out, &client, created.enforcement.as_ref())
 }
 
 /// What follows the rotation of a key that protects data. `key` was looked at before the rotation.
@@ -321,7 +321,7 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
     let (Some(certified), Some(shown)) = (created.key.any_certified(version), view.version(version)) else {
         return Err(Stop::from(Error::new(ErrorCode::Internal, "a key was created without a certificate")));
     };
-    degraded::warn_of(&context.out, client, &view.name, shown);
+    holders::warn_of(&context.out, client, &view.name, shown);
     let purpose = created.key.purpose();
     let signs = !created.key.purpose().protects_data();
     if context.out.is_json() {

@@ -11,7 +11,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use crate::cli::change;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
-use crate::cli::common::parse;
+use crate::cli::common::{enforcement, parse};
 use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
@@ -76,7 +76,7 @@ impl DeletionOptions {
 }
 
 pub(super) async fn delete(context: &Context, args: Delete) -> Done {
-    let client = context.client(change::BARRIER_DEADLINE).await?;
+    let client = context.client(enforcement::BARRIER_DEADLINE).await?;
     let request = client.delete_key(&args.key, args.version, &args.confirm, args.wait);
     change::destroy_with(context, &client, (&args.key, args.version), args.wait, request).await
 }

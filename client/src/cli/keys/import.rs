@@ -4,26 +4,23 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use sha2::{Digest as _, Sha256};
-use ssh_key::HashAlg;
-use symbolon_client::format::any::{to_spki_der, to_ssh};
 use symbolon_client::import::{Imported, Passphrase, PrivateKey};
 use symbolon_client::{Client, CreateOptions, Error, KeyPurpose, KeySuite};
 use symbolon_files::secret::{SecretFile, show_path};
 use symbolon_files::{identity, is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::suite::VerifyingKey;
 use zeroize::Zeroizing;
 
 use super::create::{Create, planned};
 use super::deletion::DeletionOptions;
 use super::earlier;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::holders::{self, Degraded};
+use crate::cli::common::keys::fingerprints;
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::degraded::{self, Degraded};
 use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
@@ -142,12 +139,6 @@ fn read_passphrase(path: &Path) -> Done<Passphrase> {
     Ok(Passphrase::new(bytes.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default().to_vec()))
 }
 
-/// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
-pub(crate) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
-    let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
-    (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
-}
-
 fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Option<u64>) -> Done {
     let out = &context.out;
     let view = &imported.key.view;
@@ -155,7 +146,7 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
     let (Some(certified), Some(shown)) = (imported.key.any_certified(version), view.version(version)) else {
         return Err(Error::new(ErrorCode::Internal, "a key was imported without a certificate").into());
     };
-    degraded::warn_of(out, client, &view.name, shown);
+    holders::warn_of(out, client, &view.name, shown);
     if let Some(earlier_ms) =
         shown.expires_ms.filter(|shown_ms| expires_ms.is_some_and(|asked_ms| asked_ms != *shown_ms))
     {

@@ -1,17 +1,12 @@
-//! `symbolon key list`, and the keys that other commands select.
+//! `symbolon key list`.
 
-use std::collections::BTreeMap;
+use symbolon_client::{KeyClass, KeyPurpose, Name, VerifiedKey};
 
-use symbolon_client::{Client, KeyClass, KeyPurpose, Name, VerifiedKey};
-
-use super::tag_map;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::keys::{of_class, some};
 use crate::cli::common::out::Done;
-use crate::cli::common::parse;
+use crate::cli::common::parse::{self, tag_map};
 use crate::cli::json;
-
-/// Keys on one page: their certificates are what makes it long.
-const PAGE: u32 = 100;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {
@@ -30,41 +25,6 @@ pub(crate) struct List {
     /// Maximum number of keys; each key's certificate is verified [default: all]
     #[arg(long, short = 'n', value_name = "COUNT")]
     limit: Option<usize>,
-}
-
-/// Every key that this client may see, that has all of these tags and is of this class.
-pub(crate) async fn all(
-    client: &Client,
-    tags: &BTreeMap<String, String>,
-    class: Option<KeyClass>,
-) -> Done<Vec<VerifiedKey>> {
-    some(client, tags, of_class(class), (None, None)).await
-}
-
-/// After which name a list begins, and how long it is at most.
-pub(crate) type Part = (Option<Name>, Option<usize>);
-
-fn of_class(class: Option<KeyClass>) -> impl Fn(&VerifiedKey) -> bool {
-    move |key| class.is_none() || key.view.policy.class == class
-}
-
-pub(crate) async fn some(
-    client: &Client,
-    tags: &BTreeMap<String, String>,
-    is_wanted: impl Fn(&VerifiedKey) -> bool,
-    (after, limit): Part,
-) -> Done<Vec<VerifiedKey>> {
-    let mut keys = Vec::new();
-    let limit = limit.unwrap_or(usize::MAX);
-    let mut after = after.map(|name| name.to_string()).unwrap_or_default();
-    loop {
-        let page = client.list_keys(&after, PAGE, tags).await?;
-        keys.extend(page.keys.into_iter().filter(&is_wanted).take(limit - keys.len()));
-        match page.next.filter(|_| keys.len() < limit) {
-            Some(next) => after = next,
-            None => return Ok(keys),
-        }
-    }
 }
 
 pub(super) async fn list(context: &Context, List { tags, class, purpose, after, limit }: List) -> Done {

@@ -11,7 +11,7 @@ use super::{controls, secrets, warn_if_inexact};
 use crate::cli::change;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
-use crate::cli::common::{self, parse};
+use crate::cli::common::{self, enforcement, parse};
 use crate::cli::json;
 use crate::cli::payload::PayloadOptions;
 
@@ -59,7 +59,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     if !args.earlier.is_empty() && (is_change || args.min_version.is_some() || !args.deletion.is_empty()) {
         return usage("--earlier-versions-sign cannot be combined with other changes", "run two commands");
     }
-    let client = context.client(change::BARRIER_DEADLINE).await?;
+    let client = context.client(enforcement::BARRIER_DEADLINE).await?;
     let key = client.peek_key(&args.key).await?;
     let purpose = key.purpose();
     let before_ms = key.view.policy.max_staleness_ms;
@@ -109,8 +109,8 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             enforcement: common::json::Enforcement::new(&client, enforcement),
         })?;
     } else {
-        context.out.line(&format!("key {}: {}", args.key, rules::kept(&policy, purpose)))?;
-        context.out.line(&rules::serves(&policy, purpose))?;
+        context.out.line(&format!("key {}: {}", args.key, common::rules::kept(&policy, purpose)))?;
+        context.out.line(&common::rules::serves(&policy, purpose))?;
         min_version.iter().try_for_each(|version| context.out.line(&format!("minimum version {version}")))?;
         deletion.iter().flat_map(Summary::lines).try_for_each(|line| context.out.line(&line))?;
         earlier_signing.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
@@ -119,7 +119,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
         let old = parse::span(before_ms.into());
         context.out.note(&format!("the lower limit takes full effect once the previous limit of {old} has passed"));
     }
-    change::enforced(&context.out, &client, enforcement)
+    enforcement::enforced(&context.out, &client, enforcement)
 }
 
 /// `shut` counts the versions of secrets below the minimum.

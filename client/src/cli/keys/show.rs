@@ -9,13 +9,12 @@ use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::Due;
 
 use super::deletion::Summary;
-use super::{controls, earlier, import, kind, last_use, rules, secrets};
+use super::{controls, earlier, kind, last_use, secrets};
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out};
-use crate::cli::common::parse;
-use crate::cli::degraded;
+use crate::cli::common::{holders, keys, parse, rules};
 use crate::cli::json;
 use crate::cli::schedule;
 use crate::cli::shares;
@@ -116,7 +115,7 @@ fn print_key(
         if view.id.origin_of(version.number) == KeyOrigin::Imported {
             out.line("  imported: the private key was once whole")?;
             if let Some(public) = key.verifying_key(version.number) {
-                out.line(&format!("  fingerprint {}", import::fingerprints(public).0))?;
+                out.line(&format!("  fingerprint {}", keys::fingerprints(public).0))?;
             }
             if version.running.as_ref().is_some_and(|running| running.trigger == Trigger::Generate) {
                 out.line(&format!(
@@ -143,7 +142,7 @@ fn print_key(
             out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
         }
         shares::print(out, client, (version, view.id.origin_of(version.number)), key.time_ms)?;
-        degraded::warn_of(out, client, &view.name, version);
+        holders::warn_of(out, client, &view.name, version);
     }
     Ok(())
 }

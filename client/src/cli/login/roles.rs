@@ -17,8 +17,8 @@ use symbolon_protocol::wire::encode;
 
 use super::exact;
 use crate::cli::approvers;
-use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, AnyRole};
 use crate::cli::json::logins as json;

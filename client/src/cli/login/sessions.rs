@@ -8,8 +8,8 @@ use symbolon_client::{Client, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::PublicKey;
 
-use crate::cli::change::BARRIER_DEADLINE;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
 use crate::cli::json::logins as json;

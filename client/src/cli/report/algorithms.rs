@@ -12,7 +12,7 @@ use super::inventory::{self, Key, Version};
 use super::{Html, Reporter, cbom};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
-use crate::cli::protection;
+use crate::cli::common::post_quantum;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -242,7 +242,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         file.write(format!("{:#}\n", cbom::document(&reporter.client, &keys)).as_bytes())?;
     }
     let report = Report::new(&keys);
-    let checks_data = args.check && protection::is_default(&reporter.client).await?;
+    let checks_data = args.check && post_quantum::is_default(&reporter.client).await?;
     let fails = |step| step == Step::Migrate || (checks_data && matches!(step, Step::Rotate | Step::Reencrypt));
     let is_exposed = |planned: &Planned| planned.keys.iter().any(|key| report.exposed.contains(key));
     let open =

@@ -9,8 +9,8 @@ use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use crate::cli::change::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::parse::{self, When};
 use crate::cli::json::secrets::{Changed, Shared};

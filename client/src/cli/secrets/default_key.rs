@@ -7,9 +7,9 @@ use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::holders;
 use crate::cli::common::out::Done;
 use crate::cli::json::secrets::CreatedKey;
-use crate::cli::keys;
 
 /// Pause between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(200);
@@ -62,7 +62,7 @@ async fn create(context: &Context, client: &Client, name: &Name, backup: bool) -
     let backed_up = if backup { Some(client.with_backup().await?.0) } else { None };
     let key = NewKey::new(plan.clone());
     backed_up.as_ref().unwrap_or(client).create_key_for(name, KeyPurpose::Encrypt, key).await?;
-    keys::warn_if_fragile(context, &plan);
+    holders::warn_if_fragile(context, &plan);
     Ok(())
 }
 

@@ -17,9 +17,8 @@ use super::list;
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE, is_outage};
 use crate::cli::common::out::{Done, Stop, fail};
-use crate::cli::common::parse;
+use crate::cli::common::{parse, post_quantum};
 use crate::cli::json::secrets::{Rewrap, Rewraps};
-use crate::cli::protection;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -117,7 +116,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     bar.finish_and_clear();
     for Target { id, version, name, loses_protection } in rewrapper.targets.borrow().values() {
         if *loses_protection {
-            context.out.warn(&protection::loss(name, *version));
+            context.out.warn(&post_quantum::loss(name, *version));
         } else if rotations.contains(id) {
             context
                 .out

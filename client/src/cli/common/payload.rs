@@ -1,9 +1,12 @@
-//! What a key signs, as part of its policy.
+//! What a key signs, as JSON and in words.
 
 use serde::Serialize;
+use serde_json::Value;
 use symbolon_protocol::payload::{
     Checkpoint, ContentRule, Dsse, Jws, Pattern, Patterns, SshCertificate, SshUserauth, Sshsig, X509,
 };
+
+use super::parse;
 
 /// The type of payloads, `type`, and its constraints. In lists of names `*` stands for any run of characters.
 #[derive(Debug, Serialize)]
@@ -96,4 +99,30 @@ impl From<&ContentRule> for Payload {
             ContentRule::Checkpoint(Checkpoint { origins }) => Self::Checkpoint { origins: list(origins) },
         }
     }
+}
+
+/// A rule in words.
+pub(crate) fn signs(rule: &ContentRule) -> String {
+    let document = serde_json::to_value(Payload::from(rule)).unwrap_or_default();
+    let constraints: Vec<String> =
+        document.as_object().into_iter().flatten().filter(|(name, _)| *name != "type").map(constraint).collect();
+    match rule {
+        ContentRule::Raw => "signs any bytes".to_owned(),
+        _ if constraints.is_empty() => format!("signs only {}", rule.name()),
+        _ => format!("signs only {}: {}", rule.name(), constraints.join("; ")),
+    }
+}
+
+fn constraint((name, value): (&String, &Value)) -> String {
+    let told = match value {
+        Value::Array(list) if list.is_empty() => "none".to_owned(),
+        // Quoted: whoever made the rule must not be able to add to what is said of it.
+        Value::Array(list) => {
+            list.iter().filter_map(Value::as_str).map(|text| format!("{text:?}")).collect::<Vec<_>>().join(", ")
+        }
+        Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
+        Value::Number(ms) => parse::span(ms.as_u64().unwrap_or(u64::MAX)),
+        other => other.as_str().unwrap_or_default().to_owned(),
+    };
+    format!("{} {told}", name.trim_end_matches("_ms").replace('_', " "))
 }

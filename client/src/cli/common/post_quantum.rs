@@ -3,31 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::settings::Setting;
-use symbolon_client::{Client, Error, Name, VerifiedKey};
+use symbolon_client::{Client, Error, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 
-use crate::cli::common::context::Context;
-use crate::cli::common::out::{Done, first_of};
-use crate::cli::keys::list;
+use super::context::Context;
+use super::keys;
+use super::out::{Done, first_of, usage};
 
 /// A version of a key.
-pub(super) type Version = (Name, KeyVersion);
+pub(crate) type Version = (Name, KeyVersion);
 
 /// What a run of moves does to the keys below the moved ciphertexts.
 #[derive(Clone, Copy)]
-pub(super) enum Moved {
+pub(crate) enum Moved {
     /// File keys and data keys stay.
     Headers,
     /// Files get new file keys.
     Contents,
 }
 
-pub(super) fn loss(name: &Name, version: KeyVersion) -> String {
+pub(crate) fn loss(name: &Name, version: KeyVersion) -> String {
     format!("version {version} of key `{name}` is not post-quantum: data that moves to it loses that protection")
 }
 
 /// Looks at the distinct pairs of source and target. Nothing is said about a key that this client may not see.
-pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(Version, Version)>, moved: Moved) {
+pub(crate) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(Version, Version)>, moved: Moved) {
     let mut keys = BTreeMap::new();
     for name in BTreeSet::from_iter(moves.iter().flat_map(|((from, _), (to, _))| [from, to])) {
         let Ok(key) = client.peek_key(name).await else { continue };
@@ -50,14 +50,14 @@ pub(super) async fn warn(context: &Context, client: &Client, moves: &BTreeSet<(V
 }
 
 /// The post-quantum versions of a key, without those whose PRF key a lost node exposed.
-pub(super) async fn resistant_versions(client: &Client, key: &VerifiedKey) -> Result<BTreeSet<KeyVersion>, Error> {
+pub(crate) async fn resistant_versions(client: &Client, key: &VerifiedKey) -> Result<BTreeSet<KeyVersion>, Error> {
     let exposed = client.exposed_versions(key).await?;
     let numbers = key.view.versions.iter().map(|version| version.number);
     Ok(numbers.filter(|number| key.is_post_quantum(*number) && !exposed.contains_key(number)).collect())
 }
 
 /// After a node has left: warns of the keys that are no longer post-quantum, since resharing them looks like the cure.
-pub(super) async fn warn_of_exposed(context: &Context, client: &Client) {
+pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
     match exposed_keys(client).await {
         Ok(keys) if keys.is_empty() => {}
         Ok(keys) => context.out.warn(&format!(
@@ -71,7 +71,7 @@ pub(super) async fn warn_of_exposed(context: &Context, client: &Client) {
 
 async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
     let mut names = Vec::new();
-    for key in list::all(client, &BTreeMap::new(), None).await? {
+    for key in keys::all(client, &BTreeMap::new(), None).await? {
         let is_in_use = |number| key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state));
         if client.exposed_versions(&key).await?.into_keys().any(is_in_use) {
             names.push(key.view.name);
@@ -81,6 +81,16 @@ async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
 }
 
 /// Whether the cluster setting `post-quantum` is on. A cluster below state version 3 has no settings.
-pub(super) async fn is_default(client: &Client) -> Result<bool, Error> {
+pub(crate) async fn is_default(client: &Client) -> Result<bool, Error> {
     Ok(client.supports_deletion().await? && client.settings().await?.contains(&Setting::PostQuantum))
+}
+
+/// Refuses `--post-quantum` for a key that cannot be.
+pub(crate) fn check_post_quantum(purpose: KeyPurpose) -> Done {
+    let hint = match purpose {
+        _ if purpose.can_be_post_quantum() => return Ok(()),
+        KeyPurpose::Sign => "for encryption add --purpose encrypt; signing keys have the suite ed25519-mldsa65",
+        _ => "senders to an `agree` key use X25519; use a key with purpose `encrypt`",
+    };
+    usage(format!("--post-quantum is for the purposes `encrypt` and `derive`, not `{purpose}`"), hint)
 }

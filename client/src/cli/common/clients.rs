@@ -1,0 +1,44 @@
+//! Lists clients, and reads public keys from arguments.
+
+use symbolon_client::format::parse_public;
+use symbolon_client::{Client, Error};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::limits;
+use symbolon_protocol::state::records::ClientRecord;
+
+use super::files;
+use super::out::Done;
+
+/// All clients, by name.
+pub(crate) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
+    let mut clients = Vec::new();
+    let mut after = String::new();
+    loop {
+        let page = client.list_clients(&after, limits::PAGE_ITEMS).await?;
+        clients.extend(page.clients);
+        match page.next {
+            Some(next) => after = next,
+            None => return Ok(clients),
+        }
+    }
+}
+
+/// A public key that was given as text or in a file.
+pub(crate) fn public_key(text: &str) -> Done<PublicKey> {
+    read_public_key(text, |bytes| {
+        PublicKey::from_bytes(&parse_public(bytes).map_err(|error| error.to_string())?)
+            .map_err(|error| error.to_string())
+    })
+}
+
+/// The same, with any parser.
+pub(crate) fn read_public_key<K>(text: &str, parse: impl FnOnce(&[u8]) -> Result<K, String>) -> Done<K> {
+    const HINT: &str = "give the public key in hexadecimal, or the path of its file";
+    let bytes = files::key_or_file(text).map_err(|stop| stop.with_hint(HINT))?;
+    let wrong = |error: String| {
+        let message = format!("`{}` is not a public key: {error}", text.chars().take(80).collect::<String>());
+        Error::new(ErrorCode::InvalidArgument, message).with_hint(HINT)
+    };
+    Ok(parse(&bytes).map_err(wrong)?)
+}

@@ -1,0 +1,73 @@
+//! Selects keys, and identifies their versions.
+
+use std::collections::BTreeMap;
+
+use sha2::{Digest as _, Sha256};
+use ssh_key::HashAlg;
+use symbolon_client::format::any::{to_spki_der, to_ssh};
+use symbolon_client::{Client, Error, KeyClass, Name, VerifiedKey};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::suite::VerifyingKey;
+
+use super::out::Done;
+
+/// The `kid` of a version in JWKs and tokens, and its comment as an SSH key.
+pub(crate) fn key_id(name: &Name, version: KeyVersion) -> String {
+    format!("{name}/{version}")
+}
+
+/// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
+pub(crate) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
+    let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
+    (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
+}
+
+/// Keys on one page: their certificates are what makes it long.
+const PAGE: u32 = 100;
+
+/// Every key that this client may see, that has all of these tags and is of this class.
+pub(crate) async fn all(
+    client: &Client,
+    tags: &BTreeMap<String, String>,
+    class: Option<KeyClass>,
+) -> Done<Vec<VerifiedKey>> {
+    some(client, tags, of_class(class), (None, None)).await
+}
+
+/// After which name a list begins, and how long it is at most.
+pub(crate) type Part = (Option<Name>, Option<usize>);
+
+pub(crate) fn of_class(class: Option<KeyClass>) -> impl Fn(&VerifiedKey) -> bool {
+    move |key| class.is_none() || key.view.policy.class == class
+}
+
+pub(crate) async fn some(
+    client: &Client,
+    tags: &BTreeMap<String, String>,
+    is_wanted: impl Fn(&VerifiedKey) -> bool,
+    (after, limit): Part,
+) -> Done<Vec<VerifiedKey>> {
+    let mut keys = Vec::new();
+    let limit = limit.unwrap_or(usize::MAX);
+    let mut after = after.map(|name| name.to_string()).unwrap_or_default();
+    loop {
+        let page = client.list_keys(&after, PAGE, tags).await?;
+        keys.extend(page.keys.into_iter().filter(&is_wanted).take(limit - keys.len()));
+        match page.next.filter(|_| keys.len() < limit) {
+            Some(next) => after = next,
+            None => return Ok(keys),
+        }
+    }
+}
+
+/// Refuses a key that protects data: its certificate holds an Ed25519 point, but nothing is ever signed under it.
+pub(crate) fn check_signs(key: &VerifiedKey) -> Done {
+    if !key.purpose().protects_data() {
+        return Ok(());
+    }
+    let message = format!("key `{}` has purpose `{}`: it does not sign", key.view.name, key.purpose());
+    Err(Error::new(ErrorCode::WrongState, message)
+        .with_hint("`symbolon key list --purpose sign` shows those that do")
+        .into())
+}
