@@ -21,7 +21,7 @@ use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, parse};
 use crate::cli::json;
 use crate::cli::side_effects;
-use crate::cli::sign;
+use crate::cli::signing::sign;
 
 pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
 

@@ -42,18 +42,16 @@ mod report;
 mod revocations;
 mod roles;
 mod rotation;
-mod rsa;
 mod schedule;
 mod secrets;
 mod set_time;
 mod settings;
 mod shares;
 mod side_effects;
-mod sign;
+mod signing;
 mod status;
 mod tenants;
 mod usage_logs;
-mod verify;
 
 use std::process::ExitCode;
 
@@ -157,9 +155,9 @@ enum Command {
     #[command(subcommand)]
     Operation(operation::Command),
     /// Sign a file
-    Sign(sign::Args),
+    Sign(signing::sign::Args),
     /// Verify a signature
-    Verify(verify::Args),
+    Verify(signing::verify::Args),
     #[command(flatten)]
     Encryption(encryption::Command),
     #[command(flatten)]
@@ -332,8 +330,8 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Backup(command) => block_on(backup::run(context, command)),
         Command::Restore(command) => block_on(backup::restore::run(context, command)),
         Command::Operation(command) => block_on(operation::run(context, command)),
-        Command::Sign(args) => block_on(sign::run(context, args)),
-        Command::Verify(args) => block_on(verify::run(context, args)),
+        Command::Sign(args) => block_on(signing::sign::run(context, args)),
+        Command::Verify(args) => block_on(signing::verify::run(context, args)),
         Command::SshCert(command) => block_on(issue::ssh::run(context, command)),
         Command::X509(command) => block_on(issue::x509::run(context, command)),
         Command::Jwt(command) => block_on(issue::jwt::run(context, command)),

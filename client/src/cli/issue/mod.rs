@@ -28,8 +28,8 @@ use crate::cli::common::outputs::Output;
 use crate::cli::common::parse;
 use crate::cli::common::payload::signs;
 use crate::cli::json;
-use crate::cli::rsa::RsaOptions;
-use crate::cli::sign;
+use crate::cli::signing::rsa::RsaOptions;
+use crate::cli::signing::sign;
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
 const BACKDATE_S: u64 = 60;

@@ -52,5 +52,5 @@ pub(crate) use self::policies::{
 };
 pub(crate) use self::schedules::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};
 pub(crate) use self::shares::{Cause, Ended, KeptBy, KeyOperations, NewShares, Operation, Operations, SharesMoved};
-pub(crate) use self::signatures::{Decision, Explained, NodeExplained, Signed, SignedFile, Verified};
+pub(crate) use self::signatures::{Decision, Explained, NodeExplained};
 pub(crate) use self::status::Status;

@@ -16,7 +16,7 @@ use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::verify::{GivenKey, SIGNATURE_BYTES};
+use crate::cli::signing::verify::{GivenKey, SIGNATURE_BYTES};
 
 const FORMAT: &str = "symbolon-migration-v1";
 

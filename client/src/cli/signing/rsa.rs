@@ -9,7 +9,7 @@ use crate::cli::common::out::{Done, usage};
 const SSH_TYPES: [&str; 2] = ["sshsig", "ssh-certificate"];
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct RsaOptions {
+pub(crate) struct RsaOptions {
     /// For an RSA key: pkcs1-sha256, pkcs1-sha384, pkcs1-sha512, pss-sha256, pss-sha384 or pss-sha512 [default: pkcs1-sha256;
     /// for SSH, pkcs1-sha512]
     #[arg(long, value_name = "SCHEME", value_parser = parse)]
@@ -22,7 +22,7 @@ fn parse(text: &str) -> Result<RsaScheme, String> {
 
 impl RsaOptions {
     /// The handle that signs a type of payload with a key of this suite, and its scheme if that is RSA.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         self,
         client: Client,
         suite: KeySuite,

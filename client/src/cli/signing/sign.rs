@@ -19,13 +19,13 @@ use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::{limits, payload};
 
+use super::json;
+use super::rsa::RsaOptions;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::{files, keys, parse};
-use crate::cli::json;
-use crate::cli::rsa::RsaOptions;
 
 /// Namespace of SSH signatures over files, as ssh-keygen's manual has it.
 pub(crate) const NAMESPACE: &str = "file";
@@ -293,7 +293,7 @@ fn hashed(file: &Path, namespace: &str) -> Done<Vec<u8>> {
 }
 
 /// What requests may call a file that is to be signed: by its own bytes, and by those that an SSH signature over it is for.
-pub(super) fn digests(file: &Path, namespace: &str) -> Done<Vec<MessageDigest>> {
+pub(crate) fn digests(file: &Path, namespace: &str) -> Done<Vec<MessageDigest>> {
     let unreadable = |error: std::io::Error| files::unreadable(file, &error);
     let mut source = files::open(file)?;
     let mut head = Vec::new();
@@ -352,7 +352,7 @@ fn document(
     }
 }
 
-pub(super) fn receipt(client: &Client, key: &Name, signed: &Signed) -> String {
+pub(crate) fn receipt(client: &Client, key: &Name, signed: &Signed) -> String {
     let holders = node_names(client, &signed.holders).join(", ");
     let by = signed.coordinator.map(|node| format!(", coordinated by {}", client.node_name(node))).unwrap_or_default();
     let tries = if signed.attempts > 1 { format!(", attempt {}", signed.attempts) } else { String::new() };

@@ -13,23 +13,23 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
+use super::json;
+use super::sign::{NAMESPACE, read_digest};
 use crate::cli::common::clients::read_public_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::{files, keys, parse};
-use crate::cli::json;
-use crate::cli::sign::{NAMESPACE, read_digest};
 
 /// The largest signature file: a hybrid signature of 15 holders, in hexadecimal.
-pub(super) const SIGNATURE_BYTES: usize = 256 * 1024;
+pub(crate) const SIGNATURE_BYTES: usize = 256 * 1024;
 const SHORTEST_RSA_BYTES: usize = 256;
 
 type Signer = symbolon_client::verify::Signer<VerifyingKey>;
 
 /// A public key on the command line.
 #[derive(Debug, clap::Args)]
-pub(super) struct GivenKey {
+pub(crate) struct GivenKey {
     /// Verify offline with this public key: hexadecimal digits or a file
     #[arg(long, value_name = "KEY|FILE")]
     public_key: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct GivenKey {
 
 impl GivenKey {
     /// The key, if one is given. Without --suite, bare bytes are a key of `default`.
-    pub(super) fn read_as(&self, default: KeySuite) -> Done<Option<VerifyingKey>> {
+    pub(crate) fn read_as(&self, default: KeySuite) -> Done<Option<VerifyingKey>> {
         let read = |text: &str| {
             read_public_key(text, |bytes| {
                 let is_bare = hex::decode(bytes.trim_ascii()).is_ok() && self.suite.is_none();
