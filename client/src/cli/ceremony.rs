@@ -13,7 +13,7 @@ use symbolon_protocol::request::{
     Action, AsCommand as _, KeyCeremony, KeyClass, Participant, RosterPlan, check_value_of,
 };
 
-use crate::cli::approvals;
+use crate::cli::access::approval;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, fail, usage};
@@ -109,7 +109,7 @@ fn participant(text: &str) -> Result<(Name, Vec<Name>), String> {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Plan(args) => plan(context, args).await,
-        Command::Confirm(Target { digest }) => approvals::approve(context, &digest.to_string()).await,
+        Command::Confirm(Target { digest }) => approval::approve(context, &digest.to_string()).await,
         Command::Run(Target { digest }) => make(context, digest).await,
         Command::Show { key, node: None } => show(context, &key).await,
         Command::Show { key, node: Some(node) } => shown(context, &key, &node).await,

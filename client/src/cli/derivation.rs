@@ -15,12 +15,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use zeroize::Zeroizing;
 
+use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, is_terminal, usage};
 use crate::cli::common::{files, parse};
 use crate::cli::json::derivation as json;
-use crate::cli::secrets::repeat_when_approved;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -16,7 +16,7 @@ use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
 
-use crate::cli::approvers;
+use crate::cli::access::approvers;
 use crate::cli::common::context::Context;
 use crate::cli::common::keys;
 use crate::cli::common::names::{node_names, versioned};

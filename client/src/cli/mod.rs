@@ -1,7 +1,6 @@
 //! The command line: arguments here, one file per group of verbs.
 
-mod approvals;
-mod approvers;
+mod access;
 mod audit;
 mod backup;
 mod bench;
@@ -10,10 +9,8 @@ mod catalog;
 mod ceremony;
 mod change;
 mod classes;
-mod clients;
 mod cluster;
 mod common;
-mod credentials;
 mod derivation;
 mod docs;
 mod doctor;
@@ -24,9 +21,7 @@ mod explain;
 mod export;
 #[cfg(test)]
 mod fixtures;
-mod groups;
 mod help;
-mod identity;
 mod issue;
 mod json;
 mod keys;
@@ -36,18 +31,14 @@ mod member;
 mod monitor;
 mod operation;
 mod payload;
-mod policies;
-mod profile;
 mod report;
 mod revocations;
-mod roles;
 mod rotation;
 mod schedule;
 mod secrets;
 mod set_time;
 mod settings;
 mod shares;
-mod side_effects;
 mod signing;
 mod status;
 mod tenants;
@@ -87,10 +78,10 @@ pub(crate) struct Args {
 enum Command {
     /// Create or show this client's identity
     #[command(subcommand)]
-    Identity(identity::Command),
+    Identity(access::identity::Command),
     /// Save and select named connections
     #[command(subcommand)]
-    Profile(profile::Command),
+    Profile(access::profile::Command),
     /// Sign in through an agent, and save the session as a profile
     Login(login::Args),
     /// Define who may log in, and what their sessions may do
@@ -104,16 +95,16 @@ enum Command {
     Tenant(tenants::Command),
     /// Register, list and remove clients
     #[command(subcommand)]
-    Client(clients::Command),
+    Client(access::client::Command),
     /// Manage and test access policies
     #[command(subcommand)]
-    Policy(policies::Command),
+    Policy(access::policy::Command),
     /// Review, approve and reject pending changes
     #[command(subcommand)]
-    Approval(approvals::Command),
+    Approval(access::approval::Command),
     /// Manage the client groups used in policies
     #[command(subcommand)]
-    Group(groups::Command),
+    Group(access::group::Command),
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(member::Command),
@@ -297,8 +288,8 @@ fn wants_json(args: impl Iterator<Item = String>) -> bool {
 
 fn run(context: &Context, command: Command) -> Done {
     match command {
-        Command::Identity(command) => identity::run(context, command),
-        Command::Client(command) => block_on(clients::run(context, command)),
+        Command::Identity(command) => access::identity::run(context, command),
+        Command::Client(command) => block_on(access::client::run(context, command)),
         Command::Login(args) => block_on(login::run(context, args)),
         Command::LoginRole(command) => block_on(login::roles::run(context, command)).map_err(|stop| {
             stop.with_hint_for(
@@ -315,9 +306,9 @@ fn run(context: &Context, command: Command) -> Done {
             let codes = [ErrorCode::NotFound, ErrorCode::WrongState, ErrorCode::AlreadyExists];
             codes.into_iter().fold(stop, |stop, code| stop.with_hint_for(code, hint))
         }),
-        Command::Policy(command) => block_on(policies::run(context, command)),
-        Command::Approval(command) => block_on(approvals::run(context, command)),
-        Command::Group(command) => block_on(groups::run(context, command)),
+        Command::Policy(command) => block_on(access::policy::run(context, command)),
+        Command::Approval(command) => block_on(access::approval::run(context, command)),
+        Command::Group(command) => block_on(access::group::run(context, command)),
         Command::Member(command) => block_on(member::run(context, command)),
         Command::Cluster(command) => block_on(cluster::run(context, command)),
         Command::Status => block_on(status::run(context)),
@@ -340,7 +331,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Derivation(command) => block_on(derivation::run(context, command)),
         Command::Secrets(command) => block_on(secrets::run(context, command)),
         Command::Catalog(command) => block_on(catalog::run(context, command)),
-        Command::Profile(command) => profile::run(context, command),
+        Command::Profile(command) => access::profile::run(context, command),
         Command::Request(command) => block_on(explain::run(context, command)),
         Command::Events(args) => block_on(events::run(context, args)),
         Command::Monitor(args) => block_on(monitor::run(context, args)),

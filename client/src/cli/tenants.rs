@@ -1,22 +1,18 @@
 //! `symbolon tenant`.
 
-use std::collections::BTreeSet;
-
 use clap::Subcommand;
+use symbolon_client::Name;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{AccessChange, Client, Name};
 use symbolon_protocol::error::{Detail, ErrorCode};
-use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::policy::TENANT_RULE;
 use symbolon_protocol::request::TenantCommand;
 
+use crate::cli::access::{change, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::common::{clients, parse};
+use crate::cli::common::parse;
 use crate::cli::json::logins::{TenantEntry, Tenants};
-use crate::cli::policies;
-use crate::cli::side_effects;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -42,12 +38,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let change =
                 side_effects::reported(context, &client, TenantCommand::Add(name.clone()), client.add_tenant(&name))
                     .await?;
-            policies::changed(context, &client, name.name(), &change, &format!("tenant {name} is added"))
+            change::changed(context, &client, name.name(), &change, &format!("tenant {name} is added"))
         }
         Command::Remove(Named { name }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
             let change = client.remove_tenant(&name).await?;
-            policies::changed(context, &client, name.name(), &change, &format!("tenant {name} is removed"))
+            change::changed(context, &client, name.name(), &change, &format!("tenant {name} is removed"))
         }
         Command::List => list(context).await,
     }
@@ -73,43 +69,6 @@ async fn list(context: &Context) -> Done {
     }
     let rows = tenants.into_iter().map(|one| vec![one.name, one.clients.join(", "), one.login_roles.join(", ")]);
     context.out.table(&["TENANT", "CLIENTS", "LOGIN ROLES"], rows.collect())
-}
-
-/// Confines a client to a tenant. Returns `None` if it is confined there already.
-pub(super) async fn join(client: &Client, tenant: &Tenant, name: &Name, key: PublicKey) -> Done<Option<AccessChange>> {
-    let is_member = async || {
-        client
-            .groups()
-            .await
-            .is_ok_and(|groups| groups.get(&tenant.group()).is_some_and(|clients| clients.contains(name)))
-    };
-    match client.add_to_tenant(tenant, name, key).await {
-        Err(error) if error.code() == ErrorCode::AlreadyExists && is_member().await => Ok(None),
-        joined => Ok(Some(joined?)),
-    }
-}
-
-/// Patterns are not relative to the tenant, which is easy to expect.
-pub(super) fn warn_if_outside(context: &Context, tenant: &Tenant, pattern: &str) {
-    let start = pattern.split('*').next().unwrap_or_default().trim_start_matches('@');
-    let own = format!("{tenant}/");
-    let covers_some = start.starts_with(&own) || (pattern.contains('*') && own.starts_with(start));
-    if !covers_some {
-        context
-            .out
-            .warn(&format!("`{pattern}` covers nothing in tenant {tenant}: its names start with `{own}` or `@{own}`"));
-    }
-}
-
-/// Warns of the roles that a client had before it joined a tenant, and that now give it nothing.
-pub(super) async fn warn_of_lost_roles(context: &Context, client: &Client, tenant: &Tenant, name: &Name) {
-    let records = clients::all(client).await.unwrap_or_default().into_iter();
-    let on_keys =
-        records.filter(|record| record.name == *name).flat_map(|record| record.grants).map(|grant| grant.keys);
-    let on_data = client.list_data_grants().await.unwrap_or_default().remove(name).into_iter().flatten();
-    for pattern in on_keys.chain(on_data.map(|grant| grant.pattern)).collect::<BTreeSet<_>>() {
-        warn_if_outside(context, tenant, &pattern);
-    }
 }
 
 /// No role helps against a refusal by the tenant's rule, although the usual hint says so.

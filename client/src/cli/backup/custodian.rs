@@ -13,7 +13,7 @@ use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::identity::Identity;
 
 use super::{custodian_key, load};
-use crate::cli::approvers;
+use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;

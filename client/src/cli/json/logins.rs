@@ -1,6 +1,6 @@
 //! `login`, `login-role`, `session` and `tenant`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_client::Name;
@@ -20,13 +20,6 @@ pub(crate) struct TenantEntry {
     pub(crate) added: String,
     pub(crate) clients: Vec<String>,
     pub(crate) login_roles: Vec<String>,
-}
-
-/// `client subjects`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Subjects {
-    pub(crate) client: String,
-    pub(crate) subjects: BTreeSet<String>,
 }
 
 /// `login-role list`.

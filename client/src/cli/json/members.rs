@@ -1,6 +1,7 @@
 //! `member`.
 
 use serde::Serialize;
+use symbolon_client::Upgrade;
 use symbolon_protocol::state::view::{DepartedView, MemberView, MembersView};
 
 use crate::cli::common::json::Enforcement;
@@ -123,4 +124,21 @@ pub(crate) struct Authorities {
 #[derive(Debug, Serialize)]
 pub(crate) struct Unbanned {
     pub(crate) node: String,
+}
+
+/// `cluster upgrade`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Upgraded {
+    state_version: u32,
+    /// Whether it was another one before.
+    changed: bool,
+    request_id: String,
+}
+
+impl From<&Upgrade> for Upgraded {
+    fn from(upgrade: &Upgrade) -> Self {
+        let state_version = upgrade.state_version;
+        let changed = upgrade.changed;
+        Self { state_version, changed, request_id: upgrade.request_id.to_string() }
+    }
 }

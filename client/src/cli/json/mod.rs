@@ -1,6 +1,5 @@
 //! The documents that `-o json` prints, with one file for each group of commands.
 
-mod approvals;
 mod archives;
 mod attestation;
 mod audit;
@@ -9,7 +8,6 @@ mod blame;
 pub(super) mod catalog;
 mod ceremony;
 mod classes;
-mod clients;
 pub(super) mod derivation;
 mod doctor;
 pub(super) mod encryption;
@@ -18,7 +16,6 @@ mod issued;
 mod keys;
 pub(super) mod logins;
 mod members;
-mod policies;
 mod schedules;
 pub(super) mod secrets;
 pub(super) mod settings;
@@ -26,7 +23,6 @@ mod shares;
 mod signatures;
 mod status;
 
-pub(crate) use self::approvals::{Proposal, Proposals, Spoken, requester, still_needs};
 pub(crate) use self::archives::UsageArchives;
 pub(crate) use self::attestation::Attested;
 pub(crate) use self::audit::{
@@ -36,9 +32,6 @@ pub(crate) use self::audit::{
 pub(crate) use self::blame::{Blames, Proof};
 pub(crate) use self::ceremony::{CeremonyPlanned, CeremonyProved, CeremonyRun, CeremonyShown, NodeShows};
 pub(crate) use self::classes::{Class, Classes};
-pub(crate) use self::clients::{
-    ClientChanged, Clients, CredentialChanged, Credentials, Identity, Upgraded, credentials,
-};
 pub(crate) use self::doctor::{Doctor, NodeExamined};
 pub(crate) use self::events::{Event, EventKinds, EventVerified, Events};
 pub(crate) use self::issued::{Document, Issued};
@@ -46,10 +39,7 @@ pub(crate) use self::keys::{
     CancelledImport, Changed, Deletion, EarlierSigning, EarlierVersion, Exported, Imported, Key, Keys, Made, Planned,
     Rotations, VersionState,
 };
-pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned};
-pub(crate) use self::policies::{
-    AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
-};
+pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned, Upgraded};
 pub(crate) use self::schedules::{ScheduledAction, ScheduledActions, ScheduledNow, Unscheduled};
 pub(crate) use self::shares::{Cause, Ended, KeptBy, KeyOperations, NewShares, Operation, Operations, SharesMoved};
 pub(crate) use self::signatures::{Decision, Explained, NodeExplained};

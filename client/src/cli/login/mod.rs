@@ -1,7 +1,6 @@
 //! `symbolon login`. The session's private key is made here, and only its public key goes to the agent.
 
 mod browser;
-pub(super) mod exact;
 pub(super) mod roles;
 pub(super) mod sessions;
 

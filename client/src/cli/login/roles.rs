@@ -15,16 +15,12 @@ use symbolon_protocol::payload::Pattern;
 use symbolon_protocol::request::{Command as Request, Grant, LoginCommand};
 use symbolon_protocol::wire::encode;
 
-use super::exact;
-use crate::cli::approvers;
+use crate::cli::access::{approvers, change, exact, side_effects, tenancy};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, AnyRole};
 use crate::cli::json::logins as json;
-use crate::cli::policies;
-use crate::cli::side_effects;
-use crate::cli::tenants;
 
 /// What a request leaves for a role, beside its header.
 const ROLE_BYTES: usize = limits::REQUEST_BODY_BYTES - 196;
@@ -190,7 +186,7 @@ impl Add {
             .filter_map(|value| exact::doubt(value))
             .for_each(|doubt| context.out.warn(&doubt));
         for (granted, pattern) in self.grants.iter().cloned() {
-            self.tenant.iter().for_each(|tenant| tenants::warn_if_outside(context, tenant, &pattern));
+            self.tenant.iter().for_each(|tenant| tenancy::warn_if_outside(context, tenant, &pattern));
             match granted {
                 AnyRole::Plain(plain) => role.grants.insert(Grant { role: plain, keys: pattern }),
                 AnyRole::Data(data) => role.data_grants.insert(DataGrant { role: data, pattern }),
@@ -218,12 +214,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let put = client.put_login_role(role.clone(), args.replace);
             let stored = side_effects::reported(context, &client, command, put).await;
             let change = stored.map_err(|error| explain_size(error, &role))?;
-            policies::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
+            change::changed(context, &client, &args.name, &change, &format!("login role {} is stored", args.name))
         }
         Command::Remove(Named { name }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
             let change = client.remove_login_role(&name).await?;
-            policies::changed(
+            change::changed(
                 context,
                 &client,
                 &name,
@@ -316,13 +312,7 @@ async fn secret_id(context: &Context, SecretId { role, subject, out, .. }: Secre
     let client = context.client(BARRIER_DEADLINE).await?;
     let Some(path) = out else {
         let change = client.set_secret_id(&role, &subject, None).await?;
-        return policies::changed(
-            context,
-            &client,
-            &role,
-            &change,
-            &format!("{subject} can no longer log in as {role}"),
-        );
+        return change::changed(context, &client, &role, &change, &format!("{subject} can no longer log in as {role}"));
     };
     let out = context.outputs().claim(&path)?;
     let secret = random_text();
@@ -348,7 +338,7 @@ async fn secret_id(context: &Context, SecretId { role, subject, out, .. }: Secre
         return Ok(());
     }
     let text = format!("{subject} logs in with the role id {role} and the secret id in {}", path.display());
-    policies::changed(context, &client, &role, &change, &text)
+    change::changed(context, &client, &role, &change, &text)
 }
 
 fn joined<T: ToString>(items: &[T]) -> String {

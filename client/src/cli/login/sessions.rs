@@ -8,12 +8,12 @@ use symbolon_client::{Client, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::PublicKey;
 
+use crate::cli::access::change;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
 use crate::cli::json::logins as json;
-use crate::cli::policies;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -62,7 +62,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Some(many) => (client.revoke_sessions(many).await?, "the sessions are revoked"),
         None => (client.end_session().await?, "the session has ended"),
     };
-    policies::changed(context, &client, &Name::new("sessions").map_err(Refusal::from)?, &change, text)
+    change::changed(context, &client, &Name::new("sessions").map_err(Refusal::from)?, &change, text)
 }
 
 async fn renew(context: &Context) -> Done {

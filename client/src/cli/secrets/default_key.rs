@@ -6,6 +6,7 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 
+use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::holders;
 use crate::cli::common::out::Done;
@@ -77,7 +78,7 @@ fn explain(error: Error, name: &Name, backup: bool) -> Error {
         }
         ErrorCode::ApprovalNeeded => {
             let hint = format!("the proposal creates key `{name}`, and no secret was written: {}", error.hint());
-            super::repeat_when_approved(error.with_hint(hint))
+            approvers::repeat_when_approved(error.with_hint(hint))
         }
         _ => error.with_hint(format!("no secret was written: first create its key with {command}")),
     }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use symbolon_client::secrets::SecretPath;
 use symbolon_files::{escape, is_stdio};
 
-use super::{field, repeat_when_approved};
+use super::field;
+use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, is_terminal, usage};
 use crate::cli::json::secrets::Value;

@@ -12,7 +12,8 @@ use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
 use super::run::MAX_VARIABLES;
-use super::{dotenv, list, put, repeat_when_approved};
+use super::{dotenv, list, put};
+use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};

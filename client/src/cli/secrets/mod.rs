@@ -117,15 +117,6 @@ fn with_hint(error: Error) -> Error {
     error.with_hint(hint)
 }
 
-/// For a use of a key that waits for approvals. Unlike a change, it is not carried out by the last approval.
-pub(super) fn repeat_when_approved(error: Error) -> Error {
-    if error.proposal().is_none() {
-        return error;
-    }
-    let hint = format!("{}; then run this command again", error.hint());
-    error.with_hint(hint)
-}
-
 const PATH_FORM: &str = "a path such as shop/db-password is expected: at most 255 of a-z A-Z 0-9 . _ - + @, with / \
                          between segments";
 

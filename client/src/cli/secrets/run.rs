@@ -18,7 +18,8 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::io::AsyncWriteExt as _;
 use zeroize::Zeroizing;
 
-use super::{field, list, repeat_when_approved};
+use super::{field, list};
+use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop, fail, usage};
 

@@ -7,12 +7,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 
+use crate::cli::access::json;
 use crate::cli::common::clients::all;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::{self, files, parse};
-use crate::cli::json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -45,7 +45,7 @@ impl Target {
 }
 
 /// What a credential is, in words.
-pub(super) fn describe(kind: &CredentialKind) -> String {
+pub(crate) fn describe(kind: &CredentialKind) -> String {
     match kind {
         CredentialKind::File => "a key file".to_owned(),
         CredentialKind::SecurityKey { application } => format!("a security key for {application:?}"),

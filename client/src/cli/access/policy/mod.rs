@@ -1,30 +1,30 @@
 //! `symbolon policy`.
 
 mod comparisons;
-mod expect;
+mod file;
 mod paths;
+mod question;
+mod test;
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Subcommand;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use symbolon_client::{AccessChange, Client, Error, KeyPurpose, Name, Question, now_ms};
-use symbolon_files::{escape, input};
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_client::{Client, KeyPurpose, Name, Question, now_ms};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::limits;
-use symbolon_protocol::policy::{self, Approval, Decision};
+use symbolon_protocol::policy::{self, Decision};
 use symbolon_protocol::request::Action;
 
-use crate::cli::approvers;
+use self::file::read_policy;
+use self::question::{action, answer, describe_question};
+use super::change::changed;
+use super::{approvers, json, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
-use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop, fail, usage};
-use crate::cli::common::{self, clients, files, parse};
-use crate::cli::json;
-use crate::cli::side_effects;
+use crate::cli::common::{clients, parse};
 
 /// Clients that are asked about at the same time.
 const AT_ONCE: usize = 16;
@@ -102,7 +102,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::List => list(context).await,
         Command::Show { name } => show(context, &name).await,
         Command::Check(args) => check(context, args).await,
-        Command::Test { file } => expect::run(context, &file).await,
+        Command::Test { file } => test::run(context, &file).await,
     }
 }
 
@@ -149,51 +149,6 @@ async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
     }
 }
 
-/// Reads a policy from a file, and tells what is wrong with it before anybody is asked. Also gives the approvals that it
-/// takes.
-fn read_policy(file: &Path) -> Done<(String, BTreeSet<Approval>)> {
-    // The limit is on the decoded text; UTF-16 and CRLF make the file longer.
-    let text = match input::read_text(file, input::SMALL_BYTES) {
-        Ok(text) if text.len() <= limits::POLICY_BYTES => text,
-        Err(error) if error.kind() != std::io::ErrorKind::FileTooLarge => {
-            return Err(files::refused(ErrorCode::InvalidArgument, file)(error));
-        }
-        _ => {
-            let message = format!("{} exceeds the size limit of {} bytes", file.display(), limits::POLICY_BYTES);
-            return Err(Error::new(ErrorCode::TooLarge, message).with_hint("split it into several policies").into());
-        }
-    };
-    let checked = policy::check(&text).map_err(|fault| Error::new(ErrorCode::Internal, fault.to_string()))?;
-    let approvals = checked.map_err(|fault| {
-        let message = format!("{}:{}:{}: {}", file.display(), fault.line, fault.column, escape::excerpt(&fault.reason));
-        let number = |n: usize| Detail::Number(u64::try_from(n).unwrap_or(u64::MAX));
-        let refusal = Refusal::new(ErrorCode::InvalidArgument, message)
-            .with("line", number(fault.line))
-            .with("column", number(fault.column))
-            .with("reason", Detail::Text(fault.reason));
-        Stop::from(
-            Error::from(refusal)
-                .with_hint("see docs/spec/policy.md for the available entities, actions and attributes"),
-        )
-    })?;
-    Ok((text, approvals))
-}
-
-/// Tells of a change of who may do what, and how far what it takes away is gone.
-pub(super) fn changed(context: &Context, client: &Client, name: &Name, change: &AccessChange, text: &str) -> Done {
-    let enforcement = change.enforcement.as_ref();
-    if context.out.is_json() {
-        context.out.json(&json::AccessChanged {
-            name: name.to_string(),
-            request_id: change.request_id.to_string(),
-            enforcement: common::json::Enforcement::new(client, enforcement),
-        })?;
-    } else {
-        context.out.line(text)?;
-    }
-    enforced(&context.out, client, enforcement)
-}
-
 async fn list(context: &Context) -> Done {
     let policies = context.client(DEADLINE).await?.policies().await?;
     if context.out.is_json() {
@@ -233,11 +188,6 @@ fn show_built_in(context: &Context, name: &str) -> Done {
         );
     };
     if context.out.is_json() { context.out.json(&json::BuiltInPolicy { name, text }) } else { context.out.block(text) }
-}
-
-/// An action as policies name it; on a command line hyphens are easier.
-fn action(text: &str) -> String {
-    text.replace('-', " ")
 }
 
 async fn check(context: &Context, args: Check) -> Done {
@@ -315,35 +265,4 @@ async fn who_may(context: &Context, client: &Client, question: impl Fn(Name) -> 
 /// Whether it is permitted, or can be once others approved or a second credential signs too.
 fn is_open(decision: &Decision) -> bool {
     decision.permitted || decision.lacks_factor || !decision.approvals.is_empty()
-}
-
-/// A question in words.
-fn describe_question(question: &Question) -> String {
-    let Question { client, action, key, at_ms, context } = question;
-    let key = key.as_ref().map(|key| format!(" with key {key}")).unwrap_or_default();
-    let at = at_ms.map(|ms| format!(" at {}", parse::rfc3339(ms))).unwrap_or_default();
-    let with: Vec<String> = context.iter().map(|(name, value)| format!(" {name}={value}")).collect();
-    format!("{client} {action}{key}{at}{}", with.concat())
-}
-
-/// A decision in words.
-fn answer(decision: &Decision) -> String {
-    let names: Vec<&str> = decision.policies.iter().map(String::as_str).collect();
-    let needed: Vec<String> = decision.approvals.iter().map(ToString::to_string).collect();
-    if decision.lacks_factor {
-        let then = if needed.is_empty() {
-            String::new()
-        } else {
-            format!(", then waits for approval by {}", needed.join(" and "))
-        };
-        return format!("takes a second factor, asked for by {}{then}", names.join(", "));
-    }
-    if !needed.is_empty() {
-        return format!("waits for approval by {}, asked for by {}", needed.join(" and "), names.join(", "));
-    }
-    match (decision.permitted, names.as_slice()) {
-        (true, names) => format!("permitted by {}", names.join(", ")),
-        (false, []) => "denied: no policy permits it".to_owned(),
-        (false, names) => format!("denied by {}", names.join(", ")),
-    }
 }

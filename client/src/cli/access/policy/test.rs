@@ -16,12 +16,14 @@ use symbolon_protocol::policy::{Asker, Circumstances, Decision, KeyFacts, Polici
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::policies::PolicyRecord;
 
-use super::{action, answer, describe_question, paths, read_policy};
+use super::file::read_policy;
+use super::paths;
+use super::question::{action, answer, describe_question};
+use crate::cli::access::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::{Done, Stop, fail};
 use crate::cli::common::parse::{self, AnyRole};
-use crate::cli::json;
 
 /// Exit code when something is not as expected.
 const MISSED: u8 = 1;

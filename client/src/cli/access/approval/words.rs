@@ -2,11 +2,13 @@
 //!
 //! The requester's text is quoted, with line ends and invisible characters escaped, so that it cannot pass for ours.
 
+use std::collections::BTreeSet;
+
 use symbolon_client::{Client, KeyPurpose};
 use symbolon_files::escape;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::genesis::{Member, MemberRole};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{
     Action, AsCommand as _, Command, ImportCommand, KeyCeremony, KeyCommand, KeyPolicy, MessageDigest, Participant,
@@ -16,9 +18,9 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
 
 use super::data;
+use crate::cli::access::client::credential;
 use crate::cli::common::names::node_names;
 use crate::cli::common::{keys, parse, rules};
-use crate::cli::credentials;
 
 /// The whole request. `key` is how to refer to the key that it names.
 pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
@@ -141,7 +143,7 @@ fn action(
         }
         Action::RemoveClient { name } => format!("remove client `{name}`"),
         Action::AddCredential { client, key, kind } => {
-            let kind = credentials::describe(kind);
+            let kind = credential::describe(kind);
             format!("give client `{client}` a second credential: {kind} with public key {key}")
         }
         Action::RemoveCredential { client, key } => {
@@ -167,10 +169,10 @@ fn action(
         }
         Action::RemovePolicy { name } => format!("remove policy `{name}`"),
         Action::AddToGroup { group, clients } => {
-            format!("put into group `{group}`: {}", super::names(clients))
+            format!("put into group `{group}`: {}", names(clients))
         }
         Action::RemoveFromGroup { group, clients } => {
-            format!("take out of group `{group}`: {}", super::names(clients))
+            format!("take out of group `{group}`: {}", names(clients))
         }
         Action::AllowSignatures => {
             let span = parse::span(limits::CONSENT_MS);
@@ -211,6 +213,13 @@ fn joins(member: &Member) -> String {
 
 fn leaves(lost: bool) -> &'static str {
     if lost { ", which is lost with its shares" } else { "" }
+}
+
+pub(super) fn names(names: &BTreeSet<Name>) -> String {
+    if names.is_empty() {
+        return "nobody".to_owned();
+    }
+    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Warnings about approvals that nobody can give, and the error of a command that left several proposals.
+//! Warnings about approvals that nobody can give, and the errors of commands that wait for approvals.
 
 use std::collections::BTreeSet;
 
-use symbolon_client::{Client, Name, Proposal};
+use symbolon_client::{Client, Error, Name, Proposal};
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::policy::{self, Approval};
@@ -15,7 +15,7 @@ use crate::cli::common::context::Context;
 const BUILT_IN: &str = "1 of custodians";
 
 /// Warns of each group that has fewer members than `what` needs. Not every client may list groups.
-pub(super) async fn warn_of_small_groups(
+pub(crate) async fn warn_of_small_groups(
     context: &Context,
     client: &Client,
     approvals: &BTreeSet<Approval>,
@@ -53,7 +53,7 @@ pub(super) async fn warn_after_removal(context: &Context, client: &Client, group
 }
 
 /// The custodians of backups are easily taken for the group of the same name.
-pub(super) async fn note_if_no_approvers(context: &Context, client: &Client) {
+pub(crate) async fn note_if_no_approvers(context: &Context, client: &Client) {
     let (Some(Approval { group, .. }), Ok(groups)) = (Approval::parse(BUILT_IN), client.groups().await) else { return };
     if groups.get(&group).is_none_or(BTreeSet::is_empty) {
         context.out.note(&format!(
@@ -64,20 +64,20 @@ pub(super) async fn note_if_no_approvers(context: &Context, client: &Client) {
 }
 
 /// The refusal of a change that an earlier run has proposed.
-pub(super) fn waiting_as(proposal: Digest) -> Refusal {
+pub(crate) fn waiting_as(proposal: Digest) -> Refusal {
     let message = format!("this waits for approvals, as proposal {proposal}");
     with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), &[proposal])
 }
 
 /// The refusal of a command that has left a proposal for each of several roles.
-pub(super) fn all_waiting(proposals: &[Digest]) -> Refusal {
+pub(crate) fn all_waiting(proposals: &[Digest]) -> Refusal {
     let listed = Vec::from_iter(proposals.iter().map(Digest::to_string)).join(", ");
     let message = format!("these roles wait for approvals, as proposals {listed}");
     with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), proposals)
 }
 
 /// Adds the details `proposals`, and `proposal` with the first.
-pub(super) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal {
+pub(crate) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal {
     let Some(first) = proposals.first() else { return refusal };
     let all = Detail::List(proposals.iter().map(Digest::to_string).collect());
     refusal.with("proposal", Detail::Text(first.to_string())).with("proposals", all)
@@ -85,9 +85,18 @@ pub(super) fn with_proposals(refusal: Refusal, proposals: &[Digest]) -> Refusal 
 
 /// This client's proposals that wait, so that a second run need not propose them again. Those of others may never run,
 /// because their client may be gone.
-pub(super) async fn own_waiting(client: &Client) -> Vec<Proposal<Command>> {
+pub(crate) async fn own_waiting(client: &Client) -> Vec<Proposal<Command>> {
     let mut proposals = client.all_proposals().await.unwrap_or_default();
     proposals
         .retain(|Proposal { body, view, .. }| view.state == ProposalState::Waiting && body.client == client.identity());
     proposals
+}
+
+/// For a use of a key that waits for approvals. Unlike a change, it is not carried out by the last approval.
+pub(crate) fn repeat_when_approved(error: Error) -> Error {
+    if error.proposal().is_none() {
+        return error;
+    }
+    let hint = format!("{}; then run this command again", error.hint());
+    error.with_hint(hint)
 }

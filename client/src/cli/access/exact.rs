@@ -5,7 +5,7 @@ use symbolon_files::escape;
 const SEVERAL: &str = "give each subject as an argument of its own, without commas";
 
 /// Text without the blanks and invisible characters that copying adds.
-pub(super) fn text(given: &str) -> Result<String, &'static str> {
+pub(crate) fn text(given: &str) -> Result<String, &'static str> {
     if given.trim() != given {
         return Err("it starts or ends with a blank, which would have to match too");
     }
@@ -16,7 +16,7 @@ pub(super) fn text(given: &str) -> Result<String, &'static str> {
 }
 
 /// A token's `iss`.
-pub(super) fn issuer(given: &str) -> Result<String, &'static str> {
+pub(crate) fn issuer(given: &str) -> Result<String, &'static str> {
     if given.contains("/.well-known/") {
         return Err("give the `issuer` that the discovery document names, usually the part before /.well-known/");
     }

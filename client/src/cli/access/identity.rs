@@ -6,9 +6,9 @@ use symbolon_client::keyfile;
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::identity::Identity;
 
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
-use crate::cli::json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -1,5 +1,8 @@
 //! `symbolon client`.
 
+pub(super) mod credential;
+mod roles;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,19 +17,13 @@ use symbolon_protocol::readiness::span;
 use symbolon_protocol::request::{Action, ClientCommand, Command as Request, Grant, LoginCommand, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
-use crate::cli::approvers;
+use self::roles::Assignment;
+use super::{approvers, change, exact, json, side_effects, tenancy};
 use crate::cli::common::clients::{all, public_key};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
 use crate::cli::common::{self, parse};
-use crate::cli::credentials;
-use crate::cli::json;
-use crate::cli::login::exact;
-use crate::cli::policies;
-use crate::cli::roles::{self, Assignment};
-use crate::cli::side_effects;
-use crate::cli::tenants;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -74,7 +71,7 @@ pub(crate) enum Command {
     },
     /// Manage clients' second-factor credentials
     #[command(subcommand)]
-    Credential(credentials::Command),
+    Credential(credential::Command),
 }
 
 #[derive(Debug, clap::Args)]
@@ -96,7 +93,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => add(context, args).await,
         Command::List => list(context).await,
-        Command::Credential(command) => credentials::run(context, command).await,
+        Command::Credential(command) => credential::run(context, command).await,
         Command::Subjects { name, subjects, clear } if clear || !subjects.is_empty() => {
             let client = context.client(DEADLINE).await?;
             warn_if_copied(context, &client, &subjects).await;
@@ -106,12 +103,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let command = LoginCommand::SetSubjects { client: name.clone(), subjects: subjects.clone() };
             let change =
                 side_effects::reported(context, &client, command, client.set_subjects(&name, subjects)).await?;
-            policies::changed(context, &client, &name, &change, &text)
+            change::changed(context, &client, &name, &change, &text)
         }
         Command::Subjects { name, .. } => {
             let subjects = context.client(DEADLINE).await?.subjects(&name).await?;
             if context.out.is_json() {
-                return context.out.json(&json::logins::Subjects { client: name.to_string(), subjects });
+                return context.out.json(&json::Subjects { client: name.to_string(), subjects });
             }
             subjects.iter().try_for_each(|subject| context.out.line(subject))
         }
@@ -150,12 +147,12 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
             return usage(format!("role `{}` is for the whole cluster", wide.role()), "leave --tenant out");
         }
         for pattern in BTreeSet::from_iter(assignments.iter().filter_map(Assignment::pattern)) {
-            tenants::warn_if_outside(context, tenant, pattern);
+            tenancy::warn_if_outside(context, tenant, pattern);
         }
         // Before the roles, so that an interrupted command leaves no client unconfined.
-        joined = tenants::join(&client, tenant, &name, key).await?;
+        joined = tenancy::join(&client, tenant, &name, key).await?;
         if joined.is_some() {
-            tenants::warn_of_lost_roles(context, &client, tenant, &name).await;
+            tenancy::warn_of_lost_roles(context, &client, tenant, &name).await;
         }
         text = format!("{text}, in tenant {tenant}");
     }
@@ -266,7 +263,7 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
         change => change?,
     };
     move_seats().await?;
-    policies::changed(context, &client, name, &change, &format!("client {name} {text}"))
+    change::changed(context, &client, name, &change, &format!("client {name} {text}"))
 }
 
 async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]) -> Done {
@@ -298,13 +295,7 @@ async fn remove_roles(context: &Context, name: &Name, assignments: &[Assignment]
         stop.with_hint_for(ErrorCode::NotFound, "`symbolon client list` shows each role with its pattern")
             .with_hint_for(ErrorCode::Unsupported, "leave that role out, or use `symbolon client remove`")
     })?;
-    policies::changed(
-        context,
-        &client,
-        name,
-        &change,
-        &format!("client {name} no longer has {}", described(assignments)),
-    )
+    change::changed(context, &client, name, &change, &format!("client {name} no longer has {}", described(assignments)))
 }
 
 fn described(assignments: &[Assignment]) -> String {

@@ -15,7 +15,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop, first_of};
 
 /// Makes a change, and warns of the side effects of its command unless it is refused.
-pub(super) async fn reported<T>(
+pub(crate) async fn reported<T>(
     context: &Context,
     client: &Client,
     command: impl Into<Command>,

@@ -6,14 +6,11 @@ use clap::Subcommand;
 use symbolon_client::Name;
 use symbolon_protocol::request::Action;
 
-use crate::cli::approvers;
+use super::{approvers, change, json, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
-use crate::cli::policies;
-use crate::cli::side_effects;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -40,7 +37,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Add(Members { group, clients }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
             let change = client.add_to_group(&group, clients.iter().cloned().collect()).await?;
-            policies::changed(context, &client, &group, &change, &format!("{} in group {group}", are(&clients)))
+            change::changed(context, &client, &group, &change, &format!("{} in group {group}", are(&clients)))
         }
         Command::Remove(Members { group, clients }) => {
             let client = context.client(BARRIER_DEADLINE).await?;
@@ -49,7 +46,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let change =
                 side_effects::reported(context, &client, command, client.remove_from_group(&group, members)).await?;
             approvers::warn_after_removal(context, &client, &[group.clone()].into()).await;
-            policies::changed(context, &client, &group, &change, &format!("{} not in group {group}", are(&clients)))
+            change::changed(context, &client, &group, &change, &format!("{} not in group {group}", are(&clients)))
         }
         Command::List => list(context).await,
     }

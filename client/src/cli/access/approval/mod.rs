@@ -15,12 +15,12 @@ use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::state::proposals::ProposalState;
 
+use self::words::names;
+use super::{json, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, parse};
-use crate::cli::json;
-use crate::cli::side_effects;
 use crate::cli::signing::sign;
 
 pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
@@ -85,20 +85,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 }
 
 /// Approves a change, whatever it is.
-pub(super) async fn approve(context: &Context, digest: &str) -> Done {
+pub(crate) async fn approve(context: &Context, digest: &str) -> Done {
     speak(context, digest, Word::Approve).await
 }
 
 /// The key of a proposal by the word of the asked node; `show` checks it.
 fn key_told(proposal: &Proposal) -> String {
     proposal.view.key.as_ref().map(ToString::to_string).unwrap_or_default()
-}
-
-fn names(names: &BTreeSet<Name>) -> String {
-    if names.is_empty() {
-        return "nobody".to_owned();
-    }
-    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// What it takes, without the rules that another one covers.

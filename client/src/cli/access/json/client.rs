@@ -1,9 +1,9 @@
-//! `identity`, `client` and `cluster`.
+//! `identity` and `client`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use symbolon_client::{DataGrant, Name, Upgrade};
+use symbolon_client::{DataGrant, Name};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 use symbolon_protocol::state::records::ClientRecord;
@@ -37,23 +37,6 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(clients: &[ClientRecord], data: &BTreeMap<Name, BTreeSet<DataGrant>>) -> Self {
         Self { clients: clients.iter().map(|client| ClientEntry::new(client, data.get(&client.name))).collect() }
-    }
-}
-
-/// `cluster upgrade`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Upgraded {
-    state_version: u32,
-    /// Whether it was another one before.
-    changed: bool,
-    request_id: String,
-}
-
-impl From<&Upgrade> for Upgraded {
-    fn from(upgrade: &Upgrade) -> Self {
-        let state_version = upgrade.state_version;
-        let changed = upgrade.changed;
-        Self { state_version, changed, request_id: upgrade.request_id.to_string() }
     }
 }
 
@@ -140,4 +123,11 @@ impl ClientEntry {
             credentials: credentials(client),
         }
     }
+}
+
+/// `client subjects`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Subjects {
+    pub(crate) client: String,
+    pub(crate) subjects: BTreeSet<String>,
 }

@@ -1,0 +1,13 @@
+//! The JSON views of the access commands.
+
+mod approval;
+mod client;
+mod policy;
+
+pub(crate) use self::approval::{Proposal, Proposals, Spoken, requester, still_needs};
+pub(crate) use self::client::{
+    ClientChanged, Clients, CredentialChanged, Credentials, Identity, Subjects, credentials,
+};
+pub(crate) use self::policy::{
+    AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
+};
