@@ -41,7 +41,6 @@ mod settings;
 mod shares;
 mod signing;
 mod status;
-mod tenants;
 mod usage_logs;
 
 use std::process::ExitCode;
@@ -86,13 +85,13 @@ enum Command {
     Login(login::Args),
     /// Define who may log in, and what their sessions may do
     #[command(subcommand)]
-    LoginRole(login::roles::Command),
+    LoginRole(login::role::Command),
     /// Show, renew, list and revoke sessions
     #[command(subcommand)]
-    Session(login::sessions::Command),
+    Session(login::session::Command),
     /// Add, list and remove tenants
     #[command(subcommand)]
-    Tenant(tenants::Command),
+    Tenant(login::tenant::Command),
     /// Register, list and remove clients
     #[command(subcommand)]
     Client(access::client::Command),
@@ -211,7 +210,7 @@ pub(crate) fn main() -> ExitCode {
     };
     let context = Context::new(args.global.connection.resolve(&matches), args.global);
     common::lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
-    let result = run(&context, args.command).map_err(tenants::explain_confinement);
+    let result = run(&context, args.command).map_err(login::tenant::explain_confinement);
     context.out.finish(result.err().map(|stop| context.mention_commit(context.explain_ended_session(stop))))
 }
 
@@ -291,17 +290,17 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Identity(command) => access::identity::run(context, command),
         Command::Client(command) => block_on(access::client::run(context, command)),
         Command::Login(args) => block_on(login::run(context, args)),
-        Command::LoginRole(command) => block_on(login::roles::run(context, command)).map_err(|stop| {
+        Command::LoginRole(command) => block_on(login::role::run(context, command)).map_err(|stop| {
             stop.with_hint_for(
                 ErrorCode::NotFound,
                 "check the names with `symbolon login-role list`, `client list` and `tenant list`",
             )
             .with_hint_for(ErrorCode::AlreadyExists, "add --replace to change an existing role")
         }),
-        Command::Session(command) => block_on(login::sessions::run(context, command)).map_err(|stop| {
+        Command::Session(command) => block_on(login::session::run(context, command)).map_err(|stop| {
             stop.with_hint_for(ErrorCode::NotFound, "check the id or name with `symbolon session list`")
         }),
-        Command::Tenant(command) => block_on(tenants::run(context, command)).map_err(|stop| {
+        Command::Tenant(command) => block_on(login::tenant::run(context, command)).map_err(|stop| {
             let hint = "`symbolon tenant list` shows the tenants with their clients and login roles";
             let codes = [ErrorCode::NotFound, ErrorCode::WrongState, ErrorCode::AlreadyExists];
             codes.into_iter().fold(stop, |stop, code| stop.with_hint_for(code, hint))

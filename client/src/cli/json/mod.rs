@@ -14,7 +14,6 @@ pub(super) mod encryption;
 mod events;
 mod issued;
 mod keys;
-pub(super) mod logins;
 mod members;
 mod schedules;
 pub(super) mod secrets;

@@ -1,8 +1,13 @@
-//! `symbolon login`. The session's private key is made here, and only its public key goes to the agent.
+//! The login and tenant commands: `login` here, and `login-role`, `session` and `tenant` in their files.
+//!
+//! A session's private key is made here, and only its public key goes to the agent.
 
 mod browser;
-pub(super) mod roles;
-pub(super) mod sessions;
+mod fields;
+mod json;
+pub(super) mod role;
+pub(super) mod session;
+pub(super) mod tenant;
 
 use std::path::{Path, PathBuf};
 
@@ -99,7 +104,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint).into());
     }
     let profiles = save(&profile, &connection, (&identity, &genesis))?;
-    sessions::show(context, &Client::connect(connection.load()?).await?).await?;
+    session::show(context, &Client::connect(connection.load()?).await?).await?;
     if profiles.default.as_ref() != Some(&profile) || context.names_genesis() {
         context.out.note(&format!("add `--profile {profile}` to commands to use this session"));
     }
@@ -201,10 +206,4 @@ async fn ask_agent<T: DeserializeOwned>(args: &Args, path: &str, body: Option<Va
     let why =
         answer.pointer("/errors/0").and_then(Value::as_str).map_or_else(|| format!("status {status}"), str::to_owned);
     Err(Error::new(code, format!("the agent refused the login: {why}")).with_hint(hint))
-}
-
-/// Prints each field that has a value.
-fn print_fields<const N: usize>(context: &Context, fields: [(&str, String); N]) -> Done {
-    let given = fields.iter().filter(|(_, value)| !value.is_empty());
-    given.into_iter().try_for_each(|(name, value)| context.out.line(&format!("{name:<11} {value}")))
 }

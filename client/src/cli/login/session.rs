@@ -8,12 +8,12 @@ use symbolon_client::{Client, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::PublicKey;
 
+use super::{fields, json};
 use crate::cli::access::change;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
-use crate::cli::json::logins as json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -81,7 +81,7 @@ pub(super) async fn show(context: &Context, client: &Client) -> Done {
     }
     let grants: Vec<String> = caller.grants.iter().map(ToString::to_string).collect();
     let session = caller.session.as_ref();
-    super::print_fields(
+    fields::print_fields(
         context,
         [
             ("name", caller.name),

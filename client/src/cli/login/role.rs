@@ -15,12 +15,12 @@ use symbolon_protocol::payload::Pattern;
 use symbolon_protocol::request::{Command as Request, Grant, LoginCommand};
 use symbolon_protocol::wire::encode;
 
+use super::{fields, json};
 use crate::cli::access::{approvers, change, exact, side_effects, tenancy};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, AnyRole};
-use crate::cli::json::logins as json;
 
 /// What a request leaves for a role, beside its header.
 const ROLE_BYTES: usize = limits::REQUEST_BODY_BYTES - 196;
@@ -374,7 +374,7 @@ async fn show(context: &Context, name: &Name) -> Done {
     }
     let claims: Vec<_> = role.claims.iter().map(|(name, values)| format!("{name}={}", values.join(" or "))).collect();
     let [ttl, max_ttl] = [role.ttl_seconds, role.max_ttl_seconds].map(|seconds| parse::span(seconds * 1_000));
-    super::print_fields(
+    fields::print_fields(
         context,
         [
             ("login role", role.name),

@@ -1,4 +1,4 @@
-//! `login`, `login-role`, `session` and `tenant`.
+//! The JSON views of `login`, `login-role`, `session` and `tenant`.
 
 use std::collections::BTreeMap;
 

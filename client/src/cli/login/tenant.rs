@@ -7,12 +7,12 @@ use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::policy::TENANT_RULE;
 use symbolon_protocol::request::TenantCommand;
 
+use super::json::{TenantEntry, Tenants};
 use crate::cli::access::{change, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop};
 use crate::cli::common::parse;
-use crate::cli::json::logins::{TenantEntry, Tenants};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -72,7 +72,7 @@ async fn list(context: &Context) -> Done {
 }
 
 /// No role helps against a refusal by the tenant's rule, although the usual hint says so.
-pub(super) fn explain_confinement(stop: Stop) -> Stop {
+pub(crate) fn explain_confinement(stop: Stop) -> Stop {
     let is_tenant_rule =
         |policies: &Detail| matches!(policies, Detail::List(names) if names.iter().any(|name| name == TENANT_RULE));
     match &stop {
