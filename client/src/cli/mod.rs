@@ -16,8 +16,6 @@ mod docs;
 mod doctor;
 mod drain;
 mod encryption;
-mod events;
-mod explain;
 mod export;
 #[cfg(test)]
 mod fixtures;
@@ -28,11 +26,8 @@ mod keys;
 mod login;
 mod lost;
 mod member;
-mod monitor;
 mod operation;
 mod payload;
-mod report;
-mod revocations;
 mod rotation;
 mod schedule;
 mod secrets;
@@ -41,7 +36,6 @@ mod settings;
 mod shares;
 mod signing;
 mod status;
-mod usage_logs;
 
 use std::process::ExitCode;
 
@@ -170,19 +164,19 @@ enum Command {
     Attest(issue::attest::Args),
     /// Inspect how the nodes handled a request
     #[command(subcommand)]
-    Request(explain::Command),
+    Request(audit::request::Command),
     /// Show or follow operational events
-    Events(events::Args),
+    Events(audit::events::Args),
     /// Follow the usage logs and report unusual uses of keys
-    Monitor(monitor::Args),
+    Monitor(audit::monitor::Args),
     /// Report on compliance, algorithms and cost
     #[command(subcommand)]
-    Report(report::Command),
+    Report(audit::report::Command),
     /// Read, prove and verify the cluster's audit history
     #[command(subcommand)]
     Audit(audit::Command),
     /// Print the signed list of revoked key versions, or verify one
-    Revocations(revocations::Args),
+    Revocations(audit::revocations::Args),
     /// Benchmark the cluster
     #[command(subcommand)]
     Bench(bench::Command),
@@ -331,12 +325,12 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Secrets(command) => block_on(secrets::run(context, command)),
         Command::Catalog(command) => block_on(catalog::run(context, command)),
         Command::Profile(command) => access::profile::run(context, command),
-        Command::Request(command) => block_on(explain::run(context, command)),
-        Command::Events(args) => block_on(events::run(context, args)),
-        Command::Monitor(args) => block_on(monitor::run(context, args)),
-        Command::Report(command) => block_on(report::run(context, command)),
+        Command::Request(command) => block_on(audit::request::run(context, command)),
+        Command::Events(args) => block_on(audit::events::run(context, args)),
+        Command::Monitor(args) => block_on(audit::monitor::run(context, args)),
+        Command::Report(command) => block_on(audit::report::run(context, command)),
         Command::Audit(command) => block_on(audit::run(context, command)),
-        Command::Revocations(args) => block_on(revocations::run(context, args)),
+        Command::Revocations(args) => block_on(audit::revocations::run(context, args)),
         Command::Bench(command) => bench::run(context, command),
         Command::Completions(args) => docs::completions(context, &args),
         Command::Man(args) => docs::man(context, &args),

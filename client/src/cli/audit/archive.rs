@@ -10,10 +10,10 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_files::{escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 /// The timeout of each call, and of the wait for a node to finish trimming.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use symbolon_protocol::error::ErrorCode;
 
+use super::json::UsageEntry;
+use super::usage_logs::{Cursors, DEADLINE, Gap, Item, Logs, POLL_INTERVAL, SavedKind};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::json::UsageEntry;
-use crate::cli::usage_logs::{Cursors, DEADLINE, Gap, Item, Logs, POLL_INTERVAL, SavedKind};
 
 const KIND: SavedKind =
     SavedKind { format: "symbolon-cursor-v1", name: "a cursor file of `symbolon audit follow`", flag: "--cursor" };

@@ -8,10 +8,10 @@ use symbolon_protocol::audit::question::{LogLine, Page, UsageLine};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When};
-use crate::cli::json;
 
 /// Between two looks for new entries.
 const LOOK: Duration = Duration::from_secs(1);

@@ -1,13 +1,22 @@
-//! `symbolon audit`: the log of everything that was ordered, and proofs of it.
+//! The audit and monitoring commands: `audit`, `events`, `monitor`, `report`, `request` and `revocations`.
+//!
+//! `symbolon audit`, the log of everything that was ordered, is defined here. Its subcommands are in [`log`], [`follow`], [`archive`],
+//! [`proofs`], [`stores`] and [`witness`].
 
 mod archive;
+pub(super) mod events;
 mod follow;
+mod json;
 mod log;
+pub(super) mod log_key;
+pub(super) mod monitor;
 pub(super) mod proofs;
+pub(super) mod report;
+pub(super) mod request;
+pub(super) mod revocations;
 mod stores;
+mod usage_logs;
 mod witness;
-
-use std::path::Path;
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, Name, PlanOptions};
@@ -17,8 +26,7 @@ use symbolon_protocol::error::ErrorCode;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::Done;
-use crate::cli::common::{files, parse};
-use crate::cli::json;
+use crate::cli::common::parse;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -118,22 +126,4 @@ async fn printed(context: &Context, client: &Client, log: &VerifierKey) -> Done 
     // The first line alone is what `--log-key` takes.
     context.out.line(&keys.log)?;
     keys.members.iter().try_for_each(|member| context.out.line(member))
-}
-
-/// The key of the log: the one that was given, as text or in a file, else the one that the cluster certifies.
-pub(super) async fn log_key(context: &Context, given: Option<&str>) -> Done<VerifierKey> {
-    let Some(given) = given else {
-        let client = context.client(DEADLINE).await?;
-        return Ok(client.checkpoint(None).await?.0.key);
-    };
-    let text = match given.parse::<VerifierKey>() {
-        Ok(key) => return Ok(key),
-        Err(_) if Path::new(given).exists() => files::read_lines(Path::new(given), ErrorCode::InvalidArgument)?,
-        Err(_) => given.trim().to_owned(),
-    };
-    text.lines().next().unwrap_or_default().parse().map_err(|error| {
-        Error::new(ErrorCode::InvalidArgument, format!("`{given}` is not a log key: {error}"))
-            .with_hint("give the first line of `symbolon audit key`, or a file that begins with it")
-            .into()
-    })
 }

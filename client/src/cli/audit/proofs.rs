@@ -15,12 +15,12 @@ use symbolon_protocol::audit::{Record, note};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use super::log_key;
+use super::json;
+use super::log_key::log_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::Done;
 use crate::cli::common::outputs::Output;
-use crate::cli::json;
 
 /// The longest file that is verified, bytes.
 pub(crate) const FILE_BYTES: usize = 1 << 30;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use symbolon_client::audit::stores::StoreReport;
 use symbolon_protocol::error::ErrorCode;
 
+use super::json;
 use crate::cli::common;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::json;
 
 /// Deadline of one question: a node reads thousands of records for it.
 const DEADLINE: Duration = Duration::from_secs(60);

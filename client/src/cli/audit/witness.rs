@@ -6,10 +6,10 @@ use symbolon_client::{Error, keyfile, now_ms};
 use symbolon_protocol::audit::note::{Checkpoint, KeyKind, Note, VerifierKey};
 use symbolon_protocol::error::ErrorCode;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -22,7 +22,7 @@ use symbolon_protocol::state::restore::view::RestoreView;
 
 use super::folder::Opened;
 use super::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
-use crate::cli::audit::log_key;
+use crate::cli::audit::log_key::log_key;
 use crate::cli::audit::proofs::{FILE_BYTES, read_audit_file};
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::meter::Meter;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::detector::Detector;
 use super::webhook::Queued;
+use crate::cli::audit::usage_logs::{Cursors, SavedKind};
 use crate::cli::common::out::Done;
-use crate::cli::usage_logs::{Cursors, SavedKind};
 
 const KIND: SavedKind =
     SavedKind { format: "symbolon-monitor-v1", name: "a state file of `symbolon monitor`", flag: "--state" };

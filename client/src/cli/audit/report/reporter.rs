@@ -1,53 +1,23 @@
-//! `symbolon report`: documents about the live cluster (`docs/operating/reports.md`).
-
-mod access;
-mod algorithms;
-mod cbom;
-mod checks;
-mod compliance;
-mod cost;
-mod document;
-mod evidence;
-mod inventory;
-mod standards;
+//! What all reports share: their header, and their output as text, JSON or HTML.
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
 use serde::Serialize;
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
-use self::access::Access;
-use self::document::Document;
+use super::access::Access;
+use super::document::Document;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop};
 use crate::cli::common::outputs::{Output, Outputs};
 use crate::cli::common::parse;
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Check the cluster against a standard's key-management controls; exit 5 if one is not met
-    Compliance(compliance::Args),
-    /// List the algorithms in use, their exposure to a quantum computer, and a migration plan
-    Algorithms(algorithms::Args),
-    /// Estimate nodes and three-year cost for the measured usage, compared with a cloud KMS and HSMs
-    Cost(cost::Args),
-}
-
-pub(crate) async fn run(context: &Context, command: Command) -> Done {
-    match command {
-        Command::Compliance(args) => compliance::run(context, args).await,
-        Command::Algorithms(args) => algorithms::run(context, args).await,
-        Command::Cost(args) => cost::run(context, args).await,
-    }
-}
-
 #[derive(Debug, clap::Args)]
-struct Html {
+pub(super) struct Html {
     /// Also write the report as a self-contained HTML page
     #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
+    pub(super) html: Option<PathBuf>,
 }
 
 /// What every report's JSON begins with.
@@ -66,15 +36,15 @@ struct Header<R> {
 }
 
 /// A report's connection and destinations.
-struct Reporter<'a> {
+pub(super) struct Reporter<'a> {
     context: &'a Context,
-    client: Client,
-    access: Access,
-    html: Option<Output>,
+    pub(super) client: Client,
+    pub(super) access: Access,
+    pub(super) html: Option<Output>,
 }
 
 impl<'a> Reporter<'a> {
-    async fn new(context: &'a Context, outputs: &mut Outputs<'_>, Html { html }: &Html) -> Done<Self> {
+    pub(super) async fn new(context: &'a Context, outputs: &mut Outputs<'_>, Html { html }: &Html) -> Done<Self> {
         let html = outputs.optional(html.as_deref())?;
         let client = context.client(DEADLINE).await?;
         // Only an auditor of the whole cluster may list policies. Anyone else would get a report on some of the keys.
@@ -91,7 +61,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// Writes the report in each form that is wanted. One that has not passed ends the command with exit code 5.
-    fn publish(self, mut document: Document, report: impl Serialize, passed: bool) -> Done {
+    pub(super) fn publish(self, mut document: Document, report: impl Serialize, passed: bool) -> Done {
         let trust = self.client.trust();
         let out = &self.context.out;
         let cluster = trust.genesis().name.to_string();

@@ -150,7 +150,7 @@ fn records_that_arrive_late_are_no_spike() {
 #[test]
 fn a_state_file_of_the_first_format_opens() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, include_str!("../../../../tests/fixtures/monitor-v1.json")).unwrap();
+    std::fs::write(&file, include_str!("../../../../../tests/fixtures/monitor-v1.json")).unwrap();
     let mut state = State::load(Some(file.path()), "00".repeat(32), 0).unwrap();
     assert_eq!(
         (kinds(&mut state.detector, 1, "app"), kinds(&mut state.detector, 2, "other")),

@@ -12,11 +12,11 @@ use symbolon_protocol::events::question::{EventPage, Filter};
 use symbolon_protocol::events::webhook::{Message, Secret, by_cluster, is_said_by_cluster};
 use symbolon_protocol::events::{Event, KINDS, Place, Severity};
 
-use crate::cli::audit::log_key;
+use super::json;
+use super::log_key::log_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Out, Stop, fail, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -7,12 +7,12 @@ use symbolon_client::now_ms;
 use symbolon_files::input::read_text;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::cli::audit::log_key;
+use super::json;
+use super::log_key::log_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse::{age, rfc3339};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -20,11 +20,11 @@ use self::metrics::Metrics;
 use self::requests::Requests;
 use self::state::State;
 use self::webhook::{Queued, Webhook};
+use super::usage_logs::{DEADLINE, Item, Logs, POLL_INTERVAL};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::parse::{self, When};
-use crate::cli::usage_logs::{DEADLINE, Item, Logs, POLL_INTERVAL};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 

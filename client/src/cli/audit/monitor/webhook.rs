@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
 use super::metrics::Metrics;
+use crate::cli::audit::events;
 use crate::cli::common::files;
 use crate::cli::common::out::{Done, Out, fail};
-use crate::cli::events;
 
 const QUEUE: usize = 1_000;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use symbolon_client::{Client, now_ms};
 use symbolon_protocol::lifecycle::KeyState;
 
-use super::algorithms::{Algorithm, INFRASTRUCTURE};
+use super::exposure::{Algorithm, INFRASTRUCTURE};
 use super::inventory::{Key, Version};
 use crate::cli::common::parse::rfc3339;
 

@@ -14,11 +14,11 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 
 use super::document::Document;
 use super::inventory::{self, Key};
-use super::{Html, Reporter};
+use super::reporter::{Html, Reporter};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Out, fail, usage};
 
-const PRICES: &str = include_str!("../../../templates/prices.toml");
+const PRICES: &str = include_str!("../../../../templates/prices.toml");
 const MONTH_MS: u64 = 730 * HOUR_MS;
 const MONTHS: f64 = 36.0;
 /// Pages of each node's usage log that are read.

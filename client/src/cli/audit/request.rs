@@ -5,10 +5,10 @@ use symbolon_client::{Error, NodeExplanation};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::RequestId;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::{self, parse};
-use crate::cli::json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

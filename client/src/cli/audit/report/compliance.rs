@@ -5,14 +5,14 @@ use serde::Serialize;
 use super::checks::{Check, Finding, PROCEDURE, Periods, Status};
 use super::document::Document;
 use super::evidence::Evidence;
+use super::reporter::{Html, Reporter};
 use super::standards::Standard;
-use super::{Html, Reporter};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
 
 const NOTICE: &str = "This report is evidence for an assessment, not a certification. Symbolon is not FIPS validated. It covers the \
                       cluster alone, as its nodes describe it.";
-const DUAL_CONTROL: &str = include_str!("../../../templates/dual-control.cedar");
+const DUAL_CONTROL: &str = include_str!("../../../../templates/dual-control.cedar");
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
