@@ -12,12 +12,12 @@ use symbolon_protocol::backup::custodian::Custodian;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::identity::Identity;
 
-use super::{custodian_key, load};
+use super::archive::{custodian_key, load};
+use super::json;
 use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
-use crate::cli::json::backup as json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -20,14 +20,13 @@ use symbolon_protocol::internal::backup::{
 };
 use symbolon_protocol::membership::Followed;
 
-use super::restore;
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::parse;
-use crate::cli::json::backup as json;
 
 /// A folder with its verified state.
 pub(super) struct Opened<'a> {
@@ -231,7 +230,7 @@ impl<'a> Opened<'a> {
         let dealer = Dealer::Custodian { name, identity: identity.public(), files, later: changes };
         write(&writer.finish(&accepted, dealer, identity))?;
         file.commit().map_err(|error| out.failed(&error))?;
-        restore::show_dealt(self.context, &document, invitation, &out.path)?;
+        show_dealt(self.context, &document, invitation, &out.path)?;
         let Origin { index, time_ms, .. } = self.chain.origin;
         self.context.out.note(&format!("the state is that of entry {index}, {}", parse::rfc3339(time_ms)));
         if let Some(later) = later {
@@ -299,4 +298,13 @@ impl LaterState {
         let named = if lost.is_empty() { String::new() } else { format!(", such as {}", first_of(lost.iter())) };
         format!("everything after entry {index} is left out{named}")
     }
+}
+
+pub(super) fn show_dealt(context: &Context, dealt: &json::Dealt, invitation: &Invitation, out: &Path) -> Done {
+    if context.out.is_json() {
+        return context.out.json(dealt);
+    }
+    let json::Dealt { custodian, versions, .. } = dealt;
+    context.out.line(&format!("custodian {custodian} dealt {versions} shares to {}", invitation.summary()))?;
+    context.out.line(&format!("wrote {}", out.display()))
 }

@@ -20,15 +20,15 @@ use symbolon_protocol::internal::backup::StateFile;
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 
-use super::folder::Opened;
-use super::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
+use super::archive::{cluster_id, custodian_key, invalid, is_folder, load, verified, warn_unreadable};
+use super::folder::{Opened, show_dealt};
+use super::json;
 use crate::cli::audit::log_key::log_key;
 use crate::cli::audit::proofs::{FILE_BYTES, read_audit_file};
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::meter::Meter;
 use crate::cli::common::out::{Done, first_of, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json::backup as json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -238,15 +238,6 @@ fn deal(context: &Context, args: &Deal) -> Done {
         &invitation,
         &args.out,
     )
-}
-
-pub(super) fn show_dealt(context: &Context, dealt: &json::Dealt, invitation: &Invitation, out: &Path) -> Done {
-    if context.out.is_json() {
-        return context.out.json(dealt);
-    }
-    let json::Dealt { custodian, versions, .. } = dealt;
-    context.out.line(&format!("custodian {custodian} dealt {versions} shares to {}", invitation.summary()))?;
-    context.out.line(&format!("wrote {}", out.display()))
 }
 
 async fn apply(context: &Context, args: Apply) -> Done {

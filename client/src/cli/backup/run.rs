@@ -10,12 +10,12 @@ use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use tokio::time::sleep;
 
+use super::json;
 use crate::cli::audit::proofs::{current_checkpoint, write_export};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse;
 use crate::cli::common::transfer::interruptible;
-use crate::cli::json::backup as json;
 
 /// A full snapshot of a large cluster takes longer than most calls.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -1,7 +1,6 @@
 //! The documents that `-o json` prints, with one file for each group of commands.
 
 mod attestation;
-pub(super) mod backup;
 mod blame;
 pub(super) mod catalog;
 mod ceremony;

@@ -10,7 +10,7 @@ use symbolon_protocol::state::view::Due;
 
 use super::deletion::Summary;
 use super::{controls, earlier, kind, last_use, secrets};
-use crate::cli::backup::coverage;
+use crate::cli::backup::{self, coverage};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out};
@@ -38,7 +38,7 @@ pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVers
             .with_deletion(deletion.as_ref().map(Summary::json))
             .with_earlier_signing(earlier)
             .with_exposed(&exposed);
-        return context.out.json(&json::backup::With { document, backup });
+        return context.out.json(&backup::json::With { document, backup });
     }
     print_key(context, &client, &key, known.as_ref(), deletion.as_ref(), &exposed)?;
     earlier.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;

@@ -1,4 +1,4 @@
-//! `custodian`, `backup` and `restore`.
+//! The JSON views of `custodian`, `backup` and `restore`.
 
 mod custodians;
 mod file;

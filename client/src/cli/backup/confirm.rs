@@ -9,10 +9,10 @@ use symbolon_client::{Client, Error};
 use symbolon_protocol::backup::archive::Receipt;
 use symbolon_protocol::internal::backup::Receipts;
 
-use super::load;
+use super::archive::load;
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, first_of};
-use crate::cli::json::backup as json;
 
 /// Batches of a folder's receipt that are recorded at once.
 const PARALLEL: usize = 8;

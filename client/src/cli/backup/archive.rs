@@ -1,0 +1,80 @@
+//! Reads and checks a backup file, and the other files that custodians handle.
+
+use std::path::Path;
+
+use symbolon_client::Error;
+use symbolon_files::{identity, input};
+use symbolon_protocol::backup::archive::{Archive, VerifiedArchive};
+use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::identity::Identity;
+
+use crate::cli::common::context::Context;
+use crate::cli::common::files;
+use crate::cli::common::meter::Meter;
+use crate::cli::common::out::{Done, Stop, first_of, usage};
+
+pub(super) fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
+    // It may have been dictated in groups.
+    let digits = String::from_iter(text.split_whitespace()).to_ascii_lowercase();
+    digits.parse().map_err(|_| "a cluster id has 64 hexadecimal digits; `symbolon status` prints it")
+}
+
+/// Reads a file of one kind. Text kinds may have passed through an editor or a mail client.
+pub(super) fn load<F: File>(path: &Path) -> Done<F> {
+    let invalid = |cause: String| {
+        let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
+        error.with_hint("check the path, or use another copy of the file")
+    };
+    if let Some(start) = input::start_if_large(path, LARGE_BYTES).filter(|_| !F::IS_TEXT) {
+        F::body_of(&start).map_err(invalid)?;
+    }
+    let bytes = input::read(path, if F::IS_TEXT { SMALL_BYTES } else { LARGE_BYTES });
+    let bytes = zeroize::Zeroizing::new(bytes.map_err(files::refused(ErrorCode::VerificationFailed, path))?);
+    let text = F::IS_TEXT.then(|| symbolon_files::text::decode(&bytes).ok()).flatten().map(zeroize::Zeroizing::new);
+    F::from_file(text.as_ref().map_or(&bytes, |text| text.trim_start().as_bytes()))
+        .map_err(|cause| invalid(cause).into())
+}
+
+/// Whether a path is the folder of a backup service, which some options need.
+pub(super) fn is_folder(path: &Path, is_needed: bool) -> Done<bool> {
+    if is_needed && !path.is_dir() {
+        return usage(format!("{} is not a backup folder", path.display()), "leave --as-of and --without out");
+    }
+    Ok(path.is_dir())
+}
+
+pub(super) fn custodian_key(path: &Path) -> Done<Identity> {
+    const HINT: &str = "give the private key that `symbolon custodian new` wrote";
+    identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
+        let hint = error.hint.as_deref().filter(|_| error.is_exposed).unwrap_or(HINT);
+        Error::new(ErrorCode::LocalFile, error.message).with_hint(hint).into()
+    })
+}
+
+/// The failure of a check of a backup file.
+pub(super) fn invalid(path: &Path) -> impl Fn(Refusal) -> Stop {
+    move |refusal| {
+        let hint = if refusal.details.contains_key("culprits") {
+            "create another backup with `symbolon backup create --without NODE`, and examine that node"
+        } else {
+            "check that the file and the key belong together: `symbolon backup inspect` names the custodians"
+        };
+        Error::from(Refusal { message: format!("{}: {}", path.display(), refusal.message), ..refusal })
+            .with_hint(hint)
+            .into()
+    }
+}
+
+pub(super) fn verified<'a>(meter: &Meter, path: &Path, archive: &'a Archive) -> Done<VerifiedArchive<'a>> {
+    archive.verify(&mut meter.counter("checking", archive.parts.len())).map_err(invalid(path))
+}
+
+/// Names the versions of secrets whose key version is not `there`.
+pub(super) fn warn_unreadable(context: &Context, there: &str, secrets: &[impl ToString]) {
+    if !secrets.is_empty() {
+        let names = first_of(secrets.iter().map(ToString::to_string));
+        context.out.warn(&format!("unreadable, because their key versions are not {there}: {names}"));
+    }
+}

@@ -1,0 +1,82 @@
+//! `symbolon backup verify`.
+
+use std::path::PathBuf;
+
+use symbolon_client::Name;
+use symbolon_files::secret::SecretFile;
+use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::file::File as _;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::ClusterId;
+
+use super::archive::{cluster_id, custodian_key, invalid, is_folder, load, verified};
+use super::folder::Opened;
+use super::json;
+use crate::cli::common::context::Context;
+use crate::cli::common::meter::Meter;
+use crate::cli::common::out::{Done, fail};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Verify {
+    /// Backup folder or file
+    file: PathBuf,
+    /// With a folder: verify the state up to this log entry [default: the newest]
+    #[arg(long, value_name = "ENTRY")]
+    as_of: Option<u64>,
+    /// A custodian's private key
+    #[arg(long, value_name = "FILE")]
+    key: Option<SecretFile>,
+    /// Receipt file to write, for `backup confirm`
+    #[arg(long, value_name = "FILE", requires = "key")]
+    pub(super) out: Option<PathBuf>,
+    /// Require the backup to come from the cluster with this id
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    cluster: Option<ClusterId>,
+}
+
+pub(super) fn verify(context: &Context, args: &Verify) -> Done {
+    let key_path = args.key.as_ref().map(SecretFile::existing).transpose()?;
+    let out = context.outputs().reading([&args.file]).reading(key_path).optional(args.out.as_deref())?;
+    let key = key_path.map(custodian_key).transpose()?;
+    let check_cluster = |cluster: ClusterId| match args.cluster {
+        Some(expected) if expected != cluster => {
+            fail(ErrorCode::VerificationFailed, format!("{} is a backup of cluster {cluster}", args.file.display()))
+        }
+        _ => Ok(()),
+    };
+    if is_folder(&args.file, args.as_of.is_some())? {
+        let opened = Opened::new(context, &args.file, args.as_of, |_| ())?;
+        check_cluster(opened.cluster())?;
+        return opened.verify(key.as_ref(), out);
+    }
+    let archive = load::<Archive>(&args.file)?;
+    let meter = Meter::new(context);
+    let verified = verified(&meter, &args.file, &archive)?;
+    let cluster = archive.signed.manifest.origin.cluster;
+    check_cluster(cluster)?;
+    let mut custodian = None;
+    if let Some(key) = &key {
+        let receipt = verified.receipt(key, &mut meter.counter("opening", archive.parts.len()));
+        let receipt = receipt.map_err(invalid(&args.file))?;
+        custodian = verified.custody().name_of(receipt.custodian).map(Name::to_string);
+        out.iter().try_for_each(|out| out.write(&receipt.to_file()))?;
+    }
+    drop(meter);
+    let backup = json::Backup::new(&archive, |node| verified.node_name(node));
+    if context.out.is_json() {
+        return context.out.json(&json::Verified { backup, custodian });
+    }
+    context.out.line(&format!("valid: {}", backup.summary()))?;
+    context.out.line(&format!("cluster {} {cluster}", backup.cluster_name))?;
+    match (custodian, &args.out) {
+        (Some(name), Some(path)) => {
+            context.out.line(&format!("every share of custodian {name} is valid; wrote {}", path.display()))?;
+            context.out.note("an administrator records the receipt with `symbolon backup confirm`");
+        }
+        (Some(name), None) => {
+            context.out.line(&format!("every share of custodian {name} is valid; --out writes a receipt"))?
+        }
+        (None, _) => context.out.note("the encrypted shares were not checked: that takes each custodian's --key"),
+    }
+    Ok(())
+}
