@@ -5,10 +5,6 @@ mod audit;
 mod backup;
 mod bench;
 mod blame;
-mod catalog;
-mod ceremony;
-mod change;
-mod classes;
 mod cluster;
 mod common;
 mod derivation;
@@ -16,7 +12,6 @@ mod docs;
 mod doctor;
 mod drain;
 mod encryption;
-mod export;
 #[cfg(test)]
 mod fixtures;
 mod help;
@@ -26,14 +21,9 @@ mod keys;
 mod login;
 mod lost;
 mod member;
-mod operation;
-mod payload;
-mod rotation;
-mod schedule;
 mod secrets;
 mod set_time;
 mod settings;
-mod shares;
 mod signing;
 mod status;
 
@@ -122,10 +112,10 @@ enum Command {
     Key(keys::Command),
     /// Show and change the cluster-wide rules for key classes
     #[command(subcommand)]
-    Class(classes::Command),
+    Class(keys::class::Command),
     /// Run a witnessed key creation with a verifiable record
     #[command(subcommand)]
-    Ceremony(ceremony::Command),
+    Ceremony(keys::ceremony::Command),
     /// Create and appoint the custodians, who can restore backups
     #[command(subcommand)]
     Custodian(backup::custodian::Command),
@@ -137,7 +127,7 @@ enum Command {
     Restore(backup::restore::Command),
     /// Show share operations: key generation, refresh and resharing
     #[command(subcommand)]
-    Operation(operation::Command),
+    Operation(keys::operation::Command),
     /// Sign a file
     Sign(signing::sign::Args),
     /// Verify a signature
@@ -150,7 +140,7 @@ enum Command {
     Secrets(secrets::Command),
     /// List and remove the labels and aliases of symbolon-agent
     #[command(subcommand)]
-    Catalog(catalog::Command),
+    Catalog(keys::catalog::Command),
     /// Issue OpenSSH certificates
     #[command(subcommand)]
     SshCert(issue::ssh::Command),
@@ -308,12 +298,12 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Blame(command) => block_on(blame::run(context, command)),
         Command::Doctor { all } => block_on(doctor::run(context, all)),
         Command::Key(command) => block_on(keys::run(context, command)),
-        Command::Class(command) => block_on(classes::run(context, command)),
-        Command::Ceremony(command) => block_on(ceremony::run(context, command)),
+        Command::Class(command) => block_on(keys::class::run(context, command)),
+        Command::Ceremony(command) => block_on(keys::ceremony::run(context, command)),
         Command::Custodian(command) => block_on(backup::custodian::run(context, command)),
         Command::Backup(command) => block_on(backup::run(context, command)),
         Command::Restore(command) => block_on(backup::restore::run(context, command)),
-        Command::Operation(command) => block_on(operation::run(context, command)),
+        Command::Operation(command) => block_on(keys::operation::run(context, command)),
         Command::Sign(args) => block_on(signing::sign::run(context, args)),
         Command::Verify(args) => block_on(signing::verify::run(context, args)),
         Command::SshCert(command) => block_on(issue::ssh::run(context, command)),
@@ -323,7 +313,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Encryption(command) => block_on(encryption::run(context, command)),
         Command::Derivation(command) => block_on(derivation::run(context, command)),
         Command::Secrets(command) => block_on(secrets::run(context, command)),
-        Command::Catalog(command) => block_on(catalog::run(context, command)),
+        Command::Catalog(command) => block_on(keys::catalog::run(context, command)),
         Command::Profile(command) => access::profile::run(context, command),
         Command::Request(command) => block_on(audit::request::run(context, command)),
         Command::Events(args) => block_on(audit::events::run(context, args)),

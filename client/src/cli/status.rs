@@ -13,7 +13,7 @@ use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::{holders, parse};
 use crate::cli::json;
-use crate::cli::operation;
+use crate::cli::keys::operation;
 
 const KEY_HEADINGS: [&str; 11] =
     ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "EPOCH", "AGE", "STALE", "OPEN EPOCHS"];

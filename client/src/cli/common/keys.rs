@@ -71,3 +71,8 @@ pub(crate) fn check_signs(key: &VerifiedKey) -> Done {
         .with_hint("`symbolon key list --purpose sign` shows those that do")
         .into())
 }
+
+/// The algorithm of a signing key, or else the purpose.
+pub(crate) fn kind(key: &VerifiedKey) -> String {
+    if key.purpose().protects_data() { format!("purpose {}", key.purpose()) } else { key.suite().to_string() }
+}

@@ -4,7 +4,7 @@ use std::iter::successors;
 use clap::{Args as _, FromArgMatches as _};
 
 use super::*;
-use crate::cli::payload::PayloadOptions;
+use crate::cli::keys::payload::PayloadOptions;
 use crate::cli::{Args, Global};
 
 /// Every command that has no subcommands, by the words that invoke it.

@@ -7,9 +7,9 @@ use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{self, NodeView};
 use symbolon_protocol::wire::encode;
 
-use super::shares::Operation;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
+use crate::cli::keys::json::Operation;
 
 /// `status`.
 #[derive(Debug, Serialize)]

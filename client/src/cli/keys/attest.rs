@@ -13,11 +13,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::limits::TICKET_BYTES;
 
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 /// A TPM chip can take seconds to derive its key.
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);

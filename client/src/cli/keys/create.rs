@@ -1,35 +1,28 @@
-//! `symbolon key create` and `key rotate`.
+//! `symbolon key create`.
 
 use std::future::Future;
 use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use symbolon_client::degraded::awaited;
 use symbolon_client::{
     Client, CreateOptions, Created, Error, KeyClass, KeyKind, KeyPolicy, KeyPurpose, KeySuite, Name, NewKey,
-    PlanOptions, RotateOptions, VerifiedKey, now_ms,
+    PlanOptions, now_ms,
 };
-use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::OperationPhase;
 
-use super::rules::{self, PolicyOptions};
-use super::{earlier, import, warn_if_inexact};
+use super::payload::PayloadOptions;
+use super::rules::{self, PolicyOptions, warn_if_inexact};
+use super::{earlier, json, operation};
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
-use crate::cli::common::holders::{self, Degraded, warn_if_fragile};
-use crate::cli::common::names::{node_names, versioned};
+use crate::cli::common::holders::{self, warn_if_fragile};
+use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::parse::{self, When, tag_map};
 use crate::cli::common::post_quantum::check_post_quantum;
-use crate::cli::common::{self, enforcement};
-use crate::cli::json;
-use crate::cli::operation;
-use crate::cli::payload::PayloadOptions;
-use crate::cli::rotation;
+use crate::cli::common::{self, keys};
 
 /// Pause between two looks at a key that is being made.
 const LOOK: Duration = Duration::from_millis(250);
@@ -74,36 +67,6 @@ pub(crate) struct Create {
     pub(crate) policy: PolicyOptions,
     #[command(flatten)]
     payload: PayloadOptions,
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Rotate {
-    /// Name of the key
-    #[arg(value_parser = parse::name, required_unless_present = "all")]
-    #[arg(conflicts_with_all = ["all", "tags", "class", "purpose", "before", "parallel", "dry_run"])]
-    key: Option<Name>,
-    /// Holders required to use the key [default: unchanged]
-    #[arg(long, value_name = "T")]
-    threshold: Option<usize>,
-    /// Ordered list of holders, with no spares [default: unchanged, with the other nodes as spares]
-    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
-    roster: Vec<Name>,
-    /// Expiry of the new version: 2027-01-31, 2027-01-31T12:00:00Z or a duration such as 90d [default: never]
-    #[arg(long, value_name = "DATE", value_parser = parse::when)]
-    expires: Option<When>,
-    /// Make the new version and all later ones resist a quantum computer; with --all, rotate only the keys that this changes
-    #[arg(long)]
-    post_quantum: bool,
-    /// For an RSA key: the private key of the new version, as for `key import`
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["all", "post_quantum"])]
-    import: Option<SecretFile>,
-    /// With --import: file whose first line is that key's passphrase [default: ask at the terminal]
-    #[arg(long, value_name = "FILE", requires = "import")]
-    passphrase_file: Option<SecretFile>,
-    #[command(flatten)]
-    degraded: Degraded,
-    #[command(flatten)]
-    many: rotation::Many,
 }
 
 /// The key that arguments ask for, and the client that can ask for it.
@@ -169,110 +132,8 @@ pub(super) async fn create(
     Ok(())
 }
 
-pub(super) async fn rotate(context: &Context, args: Rotate) -> Done {
-    let mut rotation = RotateOptions::default();
-    rotation.expires_ms = args.expires.map(|when| when.at_ms(now_ms()));
-    rotation.allow_degraded = args.degraded.allow_degraded;
-    rotation.post_quantum = args.post_quantum;
-    if args.many.all {
-        return rotation::run(context, args.many, rotation).await;
-    }
-    let Some(name) = args.key else { return usage("no key was given", "name a key, or rotate all keys with --all") };
-    let read = |file| Ok::<_, Stop>((file, import::read_key(file, args.passphrase_file.as_ref(), None)?));
-    let imported = args.import.as_ref().map(SecretFile::existing).transpose()?.map(read).transpose()?;
-    let client = context.client(KEY_DEADLINE).await?;
-    let key = client.peek_key(&name).await?;
-    if args.post_quantum {
-        check_post_quantum(key.purpose())?;
-    }
-    if imported.is_none() && !key.suite().is_generated() {
-        return usage(format!("key `{name}` is RSA, so its new version is imported"), "add --import FILE");
-    }
-    let options = PlanOptions { threshold: args.threshold, roster: args.roster, ..PlanOptions::default() };
-    let plan = client.plan_rotation(&key, &options).await?;
-    // A degraded key gets its own warning afterwards.
-    let current = key.view.current.and_then(|current| key.view.version(current));
-    if !options.roster.is_empty() || current.is_none_or(|current| awaited(current).is_empty()) {
-        warn_if_fragile(context, &plan);
-    }
-    if let Some((file, private)) = imported {
-        let is_backed_up = coverage::of_key(&client, &name).await.is_some_and(|key| key.included);
-        let asked = import::Asked { file, expires_ms: rotation.expires_ms, roster: plan.roster.clone(), is_backed_up };
-        let imported = client.import_key_version(&name, &private, plan, rotation).await?;
-        if imported.is_new {
-            warn_left_behind(context, &key, (&imported.key, imported.version));
-            earlier::warn_of_rotated_authority(context, &client, &key).await;
-        }
-        return import::report(context, &client, &imported, &asked).await;
-    }
-    let started = Instant::now();
-    let made = client.rotate_key_with(&name, plan, rotation);
-    let created = watched(context, &client, &name, made).await?;
-    warn_left_behind(context, &key, (&created.key, created.version));
-    earlier::warn_of_rotated_authority(context, &client, &key).await;
-    print_created(context, &client, &created, started)?;
-    next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
-    enforcement::enforced(&context.out, &client, created.enforcement.as_ref())
-}
-
-/// What follows the rotation of a key that protects data. `key` was looked at before the rotation.
-pub(crate) fn next_step(key: &VerifiedKey, created: &Created) -> Option<String> {
-    let name = &key.view.name;
-    let was_post_quantum = key.view.current.is_some_and(|before| key.is_post_quantum(before));
-    match key.purpose() {
-        KeyPurpose::Encrypt if created.key.is_post_quantum(created.version) && !was_post_quantum => Some(format!(
-            "data under earlier versions of `{name}` does not resist a quantum computer: back up the new version, then run \
-             `symbolon rewrap --reencrypt` on files, and `symbolon secret rewrap`"
-        )),
-        KeyPurpose::Encrypt => Some(format!(
-            "earlier versions of `{name}` still decrypt: back up the new one, then move files to it with `symbolon rewrap`, \
-             and secrets with `symbolon secret rewrap`"
-        )),
-        KeyPurpose::Agree => Some(format!(
-            "earlier versions of `{name}` still decrypt: give senders `symbolon key export-public {name} --format age`"
-        )),
-        _ => None,
-    }
-}
-
-/// Warns of what the version before had and the new one has not. `key` was looked at before the rotation.
-pub(crate) fn warn_left_behind(context: &Context, key: &VerifiedKey, (rotated, made): (&VerifiedKey, KeyVersion)) {
-    let Some(before) = key.view.current.and_then(|current| key.view.version(current)) else { return };
-    let before = (before.number, before.state, before.expires_ms);
-    let expires_ms = rotated.view.version(made).and_then(|version| version.expires_ms);
-    for warning in left_behind(&key.view.name, before, made, expires_ms) {
-        context.out.warn(&warning);
-    }
-    if key.purpose() == KeyPurpose::Derive {
-        let name = &key.view.name;
-        let (before, ..) = before;
-        context.out.warn(&format!(
-            "key `{name}` derives different keys now: pass --version {before} for the previous ones; MACs still verify"
-        ));
-    }
-}
-
-/// What the version before had (number, state, expiry) and the new one has not, in words.
-fn left_behind(
-    key: &Name,
-    (before, state, expired_ms): (KeyVersion, KeyState, Option<u64>),
-    made: KeyVersion,
-    expires_ms: Option<u64>,
-) -> Vec<String> {
-    let mut said = Vec::new();
-    if state == KeyState::Suspended {
-        said.push(format!("key `{key}` was suspended and signs again: {} is active", versioned(key, made)));
-    }
-    if let (Some(ms), None) = (expired_ms, expires_ms) {
-        let old = versioned(key, before);
-        let at = parse::rfc3339(ms);
-        said.push(format!("the expiry of {old} ({at}) is not inherited: version {made} does not expire"));
-    }
-    said
-}
-
 /// Shows on a terminal how far a key is while it is being made.
-async fn watched(
+pub(super) async fn watched(
     context: &Context,
     client: &Client,
     name: &Name,
@@ -314,7 +175,7 @@ async fn look<T>(client: &Client, name: &Name, bar: &ProgressBar) -> T {
     }
 }
 
-fn print_created(context: &Context, client: &Client, created: &Created, started: Instant) -> Done {
+pub(super) fn print_created(context: &Context, client: &Client, created: &Created, started: Instant) -> Done {
     let elapsed = started.elapsed();
     let view = &created.key.view;
     let version = created.version;
@@ -348,7 +209,7 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
         "key {} version {version} is {} ({}{})",
         view.name,
         shown.state,
-        super::kind(&created.key),
+        keys::kind(&created.key),
         if certified.core.is_post_quantum() { ", post-quantum" } else { "" }
     ))?;
     if signs {
@@ -358,26 +219,4 @@ fn print_created(context: &Context, client: &Client, created: &Created, started:
     context.out.line(&format!("{verb} with any {} of {holders}", shown.threshold))?;
     context.out.note(&format!("certified by its holders in {:.0} ms", elapsed.as_secs_f64() * 1000.0));
     Ok(())
-}
-
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rotation_says_what_it_leaves_behind() {
-        let key = Name::new("release").unwrap();
-        let first = KeyVersion::FIRST;
-        let second = KeyVersion::new(2).unwrap();
-        let said = |state, before, now| left_behind(&key, (first, state, before), second, now);
-        assert!(said(KeyState::Active, None, None).is_empty());
-        assert!(said(KeyState::Active, Some(5), Some(9)).is_empty());
-        let expiry = "the expiry of version 1 of key `release` (1970-01-01T00:00:05Z) is not inherited: version 2 does not \
-         expire";
-        assert_eq!(said(KeyState::Active, Some(5_000), None), [expiry]);
-        let resumed = "key `release` was suspended and signs again: version 2 of key `release` is active";
-        assert_eq!(said(KeyState::Suspended, None, None), [resumed]);
-        assert_eq!(said(KeyState::Suspended, Some(5_000), None), [resumed, expiry]);
-    }
 }

@@ -6,10 +6,10 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{PayloadRule, X509};
 
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct EarlierOptions {

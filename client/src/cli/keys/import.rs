@@ -13,15 +13,14 @@ use symbolon_protocol::id::NodeId;
 use zeroize::Zeroizing;
 
 use super::create::{Create, planned};
-use super::deletion::DeletionOptions;
-use super::earlier;
+use super::delete::DeletionOptions;
+use super::{earlier, json};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::holders::{self, Degraded};
 use crate::cli::common::keys::fingerprints;
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {

@@ -2,11 +2,11 @@
 
 use symbolon_client::{KeyClass, KeyPurpose, Name, VerifiedKey};
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::{of_class, some};
 use crate::cli::common::out::Done;
 use crate::cli::common::parse::{self, tag_map};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {

@@ -4,16 +4,15 @@ use symbolon_client::{Client, Enforcement, Error, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, RequestId};
 
-use super::deletion::{DeletionOptions, Summary};
+use super::controls::{controls, secrets};
+use super::delete::{DeletionOptions, Summary};
 use super::earlier::{self, EarlierOptions};
-use super::rules::{self, PolicyOptions};
-use super::{controls, secrets, warn_if_inexact};
-use crate::cli::change;
+use super::payload::PayloadOptions;
+use super::rules::{self, PolicyOptions, warn_if_inexact};
+use super::{change, json};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, enforcement, parse};
-use crate::cli::json;
-use crate::cli::payload::PayloadOptions;
 
 /// The group that approves reopening.
 const CUSTODIANS: &str = "custodians";

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use symbolon_client::{ClassRules, Client, Error, KeyClass, KeyPolicy, KeyPurpose, Quorum, millis};
 
+use super::payload;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, Every, Most};
-use crate::cli::payload;
 
 /// Set on each flag: `next_help_heading` would also apply to the flags that follow these in a command.
 const HEADING: &str = "Rules and limits";
@@ -153,6 +153,14 @@ pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy, purpose: K
         context
             .out
             .warn(&format!("the key rotates every {every}, and then {effect}; `--rotate-every never` stops that"));
+    }
+}
+
+/// Two sets of signers that share nobody can each be shown the same serial.
+pub(super) fn warn_if_inexact(context: &Context, policy: &KeyPolicy, t: usize, n: usize) {
+    if policy.uses.is_some() && 2 * t <= n {
+        let advice = "use a threshold above half of the holders";
+        context.out.warn(&format!("with {t} of {n} a single Byzantine node can exceed the usage limit: {advice}"));
     }
 }
 

@@ -3,21 +3,20 @@
 use std::collections::BTreeMap;
 
 use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
-use symbolon_protocol::id::KeyVersion;
+use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::Trigger;
-use symbolon_protocol::state::view::Due;
+use symbolon_protocol::state::view::{Due, VersionView};
 
-use super::deletion::Summary;
-use super::{controls, earlier, kind, last_use, secrets};
+use super::controls::{controls, last_use, secrets};
+use super::delete::Summary;
+use super::{earlier, json, operation, schedule};
 use crate::cli::backup::{self, coverage};
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::keys::{self, kind};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out};
-use crate::cli::common::{holders, keys, parse, rules};
-use crate::cli::json;
-use crate::cli::schedule;
-use crate::cli::shares;
+use crate::cli::common::{holders, parse, rules};
 
 pub(super) async fn show(context: &Context, name: &Name, version: Option<KeyVersion>) -> Done {
     let client = context.client(DEADLINE).await?;
@@ -141,7 +140,7 @@ fn print_key(
         if let Some(most) = view.policy.uses {
             out.line(&format!("  {} of {most} {} given out", version.uses, rules::counted(purpose)))?;
         }
-        shares::print(out, client, (version, view.id.origin_of(version.number)), key.time_ms)?;
+        print_shares(out, client, (version, view.id.origin_of(version.number)), key.time_ms)?;
         holders::warn_of(out, client, &view.name, version);
     }
     Ok(())
@@ -156,4 +155,48 @@ fn print_data(out: &Out, known: &ControlsView, version: KeyVersion, purpose: Key
         out.line(&format!("  protects {}", secrets(*count)))?;
     }
     out.line(&format!("  {}", last_use(known, version, purpose)))
+}
+
+/// What `key show` says of the shares of a version: who has them, what is left of earlier ones, what runs, how it came to this.
+fn print_shares(out: &Out, client: &Client, (version, origin): (&VersionView, KeyOrigin), now_ms: u64) -> Done {
+    let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
+    if let Some(shares) = &version.shares {
+        let age = parse::age(now_ms.saturating_sub(shares.committed_ms));
+        out.line(&format!("  shares of epoch {}, {age} old", shares.epoch))?;
+        if !shares.stale.is_empty() {
+            out.line(&format!("  without a share: {}", names(&shares.stale)))?;
+        }
+        if let Some(due) = shares.refresh_ms {
+            out.line(&format!("  next refresh due {}", parse::rfc3339(due)))?;
+        }
+    }
+    if let Some(ms) = version.destroy_ms {
+        out.line(&format!("  shares are erased from {} on", parse::rfc3339(ms)))?;
+    }
+    let sets = version.shares.iter().flat_map(|shares| shares.out.iter().map(move |set| (shares, set)));
+    for (shares, set) in sets {
+        if shares.epoch == set.epoch && version.destroy_ms.is_none() {
+            continue;
+        }
+        let erased: Vec<NodeId> = set.erased.iter().copied().collect();
+        let owing = set.owing();
+        let done = if erased.is_empty() { "nobody".to_owned() } else { names(&erased) };
+        let (leaked, owing): (Vec<NodeId>, Vec<NodeId>) =
+            owing.into_iter().partition(|node| shares.left.contains(node));
+        let owed = if owing.is_empty() { String::new() } else { format!(", owed by {}", names(&owing)) };
+        let leaked = if leaked.is_empty() { String::new() } else { format!(", leaked with {}", names(&leaked)) };
+        let open = if shares.is_closed(set) { "closed" } else { "open" };
+        out.line(&format!("  epoch {} is {open}: erased by {done}{owed}{leaked}", set.epoch))?;
+    }
+    if let Some(running) = &version.running {
+        let why = json::Cause::new(client, running.trigger).words_for(origin);
+        out.line(&format!("  {why} runs: {}", operation::describe(client, running)))?;
+    }
+    for attempt in json::Ended::all(client, version) {
+        let epoch = attempt.epoch;
+        let why = attempt.cause.words_for(origin);
+        let ended = &attempt.ended;
+        out.line(&format!("  epoch {epoch}, {why}: {}, {ended}", attempt.words()))?;
+    }
+    Ok(())
 }

@@ -4,11 +4,11 @@ use clap::Subcommand;
 use symbolon_client::{ClassRules, KeyClass, Quorum};
 use symbolon_protocol::id::RequestId;
 
+use super::json;
+use super::rules::RuleOptions;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
-use crate::cli::keys::rules::RuleOptions;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -1,20 +1,19 @@
-//! `symbolon key refresh|reshare`, and what `key show` says of shares.
+//! `symbolon key reshare` and `key refresh`.
 
 use std::time::Instant;
 
 use serde::Serialize;
-use symbolon_client::{Client, Error, KeyOrigin, Name, NewShares, PlanOptions, ShareMove, VerifyingKey};
+use symbolon_client::{Client, Error, Name, NewShares, PlanOptions, ShareMove, VerifyingKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::state::view::VersionView;
 
+use super::json;
+use super::operation::Progress;
 use crate::cli::common::context::{Context, KEY_DEADLINE, named_nodes};
 use crate::cli::common::holders::{self, Degraded};
 use crate::cli::common::names::node_names;
-use crate::cli::common::out::{Done, Out, Stop};
+use crate::cli::common::out::{Done, Stop};
 use crate::cli::common::{self, parse};
-use crate::cli::json;
-use crate::cli::operation::{self, Progress};
 
 /// What both ways to move shares take.
 #[derive(Debug, clap::Args)]
@@ -211,48 +210,4 @@ fn moved(client: &Client, begun: &ShareMove, shares: Option<(&NewShares<Verifyin
             milliseconds,
         }),
     }
-}
-
-/// What `key show` says of the shares of a version: who has them, what is left of earlier ones, what runs, how it came to this.
-pub(super) fn print(out: &Out, client: &Client, (version, origin): (&VersionView, KeyOrigin), now_ms: u64) -> Done {
-    let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
-    if let Some(shares) = &version.shares {
-        let age = parse::age(now_ms.saturating_sub(shares.committed_ms));
-        out.line(&format!("  shares of epoch {}, {age} old", shares.epoch))?;
-        if !shares.stale.is_empty() {
-            out.line(&format!("  without a share: {}", names(&shares.stale)))?;
-        }
-        if let Some(due) = shares.refresh_ms {
-            out.line(&format!("  next refresh due {}", parse::rfc3339(due)))?;
-        }
-    }
-    if let Some(ms) = version.destroy_ms {
-        out.line(&format!("  shares are erased from {} on", parse::rfc3339(ms)))?;
-    }
-    let sets = version.shares.iter().flat_map(|shares| shares.out.iter().map(move |set| (shares, set)));
-    for (shares, set) in sets {
-        if shares.epoch == set.epoch && version.destroy_ms.is_none() {
-            continue;
-        }
-        let erased: Vec<NodeId> = set.erased.iter().copied().collect();
-        let owing = set.owing();
-        let done = if erased.is_empty() { "nobody".to_owned() } else { names(&erased) };
-        let (leaked, owing): (Vec<NodeId>, Vec<NodeId>) =
-            owing.into_iter().partition(|node| shares.left.contains(node));
-        let owed = if owing.is_empty() { String::new() } else { format!(", owed by {}", names(&owing)) };
-        let leaked = if leaked.is_empty() { String::new() } else { format!(", leaked with {}", names(&leaked)) };
-        let open = if shares.is_closed(set) { "closed" } else { "open" };
-        out.line(&format!("  epoch {} is {open}: erased by {done}{owed}{leaked}", set.epoch))?;
-    }
-    if let Some(running) = &version.running {
-        let why = json::Cause::new(client, running.trigger).words_for(origin);
-        out.line(&format!("  {why} runs: {}", operation::describe(client, running)))?;
-    }
-    for attempt in json::Ended::all(client, version) {
-        let epoch = attempt.epoch;
-        let why = attempt.cause.words_for(origin);
-        let ended = &attempt.ended;
-        out.line(&format!("  epoch {epoch}, {why}: {}, {ended}", attempt.words()))?;
-    }
-    Ok(())
 }

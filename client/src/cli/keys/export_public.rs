@@ -18,12 +18,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::key_id;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, Stop, fail, is_terminal, usage};
 use crate::cli::common::parse;
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -12,11 +12,11 @@ use symbolon_protocol::limits;
 use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{OperationPhase, OperationView};
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
 
 /// The time for looking up which generations are imports.
 const ORIGIN_LOOKUP: Duration = Duration::from_secs(1);
@@ -91,7 +91,7 @@ async fn show(context: &Context, name: &Name) -> Done {
 }
 
 /// Why each operation runs, in words. Only the key tells an import from a generation.
-pub(super) async fn causes<'a>(
+pub(crate) async fn causes<'a>(
     client: &Client,
     operations: impl IntoIterator<Item = &'a OperationView>,
 ) -> Vec<String> {
@@ -131,7 +131,7 @@ async fn print(context: &Context, client: &Client, operations: &[OperationView])
 }
 
 /// How far an operation is, in words.
-pub(super) fn describe(client: &Client, operation: &OperationView) -> String {
+pub(crate) fn describe(client: &Client, operation: &OperationView) -> String {
     let OperationView { epoch, attempt, phase, .. } = operation;
     let waiting = node_names(client, &operation.waiting);
     let waits = if waiting.is_empty() { String::new() } else { format!(", waits for {}", waiting.join(", ")) };

@@ -1,30 +1,43 @@
-//! `symbolon key`: its commands, and what several of them share.
+//! `symbolon key`, and the key administration commands: `class`, `ceremony`, `operation` and `catalog`.
+//!
+//! `key` is defined here. Each subcommand has the file of its name, or shares that of its counterpart: `resume` is in [`suspend`],
+//! `undelete` in [`delete`], `refresh` in [`reshare`], `reopen` in [`policy`], and the `verify-` commands in [`migrate`] and [`attest`].
 
 mod attest;
+pub(super) mod catalog;
+pub(super) mod ceremony;
+mod change;
+pub(super) mod class;
+mod controls;
 pub(super) mod create;
-mod deletion;
+mod delete;
+mod destroy;
 pub(super) mod earlier;
+mod export_public;
 mod import;
+pub(super) mod json;
 mod list;
 mod migrate;
+pub(super) mod operation;
+pub(super) mod payload;
 mod policy;
-pub(super) mod rules;
+mod reshare;
+mod revoke;
+mod rotate;
+mod rules;
+mod schedule;
 mod show;
+mod suspend;
 
 use clap::Subcommand;
-use symbolon_client::{Client, CreateOptions, Error, KeyPolicy, KeyPurpose, KeySuite, Name, VerifiedKey};
+use symbolon_client::{CreateOptions, KeyPurpose, KeySuite, Name};
 use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::state::controls::ControlsView;
 
 use self::create::Create;
-use crate::cli::change;
 use crate::cli::common::context::Context;
 use crate::cli::common::holders::Degraded;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::export;
-use crate::cli::schedule;
-use crate::cli::shares;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -48,7 +61,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         degraded: Degraded,
         #[command(flatten)]
-        deletion: deletion::DeletionOptions,
+        deletion: delete::DeletionOptions,
     },
     /// Split an existing RSA, Ed25519, P-256 or secp256k1 private key among the holders
     ///
@@ -71,18 +84,18 @@ pub(crate) enum Command {
     /// The new version is used immediately, so rotating a suspended signing key resumes it; other keys must be resumed
     /// first. The previous version's expiry is not inherited: without --expires, the new version never expires. Both cases
     /// print a warning.
-    Rotate(create::Rotate),
+    Rotate(rotate::Rotate),
     /// Replace the holders' shares without changing the key
     ///
     /// Old and new shares cannot be combined, so stolen old shares are useless if there are fewer of them than the
     /// threshold. Holders erase the old shares once all of them have confirmed the new ones. The key stays in use during
     /// the refresh. Absent members have no share until the next share operation, which the cluster starts automatically
     /// when they return.
-    Refresh(shares::Refresh),
+    Refresh(reshare::Refresh),
     /// Change a key's holders or threshold without changing the key
     ///
     /// The current holders deal new shares to the new roster, as in a refresh. The key stays in use during resharing.
-    Reshare(shares::Reshare),
+    Reshare(reshare::Reshare),
     /// Show or change a key's lifecycle rules, limits, allowed payloads, minimum version and deletion rules
     Policy(policy::Policy),
     /// Schedule an action on a key, or list or cancel scheduled actions
@@ -91,24 +104,24 @@ pub(crate) enum Command {
     /// clock.
     Schedule(schedule::Schedule),
     /// Refuse every use of a key until it is resumed
-    Suspend(change::Target),
+    Suspend(suspend::Target),
     /// Resume a suspended key
-    Resume(change::Target),
+    Resume(suspend::Target),
     /// Revoke a key: it never signs or encrypts again, and decrypts only if it is reopened
-    Revoke(change::Revoke),
+    Revoke(revoke::Revoke),
     /// Let a revoked version decrypt or derive again; requires approval by another client in the group `custodians`
     Reopen(policy::Reopen),
     /// Stop every use of a key now, and erase its shares after a waiting time
     ///
     /// Until then its shares are refreshed, healed and backed up, and `key undelete` cancels the deletion. Afterwards, data
     /// encrypted under it is unreadable.
-    Delete(deletion::Delete),
+    Delete(delete::Delete),
     /// Cancel a pending deletion; the key stays suspended until it is resumed
-    Undelete(deletion::Undelete),
+    Undelete(delete::Undelete),
     /// Erase every share of a revoked or expired key; data encrypted under it becomes unreadable
-    Destroy(change::Destroy),
+    Destroy(destroy::Destroy),
     /// Print the public key for other tools
-    ExportPublic(export::Args),
+    ExportPublic(export_public::Args),
     /// Create a successor key with another suite, linked by a statement that both keys sign
     ///
     /// Both keys sign until the overlap ends. Then the old one is suspended, and still verifies. If the command is interrupted or
@@ -135,58 +148,22 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Import(args) => import::import(context, args).await,
         Command::List(args) => list::list(context, args).await,
         Command::Show { key, version } => show::show(context, &key, version).await,
-        Command::Rotate(args) => create::rotate(context, args).await,
-        Command::Refresh(args) => shares::refresh(context, args).await,
-        Command::Reshare(args) => shares::reshare(context, args).await,
+        Command::Rotate(args) => rotate::rotate(context, args).await,
+        Command::Refresh(args) => reshare::refresh(context, args).await,
+        Command::Reshare(args) => reshare::reshare(context, args).await,
         Command::Policy(args) => policy::policy(context, args).await,
         Command::Reopen(args) => policy::reopen(context, args).await,
         Command::Schedule(args) => schedule::run(context, args).await,
-        Command::Suspend(target) => change::suspend(context, target).await,
-        Command::Resume(target) => change::resume(context, target).await,
-        Command::Revoke(args) => change::revoke(context, args).await,
-        Command::Delete(args) => deletion::delete(context, args).await,
-        Command::Undelete(args) => deletion::undelete(context, args).await,
-        Command::Destroy(args) => change::destroy(context, args).await,
+        Command::Suspend(target) => suspend::suspend(context, target).await,
+        Command::Resume(target) => suspend::resume(context, target).await,
+        Command::Revoke(args) => revoke::revoke(context, args).await,
+        Command::Delete(args) => delete::delete(context, args).await,
+        Command::Undelete(args) => delete::undelete(context, args).await,
+        Command::Destroy(args) => destroy::destroy(context, args).await,
         Command::Migrate(args) => migrate::migrate(context, args).await,
         Command::VerifyMigration(args) => migrate::verify(context, &args),
         Command::Attest(args) => attest::attest(context, args).await,
         Command::VerifyAttestation(args) => attest::verify_file(context, &args),
-        Command::ExportPublic(args) => export::run(context, args).await,
+        Command::ExportPublic(args) => export_public::run(context, args).await,
     }
-}
-
-/// Two sets of signers that share nobody can each be shown the same serial.
-pub(super) fn warn_if_inexact(context: &Context, policy: &KeyPolicy, t: usize, n: usize) {
-    if policy.uses.is_some() && 2 * t <= n {
-        let advice = "use a threshold above half of the holders";
-        context.out.warn(&format!("with {t} of {n} a single Byzantine node can exceed the usage limit: {advice}"));
-    }
-}
-
-/// The algorithm of a signing key, or else the purpose.
-fn kind(key: &VerifiedKey) -> String {
-    if key.purpose().protects_data() { format!("purpose {}", key.purpose()) } else { key.suite().to_string() }
-}
-
-/// The controls of a key that protects data. They only add to a report, so a failure is a warning.
-pub(super) async fn controls(context: &Context, client: &Client, key: &VerifiedKey) -> Option<ControlsView> {
-    if !key.purpose().protects_data() || key.view.current.is_none() {
-        return None;
-    }
-    let warn = |error: &Error| context.out.warn(&format!("cannot read the key's minimum version and uses: {error}"));
-    client.key_controls(&key.view.name).await.inspect_err(warn).ok()
-}
-
-/// When a version was last needed, in words.
-pub(super) fn last_use(known: &ControlsView, version: KeyVersion, purpose: KeyPurpose) -> String {
-    let did = if purpose == KeyPurpose::Derive { "derived or computed a MAC" } else { "decrypted" };
-    match known.last_used.get(&version) {
-        Some(ms) => format!("last {did} at {}", parse::rfc3339(*ms)),
-        None => format!("has not {did}, as far as the reachable members know"),
-    }
-}
-
-/// So many versions of secrets, in words.
-pub(super) fn secrets(count: u64) -> String {
-    if count == 1 { "1 version of a secret".to_owned() } else { format!("{count} versions of secrets") }
 }

@@ -8,11 +8,11 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::state::view::{KeyView, ScheduledView};
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse::{self, When};
-use crate::cli::json;
 
 /// What can be scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -9,8 +9,9 @@ use symbolon_protocol::state::controls::ControlsView;
 use symbolon_protocol::state::records::{ShareSet, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, VersionView};
 
-use super::schedules::ScheduledAction;
-use super::shares::{Ended, Operation, Policy, Shares};
+use super::policy::{Deletion, EarlierSigning, Policy};
+use super::schedule::ScheduledAction;
+use super::shares::{Ended, Operation, Shares};
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
@@ -46,32 +47,6 @@ pub(crate) struct Key {
     scheduled: Vec<ScheduledAction>,
     /// Index of the state that this was read from.
     index: u64,
-}
-
-/// The rule by which earlier versions sign.
-#[derive(Debug, Serialize)]
-pub(crate) struct EarlierSigning {
-    pub(crate) duration_ms: u64,
-    pub(crate) only_crls: bool,
-    pub(crate) versions: Vec<EarlierVersion>,
-}
-
-/// An earlier version that signs.
-#[derive(Debug, Serialize)]
-pub(crate) struct EarlierVersion {
-    pub(crate) version: u32,
-    pub(crate) until: String,
-}
-
-/// A key's deletion rules, and its deletion as a whole.
-#[derive(Debug, Serialize)]
-pub(crate) struct Deletion {
-    pub(crate) locked: bool,
-    pub(crate) min_wait_seconds: u64,
-    /// Whether the whole key is deleted, and that can still be cancelled.
-    pub(crate) pending: bool,
-    /// Null also for a restored deletion that is not confirmed yet.
-    pub(crate) erases_at: Option<String>,
 }
 
 /// A version of a key.

@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use symbolon_client::Name;
 
+use super::json::{Entry, Listing, Removed};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json::catalog::{Entry, Listing, Removed};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

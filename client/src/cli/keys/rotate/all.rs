@@ -12,11 +12,11 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, KeyCommand};
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::KeyView;
 
+use super::advice;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::{Done, Stop, usage};
 use crate::cli::common::{holders, keys, parse, post_quantum};
-use crate::cli::json;
-use crate::cli::keys::{create, earlier};
+use crate::cli::keys::{earlier, json};
 
 /// Keys that are rotated at once, unless the user says otherwise.
 const PARALLEL: u8 = 4;
@@ -200,9 +200,9 @@ async fn rotate(context: &Context, client: &Client, name: &Name, settings: Setti
         Ok(created) => created,
         Err(error) => return error.proposal().map(Step::Waiting).ok_or(error),
     };
-    create::warn_left_behind(context, &key, (&created.key, created.version));
+    advice::warn_left_behind(context, &key, (&created.key, created.version));
     earlier::warn_of_rotated_authority(context, client, &key).await;
-    create::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
+    advice::next_step(&key, &created).iter().for_each(|advice| context.out.note(advice));
     if let Some(version) = created.key.view.version(created.version) {
         holders::warn_of(&context.out, client, name, version);
     }

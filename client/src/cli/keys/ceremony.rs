@@ -13,13 +13,12 @@ use symbolon_protocol::request::{
     Action, AsCommand as _, KeyCeremony, KeyClass, Participant, RosterPlan, check_value_of,
 };
 
+use super::{create, json};
 use crate::cli::access::approval;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::{clients, files, parse};
-use crate::cli::json;
-use crate::cli::keys::create;
 
 /// Longest record of a ceremony, bytes.
 const FILE_BYTES: usize = 16 << 20;

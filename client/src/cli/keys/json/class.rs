@@ -4,7 +4,7 @@ use serde::Serialize;
 use symbolon_client::{ClassRules, KeyClass};
 use symbolon_protocol::id::RequestId;
 
-use super::shares::Policy;
+use super::policy::Policy;
 
 /// `class list`.
 #[derive(Debug, Serialize)]

@@ -8,11 +8,10 @@ use symbolon_client::{Client, Error, KeyChange, Name, VerifiedKey, millis};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 
-use crate::cli::change;
+use super::{change, destroy, json};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
 use crate::cli::common::{enforcement, parse};
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {
@@ -78,7 +77,7 @@ impl DeletionOptions {
 pub(super) async fn delete(context: &Context, args: Delete) -> Done {
     let client = context.client(enforcement::BARRIER_DEADLINE).await?;
     let request = client.delete_key(&args.key, args.version, &args.confirm, args.wait);
-    change::destroy_with(context, &client, (&args.key, args.version), args.wait, request).await
+    destroy::destroy_with(context, &client, (&args.key, args.version), args.wait, request).await
 }
 
 pub(super) async fn undelete(context: &Context, Undelete { key: name, version, resume }: Undelete) -> Done {

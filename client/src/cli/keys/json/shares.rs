@@ -1,16 +1,13 @@
-//! Shares and share operations: `key refresh`, `key reshare`, `key policy`, `operation`, and parts of `key show` and `status`.
+//! Shares and share operations: `key refresh`, `key reshare`, `operation`, and parts of `key show` and `status`.
 
 use serde::Serialize;
-use symbolon_client::{Client, KeyClass, KeyOrigin, KeyPolicy};
+use symbolon_client::{Client, KeyOrigin};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::state::records::{self, AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{OperationPhase, OperationView, SharesView, VersionView};
 
-use super::keys;
-use crate::cli::common::json::Enforcement;
 use crate::cli::common::names::node_names;
 use crate::cli::common::parse::rfc3339;
-use crate::cli::common::payload::Payload;
 
 /// `key refresh` and `key reshare`.
 #[derive(Debug, Serialize)]
@@ -40,68 +37,6 @@ pub(crate) struct NewShares {
     pub(crate) stale: Vec<String>,
     /// From the request to the checked certificate.
     pub(crate) milliseconds: f64,
-}
-
-/// How a key is kept: in `key show`, and inside of `key policy`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Policy {
-    /// How long a holder that hears of no majority goes on signing.
-    pub(crate) max_staleness_ms: u32,
-    /// How often the shares are renewed by schedule; null for never.
-    pub(crate) refresh_every_ms: Option<u64>,
-    /// What it signs.
-    pub(crate) payload: Payload,
-    /// 1, with nonces that are made ahead, or 2.
-    pub(crate) rounds: u8,
-    /// How often a new version is made by schedule; null for never.
-    pub(crate) rotate_every_ms: Option<u64>,
-    /// `master`, `kek`, `dek`, `api`, `signing` or `tls`: whose rules it began with; null for none.
-    pub(crate) class: Option<&'static str>,
-    /// How old a version becomes before it expires; null for no limit.
-    pub(crate) max_age_ms: Option<u64>,
-    /// How long before it expires or rotates it is warned of.
-    pub(crate) warn_ms: u64,
-    /// How many signatures a version makes; null for no limit.
-    pub(crate) uses: Option<u64>,
-    /// For how many signatures a minute each holder gives shares to one client; null for no limit.
-    pub(crate) rate: Option<u32>,
-    /// How long after a rotation signatures of the version before are taken; null for ever.
-    pub(crate) grace_ms: Option<u64>,
-}
-
-impl From<&KeyPolicy> for Policy {
-    fn from(policy: &KeyPolicy) -> Self {
-        Self {
-            max_staleness_ms: policy.max_staleness_ms,
-            refresh_every_ms: policy.refresh_every_ms,
-            payload: Payload::from(&policy.content),
-            rounds: if policy.takes_two_rounds() { 2 } else { 1 },
-            rotate_every_ms: policy.rotate_every_ms,
-            class: policy.class.map(KeyClass::name),
-            max_age_ms: policy.max_age_ms,
-            warn_ms: policy.warn_ms,
-            uses: policy.uses,
-            rate: policy.rate,
-            grace_ms: policy.grace_ms,
-        }
-    }
-}
-
-/// `key policy`.
-#[derive(Debug, Serialize)]
-pub(crate) struct KeptBy {
-    pub(crate) key: String,
-    pub(crate) key_id: String,
-    pub(crate) policy: Policy,
-    /// Earlier versions are refused; null for a signing key.
-    pub(crate) min_version: Option<u32>,
-    pub(crate) deletion: Option<keys::Deletion>,
-    /// Null unless earlier versions sign.
-    pub(crate) earlier_signing: Option<keys::EarlierSigning>,
-    /// Null when nothing was changed.
-    pub(crate) request_id: Option<String>,
-    #[serde(flatten)]
-    pub(crate) enforcement: Enforcement,
 }
 
 /// The shares of a version.
