@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod bench;
 mod blame;
+mod certificates;
 mod cluster;
 mod common;
 mod derivation;
@@ -15,7 +16,6 @@ mod encryption;
 #[cfg(test)]
 mod fixtures;
 mod help;
-mod issue;
 mod json;
 mod keys;
 mod login;
@@ -143,15 +143,15 @@ enum Command {
     Catalog(keys::catalog::Command),
     /// Issue OpenSSH certificates
     #[command(subcommand)]
-    SshCert(issue::ssh::Command),
+    SshCert(certificates::ssh_cert::Command),
     /// Issue X.509 certificates
     #[command(subcommand)]
-    X509(issue::x509::Command),
+    X509(certificates::x509::Command),
     /// Issue JSON Web Tokens
     #[command(subcommand)]
-    Jwt(issue::jwt::Command),
+    Jwt(certificates::jwt::Command),
     /// Sign an in-toto statement about files, as a DSSE envelope
-    Attest(issue::attest::Args),
+    Attest(certificates::attest::Args),
     /// Inspect how the nodes handled a request
     #[command(subcommand)]
     Request(audit::request::Command),
@@ -306,10 +306,10 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Operation(command) => block_on(keys::operation::run(context, command)),
         Command::Sign(args) => block_on(signing::sign::run(context, args)),
         Command::Verify(args) => block_on(signing::verify::run(context, args)),
-        Command::SshCert(command) => block_on(issue::ssh::run(context, command)),
-        Command::X509(command) => block_on(issue::x509::run(context, command)),
-        Command::Jwt(command) => block_on(issue::jwt::run(context, command)),
-        Command::Attest(args) => block_on(issue::attest::run(context, args)),
+        Command::SshCert(command) => block_on(certificates::ssh_cert::run(context, command)),
+        Command::X509(command) => block_on(certificates::x509::run(context, command)),
+        Command::Jwt(command) => block_on(certificates::jwt::run(context, command)),
+        Command::Attest(args) => block_on(certificates::attest::run(context, args)),
         Command::Encryption(command) => block_on(encryption::run(context, command)),
         Command::Derivation(command) => block_on(derivation::run(context, command)),
         Command::Secrets(command) => block_on(secrets::run(context, command)),

@@ -4,7 +4,6 @@ mod blame;
 pub(super) mod derivation;
 mod doctor;
 pub(super) mod encryption;
-mod issued;
 mod members;
 pub(super) mod secrets;
 pub(super) mod settings;
@@ -12,6 +11,5 @@ mod status;
 
 pub(crate) use self::blame::{Blames, Proof};
 pub(crate) use self::doctor::{Doctor, NodeExamined};
-pub(crate) use self::issued::{Document, Issued};
 pub(crate) use self::members::{Authorities, MemberChanged, Members, Unbanned, Upgraded};
 pub(crate) use self::status::Status;

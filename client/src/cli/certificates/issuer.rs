@@ -1,16 +1,5 @@
-//! Commands that build a document, have the cluster sign it, and write it in the form that its verifiers read.
+//! Has the cluster sign a document, waits for approvals, and writes the result.
 
-pub(super) mod attest;
-mod csr;
-pub(super) mod jwt;
-mod object;
-pub(super) mod ssh;
-pub(super) mod x509;
-mod x509_crl;
-mod x509_names;
-mod x509_request;
-
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -21,31 +10,32 @@ use symbolon_protocol::id::{Digest, KeyVersion};
 use symbolon_protocol::payload::{ContentRule, Pattern, Patterns};
 use symbolon_protocol::state::proposals::ProposalState;
 
+use super::json;
+use super::read::read_list;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::keys::{self, key_id};
-use crate::cli::common::out::{Done, Stop, fail, usage};
+use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::parse;
 use crate::cli::common::payload::signs;
-use crate::cli::json;
 use crate::cli::signing::rsa::RsaOptions;
 use crate::cli::signing::sign;
 
 /// Certificates start this long ago, for verifiers whose clocks are behind.
-const BACKDATE_S: u64 = 60;
+pub(super) const BACKDATE_S: u64 = 60;
 /// The end of the year 9999, the last date that X.509 can express.
 const LATEST_S: u64 = 253_402_300_799;
 const APPROVAL_POLL: Duration = Duration::from_secs(1);
 
 /// What every issuing command takes.
 #[derive(Debug, clap::Args)]
-struct Common {
+pub(super) struct Common {
     /// Name of the key that signs
     #[arg(value_parser = parse::name)]
-    key: Name,
+    pub(super) key: Name,
     /// Write to a file [default: standard output]
     #[arg(long, value_name = "FILE")]
-    out: Option<PathBuf>,
+    pub(super) out: Option<PathBuf>,
     /// If the key needs approvals, wait this long for them, such as 30m
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     wait: Option<Duration>,
@@ -57,30 +47,40 @@ struct Common {
 }
 
 /// The key version that a document names as its signer.
-struct Issuer<'a> {
-    context: &'a Context,
-    args: &'a Common,
-    client: Client,
-    key: VerifiedKey,
-    version: KeyVersion,
-    public_key: VerifyingKey,
+pub(super) struct Issuer<'a> {
+    pub(super) context: &'a Context,
+    pub(super) args: &'a Common,
+    pub(super) client: Client,
+    pub(super) key: VerifiedKey,
+    pub(super) version: KeyVersion,
+    pub(super) public_key: VerifyingKey,
     /// Set for an RSA key.
-    scheme: Option<RsaScheme>,
-    rule: ContentRule,
-    now_s: u64,
-    out: Option<Output>,
+    pub(super) scheme: Option<RsaScheme>,
+    pub(super) rule: ContentRule,
+    pub(super) now_s: u64,
+    pub(super) out: Option<Output>,
     payload_out: Option<Output>,
 }
 
 impl<'a> Issuer<'a> {
     /// Checks the outputs against `inputs`, and looks up the key, whose suite must be able to sign `payload_type`.
-    async fn new(context: &'a Context, args: &'a Common, payload_type: &str, inputs: &[&Path]) -> Done<Self> {
-        x509_crl::check_nothing_is_lost(args, |_| false)?;
+    pub(super) async fn new(
+        context: &'a Context,
+        args: &'a Common,
+        payload_type: &str,
+        inputs: &[&Path],
+    ) -> Done<Self> {
+        check_nothing_is_lost(args, |_| false)?;
         Self::replacing(context, args, payload_type, inputs).await
     }
 
     /// The same, where the output may be a revocation list.
-    async fn replacing(context: &'a Context, args: &'a Common, payload_type: &str, inputs: &[&Path]) -> Done<Self> {
+    pub(super) async fn replacing(
+        context: &'a Context,
+        args: &'a Common,
+        payload_type: &str,
+        inputs: &[&Path],
+    ) -> Done<Self> {
         if inputs.iter().filter(|path| is_stdio(path)).count() > 1 {
             return usage("standard input (-) can be read only once", "give the other inputs as files");
         }
@@ -103,7 +103,7 @@ impl<'a> Issuer<'a> {
     }
 
     /// Switches to the newest version whose public key is wanted, if that is an earlier one.
-    fn with_version(mut self, is_wanted: impl Fn(&VerifyingKey) -> bool) -> Self {
+    pub(super) fn with_version(mut self, is_wanted: impl Fn(&VerifyingKey) -> bool) -> Self {
         let mut versions =
             self.key.view.versions.iter().rev().map(|version| version.number).filter(|number| *number <= self.version);
         let found = versions
@@ -117,12 +117,12 @@ impl<'a> Issuer<'a> {
     }
 
     /// The `kid` of this version in `key export-public --format jwks`.
-    fn key_id(&self) -> String {
+    pub(super) fn key_id(&self) -> String {
         key_id(&self.args.key, self.version)
     }
 
     /// The end of validity in seconds since 1970: as asked, or else the default within what the key allows.
-    fn expiry_s(&self, asked: Option<Duration>, default: Duration) -> Done<u64> {
+    pub(super) fn expiry_s(&self, asked: Option<Duration>, default: Duration) -> Done<u64> {
         let allowed_ms = match &self.rule {
             ContentRule::SshCertificate(rule) => rule.max_validity_ms,
             ContentRule::X509(rule) => rule.max_validity_ms,
@@ -137,7 +137,7 @@ impl<'a> Issuer<'a> {
     }
 
     /// Signs, after waiting for approvals if asked to, but not beyond the document's expiry.
-    async fn sign(&self, payload: &[u8], expiry_s: Option<u64>) -> Done<(Signed, Vec<u8>)> {
+    pub(super) async fn sign(&self, payload: &[u8], expiry_s: Option<u64>) -> Done<(Signed, Vec<u8>)> {
         self.payload_out.iter().try_for_each(|out| out.write(payload))?;
         let client = &self.client;
         let key = &self.args.key;
@@ -189,7 +189,7 @@ impl<'a> Issuer<'a> {
     }
 
     /// Writes the finished document.
-    fn deliver(&self, signed: &Signed, issued: json::Document) -> Done {
+    pub(super) fn deliver(&self, signed: &Signed, issued: json::Document) -> Done {
         let out = &self.context.out;
         let text = format!("{}\n", issued.document);
         match &self.out {
@@ -206,12 +206,20 @@ impl<'a> Issuer<'a> {
 }
 
 /// The value to use by default, where a key's rule allows only one.
-fn only_allowed(patterns: &Patterns) -> Option<&str> {
+pub(super) fn only_allowed(patterns: &Patterns) -> Option<&str> {
     patterns.first().map(Pattern::as_str).filter(|only| patterns.len() == 1 && !only.contains('*'))
 }
 
-/// An input that is not what it should be.
-fn invalid(input: impl AsRef<Path>, why: impl Display) -> Stop {
-    Error::new(ErrorCode::InvalidArgument, format!("{}: {why}", symbolon_files::secret::show_path(input.as_ref())))
-        .into()
+/// Refuses an `--out` that holds a revocation list, unless the new document keeps all its serial numbers.
+pub(super) fn check_nothing_is_lost(args: &Common, is_kept: impl Fn(&[u8]) -> bool) -> Done {
+    let Some(path) = args.out.as_deref().filter(|path| !is_stdio(path) && path.is_file()) else { return Ok(()) };
+    let entries =
+        read_list(path).ok().and_then(|(list, _)| list.tbs_cert_list.revoked_certificates).unwrap_or_default();
+    if entries.iter().all(|entry| is_kept(entry.serial_number.as_bytes())) {
+        return Ok(());
+    }
+    usage(
+        format!("{} lists revocations that would be lost", path.display()),
+        "name another file, or pass this one to `x509 crl --previous`",
+    )
 }

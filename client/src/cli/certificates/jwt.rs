@@ -9,12 +9,12 @@ use clap::Subcommand;
 use serde_json::{Map, Value};
 use symbolon_protocol::payload::ContentRule;
 
+use super::issuer::{Common, Issuer, only_allowed};
+use super::json;
 use super::object::Object;
-use super::{Common, Issuer, only_allowed};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
-use crate::cli::json;
 
 const DEFAULT_VALIDITY: Duration = Duration::from_mins(15);
 

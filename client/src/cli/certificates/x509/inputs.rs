@@ -4,14 +4,12 @@ use std::path::Path;
 
 use symbolon_client::x509::names::check_name;
 use symbolon_client::x509::request::{self, Request};
-use symbolon_files::{input, text};
-use symbolon_protocol::error::ErrorCode;
+use symbolon_files::input;
 use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
 use x509_cert::name::Name;
 
-use super::invalid;
-use crate::cli::common::files;
+use crate::cli::certificates::read::{invalid, read_der};
 use crate::cli::common::out::Done;
 
 const SUBJECT_BYTES: usize = 1024;
@@ -27,23 +25,6 @@ pub(super) fn read_request(path: &Path) -> Done<Request> {
 pub(super) fn read_certificates(path: &Path) -> Done<Vec<Certificate>> {
     let parsed = read_der(path, "CERTIFICATE", input::SMALL_BYTES)?.into_iter().map(|der| Certificate::from_der(&der));
     parsed.collect::<Result<_, _>>().map_err(|error| invalid(path, format!("not an X.509 certificate: {error}")))
-}
-
-/// The PEM blocks with a label, or the whole file if it is DER.
-pub(super) fn read_der(path: &Path, label: &str, limit: usize) -> Done<Vec<Vec<u8>>> {
-    let bytes = input::read(path, limit).map_err(files::refused(ErrorCode::LocalFile, path))?;
-    let text = text::decode_pem(&bytes);
-    if text.is_empty() && !bytes.is_empty() {
-        return Ok(vec![bytes]);
-    }
-    let blocks = pem::parse_many(text::tidy(&text)).map_err(|_| invalid(path, "its PEM is damaged"))?;
-    // Windows and Java write NEW CERTIFICATE REQUEST.
-    let (wanted, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|block| block.tag().ends_with(label));
-    if wanted.is_empty() {
-        let found = others.first().map_or("no complete PEM block", pem::Pem::tag);
-        return Err(invalid(path, format!("a {label} in PEM or DER is expected; found: {found}")));
-    }
-    Ok(wanted.into_iter().map(pem::Pem::into_contents).collect())
 }
 
 /// A name as RFC 4514 writes it (`CN=Root,O=Example`), or as OpenSSL takes it (`/O=Example/CN=Root`).

@@ -1,5 +1,11 @@
 //! `symbolon x509`: a certificate authority whose key is in the cluster.
 
+mod authority;
+mod crl;
+mod csr;
+mod inputs;
+mod names;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,9 +14,8 @@ use clap::Subcommand;
 use symbolon_client::x509::names::{check_name, dns_name, is_well_formed, uri};
 use symbolon_client::x509::request::{CA_LIMITS, Request};
 use symbolon_client::x509::{
-    ClusterKey, Profile, Subject, Unsigned, Usage, chain, check_issuer, check_name_constraints, crl_location,
+    Profile, Subject, Unsigned, Usage, chain, check_issuer, check_name_constraints, crl_location,
 };
-use symbolon_client::{RsaScheme, VerifyingKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::EncodePem as _;
@@ -21,18 +26,18 @@ use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 use x509_cert::name::Name;
-use x509_cert::spki::SubjectPublicKeyInfoOwned;
-use x509_cert::time::{Time, Validity};
+use x509_cert::time::Validity;
 use x509_cert::{Certificate, TbsCertificate};
 
-use super::csr::{distinguished_name, read_certificates, read_request};
-use super::x509_names::AlternativeNames;
-use super::{BACKDATE_S, Common, Issuer, invalid, x509_crl, x509_request};
+use self::authority::{cluster_key, key_info, own_certificate, time, unencodable};
+use self::inputs::{distinguished_name, read_certificates, read_request};
+use self::names::AlternativeNames;
+use super::issuer::{BACKDATE_S, Common, Issuer};
+use super::json;
+use super::read::invalid;
 use crate::cli::common::context::Context;
-use crate::cli::common::names::versioned;
-use crate::cli::common::out::{Done, Stop, fail, usage};
+use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::{keys, parse};
-use crate::cli::json;
 use crate::cli::keys::earlier;
 
 const ROOT_VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
@@ -46,9 +51,9 @@ pub(crate) enum Command {
     /// Issue a certificate for a server, a client or an intermediate CA
     Issue(Issue),
     /// Create a certificate signing request for a cluster key, to submit to another CA
-    Csr(x509_request::Args),
+    Csr(csr::Args),
     /// Create or renew a certificate revocation list
-    Crl(x509_crl::Args),
+    Crl(crl::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -112,8 +117,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Root(args) => root(context, args).await,
         Command::Issue(args) => issue(context, args).await,
-        Command::Csr(args) => x509_request::run(context, args).await,
-        Command::Crl(args) => x509_crl::run(context, args).await,
+        Command::Csr(args) => csr::run(context, args).await,
+        Command::Crl(args) => crl::run(context, args).await,
     }
 }
 
@@ -174,20 +179,6 @@ fn requested_limits(args: &Issue, request: Option<&Request>) -> Done<Vec<Extensi
     let Some((request, path)) = request.zip(args.csr.as_ref()).filter(|_| args.ca) else { return Ok(Vec::new()) };
     let usages = args.usages.is_empty().then_some(ExtendedKeyUsage::OID);
     request.select(&Vec::from_iter(CA_LIMITS.into_iter().chain(usages))).map_err(|problem| invalid(path, problem))
-}
-
-/// Finds the signing key's certificate among those of a file.
-pub(super) fn own_certificate<'a>(
-    issuer: &Issuer<'_>,
-    path: &Path,
-    certificates: &'a [Certificate],
-) -> Done<&'a Certificate> {
-    let key = key_info(&issuer.public_key)?;
-    let own = certificates.iter().filter(|one| *one.tbs_certificate().subject_public_key_info() == key);
-    own.max_by_key(|one| one.tbs_certificate().validity().not_after.to_unix_duration()).ok_or_else(|| {
-        invalid(path, format!("it does not certify {}", versioned(&issuer.args.key, issuer.version)))
-            .with_hint("name that key's own CA certificate; a rotated key needs a new one")
-    })
 }
 
 /// The issuer's certificate, unless no verifier would accept the new one under it.
@@ -274,20 +265,4 @@ async fn certify(issuer: &Issuer<'_>, profile: Profile<'_>, expiry_s: u64, chain
 
     let pem: Result<String, _> = [&certificate].iter().chain(chain).map(|one| one.to_pem(LineEnding::LF)).collect();
     issuer.deliver(&signed, json::Document::new(&pem.map_err(unencodable)?, Some(hex::encode(serial)), Some(expiry_s)))
-}
-
-pub(super) fn time(seconds: u64) -> Done<Time> {
-    symbolon_client::x509::time(seconds).map_err(unencodable)
-}
-
-pub(super) fn key_info(key: &VerifyingKey) -> Done<SubjectPublicKeyInfoOwned> {
-    ClusterKey(key.clone(), RsaScheme::default()).info().map_err(unencodable)
-}
-
-pub(super) fn cluster_key(issuer: &Issuer<'_>) -> ClusterKey {
-    ClusterKey(issuer.public_key.clone(), issuer.scheme.unwrap_or_default())
-}
-
-pub(super) fn unencodable(error: impl std::fmt::Display) -> Stop {
-    invalid("the document cannot be encoded", error)
 }

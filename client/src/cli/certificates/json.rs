@@ -1,4 +1,4 @@
-//! `ssh-cert`, `x509`, `jwt` and `attest`.
+//! The JSON views of `ssh-cert`, `x509`, `jwt` and `attest`.
 
 use serde::Serialize;
 use symbolon_client::{Name, Signed};

@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 use symbolon_client::format::sshsig::HashAlgorithm;
 use symbolon_protocol::payload::ContentRule;
 
+use super::issuer::{Common, Issuer, only_allowed};
+use super::json::Document;
 use super::object::Object;
-use super::{Common, Issuer, invalid, only_allowed};
+use super::read::invalid;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
 use crate::cli::common::{files, parse};
-use crate::cli::json::Document;
 
 const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 

@@ -8,27 +8,25 @@ use clap::ArgGroup;
 use symbolon_client::KeyOrigin;
 use symbolon_client::x509::check_crl_issuer;
 use symbolon_client::x509::crl::{self, Serial};
-use symbolon_files::is_stdio;
-use symbolon_protocol::limits::MESSAGE_BYTES;
-use x509_cert::crl::{CertificateList, RevokedCert};
-use x509_cert::der::asn1::Any;
+use x509_cert::TbsCertificate;
+use x509_cert::crl::RevokedCert;
 use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::der::oid::db::rfc5280::{ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT};
 use x509_cert::der::pem::LineEnding;
-use x509_cert::der::{self, Decode as _, Encode as _, EncodePem as _, Tag, Tagged as _};
+use x509_cert::der::{Decode as _, Encode as _, EncodePem as _};
 use x509_cert::ext::ToExtension as _;
 use x509_cert::ext::pkix::{CrlNumber, CrlReason};
 use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::Validity;
-use x509_cert::{TbsCertificate, Version};
 
-use super::csr::{read_certificates, read_der};
-use super::x509::{cluster_key, key_info, own_certificate, time, unencodable};
-use super::{BACKDATE_S, Common, Issuer, invalid};
+use super::authority::{cluster_key, key_info, own_certificate, time, unencodable};
+use super::inputs::read_certificates;
+use crate::cli::certificates::issuer::{BACKDATE_S, Common, Issuer, check_nothing_is_lost};
+use crate::cli::certificates::json;
+use crate::cli::certificates::read::{invalid, read_list};
 use crate::cli::common::context::Context;
-use crate::cli::common::out::{Done, usage};
+use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
 
 const VALIDITY: Duration = Duration::from_hours(7 * 24);
 
@@ -126,38 +124,6 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     context.out.note(&summary);
     let pem = crl::signed(&key, list, &signature).map_err(unencodable)?.to_pem(LineEnding::LF).map_err(unencodable)?;
     issuer.deliver(&signed, json::Document::new(&pem, Some(format!("{number:02x}")), Some(expiry_s)))
-}
-
-/// Refuses an `--out` that holds a revocation list, unless the new document keeps all its serial numbers.
-pub(super) fn check_nothing_is_lost(args: &Common, is_kept: impl Fn(&[u8]) -> bool) -> Done {
-    let Some(path) = args.out.as_deref().filter(|path| !is_stdio(path) && path.is_file()) else { return Ok(()) };
-    let entries =
-        read_list(path).ok().and_then(|(list, _)| list.tbs_cert_list.revoked_certificates).unwrap_or_default();
-    if entries.iter().all(|entry| is_kept(entry.serial_number.as_bytes())) {
-        return Ok(());
-    }
-    usage(
-        format!("{} lists revocations that would be lost", path.display()),
-        "name another file, or pass this one to `x509 crl --previous`",
-    )
-}
-
-/// A list, and the bytes that its signature covers.
-fn read_list(path: &Path) -> Done<(CertificateList, Vec<u8>)> {
-    let blocks = read_der(path, "CRL", 2 * MESSAGE_BYTES)?;
-    let [der] = blocks.as_slice() else { return Err(invalid(path, "exactly one revocation list is expected")) };
-    parse_list(der).map_err(|error| invalid(path, format!("not a revocation list: {error}")))
-}
-
-/// A list of version 1 has no version field, which the parser requires.
-fn parse_list(der: &[u8]) -> der::Result<(CertificateList, Vec<u8>)> {
-    let mut parts = Vec::<Any>::from_der(der)?;
-    let content = parts.first_mut().ok_or_else(|| Tag::Sequence.value_error())?;
-    let signed = content.to_der()?;
-    if content.decode_as::<Vec<Any>>()?.first().is_some_and(|first| first.tag() != Tag::Integer) {
-        *content = Any::new(Tag::Sequence, [&Version::V1.to_der()?, content.value()].concat())?;
-    }
-    Ok((CertificateList::from_der(&parts.to_der()?)?, signed))
 }
 
 /// The next list's number, and the entries so far.

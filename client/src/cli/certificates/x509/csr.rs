@@ -5,13 +5,13 @@ use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode as _, EncodePem as _};
 use x509_cert::name::Name;
 
-use super::csr::distinguished_name;
-use super::x509::{cluster_key, unencodable};
-use super::x509_names::AlternativeNames;
-use super::{Common, Issuer};
+use super::authority::{cluster_key, unencodable};
+use super::inputs::distinguished_name;
+use super::names::AlternativeNames;
+use crate::cli::certificates::issuer::{Common, Issuer};
+use crate::cli::certificates::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
-use crate::cli::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -9,7 +9,7 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use super::invalid;
+use super::read::invalid;
 use crate::cli::common::files;
 use crate::cli::common::out::Done;
 

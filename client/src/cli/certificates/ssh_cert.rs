@@ -11,11 +11,12 @@ use symbolon_client::ssh_certificate::{Content, MAX_PRINCIPALS, Unsigned, is_net
 use symbolon_files::{escape, public_key, text};
 use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
-use super::{BACKDATE_S, Common, Issuer, invalid};
+use super::issuer::{BACKDATE_S, Common, Issuer};
+use super::json;
+use super::read::invalid;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
 /// What ssh-keygen grants a user certificate.
