@@ -8,11 +8,10 @@ mod blame;
 mod certificates;
 mod cluster;
 mod common;
-mod derivation;
+mod data;
 mod docs;
 mod doctor;
 mod drain;
-mod encryption;
 #[cfg(test)]
 mod fixtures;
 mod help;
@@ -21,7 +20,6 @@ mod keys;
 mod login;
 mod lost;
 mod member;
-mod secrets;
 mod set_time;
 mod settings;
 mod signing;
@@ -133,11 +131,7 @@ enum Command {
     /// Verify a signature
     Verify(signing::verify::Args),
     #[command(flatten)]
-    Encryption(encryption::Command),
-    #[command(flatten)]
-    Derivation(derivation::Command),
-    #[command(flatten)]
-    Secrets(secrets::Command),
+    Data(data::Command),
     /// List and remove the labels and aliases of symbolon-agent
     #[command(subcommand)]
     Catalog(keys::catalog::Command),
@@ -310,9 +304,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::X509(command) => block_on(certificates::x509::run(context, command)),
         Command::Jwt(command) => block_on(certificates::jwt::run(context, command)),
         Command::Attest(args) => block_on(certificates::attest::run(context, args)),
-        Command::Encryption(command) => block_on(encryption::run(context, command)),
-        Command::Derivation(command) => block_on(derivation::run(context, command)),
-        Command::Secrets(command) => block_on(secrets::run(context, command)),
+        Command::Data(command) => block_on(data::run(context, command)),
         Command::Catalog(command) => block_on(keys::catalog::run(context, command)),
         Command::Profile(command) => access::profile::run(context, command),
         Command::Request(command) => block_on(audit::request::run(context, command)),

@@ -1,11 +1,8 @@
 //! The documents that `-o json` prints, with one file for each group of commands.
 
 mod blame;
-pub(super) mod derivation;
 mod doctor;
-pub(super) mod encryption;
 mod members;
-pub(super) mod secrets;
 pub(super) mod settings;
 mod status;
 

@@ -6,13 +6,13 @@ use symbolon_client::Name;
 use symbolon_client::file::Encoding;
 use symbolon_files::secret::SecretFile;
 
-use super::{TimeLock, encrypt_options};
+use super::ciphertext::{TimeLock, encrypt_options};
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::transfer::{self, Failed};
 use crate::cli::common::{files, meter, parse};
-use crate::cli::json::encryption as json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -6,11 +6,11 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Error, KeyPurpose, Name, NewKey, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
 
+use super::json::CreatedKey;
 use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::holders;
 use crate::cli::common::out::Done;
-use crate::cli::json::secrets::CreatedKey;
 
 /// Pause between two looks at a key that another client is creating.
 const POLL: Duration = Duration::from_millis(200);

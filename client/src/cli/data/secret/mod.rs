@@ -1,11 +1,13 @@
-//! `symbolon secret`: arguments and hints here, one file per kind of work.
+//! `symbolon secret`: its subcommands and hints. `history` is in [`list`], and `rollback`, `delete` and `share` are in [`change`].
 
+mod arguments;
 mod change;
 mod default_key;
 mod dotenv;
 mod field;
 mod get;
 mod import;
+mod json;
 mod list;
 mod put;
 mod rewrap;
@@ -17,16 +19,9 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::secrets::metadata::CHECK_AND_SET;
 
+use self::arguments::{path, prefix};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::common::parse;
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Store, read and share secrets, or pass them to a process
-    #[command(subcommand)]
-    Secret(Verb),
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
@@ -76,7 +71,7 @@ pub(crate) enum Verb {
     Run(run::Args),
 }
 
-pub(crate) async fn run(context: &Context, Command::Secret(verb): Command) -> Done {
+pub(crate) async fn run(context: &Context, verb: Verb) -> Done {
     let result = match verb {
         Verb::Put(args) => put::run(context, args).await,
         Verb::Import(args) => import::run(context, args).await,
@@ -115,42 +110,4 @@ fn with_hint(error: Error) -> Error {
         _ => return error,
     };
     error.with_hint(hint)
-}
-
-const PATH_FORM: &str = "a path such as shop/db-password is expected: at most 255 of a-z A-Z 0-9 . _ - + @, with / \
-                         between segments";
-
-fn path(text: &str) -> Result<SecretPath, &'static str> {
-    SecretPath::new(text).map_err(|_| PATH_FORM)
-}
-
-/// The start of a path. It may end in `*`, as the pattern of a grant does.
-fn prefix(text: &str) -> Result<String, &'static str> {
-    let text = text.strip_suffix('*').unwrap_or(text);
-    path(text).or_else(|_| path(&format!("{text}x"))).map(|_| text.to_owned())
-}
-
-/// A prefix that ends in a slash. `shop` means `shop/`, so that it does not take in `shop-admin/`.
-fn folder(text: &str) -> Result<String, &'static str> {
-    path(prefix(text)?.trim_end_matches('/')).map(|folder| format!("{folder}/"))
-}
-
-fn version(text: &str) -> Result<u32, String> {
-    parse::version(text).map(|version| version.get())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prefix_is_the_start_of_a_path() {
-        let longest = "a".repeat(255);
-        for (text, meant) in [("", ""), ("*", ""), ("shop/", "shop/"), ("shop/*", "shop/"), (&longest, &longest)] {
-            assert_eq!(prefix(text).as_deref(), Ok(meant));
-        }
-        for wrong in ["/", "/shop", "shop//", "*/db", "a b", "a\n", &"a".repeat(256)] {
-            assert!(prefix(wrong).is_err(), "{wrong}");
-        }
-    }
 }

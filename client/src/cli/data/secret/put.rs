@@ -13,16 +13,16 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
-use super::{change, default_key};
+use super::json::{Changed, CreatedKey, Written};
+use super::{arguments, change, default_key};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json::secrets::{Changed, CreatedKey, Written};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Path of the secret, such as shop/db-password
-    #[arg(value_parser = super::path)]
+    #[arg(value_parser = arguments::path)]
     path: SecretPath,
     /// Catches a value on the command line, which the parser's own error would print.
     #[arg(hide = true)]

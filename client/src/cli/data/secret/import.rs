@@ -11,20 +11,20 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 use zeroize::Zeroizing;
 
+use super::json::Imported;
 use super::run::MAX_VARIABLES;
-use super::{dotenv, list, put};
+use super::{arguments, dotenv, list, put};
 use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
-use crate::cli::json::secrets::Imported;
 
 const FILE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Folder for the secrets: with shop/, DB_PASSWORD becomes shop/DB_PASSWORD
-    #[arg(value_parser = super::folder)]
+    #[arg(value_parser = arguments::folder)]
     prefix: String,
     /// The .env file, or - for standard input
     #[arg(long, value_name = "FILE")]

@@ -4,11 +4,11 @@ use clap::Subcommand;
 use symbolon_client::Name;
 use symbolon_client::file::plugin;
 
-use super::{TimeLock, encrypt_options};
+use super::ciphertext::{TimeLock, encrypt_options};
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json::encryption as json;
 
 /// The longest line that age reads from a file of recipients.
 const RECIPIENT_LINE_BYTES: usize = 8_192;

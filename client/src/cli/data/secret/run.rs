@@ -18,7 +18,7 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::io::AsyncWriteExt as _;
 use zeroize::Zeroizing;
 
-use super::{field, list};
+use super::{arguments, field, list};
 use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop, fail, usage};
@@ -91,7 +91,7 @@ impl Source {
 
 fn source(text: &str) -> Result<Source, &'static str> {
     let (path, field) = text.split_once('#').map_or((text, None), |(path, field)| (path, Some(field.to_owned())));
-    Ok(Source { path: super::path(path)?, field })
+    Ok(Source { path: arguments::path(path)?, field })
 }
 
 #[derive(Debug, Clone)]
@@ -116,7 +116,7 @@ fn prefix(text: &str) -> Result<Prefix, &'static str> {
     if !of_names.is_empty() && !is_name(of_names) {
         return Err(NAME_FORM);
     }
-    Ok(Prefix { of_names: of_names.to_owned(), of_paths: super::folder(of_paths)? })
+    Ok(Prefix { of_names: of_names.to_owned(), of_paths: arguments::folder(of_paths)? })
 }
 
 impl Prefix {

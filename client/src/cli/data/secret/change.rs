@@ -9,19 +9,20 @@ use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
+use super::arguments;
+use super::json::{Changed, Shared};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::parse::{self, When};
-use crate::cli::json::secrets::{Changed, Shared};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rollback {
     /// Path of the secret
-    #[arg(value_parser = super::path)]
+    #[arg(value_parser = arguments::path)]
     path: SecretPath,
     /// Version to make current [default: the highest one below the current]
-    #[arg(long, value_parser = super::version)]
+    #[arg(long, value_parser = arguments::version)]
     version: Option<u32>,
     /// How long the replaced version stays readable; 0s ends access immediately [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
@@ -31,10 +32,10 @@ pub(crate) struct Rollback {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Delete {
     /// Path of the secret
-    #[arg(value_parser = super::path)]
+    #[arg(value_parser = arguments::path)]
     path: SecretPath,
     /// Only this version [default: all]
-    #[arg(long, value_parser = super::version)]
+    #[arg(long, value_parser = arguments::version)]
     version: Option<u32>,
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct Delete {
 #[command(group(ArgGroup::new("end").required(true).args(["span", "until", "revoke"])))]
 pub(crate) struct Share {
     /// Path of the secret
-    #[arg(value_parser = super::path)]
+    #[arg(value_parser = arguments::path)]
     path: SecretPath,
     /// Client that may read it
     #[arg(long = "with", value_name = "CLIENT", value_parser = parse::name)]

@@ -1,4 +1,4 @@
-//! The documents of encryption.
+//! The JSON views of encryption and derivation.
 
 use std::collections::BTreeMap;
 
@@ -120,4 +120,31 @@ pub(crate) struct Move {
 pub(crate) struct Place {
     pub(crate) key: String,
     pub(crate) version: u32,
+}
+
+/// `derive`.
+#[derive(Serialize)]
+pub(crate) struct Derived<'a> {
+    pub(crate) key: &'a str,
+    /// With `--version`, it gives the same key after a rotation.
+    pub(crate) version: u32,
+    pub(crate) path: &'a str,
+    /// Bytes.
+    pub(crate) length: usize,
+    /// `hex`, `base64` or `raw`.
+    pub(crate) format: &'static str,
+    /// In that format, and in base64 for `raw`; null with `--out`.
+    pub(crate) derived_key: Option<&'a str>,
+    pub(crate) file: Option<String>,
+}
+
+/// `mac`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Mac<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) version: u32,
+    /// `vVERSION:HEX`.
+    pub(crate) mac: String,
+    /// True with `--verify`, where a mismatch is an error; otherwise null.
+    pub(crate) valid: Option<bool>,
 }

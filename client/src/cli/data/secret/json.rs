@@ -1,4 +1,4 @@
-//! `secret`.
+//! The JSON views of `secret`.
 
 use std::path::Path;
 

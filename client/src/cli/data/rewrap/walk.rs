@@ -15,8 +15,8 @@ use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use walkdir::WalkDir;
 
-use super::unreadable;
 use crate::cli::common::transfer::{self, Cleanup, Failed, Spool};
+use crate::cli::data::ciphertext::unreadable;
 
 /// Everything but directories at or under these paths, in order and once each. Symbolic links are not followed.
 pub(super) fn walk(roots: &[PathBuf]) -> impl Iterator<Item = Result<PathBuf, (PathBuf, io::Error)>> {

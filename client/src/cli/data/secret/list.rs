@@ -3,9 +3,9 @@
 use symbolon_client::secrets::{SecretPath, SecretView};
 use symbolon_client::{Client, Error, now_ms};
 
+use super::json::{History, Listed, Listing};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
-use crate::cli::json::secrets::{History, Listed, Listing};
 
 /// Every secret that this client may see and whose path starts with `prefix`.
 pub(super) async fn all(client: &Client, prefix: &str) -> Result<Vec<SecretView>, Error> {

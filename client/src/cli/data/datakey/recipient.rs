@@ -13,12 +13,12 @@ use symbolon_files::secret::SecretFile;
 use symbolon_files::{is_stdio, text};
 use zeroize::Zeroizing;
 
-use super::about;
-use super::datakey::{claim_raw, deliver, print};
+use super::plaintext::{claim_raw, deliver, print};
 use crate::cli::common::context::Context;
 use crate::cli::common::files;
 use crate::cli::common::out::{Done, usage};
-use crate::cli::json::encryption as json;
+use crate::cli::data::ciphertext::about;
+use crate::cli::data::json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct KeygenArgs {

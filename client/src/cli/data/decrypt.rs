@@ -11,14 +11,14 @@ use symbolon_files::input;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use super::{about, decrypt_options, unreadable};
+use super::ciphertext::{about, decrypt_options, unreadable};
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::names::versioned;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::transfer::{self, Failed};
 use crate::cli::common::{files, meter, parse};
-use crate::cli::json::encryption as json;
 
 /// The longest text that is shown on a terminal, bytes.
 const SHOWN_BYTES: usize = 64 << 10;

@@ -1,5 +1,8 @@
 //! `symbolon rewrap`.
 
+mod embedded;
+mod walk;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write as _;
@@ -11,14 +14,14 @@ use symbolon_client::rewrap::{Move, Place, RewrapOptions};
 use symbolon_client::{Client, Error, KeyPurpose, Name};
 use symbolon_protocol::error::ErrorCode;
 
-use super::walk::{Found, Original, inspect, walk};
-use super::{embedded, unreadable};
+use self::walk::{Found, Original, inspect, walk};
+use super::ciphertext::unreadable;
+use super::json;
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, is_outage};
 use crate::cli::common::out::{Done, Stop};
 use crate::cli::common::post_quantum::{self, Moved};
 use crate::cli::common::{parse, transfer};
-use crate::cli::json::encryption as json;
 
 const SAME_DATA_KEY: &str = "a data key keeps its value: replace it to protect its data from old copies";
 const OTHER_KEY: &str = "not under the key that --key names";

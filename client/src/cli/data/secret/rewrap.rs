@@ -13,12 +13,12 @@ use symbolon_protocol::id::{Digest, KeyId, KeyVersion};
 use symbolon_protocol::request::{Command, KeyCommand, SecretCommand, SecretId};
 use symbolon_protocol::state::proposals::ProposalState;
 
-use super::list;
+use super::json::{Rewrap, Rewraps};
+use super::{arguments, list};
 use crate::cli::backup::coverage;
 use crate::cli::common::context::{Context, DEADLINE, is_outage};
 use crate::cli::common::out::{Done, Stop, fail};
 use crate::cli::common::{parse, post_quantum};
-use crate::cli::json::secrets::{Rewrap, Rewraps};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -50,9 +50,9 @@ enum Selector {
 
 fn selector(text: &str) -> Result<Selector, &'static str> {
     if text.ends_with(['/', '*']) {
-        super::prefix(text).map(Selector::Prefix)
+        arguments::prefix(text).map(Selector::Prefix)
     } else {
-        super::path(text).map(Selector::Path)
+        arguments::path(text).map(Selector::Path)
     }
 }
 

@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use symbolon_client::secrets::SecretPath;
 use symbolon_files::{escape, is_stdio};
 
-use super::field;
+use super::json::Value;
+use super::{arguments, field};
 use crate::cli::access::approvers::repeat_when_approved;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, is_terminal, usage};
-use crate::cli::json::secrets::Value;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Path of the secret
-    #[arg(value_parser = super::path)]
+    #[arg(value_parser = arguments::path)]
     path: SecretPath,
     /// Version to read; after its grace period, this also requires the role secret-admin [default: the current one]
-    #[arg(long, value_parser = super::version)]
+    #[arg(long, value_parser = arguments::version)]
     version: Option<u32>,
     /// Only this field of a JSON object, such as a Vault client writes
     #[arg(long, value_name = "NAME")]

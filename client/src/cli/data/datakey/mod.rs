@@ -1,9 +1,10 @@
 //! `symbolon datakey new` and `unwrap`.
 
+mod plaintext;
+mod recipient;
+
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use symbolon_client::datakey::{self, DataKey, Kek, LENGTHS};
 use symbolon_client::file::Encoding;
@@ -15,12 +16,13 @@ use symbolon_files::{is_stdio, text};
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use super::{TimeLock, about, decrypt_options, encrypt_options, recipient};
+use self::plaintext::{claim_raw, deliver, print};
+use super::ciphertext::{TimeLock, about, decrypt_options, encrypt_options};
+use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, usage};
-use crate::cli::common::outputs::{Output, Outputs};
+use crate::cli::common::outputs::Outputs;
 use crate::cli::common::{files, parse};
-use crate::cli::json::encryption as json;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -204,30 +206,6 @@ async fn unwrap(context: &Context, args: UnwrapArgs) -> Done {
         return context.out.json(&document(&key, &wrapping, printed.as_deref().map(String::as_str)));
     }
     printed.map_or(Ok(()), |printed| print(context, &printed))
-}
-
-/// Claims the output for a key's raw bytes.
-pub(super) fn claim_raw(outputs: &mut Outputs<'_>, path: Option<&Path>) -> Done<Option<Output>> {
-    match outputs.optional(path)? {
-        Some(out) if out.is_terminal() => {
-            usage("refusing to write binary output to a terminal", "name a file, or leave the option out to get base64")
-        }
-        out => Ok(out),
-    }
-}
-
-/// Writes a key to its file if it has one, and otherwise returns it in base64.
-pub(super) fn deliver(key: &[u8], out: Option<&Output>) -> Done<Option<Zeroizing<String>>> {
-    match out {
-        Some(out) => out.write_private(key).map(|()| None),
-        None => Ok(Some(Zeroizing::new(STANDARD.encode(key)))),
-    }
-}
-
-/// Prints a line without copying it.
-pub(super) fn print(context: &Context, secret: &str) -> Done {
-    context.out.raw(secret.as_bytes())?;
-    context.out.raw(b"\n")
 }
 
 fn document<'a>(key: &DataKey, wrapping: &Wrapping, printed: Option<&'a str>) -> json::DataKey<'a> {
