@@ -3,27 +3,15 @@
 mod access;
 mod audit;
 mod backup;
-mod bench;
-mod blame;
 mod certificates;
 mod cluster;
 mod common;
 mod data;
 mod docs;
-mod doctor;
-mod drain;
-#[cfg(test)]
-mod fixtures;
 mod help;
-mod json;
 mod keys;
 mod login;
-mod lost;
-mod member;
-mod set_time;
-mod settings;
 mod signing;
-mod status;
 
 use std::process::ExitCode;
 
@@ -88,7 +76,7 @@ enum Command {
     Group(access::group::Command),
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
-    Member(member::Command),
+    Member(cluster::member::Command),
     /// Change settings, state version or time; print CA certificates
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -96,7 +84,7 @@ enum Command {
     Status,
     /// Show and verify evidence of node misbehaviour
     #[command(subcommand)]
-    Blame(blame::Command),
+    Blame(cluster::blame::Command),
     /// Run health checks on every node
     ///
     /// Exits with 0 if no check fails, and with 4 otherwise.
@@ -163,7 +151,7 @@ enum Command {
     Revocations(audit::revocations::Args),
     /// Benchmark the cluster
     #[command(subcommand)]
-    Bench(bench::Command),
+    Bench(cluster::bench::Command),
     /// Print shell completions
     Completions(docs::Completions),
     /// Print the manual page, or write pages for all commands
@@ -286,11 +274,11 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Policy(command) => block_on(access::policy::run(context, command)),
         Command::Approval(command) => block_on(access::approval::run(context, command)),
         Command::Group(command) => block_on(access::group::run(context, command)),
-        Command::Member(command) => block_on(member::run(context, command)),
+        Command::Member(command) => block_on(cluster::member::run(context, command)),
         Command::Cluster(command) => block_on(cluster::run(context, command)),
-        Command::Status => block_on(status::run(context)),
-        Command::Blame(command) => block_on(blame::run(context, command)),
-        Command::Doctor { all } => block_on(doctor::run(context, all)),
+        Command::Status => block_on(cluster::status::run(context)),
+        Command::Blame(command) => block_on(cluster::blame::run(context, command)),
+        Command::Doctor { all } => block_on(cluster::doctor::run(context, all)),
         Command::Key(command) => block_on(keys::run(context, command)),
         Command::Class(command) => block_on(keys::class::run(context, command)),
         Command::Ceremony(command) => block_on(keys::ceremony::run(context, command)),
@@ -313,7 +301,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Report(command) => block_on(audit::report::run(context, command)),
         Command::Audit(command) => block_on(audit::run(context, command)),
         Command::Revocations(args) => block_on(audit::revocations::run(context, args)),
-        Command::Bench(command) => bench::run(context, command),
+        Command::Bench(command) => cluster::bench::run(context, command),
         Command::Completions(args) => docs::completions(context, &args),
         Command::Man(args) => docs::man(context, &args),
         Command::Help(args) => docs::help(context, &args),

@@ -3,9 +3,9 @@
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::Level;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop};
-use crate::cli::json;
 
 pub(crate) async fn run(context: &Context, all: bool) -> Done {
     let client = context.client(DEADLINE).await?;

@@ -1,37 +1,16 @@
-//! `symbolon cluster`.
+//! `symbolon cluster upgrade`.
 
 use std::time::Duration;
 
-use clap::Subcommand;
 use symbolon_client::{Client, Error, Upgrade};
 use symbolon_protocol::error::{Detail, ErrorCode};
 use symbolon_protocol::state::LACKING;
-use symbolon_rpc::tls::{MEMBER_NAME, trust_anchor};
 
+use super::json;
+use super::member::wait::Limit;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
 use crate::cli::common::parse;
-use crate::cli::json;
-use crate::cli::member::Limit;
-use crate::cli::set_time;
-use crate::cli::settings;
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Show the cluster settings, or enable and disable them
-    Settings(settings::Args),
-    /// Upgrade irreversibly to the next state version; every member must run a release that supports it
-    Upgrade(Args),
-    /// Set the cluster's time to this machine's clock
-    ///
-    /// Use it to confirm a clock jump or a long downtime, or to correct a state time that is in the future.
-    SetTime(set_time::Args),
-    /// Print the nodes' CA certificates, for use with other gRPC libraries
-    ///
-    /// There is one for each current member. They stay valid across restarts; fetch them again after the membership
-    /// changes. Connect with the TLS server name `symbolon-member`.
-    Ca,
-}
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -43,28 +22,7 @@ pub(crate) struct Args {
     wait: Option<Duration>,
 }
 
-pub(crate) async fn run(context: &Context, command: Command) -> Done {
-    match command {
-        Command::Settings(args) => settings::run(context, args).await,
-        Command::Upgrade(args) => run_upgrade(context, args).await,
-        Command::SetTime(args) => set_time::run(context, &args).await,
-        Command::Ca => print_ca(context).await,
-    }
-}
-
-async fn print_ca(context: &Context) -> Done {
-    let client = context.client(DEADLINE).await?;
-    // Follows the signed membership chain. The list itself is one node's claim.
-    client.list_members().await?;
-    let pem: Result<String, _> = client.members().members.values().map(|member| trust_anchor(&member.key)).collect();
-    let pem = pem.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-    if context.out.is_json() {
-        return context.out.json(&json::Authorities { pem, server_name: MEMBER_NAME });
-    }
-    context.out.raw(pem.as_bytes())
-}
-
-async fn run_upgrade(context: &Context, args: Args) -> Done {
+pub(super) async fn run_upgrade(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     let upgrade = upgrade(context, &client, &args).await?;
     if context.out.is_json() {

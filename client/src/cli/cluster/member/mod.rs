@@ -1,8 +1,14 @@
 //! `symbolon member`.
 
+mod drain;
+mod lost;
+#[cfg(test)]
+mod testing;
+pub(super) mod wait;
+
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Subcommand;
 use symbolon_client::{Client, Error, MembershipChange, Name, roster};
@@ -12,18 +18,14 @@ use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
+use self::drain::Drain;
+use self::lost::check_loss;
+use self::wait::{Limit, leave};
+use super::json::{self, role_name};
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::{self, enforcement, files, parse, post_quantum};
-use crate::cli::drain::Drain;
-use crate::cli::json;
-use crate::cli::lost::check_loss;
-
-/// How long a change of members waits for nodes, unless `--wait` says otherwise.
-const WAIT: Duration = Duration::from_secs(600);
-/// Pause between two looks.
-const LOOK: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -371,42 +373,6 @@ fn nodes(view: &MembersView) -> impl Iterator<Item = (NodeId, &Name)> {
     members.chain(departed.into_iter().map(|gone| (gone.id, &gone.name)))
 }
 
-/// How long a command goes on.
-pub(super) struct Limit {
-    begun: Instant,
-    wait: Duration,
-}
-
-impl Limit {
-    fn of(wait: Option<Duration>) -> Self {
-        Self::new(wait.unwrap_or(WAIT))
-    }
-    /// From here on for so long.
-    pub(super) fn new(wait: Duration) -> Self {
-        Self { begun: Instant::now(), wait }
-    }
-    /// Waits a moment; `what` says why.
-    pub(super) async fn pause(&self, what: &str) -> Done {
-        if self.begun.elapsed() >= self.wait {
-            let error = Error::new(ErrorCode::DeadlineExceeded, format!("timed out: {what}"));
-            return Err(error.with_hint("run the same command again to resume").into());
-        }
-        tokio::time::sleep(LOOK).await;
-        Ok(())
-    }
-}
-
-/// Removes a member, as soon as the change before is through.
-pub(super) async fn leave(client: &Client, id: NodeId, lost: bool, limit: &Limit) -> Done<MembershipChange> {
-    loop {
-        match client.remove_member(id, lost).await {
-            Ok(change) => return Ok(change),
-            Err(error) if error.code() == ErrorCode::OperationRunning => limit.pause(error.message()).await?,
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
 /// Waits until a node is up and, if it votes, Raft has it.
 async fn await_member(context: &Context, client: &Client, id: NodeId, limit: &Limit) -> Done {
     let mut told = false;
@@ -459,12 +425,4 @@ async fn list(context: &Context) -> Done {
         vec![gone.id.to_string(), gone.name.to_string(), when, gone.leaked.to_string(), gone.open.to_string()]
     });
     out.table(&["ID", "LEFT", "WHEN", "LEAKED", "OPEN"], rows.collect())
-}
-
-/// What a role is called.
-pub(crate) const fn role_name(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Voter => "voter",
-        MemberRole::Learner => "learner",
-    }
 }

@@ -6,13 +6,13 @@ use symbolon_client::{Client, Health};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::readiness::Impact;
 
+use super::json;
 use crate::cli::backup::coverage;
 use crate::cli::backup::json::{Summary, With};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::{holders, parse};
-use crate::cli::json;
 use crate::cli::keys::operation;
 
 const KEY_HEADINGS: [&str; 11] =

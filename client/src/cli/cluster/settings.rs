@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use symbolon_client::settings::Setting;
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
-use crate::cli::json::settings as json;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -16,12 +16,12 @@ use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
 
+use super::wait::{Limit, leave};
 use crate::cli::access::approvers;
 use crate::cli::common::context::Context;
 use crate::cli::common::keys;
 use crate::cli::common::names::{node_names, versioned};
 use crate::cli::common::out::{Done, NAMED, Stop, first_of};
-use crate::cli::member::{Limit, leave};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -351,7 +351,7 @@ fn without(
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::cli::fixtures::{members, node, nodes, version};
+    use crate::cli::cluster::member::testing::{members, node, nodes, version};
 
     /// Who holds the shares when node 1 has left.
     fn after(threshold: usize, roster: &[u16], reachable: &[u16], to: Option<u16>) -> Option<Vec<u16>> {

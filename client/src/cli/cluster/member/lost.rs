@@ -74,7 +74,7 @@ mod tests {
     use symbolon_protocol::lifecycle::KeyState;
 
     use super::*;
-    use crate::cli::fixtures::{members, node, version};
+    use crate::cli::cluster::member::testing::{members, node, version};
 
     #[test]
     fn a_key_ends_with_a_holder_that_it_cannot_spare() {

@@ -1,12 +1,11 @@
 //! `member`.
 
 use serde::Serialize;
-use symbolon_client::Upgrade;
+use symbolon_protocol::genesis::MemberRole;
 use symbolon_protocol::state::view::{DepartedView, MemberView, MembersView};
 
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::parse::rfc3339;
-use crate::cli::member::role_name;
 
 /// `member add`, `remove`, `replace` and `move`.
 #[derive(Debug, Serialize)]
@@ -111,34 +110,16 @@ impl From<&DepartedView> for DepartedEntry {
     }
 }
 
-/// `cluster ca`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Authorities {
-    /// One CA certificate per member.
-    pub(crate) pem: String,
-    /// The TLS server name to connect with.
-    pub(crate) server_name: &'static str,
-}
-
 /// A node whose bans from ECDSA signing were lifted.
 #[derive(Debug, Serialize)]
 pub(crate) struct Unbanned {
     pub(crate) node: String,
 }
 
-/// `cluster upgrade`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Upgraded {
-    state_version: u32,
-    /// Whether it was another one before.
-    changed: bool,
-    request_id: String,
-}
-
-impl From<&Upgrade> for Upgraded {
-    fn from(upgrade: &Upgrade) -> Self {
-        let state_version = upgrade.state_version;
-        let changed = upgrade.changed;
-        Self { state_version, changed, request_id: upgrade.request_id.to_string() }
+/// What a role is called.
+pub(crate) const fn role_name(role: MemberRole) -> &'static str {
+    match role {
+        MemberRole::Voter => "voter",
+        MemberRole::Learner => "learner",
     }
 }

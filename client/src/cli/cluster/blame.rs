@@ -10,10 +10,10 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::MESSAGE_BYTES;
 use symbolon_protocol::wire::{decode, encode};
 
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE, named_nodes};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::{files, parse};
-use crate::cli::json;
 
 /// Longest file of proofs, bytes: hexadecimal of a message and of what is signed around it.
 const FILE_BYTES: usize = 2 * (MESSAGE_BYTES + 256 * 1024);

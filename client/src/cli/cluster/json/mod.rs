@@ -1,0 +1,13 @@
+//! The JSON views of the cluster commands.
+
+mod blame;
+mod doctor;
+mod member;
+mod settings;
+mod status;
+
+pub(crate) use self::blame::{Blames, Proof};
+pub(crate) use self::doctor::{Doctor, NodeExamined};
+pub(crate) use self::member::{MemberChanged, Members, Unbanned, role_name};
+pub(crate) use self::settings::{Authorities, Settings, Upgraded};
+pub(crate) use self::status::Status;
