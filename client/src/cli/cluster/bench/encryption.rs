@@ -19,9 +19,10 @@ use symbolon_protocol::payload::RAW;
 use symbolon_protocol::request::{Command, MessageDigest, Purpose, RequestBody, SignedRequest, VersionSelector};
 use symbolon_protocol::sign::HolderShare;
 
-use super::load::{Limit, measured, random_message};
+use super::bounds::{CLIENTS, SECONDS};
+use super::limit::{self, cores};
+use super::sign::{Limit, measured, random_message};
 use super::tally::{Measured, Tally};
-use super::{CLIENTS, SECONDS, cores, limit};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::parse;

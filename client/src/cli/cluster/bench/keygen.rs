@@ -2,25 +2,39 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use futures::stream::{self, StreamExt as _};
 use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
-use symbolon_client::{Client, Error, Name, NewKey, PlanOptions, VerifiedKey};
-use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::lifecycle::KeyState;
+use symbolon_client::PlanOptions;
 
+use super::bounds::KEYS;
 use super::figures::{Times, rounded};
-use super::load::{Limit, measured};
+use super::keys::{clean_up, for_each, make};
+use super::limit;
+use super::sign::{Limit, measured};
 use super::tally::Tally;
-use super::{Keygen, limit};
 use crate::cli::common::context::{Context, KEY_DEADLINE};
-use crate::cli::common::keys;
-use crate::cli::common::out::{Done, fail};
+use crate::cli::common::out::Done;
+use crate::cli::keys::create::Holders;
 
 /// Name of the way to measure the limit: generations in a loop with the frost crate, all holders' work counted.
 const METHOD: &str = "frost-crate-dkg-v1";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Keygen {
+    /// Number of keys
+    #[arg(long, alias = "count", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
+    keys: u32,
+    /// Number of keys to generate concurrently
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    parallel: u32,
+    #[command(flatten)]
+    holders: Holders,
+    /// Keep the keys afterwards
+    #[arg(long)]
+    keep: bool,
+}
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -114,74 +128,4 @@ fn print(context: &Context, report: &Report) -> Done {
     context.out.line(&format!("{count} keys, {shape}: {keys_per_second:.1} per second, {errors} errors"))?;
     context.out.line(&format!("p50 {p50_ms:.1} ms, p99 {p99_ms:.1} ms, max {max_ms:.1} ms"))?;
     context.out.line(&report.limit.line(report.threshold, report.holders))
-}
-
-/// Makes one key; its time, and threshold and size of its roster.
-pub(super) async fn make(
-    client: &Client,
-    name: &str,
-    options: &PlanOptions,
-) -> Result<(Name, Duration, (usize, usize)), Error> {
-    let name = Name::new(name).map_err(symbolon_protocol::error::Refusal::from)?;
-    // Who is reachable is asked before the clock starts: it is not part of the generation.
-    let plan = client.plan(&name, options).await?;
-    let shape = (plan.threshold.get(), plan.roster.len());
-    let started = Instant::now();
-    client.create_key(&name, NewKey::new(plan)).await?;
-    Ok((name, started.elapsed(), shape))
-}
-
-/// Active keys whose names begin with a prefix, by name.
-pub(super) async fn existing(
-    client: &Client,
-    prefix: &str,
-    suits: impl Fn(&VerifiedKey) -> bool,
-    most: usize,
-) -> Done<Vec<Name>> {
-    let is_wanted = |key: &VerifiedKey| {
-        let state = key.view.current.and_then(|current| key.view.version(current)).map(|version| version.state);
-        key.view.name.as_str().starts_with(prefix) && state == Some(KeyState::Active) && suits(key)
-    };
-    let found = keys::some(client, &BTreeMap::new(), is_wanted, (None, Some(most))).await?;
-    if found.is_empty() {
-        return fail(
-            ErrorCode::NotFound,
-            format!("there is no active key for this benchmark whose name begins with `{prefix}`"),
-        );
-    }
-    Ok(found.into_iter().map(|key| key.view.name).collect())
-}
-
-/// Does something for each item, so many at a time, each time with a client that begins at another node. The results come as they are
-/// done; whatever did not come to an end has none.
-pub(super) async fn for_each<T, R, F>(
-    client: &Client,
-    items: Vec<T>,
-    parallel: u32,
-    work: impl Fn(Client, T) -> F,
-) -> Vec<R>
-where
-    R: Send + 'static,
-    F: Future<Output = R> + Send + 'static,
-{
-    let parallel = usize::try_from(parallel).unwrap_or(1).max(1);
-    let begun =
-        items.into_iter().enumerate().map(|(number, item)| tokio::spawn(work(client.starting_at(number), item)));
-    stream::iter(begun).buffer_unordered(parallel).filter_map(|done| async { done.ok() }).collect().await
-}
-
-/// Keys that are taken out of the way at the same time.
-const CLEANERS: u32 = 16;
-
-/// Takes the keys out of the way; what fails is told and left.
-pub(super) async fn clean_up(context: &Context, client: &Client, made: &[Name]) {
-    let left = for_each(client, made.to_vec(), CLEANERS, |client, name| async move {
-        let revoked = client.revoke_key(&name, None, "benchmark is over").await;
-        let result = match revoked {
-            Ok(_) => client.destroy_key(&name, None, &name, Duration::ZERO).await,
-            Err(error) => Err(error),
-        };
-        result.err().map(|error| format!("cannot clean up key {name}: {error}"))
-    });
-    left.await.into_iter().flatten().for_each(|what| context.out.warn(&what));
 }

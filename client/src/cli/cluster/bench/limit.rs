@@ -7,6 +7,7 @@
 //! process, is never joined and never stored.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use frost_ed25519::keys::{KeyPackage, PublicKeyPackage, dkg};
@@ -14,8 +15,6 @@ use frost_ed25519::round1::SigningCommitments;
 use frost_ed25519::round2::SignatureShare;
 use frost_ed25519::{Error, Identifier, SigningPackage, aggregate, round1, round2};
 use rand_core::{OsRng, RngCore as _};
-
-use super::cores;
 
 /// Name of this way to measure; another way gets another name.
 pub(crate) const METHOD: &str = "frost-crate-loop-v1";
@@ -121,6 +120,11 @@ pub(super) fn generate(t: u16, n: u16) -> Result<Group, Error> {
 
 fn without<T: Clone>(all: &BTreeMap<Identifier, T>, own: Identifier) -> BTreeMap<Identifier, T> {
     all.iter().filter(|(id, _)| **id != own).map(|(id, item)| (*id, item.clone())).collect()
+}
+
+/// Cores that this process may use.
+pub(super) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
 }
 
 #[cfg(test)]

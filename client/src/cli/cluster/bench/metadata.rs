@@ -7,11 +7,25 @@ use serde::Serialize;
 use symbolon_client::{Client, Error, KeyPolicy, Name};
 use tokio::task::JoinSet;
 
-use super::Metadata;
+use super::bounds::{CLIENTS, SECONDS};
 use super::figures::{Times, rounded};
 use super::tally::Tally;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
+use crate::cli::common::parse;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Metadata {
+    /// Name of the key; its policy is rewritten unchanged
+    #[arg(long, value_parser = parse::name)]
+    key: Name,
+    /// Number of concurrent clients
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
+    clients: u32,
+    /// Duration of each phase: reads, then writes
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
+    seconds: u32,
+}
 
 /// What was measured.
 #[derive(Debug, Serialize)]

@@ -9,15 +9,41 @@ use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
 use symbolon_client::{Client, Error, Name, PlanOptions};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits;
 use tokio::task::JoinSet;
 
-use super::Refresh;
+use super::bounds::{CLIENTS, KEYS, SECONDS};
 use super::figures::{Times, rounded};
-use super::keygen::{clean_up, existing, for_each, make};
-use super::load::{random_message, warm_up};
+use super::keys::{clean_up, existing, for_each, make};
+use super::sign::{random_message, warm_up};
 use super::tally::Tally;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::out::{Done, fail};
+use crate::cli::keys::create::Holders;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Refresh {
+    /// Number of keys; each is refreshed once
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
+    keys: u32,
+    /// Number of concurrent refreshes
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=limits::REDISTRIBUTIONS_AT_ONCE as i64))]
+    parallel: u32,
+    /// Number of concurrent signing clients
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
+    clients: u32,
+    /// Duration of the baseline signing run before the refreshes
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
+    seconds: u32,
+    /// Use existing active keys with this name prefix instead of creating keys
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["threshold", "roster", "keep"])]
+    prefix: Option<String>,
+    #[command(flatten)]
+    holders: Holders,
+    /// Keep the keys afterwards
+    #[arg(long)]
+    keep: bool,
+}
 
 /// What was measured.
 #[derive(Debug, Serialize)]

@@ -5,16 +5,38 @@ use serde::Serialize;
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::limits;
 use symbolon_protocol::request::{Grant, Role};
 
+use super::bounds::{CLIENTS, KEYS, SECONDS};
 use super::figures::rounded;
-use super::keygen::for_each;
-use super::{Rules, Sign, load};
+use super::keys::for_each;
+use super::sign::{self, Sign};
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::Done;
+use crate::cli::common::parse;
 
 /// Changes that are on the way at the same time.
 const PARALLEL: u32 = 16;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Rules {
+    /// Name of the signing key
+    #[arg(long, value_parser = parse::name)]
+    key: Name,
+    /// Number of concurrent signing clients
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
+    clients: u32,
+    /// Duration of each signing run
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
+    seconds: u32,
+    /// Number of clients to register
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=KEYS))]
+    registered: u32,
+    /// Number of policies to add
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=limits::POLICIES as i64))]
+    policies: u32,
+}
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -34,7 +56,7 @@ struct Report {
 struct Row {
     rules: String,
     #[serde(flatten)]
-    cost: load::Cost,
+    cost: sign::Cost,
     /// Of signatures a second, against the first row.
     change_percent: f64,
     /// The same of the processor time for each.
@@ -42,7 +64,7 @@ struct Row {
 }
 
 impl Row {
-    fn new(rules: &str, cost: load::Cost, first: Option<&Self>) -> Self {
+    fn new(rules: &str, cost: sign::Cost, first: Option<&Self>) -> Self {
         let first = first.map_or(cost, |first| first.cost);
         let change = |now: f64, before: f64| rounded((now / before - 1.0) * 100.0);
         Self {
@@ -69,7 +91,7 @@ pub(crate) async fn run(context: &Context, args: Rules) -> Done {
     added.remove(context, &client).await;
     let mut rows = measured?;
     // The same as at the beginning: by how much the two differ is chance.
-    rows.push(Row::new("as it was", load::cost(&client, &signing(&args)).await?, rows.first()));
+    rows.push(Row::new("as it was", sign::cost(&client, &signing(&args)).await?, rows.first()));
     let report = Report {
         rows,
         clients: args.clients,
@@ -103,7 +125,7 @@ fn signing(args: &Rules) -> Sign {
 
 async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str, added: &mut Added) -> Done<Vec<Row>> {
     let sign = signing(args);
-    let mut rows = vec![Row::new("as it is", load::cost(client, &sign).await?, None)];
+    let mut rows = vec![Row::new("as it is", sign::cost(client, &sign).await?, None)];
 
     let clients = args.registered;
     let policies = args.policies;
@@ -111,7 +133,7 @@ async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str,
     added.clients(client, prefix, clients).await?;
     added.policies(client, (1..=policies).map(|number| about_others(prefix, number)).collect()).await?;
     let more = format!("{clients} clients and {policies} policies more");
-    rows.push(Row::new(&more, load::cost(client, &sign).await?, rows.first()));
+    rows.push(Row::new(&more, sign::cost(client, &sign).await?, rows.first()));
 
     let by_circumstances = format!(
         "forbid (principal, action == Action::\"sign\", resource == Key::\"{}\") unless {{ context.clock < 2400 && context.messages > 0 }};",
@@ -119,7 +141,7 @@ async fn measure(context: &Context, client: &Client, args: &Rules, prefix: &str,
     );
     // In the place of the last one: there may be no room for another.
     added.policies(client, vec![(format!("{prefix}-{policies}"), by_circumstances)]).await?;
-    let cost = load::cost(client, &sign).await?;
+    let cost = sign::cost(client, &sign).await?;
     rows.push(Row::new("one of them by the circumstances of each request", cost, rows.first()));
     Ok(rows)
 }

@@ -11,10 +11,10 @@ use symbolon_client::{Client, Config, DataGrant, DataRole, Error, Name};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::identity::Identity;
 
+use super::bounds::{CLIENTS, KEYS, SECONDS};
 use super::figures::rounded;
-use super::load::random_message;
+use super::sign::random_message;
 use super::tally::{Measured, Tally};
-use super::{CLIENTS, KEYS, SECONDS};
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::{Done, usage};
 

@@ -16,7 +16,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// How long a command goes on.
 pub(crate) struct Limit {
     begun: Instant,
-    pub(super) wait: Duration,
+    pub(crate) wait: Duration,
 }
 
 impl Limit {

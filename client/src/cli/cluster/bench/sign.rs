@@ -10,20 +10,49 @@ use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
 use symbolon_client::{Client, Name};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits;
 use symbolon_protocol::suite::KeySuite;
 
+use super::bounds::{CLIENTS, SECONDS};
 use super::figures::{Times, rounded};
-use super::keygen::existing;
+use super::keys::existing;
+use super::limit::{self, cores};
 use super::tally::Tally;
-use super::{Sign, arithmetic, cores, limit, rsa};
+use super::{arithmetic, rsa};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, fail};
+use crate::cli::common::parse;
 
 /// Bytes of each message.
 const MESSAGE_BYTES: usize = 32;
 /// Concurrent calls while warming up.
 const WARM_UP_CALLS: usize = 32;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Sign {
+    /// Name of the key; required without --prefix
+    #[arg(long, value_parser = parse::name, required_unless_present = "prefix")]
+    pub(super) key: Option<Name>,
+    /// Cycle through all active Ed25519 signing keys with this name prefix
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new(), conflicts_with_all = ["key", "also"])]
+    pub(super) prefix: Option<String>,
+    /// Additional keys, comma-separated; each client signs with one key. Baselines are measured for the first key
+    #[arg(long, value_name = "KEYS", value_delimiter = ',', value_parser = parse::name)]
+    pub(super) also: Vec<Name>,
+    /// Number of concurrent signing clients
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=CLIENTS))]
+    pub(super) clients: u32,
+    /// Duration of the signing run
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=SECONDS))]
+    pub(super) seconds: u32,
+    /// Messages per request
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=limits::MESSAGES_PER_REQUEST as i64))]
+    pub(super) messages: u32,
+    /// Start this many requests per second regardless of latency; waiting for a free client counts as latency
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(super) rate: Option<u32>,
+}
 
 /// What was measured.
 #[derive(Debug, Serialize)]
