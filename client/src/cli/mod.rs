@@ -1,4 +1,21 @@
-//! The command line: arguments here, one file per group of verbs.
+//! The command line: its list of commands, and how one is parsed and run.
+//!
+//! [`common`] has what all commands use. Each other folder is a group of `symbolon --help`, with a file or folder for each
+//! command, and its JSON views in `json`. The everyday commands stand with their subject. A folder uses only [`common`] and
+//! those above it:
+//!
+//! | Folder | Commands |
+//! |---|---|
+//! | [`signing`] | `sign`, `verify` |
+//! | [`access`] | `identity`, `profile`, `client`, `group`, `policy`, `approval` |
+//! | [`login`] | `login`, `login-role`, `session`, `tenant` |
+//! | [`audit`] | `audit`, `events`, `monitor`, `report`, `request`, `revocations` |
+//! | [`backup`] | `custodian`, `backup`, `restore` |
+//! | [`keys`] | `key`, `class`, `ceremony`, `operation`, `catalog` |
+//! | [`certificates`] | `ssh-cert`, `x509`, `jwt`, `attest` |
+//! | [`data`] | `encrypt`, `decrypt`, `secret`, `datakey`, `rewrap`, `age`, `derive`, `mac` |
+//! | [`cluster`] | `status`, `doctor`, `member`, `cluster`, `blame`, `bench` |
+//! | [`help`] | `help`, `completions`, `man` |
 
 mod access;
 mod audit;
@@ -7,7 +24,6 @@ mod certificates;
 mod cluster;
 mod common;
 mod data;
-mod docs;
 mod help;
 mod keys;
 mod login;
@@ -153,11 +169,11 @@ enum Command {
     #[command(subcommand)]
     Bench(cluster::bench::Command),
     /// Print shell completions
-    Completions(docs::Completions),
+    Completions(help::completions::Completions),
     /// Print the manual page, or write pages for all commands
-    Man(docs::Man),
+    Man(help::man::Man),
     /// Print a command's help; `help errors` lists the error codes
-    Help(docs::Help),
+    Help(help::Help),
 }
 
 /// Parses the arguments, runs the command and tells what went wrong.
@@ -168,7 +184,7 @@ pub(crate) fn main() -> ExitCode {
         return Out::new(requested_style()).finish(Some(error.into()));
     }
     // A request for help is an error to clap, so only then is the help laid out.
-    let matches = Args::command().try_get_matches().or_else(|_| help::command().try_get_matches());
+    let matches = Args::command().try_get_matches().or_else(|_| with_help().try_get_matches());
     let parsed = matches.and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
     let (args, matches) = match parsed {
         Ok(parsed) => parsed,
@@ -178,6 +194,11 @@ pub(crate) fn main() -> ExitCode {
     common::lint::warnings(&matches).iter().for_each(|warning| context.out.warn(warning));
     let result = run(&context, args.command).map_err(login::tenant::explain_confinement);
     context.out.finish(result.err().map(|stop| context.mention_commit(context.explain_ended_session(stop))))
+}
+
+/// The command line with its full help.
+fn with_help() -> clap::Command {
+    help::layout::lay_out(Args::command())
 }
 
 /// The usage line shows what was given beside what is missing; common options come from the environment and are never missing.
@@ -302,9 +323,9 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Audit(command) => block_on(audit::run(context, command)),
         Command::Revocations(args) => block_on(audit::revocations::run(context, args)),
         Command::Bench(command) => cluster::bench::run(context, command),
-        Command::Completions(args) => docs::completions(context, &args),
-        Command::Man(args) => docs::man(context, &args),
-        Command::Help(args) => docs::help(context, &args),
+        Command::Completions(args) => help::completions::run(context, Args::command(), &args),
+        Command::Man(args) => help::man::run(context, with_help(), &args),
+        Command::Help(args) => help::run(context, with_help(), &args),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The layout of the help: commands grouped by task, and examples.
 
+use clap::Command;
 use clap::builder::StyledStr;
 use clap::builder::styling::Styles;
-use clap::{Command, CommandFactory as _};
 
 /// Every top-level command under its heading, in the order of `symbolon --help`. The everyday commands come first.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -19,11 +19,11 @@ const GROUPS: &[(&str, &[&str])] = &[
 ];
 
 /// Paragraphs of a comment and a command line. Each appears in the help of the command that it runs.
-const EXAMPLES: &str = include_str!("help/examples.txt");
+const EXAMPLES: &str = include_str!("examples.txt");
 
-/// The command line with its full help. It parses exactly as [`super::Args`] does.
-pub(super) fn command() -> Command {
-    with_examples(grouped(super::Args::command()), "symbolon")
+/// Adds the full help to the command line, which parses exactly as before.
+pub(crate) fn lay_out(root: Command) -> Command {
+    with_examples(grouped(root), "symbolon")
 }
 
 /// Replaces clap's single list of commands with one list per group. The manual page follows the same order.

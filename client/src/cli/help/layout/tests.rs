@@ -1,11 +1,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
-use clap::{Args as _, FromArgMatches as _};
+use clap::{Args as _, CommandFactory as _, FromArgMatches as _};
 
 use super::*;
+use crate::cli::common::context::Global;
 use crate::cli::keys::payload::PayloadOptions;
-use crate::cli::{Args, Global};
+use crate::cli::{Args, with_help};
 
 /// Every command that has no subcommands, by the words that invoke it.
 fn leaves(command: &Command, path: &str) -> BTreeMap<String, Command> {
@@ -31,7 +32,7 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn the_overview_lists_every_command_once() {
-    let help = command().render_help().to_string();
+    let help = with_help().render_help().to_string();
     let groups = help.split("\n\n").filter_map(|section| section.split_once(" commands:\n"));
     let lines: Vec<&str> = groups.flat_map(|(_, list)| list.lines()).collect();
     assert_eq!(lines.first(), Some(&"  status       Show one node's view of the members, leader and keys"));
@@ -47,7 +48,7 @@ fn the_overview_lists_every_command_once() {
 
 #[test]
 fn every_everyday_command_has_an_example() {
-    let root = command();
+    let root = with_help();
     for name in GROUPS.first().unwrap().1 {
         for (path, mut leaf) in leaves(root.find_subcommand(name).unwrap(), &format!("symbolon {name}")) {
             let help = leaf.render_help().to_string();
@@ -58,7 +59,7 @@ fn every_everyday_command_has_an_example() {
 
 #[test]
 fn every_example_parses_and_is_in_the_help_of_its_command() {
-    let leaves = leaves(&command(), "symbolon");
+    let leaves = leaves(&with_help(), "symbolon");
     for example in EXAMPLES.split("\n\n") {
         let (comment, line) = example.trim_end().split_once('\n').unwrap();
         assert!(comment.starts_with("# ") && example.lines().all(|line| line.len() <= 78), "{example}");
@@ -91,7 +92,7 @@ fn a_heading_lists_only_its_own_flags() {
         ("Deletion", named("deletion-lock min-deletion-wait")),
         ("HPKE", named("hpke info info-hex aad aad-hex")),
     ]);
-    let mut root = command();
+    let mut root = with_help();
     root.build();
     let mut seen = BTreeSet::new();
     for (path, leaf) in leaves(&root, "symbolon") {
