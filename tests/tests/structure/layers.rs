@@ -26,7 +26,24 @@ const PROTOCOL: Stack = Stack {
 
 // CLIENT
 
-// COMMAND_LINE
+const COMMAND_LINE: Stack = Stack {
+    directory: "../client/src/cli",
+    module: "crate::cli::",
+    layers: &[
+        "common",
+        "signing",
+        "access",
+        "login",
+        "audit",
+        "backup",
+        "keys",
+        "certificates",
+        "data",
+        "cluster",
+        "help",
+    ],
+    top: &["mod.rs", "tests.rs"],
+};
 
 const AGENT: Stack = Stack {
     directory: "../agent/src",
@@ -99,7 +116,10 @@ fn the_protocol_imports_from_no_higher_layer() {
 
 // CLIENT test
 
-// COMMAND_LINE test
+#[test]
+fn the_command_line_imports_from_no_higher_layer() {
+    COMMAND_LINE.check();
+}
 
 #[test]
 fn the_agent_imports_from_no_higher_layer() {
