@@ -12,7 +12,7 @@ use super::log_key::log_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::Done;
-use crate::cli::common::parse::{age, rfc3339};
+use crate::cli::common::parse::age;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -43,21 +43,16 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     if let Some(out) = out {
         out.write(list.file.as_bytes())?;
     }
+    let document = json::RevocationList::from(&list);
     if context.out.is_json() {
-        return context.out.json(&json::RevocationList::from(&list));
+        return context.out.json(&document);
     }
-    let rows = list.revoked.iter().map(|revoked| {
-        vec![
-            revoked.name.to_string(),
-            revoked.version.to_string(),
-            rfc3339(revoked.time_s.saturating_mul(1000)),
-            revoked.reason.clone(),
-            revoked.public_key.clone(),
-        ]
-    });
+    let json::RevocationList { signed_at, revoked, .. } = document;
+    let rows = revoked
+        .into_iter()
+        .map(|one| vec![one.key, one.version.to_string(), one.revoked_at, one.reason, one.public_key]);
     context.out.table(&["KEY", "VERSION", "REVOKED", "REASON", "PUBLIC KEY"], rows.collect())?;
-    let signed_ms = list.time_s.saturating_mul(1000);
-    let old = age(now_ms().saturating_sub(signed_ms));
-    context.out.note(&format!("signed at {}, {old} ago: {} revoked versions", rfc3339(signed_ms), list.revoked.len()));
+    let old = age(now_ms().saturating_sub(list.time_s.saturating_mul(1000)));
+    context.out.note(&format!("signed at {signed_at}, {old} ago: {} revoked versions", list.revoked.len()));
     Ok(())
 }

@@ -10,7 +10,6 @@ use super::json;
 use crate::cli::backup::coverage;
 use crate::cli::backup::json::{Summary, With};
 use crate::cli::common::context::{Context, DEADLINE};
-use crate::cli::common::names::node_names;
 use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::{holders, parse};
 use crate::cli::keys::operation;
@@ -44,43 +43,39 @@ pub(crate) async fn run(context: &Context) -> Done {
 }
 
 async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summary>) -> Done {
-    let Health { status, lease, problems, .. } = health;
+    let Health { status, problems, .. } = health;
     let document = json::Status::new(client, health);
     if out.is_json() {
         return out.json(&With { document: &document, backup });
     }
-    let leader =
-        status.leader.map_or_else(|| "no leader".to_owned(), |node| format!("leader {}", client.node_name(node)));
-    out.line(&format!("cluster {} {}", status.name, status.cluster))?;
-    let asked = client.node_name(status.asked);
-    out.line(&format!(
-        "{leader}, state version {}, asked {asked}, index {}",
-        status.state_version, status.applied_index
-    ))?;
-    if lease.staleness_ms.is_some() {
-        let age = lease.age_ms.map_or_else(|| "none".to_owned(), |age| format!("{age} ms old"));
-        let counted = node_names(client, &lease.counted.iter().copied().collect::<Vec<_>>()).join(", ");
-        let fresh = if lease.fresh { "fresh" } else { "not fresh" };
+    let json::Status { cluster, cluster_id, state_version, asked, applied_index, lease, .. } = &document;
+    let leader = document.leader.as_ref().map_or_else(|| "no leader".to_owned(), |node| format!("leader {node}"));
+    out.line(&format!("cluster {cluster} {cluster_id}"))?;
+    out.line(&format!("{leader}, state version {state_version}, asked {asked}, index {applied_index}"))?;
+    if let Some(is_fresh) = lease.fresh {
+        let age = lease.age_milliseconds.map_or_else(|| "none".to_owned(), |age| format!("{age} ms old"));
+        let counted = lease.counted.join(", ");
+        let fresh = if is_fresh { "fresh" } else { "not fresh" };
         out.line(&format!("{asked} is {fresh}: lease {age}, confirmed by {counted}; {} needed", lease.needed))?;
     }
     out.line("")?;
     let dash = || "-".to_owned();
     let yes_no = |yes: bool| String::from(if yes { "yes" } else { "no" });
-    let nodes = document.nodes().iter().map(|node| {
+    let nodes = document.nodes.iter().map(|node| {
         let index = node.applied_index.map_or_else(dash, |index| index.to_string());
         vec![node.name.clone(), yes_no(node.reachable), node.role.clone(), index, node.version.clone()]
     });
     out.table(&["NODE", "REACHABLE", "ROLE", "APPLIED", "VERSION"], nodes.collect())?;
-    for node in document.nodes() {
+    for node in &document.nodes {
         if let Some(blamed) = &node.blamed {
             let last = format!("{} at {}", blamed.kind, blamed.time);
             let times = format!("{} broke the signing protocol {} times", node.name, blamed.count);
             out.line(&format!("{times}, as {asked} can prove; last: {last}"))?;
         }
     }
-    if !document.keys().is_empty() {
+    if !document.keys.is_empty() {
         out.line("")?;
-        let keys = document.keys().iter().map(|key| {
+        let keys = document.keys.iter().map(|key| {
             let of = |count: usize| count.to_string();
             vec![
                 key.name.clone(),
@@ -97,7 +92,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
             ]
         });
         out.table(&KEY_HEADINGS, keys.collect())?;
-        if let Some(more) = not_shown(document.keys().len(), status.key_count, status.all_counted) {
+        if let Some(more) = not_shown(document.keys.len(), status.key_count, status.all_counted) {
             out.line(&more)?;
         }
     }

@@ -141,20 +141,18 @@ fn failed(message: String) -> Error {
 }
 
 fn report(context: &Context, verb: &str, attestation: &Attestation, holders: &[AttestedHolder]) -> Done {
+    let document = json::Attested::new(attestation, holders);
     if context.out.is_json() {
-        return context.out.json(&json::Attested::new(attestation, holders));
+        return context.out.json(&document);
     }
-    let core = &attestation.certificate.core;
-    let key = versioned(&core.name, core.version);
-    let threshold = core.threshold;
+    let json::Attested { version, epoch, public_key, origin, threshold, challenge, holders, .. } = document;
+    let key = versioned(&attestation.certificate.core.name, version);
     let attested = holders.iter().filter(|holder| holder.tpm_key.is_some()).count();
     context.out.line(&format!("{verb} {attested} of the {} holders of {key}", holders.len()))?;
-    context.out.line(&format!("threshold {threshold}, epoch {}", core.epoch))?;
-    context.out.line(&format!("origin {}", core.origin()))?;
-    context.out.line(&format!("public key {}", core.verifying_key().map(|key| key.to_string()).unwrap_or_default()))?;
-    context.out.line(&format!("challenge {}", attestation.challenge))?;
-    let row = |holder: &AttestedHolder| {
-        vec![holder.name.to_string(), holder.tpm_key.map_or_else(|| "not attested".to_owned(), |key| key.to_string())]
-    };
-    context.out.table(&["HOLDER", "TPM KEY"], holders.iter().map(row).collect())
+    context.out.line(&format!("threshold {threshold}, epoch {epoch}"))?;
+    context.out.line(&format!("origin {origin}"))?;
+    context.out.line(&format!("public key {public_key}"))?;
+    context.out.line(&format!("challenge {challenge}"))?;
+    let rows = holders.into_iter().map(|one| vec![one.node, one.tpm_key.unwrap_or_else(|| "not attested".to_owned())]);
+    context.out.table(&["HOLDER", "TPM KEY"], rows.collect())
 }

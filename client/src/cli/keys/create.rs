@@ -185,38 +185,34 @@ pub(super) fn print_created(context: &Context, client: &Client, created: &Create
     holders::warn_of(&context.out, client, &view.name, shown);
     let purpose = created.key.purpose();
     let signs = !created.key.purpose().protects_data();
+    let made = json::Made {
+        key: view.name.to_string(),
+        key_id: view.id.to_string(),
+        version: version.get(),
+        state: shown.state.name(),
+        algorithm: view.id.suite().to_string(),
+        purpose: purpose.name(),
+        origin: certified.core.origin().name(),
+        post_quantum: certified.core.is_post_quantum(),
+        public_key: signs.then(|| certified.public_key.to_string()),
+        threshold: shown.threshold.get(),
+        holders: node_names(client, &shown.roster),
+        epoch: certified.core.epoch.get(),
+        request_id: created.request_id.to_string(),
+        milliseconds: elapsed.as_secs_f64() * 1000.0,
+        enforcement: common::json::Enforcement::new(client, created.enforcement.as_ref()),
+    };
     if context.out.is_json() {
-        return context.out.json(&json::Made {
-            key: view.name.to_string(),
-            key_id: view.id.to_string(),
-            version: version.get(),
-            state: shown.state.name(),
-            algorithm: view.id.suite().to_string(),
-            purpose: purpose.name(),
-            origin: certified.core.origin().name(),
-            post_quantum: certified.core.is_post_quantum(),
-            public_key: signs.then(|| certified.public_key.to_string()),
-            threshold: shown.threshold.get(),
-            holders: node_names(client, &shown.roster),
-            epoch: certified.core.epoch.get(),
-            request_id: created.request_id.to_string(),
-            milliseconds: elapsed.as_secs_f64() * 1000.0,
-            enforcement: common::json::Enforcement::new(client, created.enforcement.as_ref()),
-        });
+        return context.out.json(&made);
     }
-    let holders = node_names(client, &shown.roster).join(", ");
-    context.out.line(&format!(
-        "key {} version {version} is {} ({}{})",
-        view.name,
-        shown.state,
-        keys::kind(&created.key),
-        if certified.core.is_post_quantum() { ", post-quantum" } else { "" }
-    ))?;
-    if signs {
-        context.out.line(&format!("public key {}", certified.public_key))?;
-    }
+    let json::Made { key, state, threshold, holders, milliseconds, .. } = &made;
+    let post_quantum = if made.post_quantum { ", post-quantum" } else { "" };
+    context
+        .out
+        .line(&format!("key {key} version {version} is {state} ({}{post_quantum})", keys::kind(&created.key)))?;
+    made.public_key.iter().try_for_each(|public_key| context.out.line(&format!("public key {public_key}")))?;
     let verb = if signs { "signs" } else { "works" };
-    context.out.line(&format!("{verb} with any {} of {holders}", shown.threshold))?;
-    context.out.note(&format!("certified by its holders in {:.0} ms", elapsed.as_secs_f64() * 1000.0));
+    context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?;
+    context.out.note(&format!("certified by its holders in {milliseconds:.0} ms"));
     Ok(())
 }

@@ -152,33 +152,35 @@ fn print(context: &Context, client: &Client, imported: &Imported, expires_ms: Op
         out.warn(&format!("the expiry of the first attempt stands: {}", parse::rfc3339(earlier_ms)));
     }
     let (fingerprint, ssh_fingerprint) = fingerprints(&certified.public_key);
-    let holders = node_names(client, &shown.roster);
+    let document = json::Imported {
+        key: view.name.to_string(),
+        key_id: view.id.to_string(),
+        version: version.get(),
+        state: shown.state.name(),
+        algorithm: view.id.suite().to_string(),
+        origin: certified.core.origin().name(),
+        public_key: certified.public_key.to_string(),
+        fingerprint,
+        ssh_fingerprint,
+        threshold: shown.threshold.get(),
+        holders: node_names(client, &shown.roster),
+        epoch: certified.core.epoch.get(),
+        changed: imported.is_new,
+        proof_message: STANDARD.encode(&imported.message),
+        proof_signature: STANDARD.encode(view.id.suite().signature_to_der(&imported.signature)),
+    };
     if out.is_json() {
-        return out.json(&json::Imported {
-            key: view.name.to_string(),
-            key_id: view.id.to_string(),
-            version: version.get(),
-            state: shown.state.name(),
-            algorithm: view.id.suite().to_string(),
-            origin: certified.core.origin().name(),
-            public_key: certified.public_key.to_string(),
-            fingerprint,
-            ssh_fingerprint,
-            threshold: shown.threshold.get(),
-            holders,
-            epoch: certified.core.epoch.get(),
-            changed: imported.is_new,
-            proof_message: STANDARD.encode(&imported.message),
-            proof_signature: STANDARD.encode(view.id.suite().signature_to_der(&imported.signature)),
-        });
+        return out.json(&document);
     }
-    out.line(&format!("key {} version {version} is {} ({}, imported)", view.name, shown.state, view.id.suite()))?;
+    let json::Imported { key, state, algorithm, public_key, fingerprint, ssh_fingerprint, threshold, holders, .. } =
+        document;
+    out.line(&format!("key {key} version {version} is {state} ({algorithm}, imported)"))?;
     out.line(&match certified.public_key.rsa_bits() {
         Some(bits) => format!("modulus of {bits} bits"),
-        None => format!("public key {}", certified.public_key),
+        None => format!("public key {public_key}"),
     })?;
     out.line(&format!("fingerprint {fingerprint}"))?;
     ssh_fingerprint.iter().try_for_each(|fingerprint| out.line(&format!("SSH fingerprint {fingerprint}")))?;
-    out.line(&format!("signs with any {} of {}", shown.threshold, holders.join(", ")))?;
+    out.line(&format!("signs with any {threshold} of {}", holders.join(", ")))?;
     out.line("proved by a signature of the cluster that verifies under the file's public key")
 }

@@ -301,12 +301,12 @@ pub(crate) struct RevocationList {
 /// A revoked version.
 #[derive(Debug, Serialize)]
 pub(crate) struct RevokedVersion {
-    key: String,
-    key_id: String,
-    version: u32,
-    public_key: String,
-    revoked_at: String,
-    reason: String,
+    pub(crate) key: String,
+    pub(crate) key_id: String,
+    pub(crate) version: u32,
+    pub(crate) public_key: String,
+    pub(crate) revoked_at: String,
+    pub(crate) reason: String,
 }
 
 impl From<&Revocations> for RevocationList {

@@ -23,46 +23,46 @@ pub(crate) struct MemberChanged {
 /// `member list`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Members {
-    membership: u64,
+    pub(crate) membership: u64,
     /// The version that is proved to this client.
-    proved: u64,
+    pub(crate) proved: u64,
     /// Whether Raft has the voters that administrators want.
-    settled: bool,
-    members: Vec<MemberEntry>,
-    departed: Vec<DepartedEntry>,
+    pub(crate) settled: bool,
+    pub(crate) members: Vec<MemberEntry>,
+    pub(crate) departed: Vec<DepartedEntry>,
 }
 
 /// A member.
 #[derive(Debug, Serialize)]
-struct MemberEntry {
-    id: u16,
-    name: String,
-    public_key: String,
+pub(crate) struct MemberEntry {
+    pub(crate) id: u16,
+    pub(crate) name: String,
+    pub(crate) public_key: String,
     /// `voter` or `learner`.
-    role: &'static str,
-    reachable: bool,
+    pub(crate) role: &'static str,
+    pub(crate) reachable: bool,
     /// What it is in Raft.
-    raft: String,
-    version: String,
-    applied_index: Option<u64>,
-    peer_address: String,
-    client_address: String,
-    zone: String,
+    pub(crate) raft: String,
+    pub(crate) version: String,
+    pub(crate) applied_index: Option<u64>,
+    pub(crate) peer_address: String,
+    pub(crate) client_address: String,
+    pub(crate) zone: String,
     /// Key versions that need its shares.
-    needed: u64,
+    pub(crate) needed: u64,
 }
 
 /// A node that left.
 #[derive(Debug, Serialize)]
-struct DepartedEntry {
-    id: u16,
-    name: String,
-    membership: u64,
-    when: String,
+pub(crate) struct DepartedEntry {
+    pub(crate) id: u16,
+    pub(crate) name: String,
+    pub(crate) membership: u64,
+    pub(crate) when: String,
     /// Key versions that needed its shares when it left.
-    leaked: u64,
+    pub(crate) leaked: u64,
     /// Those of them of which so many shares may be out that they are the key.
-    open: u64,
+    pub(crate) open: u64,
 }
 
 impl Members {
@@ -84,7 +84,10 @@ impl From<&MemberView> for MemberEntry {
             id: view.id.get(),
             name: member.name.to_string(),
             public_key: member.key.to_string(),
-            role: role_name(member.role),
+            role: match member.role {
+                MemberRole::Voter => "voter",
+                MemberRole::Learner => "learner",
+            },
             reachable: view.reachable,
             raft: view.raft.clone(),
             version: view.release.clone(),
@@ -114,12 +117,4 @@ impl From<&DepartedView> for DepartedEntry {
 #[derive(Debug, Serialize)]
 pub(crate) struct Unbanned {
     pub(crate) node: String,
-}
-
-/// What a role is called.
-pub(crate) const fn role_name(role: MemberRole) -> &'static str {
-    match role {
-        MemberRole::Voter => "voter",
-        MemberRole::Learner => "learner",
-    }
 }

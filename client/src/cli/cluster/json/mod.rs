@@ -8,6 +8,6 @@ mod status;
 
 pub(crate) use self::blame::{Blames, Proof};
 pub(crate) use self::doctor::{Doctor, NodeExamined};
-pub(crate) use self::member::{MemberChanged, Members, Unbanned, role_name};
+pub(crate) use self::member::{MemberChanged, Members, Unbanned};
 pub(crate) use self::settings::{Authorities, Settings, Upgraded};
 pub(crate) use self::status::Status;

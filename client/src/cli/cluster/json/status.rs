@@ -14,28 +14,28 @@ use crate::cli::keys::json::Operation;
 /// `status`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Status {
-    cluster_id: String,
+    pub(crate) cluster_id: String,
     /// Name of the cluster.
-    cluster: String,
-    leader: Option<String>,
-    state_version: u32,
-    membership: u64,
+    pub(crate) cluster: String,
+    pub(crate) leader: Option<String>,
+    pub(crate) state_version: u32,
+    pub(crate) membership: u64,
     /// The node that answered; everything here is its word.
-    asked: String,
-    applied_index: u64,
+    pub(crate) asked: String,
+    pub(crate) applied_index: u64,
     /// State time.
-    time: String,
-    nodes: Vec<NodeStatus>,
+    pub(crate) time: String,
+    pub(crate) nodes: Vec<NodeStatus>,
     /// Those with the smallest margin first, at most 100; `key list` shows them all.
-    keys: Vec<KeyStatus>,
+    pub(crate) keys: Vec<KeyStatus>,
     /// How many there are.
-    key_count: u64,
+    pub(crate) key_count: u64,
     /// Whether all were counted; else there are more.
-    all_counted: bool,
-    lease: Lease,
-    warnings: Vec<String>,
+    pub(crate) all_counted: bool,
+    pub(crate) lease: Lease,
+    pub(crate) warnings: Vec<String>,
     /// The codes of the causes for which the asked node is not ready; `warnings` describes them.
-    not_ready: Vec<String>,
+    pub(crate) not_ready: Vec<String>,
     /// The health conditions that hold, root causes first.
     problems: Vec<Problem>,
 }
@@ -68,15 +68,15 @@ impl Problem {
 
 /// Whether the asked node knows its state to be current, by its word.
 #[derive(Debug, Serialize)]
-struct Lease {
+pub(crate) struct Lease {
     /// Whether it gives shares; null for a node that holds none.
-    fresh: Option<bool>,
+    pub(crate) fresh: Option<bool>,
     /// Age of its evidence.
-    age_milliseconds: Option<u64>,
+    pub(crate) age_milliseconds: Option<u64>,
     /// Voters whose answers it counts.
-    counted: Vec<String>,
+    pub(crate) counted: Vec<String>,
     /// How many are needed.
-    needed: u32,
+    pub(crate) needed: u32,
     /// Voters that signed two histories.
     equivocations: Vec<Equivocation>,
 }
@@ -185,12 +185,6 @@ impl Status {
             not_ready: status.causes().into_iter().map(|cause| cause.code).collect(),
             problems: problems.iter().map(|problem| Problem::new(client, problem)).collect(),
         }
-    }
-    pub(crate) fn nodes(&self) -> &[NodeStatus] {
-        &self.nodes
-    }
-    pub(crate) fn keys(&self) -> &[KeyStatus] {
-        &self.keys
     }
 }
 

@@ -21,7 +21,7 @@ use symbolon_protocol::state::view::{MemberView, MembersView};
 use self::drain::Drain;
 use self::lost::check_loss;
 use self::wait::{Limit, leave};
-use super::json::{self, role_name};
+use super::json;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::outputs::Output;
@@ -391,38 +391,37 @@ async fn await_member(context: &Context, client: &Client, id: NodeId, limit: &Li
 
 async fn list(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
-    let view = client.list_members().await?;
-    let proved = client.members().version;
+    let document = json::Members::new(&client.list_members().await?, client.members().version);
     let out = &context.out;
     if out.is_json() {
-        return out.json(&json::Members::new(&view, proved));
+        return out.json(&document);
     }
-    out.line(&format!("membership {} ({})", view.version, if view.settled { "settled" } else { "Raft is moving" }))?;
-    if proved < view.version {
+    let json::Members { membership, proved, settled, members, departed } = document;
+    out.line(&format!("membership {membership} ({})", if settled { "settled" } else { "Raft is moving" }))?;
+    if proved < membership {
         out.warn(&format!("only membership {proved} is proved so far"));
     }
-    let rows = view.members.iter().map(|member| {
+    let rows = members.into_iter().map(|member| {
         vec![
             member.id.to_string(),
-            member.member.name.to_string(),
-            role_name(member.member.role).to_owned(),
+            member.name,
+            member.role.to_owned(),
             if member.reachable { "yes" } else { "no" }.to_owned(),
-            member.raft.clone(),
-            member.release.clone(),
-            member.member.peer_address.clone(),
-            member.member.client_address.clone(),
+            member.raft,
+            member.version,
+            member.peer_address,
+            member.client_address,
             member.needed.to_string(),
         ]
     });
     let headings = ["ID", "NODE", "ROLE", "REACHABLE", "RAFT", "VERSION", "PEERS", "CLIENTS", "NEEDED"];
     out.table(&headings, rows.collect())?;
-    if view.departed.is_empty() {
+    if departed.is_empty() {
         return Ok(());
     }
     out.line("")?;
-    let rows = view.departed.iter().map(|gone| {
-        let when = parse::rfc3339(gone.time_ms);
-        vec![gone.id.to_string(), gone.name.to_string(), when, gone.leaked.to_string(), gone.open.to_string()]
-    });
+    let rows = departed
+        .into_iter()
+        .map(|gone| vec![gone.id.to_string(), gone.name, gone.when, gone.leaked.to_string(), gone.open.to_string()]);
     out.table(&["ID", "LEFT", "WHEN", "LEAKED", "OPEN"], rows.collect())
 }

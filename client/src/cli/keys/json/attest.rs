@@ -7,23 +7,23 @@ use symbolon_client::attestation::{Attestation, AttestedHolder};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Attested {
-    key: String,
-    key_id: String,
-    version: u32,
-    epoch: u32,
-    public_key: String,
+    pub(crate) key: String,
+    pub(crate) key_id: String,
+    pub(crate) version: u32,
+    pub(crate) epoch: u32,
+    pub(crate) public_key: String,
     /// `generated` or `imported`.
-    origin: &'static str,
-    threshold: usize,
-    challenge: String,
-    holders: Vec<Holder>,
+    pub(crate) origin: &'static str,
+    pub(crate) threshold: usize,
+    pub(crate) challenge: String,
+    pub(crate) holders: Vec<Holder>,
 }
 
 #[derive(Debug, Serialize)]
-struct Holder {
-    node: String,
-    tpm_key: Option<String>,
-    pcrs: BTreeMap<u8, String>,
+pub(crate) struct Holder {
+    pub(crate) node: String,
+    pub(crate) tpm_key: Option<String>,
+    pub(crate) pcrs: BTreeMap<u8, String>,
 }
 
 impl Attested {
