@@ -16,7 +16,8 @@ use symbolon_protocol::events::document::{Document, Teller};
 use symbolon_protocol::events::{Event, Kind, Place, webhook as form};
 use symbolon_protocol::identity::Signature;
 pub use symbolon_rpc::http::post;
-use tokio::time::{sleep, timeout};
+use symbolon_rpc::http::webhook::{self, Failure};
+use tokio::time::sleep;
 
 use self::config::Webhook;
 use self::post::Reply;
@@ -30,8 +31,6 @@ use crate::store::Store;
 const LOOK: Duration = Duration::from_secs(1);
 /// Events that are read at once.
 const EVENTS: usize = 100;
-/// How long one attempt may take.
-const ATTEMPT: Duration = Duration::from_secs(15);
 /// So long an event is kept for the case that this node comes to lead, milliseconds.
 const TAKEOVER_MS: u64 = 60_000;
 /// Entries without an event after which it is noted how far a webhook is.
@@ -187,10 +186,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Sender<C, T, S, E> {
     ) -> Result<Reply, String> {
         let time_s = self.core.clock_ms() / 1000;
         let signature = self.core.sign_webhook(event.place, (time_s, body.as_bytes()), &self.hook.secrets);
-        let always = [(form::ID, id.to_owned()), (form::TIMESTAMP, time_s.to_string()), (form::SIGNATURE, signature)];
         let by_cluster = by_cluster.map(|signature| (form::CLUSTER, form::by_cluster(&signature)));
-        let headers = always.into_iter().chain(by_cluster);
-        let posted = timeout(ATTEMPT, self.hook.receiver.post(headers, body.to_owned())).await;
-        posted.unwrap_or_else(|_| Err(format!("no answer within {} s", ATTEMPT.as_secs())))
+        let signatures = [(form::SIGNATURE, signature)].into_iter().chain(by_cluster).collect();
+        webhook::attempt(&self.hook.receiver, id, time_s, body, signatures).await.map_err(|failure| match failure {
+            Failure::TimedOut => format!("no answer within {} s", webhook::TIMEOUT.as_secs()),
+            Failure::Transport(why) => why,
+        })
     }
 }

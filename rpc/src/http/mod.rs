@@ -3,5 +3,6 @@
 mod exposition;
 pub mod metrics;
 pub mod post;
+pub mod webhook;
 
 pub use self::exposition::Exposition;

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use symbolon_client::{Error, now_ms};
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::events::webhook::{ID, Message, SIGNATURE, Secret, TIMESTAMP};
+use symbolon_protocol::events::webhook::{Message, SIGNATURE, Secret};
 use symbolon_rpc::http::post::{Receiver, ReceiverError};
+use symbolon_rpc::http::webhook::{self, Failure};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use super::metrics::Metrics;
@@ -21,7 +22,6 @@ use crate::cli::common::files;
 use crate::cli::common::out::{Done, Out, fail};
 
 const QUEUE: usize = 1_000;
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause before each attempt.
 const PAUSES_S: [u64; 5] = [0, 1, 5, 15, 60];
 
@@ -122,12 +122,11 @@ async fn deliver(receiver: &Receiver, secrets: Option<&[Secret]>, id: &str, body
         sleep(Duration::from_secs(pause)).await;
         let message = Message { id, time_s: now_ms() / 1000, body: body.as_bytes() };
         let signature = secrets.map(|secrets| (SIGNATURE, message.signatures(secrets).join(" ")));
-        let headers = [(ID, id.to_owned()), (TIMESTAMP, message.time_s.to_string())].into_iter().chain(signature);
-        failure = match timeout(ATTEMPT_TIMEOUT, receiver.post(headers, body.to_owned())).await {
-            Ok(Ok(reply)) if (200..300).contains(&reply.status) => return Ok(()),
-            Ok(Ok(reply)) => format!("the receiver answered with status {}", reply.status),
-            Ok(Err(why)) => why,
-            Err(_) => "the receiver did not answer in time".to_owned(),
+        failure = match webhook::attempt(receiver, id, message.time_s, body, Vec::from_iter(signature)).await {
+            Ok(reply) if (200..300).contains(&reply.status) => return Ok(()),
+            Ok(reply) => format!("the receiver answered with status {}", reply.status),
+            Err(Failure::Transport(why)) => why,
+            Err(Failure::TimedOut) => "the receiver did not answer in time".to_owned(),
         };
     }
     Err(failure)
