@@ -13,9 +13,11 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
+use crate::client::Client;
 use crate::encryption::Decrypted;
+use crate::error::Error;
+use crate::trust::{VerifiedKey, bad};
 use crate::wrapped::damaged;
-use crate::{Client, Error, VerifiedKey};
 
 /// The suite id of DHKEM(X25519, HKDF-SHA256).
 const KEM_SUITE: &[u8] = b"KEM\x00\x20";
@@ -146,7 +148,7 @@ impl Client {
             let core = &evaluated.certified.core;
             let recipient = symbolon_protocol::evaluate::x25519_public_key(&core.public_key);
             let Some(recipient) = recipient.as_ref().filter(|_| core.name == key.view.name) else {
-                return Err(crate::trust::bad(format!("shows another key as `{}`", key.view.name)).into());
+                return Err(bad(format!("shows another key as `{}`", key.view.name)).into());
             };
             let opened = senders.iter().zip(&evaluated.outputs).enumerate().find_map(|(index, (sender, shared))| {
                 open(batch * MESSAGES_PER_REQUEST + index, &Exchange { sender, recipient, shared: shared.expose() })

@@ -8,7 +8,7 @@ pub use symbolon_protocol::state::catalog::{Entry, Page};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::page_end;
+use crate::keys::show::page_end;
 
 const ENTRY: &str = "catalog entry";
 

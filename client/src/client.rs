@@ -11,9 +11,11 @@ use rand_core::{OsRng, RngCore as _};
 use symbolon_files::input::read_lines;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{Genesis, Member};
-use symbolon_protocol::id::{NodeId, RequestId};
+use symbolon_protocol::id::{KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
 use symbolon_protocol::limits;
+use symbolon_protocol::request::VersionSelector;
+use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
@@ -26,9 +28,6 @@ use crate::key_cache::KeyCache;
 use crate::link::Link;
 use crate::trust::Trust;
 use crate::{keyfile, lock};
-use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::request::VersionSelector;
-use symbolon_protocol::suite::TaprootTweak;
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
@@ -267,9 +266,9 @@ impl Client {
 
     /// A handle on the same connections that signs with RSA keys in this scheme. Keys of other suites sign as before.
     #[must_use]
-    pub fn with_rsa_scheme(&self, scheme: crate::RsaScheme) -> Self {
+    pub fn with_rsa_scheme(&self, scheme: RsaScheme) -> Self {
         let mut context = self.context().clone();
-        context.insert(crate::RsaScheme::ATTRIBUTE.to_owned(), scheme.to_string());
+        context.insert(RsaScheme::ATTRIBUTE.to_owned(), scheme.to_string());
         self.twin_with(context)
     }
 

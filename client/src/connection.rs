@@ -13,7 +13,9 @@ use symbolon_protocol::error::ErrorCode;
 
 #[cfg(feature = "clap")]
 pub use self::args::ConnectionArgs;
-use crate::{Config, Error, SecondFactor};
+use crate::client::Config;
+use crate::error::Error;
+use crate::factor::SecondFactor;
 
 /// The files and addresses of one connection.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

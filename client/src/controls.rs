@@ -10,7 +10,7 @@ use symbolon_protocol::state::controls::ControlsView;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::KeyChange;
+use crate::keys::change::KeyChange;
 use crate::trust::{Trust, VerifiedKey};
 
 impl Client {

@@ -14,7 +14,7 @@ use symbolon_protocol::state::view::VersionView;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::{Created, NewKey};
+use crate::keys::create::{Created, KeyKind, NewKey};
 use crate::roster::PlanOptions;
 use crate::shares::{ShareMove, shown_version};
 use crate::trust::VerifiedKey;
@@ -56,7 +56,7 @@ impl Client {
     pub async fn create_key_degraded_for(
         &self,
         name: &Name,
-        kind: impl Into<crate::KeyKind>,
+        kind: impl Into<KeyKind>,
         key: NewKey,
         absent: Option<&[NodeId]>,
     ) -> Result<Created, Error> {

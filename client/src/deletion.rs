@@ -17,7 +17,7 @@ use symbolon_protocol::state::view::{KeyView, ScheduledView, VersionView};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::{KeyChange, selector};
+use crate::keys::change::{KeyChange, selector};
 use crate::millis;
 use crate::names::{COMPANION_TAG, companion_name};
 use crate::trust::{Trust, VerifiedKey};

@@ -9,7 +9,7 @@ use symbolon_protocol::request::{EarlierSigning, EarlierVersions, SigningCommand
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::KeyChange;
+use crate::keys::change::KeyChange;
 use crate::now_ms;
 use crate::trust::VerifiedKey;
 

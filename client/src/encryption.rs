@@ -30,6 +30,7 @@ use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::trust::VerifiedKey;
 
 /// The longest plaintext of [`Client::encrypt`], bytes. Longer data is encrypted as a file, or under a data key.
 pub const PLAINTEXT_BYTES: usize = 64 << 20;
@@ -210,7 +211,7 @@ impl Client {
     }
 }
 
-impl crate::VerifiedKey {
+impl VerifiedKey {
     /// The X25519 public key of a certified version; none unless the key's purpose is key agreement.
     #[must_use]
     pub fn x25519_public_key(&self, version: KeyVersion) -> Option<[u8; 32]> {

@@ -21,11 +21,11 @@ use crate::client::Client;
 use crate::envelopes::{Delivered, Invalid, Letter};
 use crate::error::{Error, waits};
 use crate::key_cache::Need;
-use crate::keys::selector;
+use crate::keys::change::selector;
 use crate::link::Link;
 use crate::request::to_call;
 use crate::rpc::{Rpc, Sign};
-use crate::trust::{Certified, Trust, bad, newer, read};
+use crate::trust::{Certified, Trust, bad, is_newer, newer, read};
 
 /// The results of an evaluation.
 #[derive(Clone)]
@@ -165,9 +165,7 @@ impl Rpc for Exchange<'_> {
                 received => received?,
             };
             let mut checked = self.check(&received);
-            if checked.as_ref().is_err_and(crate::trust::is_newer)
-                && Box::pin(self.client.follow_at(link, budget)).await.is_ok()
-            {
+            if checked.as_ref().is_err_and(is_newer) && Box::pin(self.client.follow_at(link, budget)).await.is_ok() {
                 checked = self.check(&received);
             }
             match checked {

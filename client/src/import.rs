@@ -26,6 +26,7 @@ use symbolon_protocol::generate::Ceremony;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Threshold};
 use symbolon_protocol::identity::tagged_hash;
 use symbolon_protocol::internal::import::{Delivery, ImportRecord, Offer, PROOF_ATTRIBUTE, proof_message};
+use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::payload;
@@ -38,11 +39,11 @@ use symbolon_protocol::wire::encode;
 use tokio::time::{sleep, timeout};
 
 pub use self::private_key::{Passphrase, PrivateKey};
+use crate::approvals::Proposal;
 use crate::client::Client;
 use crate::error::{Error, waits};
-use crate::keys::{CreateOptions, NewKey, RotateOptions};
+use crate::keys::create::{CreateOptions, NewKey, RotateOptions};
 use crate::trust::{Trust, VerifiedKey, bad};
-use crate::{KeyOrigin, Proposal};
 
 /// A key, and its version that is imported.
 type Target = (KeyId, KeyVersion);

@@ -7,8 +7,9 @@ use symbolon_protocol::id::Name;
 pub use symbolon_protocol::request::{LeaseCommand, LeaseTerms};
 pub use symbolon_protocol::state::leases::{Lease, LeasePage};
 
+use crate::client::Client;
+use crate::error::Error;
 use crate::trust::bad;
-use crate::{Client, Error};
 
 impl Client {
     /// Opens, renews, revokes or closes leases. That takes the right `manage leases` on their mount.

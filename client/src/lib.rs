@@ -80,8 +80,6 @@ pub mod wrapped;
 #[doc(hidden)] // shared by the command line and the agent; its types are those of x509-cert
 pub mod x509;
 
-// Each of these uses only those before it: `stub`, `pipeline`, `load`, `link`, `rpc`, `key_cache`, `client`, `request`, `discovery`,
-// `retry`, `call`. The others add one area of the API each to `Client`.
 mod admission;
 mod approvals;
 mod blame;
@@ -119,22 +117,25 @@ mod signing;
 mod stub;
 mod time;
 
-pub use approvals::{Proposal, Said};
-pub use barrier::Enforcement;
-pub use blame::Accusation;
-pub use client::{Client, Config, Report, load_genesis};
-pub use error::Error;
-pub use events::EventStream;
-pub use factor::SecondFactor;
-pub use keys::{CreateOptions, Created, KeyChange, KeyKind, KeyPage, NewKey, RotateOptions};
-pub use many::{ManySigned, in_requests, in_requests_for, verify_many};
-pub use members::MembershipChange;
-pub use policies::{AccessChange, Question};
-pub use readiness::Health;
-pub use registry::{ClientPage, Examination, NodeExplanation, Upgrade};
-pub use roster::PlanOptions;
-pub use shares::{NewShares, OperationPage, PolicyChange, ShareMove};
-pub use signing::{SignOutcome, Signed};
+pub use self::approvals::{Proposal, Said};
+pub use self::barrier::Enforcement;
+pub use self::blame::Accusation;
+pub use self::client::{Client, Config, Report, load_genesis};
+pub use self::error::Error;
+pub use self::events::EventStream;
+pub use self::factor::SecondFactor;
+pub use self::keys::change::KeyChange;
+pub use self::keys::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
+pub use self::keys::show::KeyPage;
+pub use self::many::{ManySigned, in_requests, in_requests_for, verify_many};
+pub use self::members::MembershipChange;
+pub use self::policies::{AccessChange, Question};
+pub use self::readiness::Health;
+pub use self::registry::{ClientPage, Examination, NodeExplanation, Upgrade};
+pub use self::roster::PlanOptions;
+pub use self::shares::{NewShares, OperationPage, PolicyChange, ShareMove};
+pub use self::signing::{SignOutcome, Signed};
+pub use self::trust::VerifiedKey;
 pub use symbolon_protocol::id::Name;
 pub use symbolon_protocol::kind::KeyOrigin;
 pub use symbolon_protocol::purpose::KeyPurpose;
@@ -142,7 +143,6 @@ pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
 pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
-pub use trust::VerifiedKey;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -14,9 +14,12 @@ pub use symbolon_protocol::state::login_roles::LoginRoleRecord;
 pub use symbolon_protocol::state::principals::Owner;
 pub use symbolon_protocol::state::sessions::{Caller, Session};
 
-use crate::keys::page_end;
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::show::page_end;
+use crate::millis;
+use crate::policies::AccessChange;
 use crate::tenants::Tenant;
-use crate::{AccessChange, Client, Error, millis};
 
 impl Client {
     /// Stores a login role. With `replace`, the sessions of an existing one get the new rights, and end if its method or tenant

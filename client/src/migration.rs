@@ -3,13 +3,19 @@
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Name;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::Planned;
 pub use symbolon_protocol::suite::migration::{Party, Statement};
 use symbolon_protocol::suite::{KeySuite, migration};
 
 use crate::catalog::EntryChange;
-use crate::millis;
-use crate::{Client, Error, Name, NewKey, PlanOptions, Planned, VerifiedKey};
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::create::NewKey;
+use crate::roster::PlanOptions;
+use crate::trust::VerifiedKey;
+use crate::{millis, now_ms};
 
 /// The successor's tag that names the old key.
 pub const PREDECESSOR: &str = "predecessor";
@@ -78,7 +84,7 @@ impl Client {
         let by_old = sign(name).await?;
 
         self.change_catalog_entry(name, EntryChange::default().with_label(SUCCESSOR, successor.as_str())).await?;
-        let at_ms = overlap_ends_ms.max(crate::now_ms().saturating_add(SOON_MS));
+        let at_ms = overlap_ends_ms.max(now_ms().saturating_add(SOON_MS));
         if suspension.is_none_or(|scheduled_ms| scheduled_ms > at_ms) {
             self.schedule_key(name, None, at_ms, Planned::Suspend).await?;
         }

@@ -5,8 +5,9 @@ use symbolon_protocol::request::MountCommand;
 pub use symbolon_protocol::request::{Engine, Mount};
 pub use symbolon_protocol::state::mounts::MountPage;
 
-use crate::keys::page_end;
-use crate::{Client, Error};
+use crate::client::Client;
+use crate::error::Error;
+use crate::keys::show::page_end;
 
 impl Client {
     /// The mounts whose paths start with `prefix`, according to one node. A tenant's client sees only its own.

@@ -11,7 +11,7 @@ use symbolon_rpc::v1;
 use crate::barrier::{Enforcement, Withdrawal};
 use crate::client::Client;
 use crate::error::{Error, waits};
-use crate::keys::check_reply;
+use crate::keys::show::check_reply;
 use crate::request::{Prepared, Proposed};
 use crate::rpc::Order;
 use crate::trust::{VerifiedKey, bad, read};

@@ -11,8 +11,8 @@ use symbolon_files::config::read_toml;
 use symbolon_files::output::Output;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::Error;
 use crate::connection::{Connection, config_file};
+use crate::error::Error;
 
 /// The user's profiles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

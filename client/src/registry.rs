@@ -19,7 +19,7 @@ use symbolon_rpc::v1;
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::page_end;
+use crate::keys::show::page_end;
 use crate::link::Link;
 use crate::policies::AccessChange;
 use crate::rpc::{Doctor, Explain, ListClients, ShowStatus};

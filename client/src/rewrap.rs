@@ -12,13 +12,17 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::state::view::VersionView;
 
+use crate::client::Client;
 use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::error::Error;
 use crate::file::stanza::{check_target, has_x25519, recipients, too_many, wrapped_keys};
 use crate::file::{Encryptor, Header, Reencryption, STANZAS_TRIED, Unlocked};
+use crate::trust::VerifiedKey;
 use crate::wrapped::{DecryptOptions, WrappedKey};
-use crate::{Client, Error, KeyPurpose, VerifiedKey, deletion, now_ms};
+use crate::{deletion, now_ms};
 
 /// What to move, and where.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use symbolon_protocol::request::{Action, Planned, VersionSelector};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::selector;
+use crate::keys::change::selector;
 use crate::trust::Trust;
 
 impl Client {

@@ -25,8 +25,9 @@ use symbolon_rpc::{convert, v1};
 use crate::barrier::Enforcement;
 use crate::client::Client;
 use crate::degraded;
+use crate::deletion::is_pending;
 use crate::error::Error;
-use crate::keys::selector;
+use crate::keys::change::selector;
 use crate::roster::{self, Holders, PlanOptions};
 use crate::rpc::ListOperations;
 use crate::trust::{Certified, Trust, VerifiedKey, bad, not_ed25519, read};
@@ -419,7 +420,7 @@ fn look(key: &VerifiedKey, begun: &ShareMove, trust: &Trust) -> Result<Look, Err
         return Ok(Look::Nothing);
     }
     let what = format!("version {} of key `{}`", begun.version, begun.key);
-    if !begun.key_id.purpose().redistributes(version.state) && !crate::deletion::is_pending(version, key.time_ms) {
+    if !begun.key_id.purpose().redistributes(version.state) && !is_pending(version, key.time_ms) {
         let message = format!("{what} is {}: its shares are no longer moved", version.state);
         return Err(Error::new(ErrorCode::WrongState, message));
     }

@@ -7,7 +7,9 @@ use symbolon_protocol::identity::PublicKey;
 pub use symbolon_protocol::request::Tenant;
 use symbolon_protocol::request::TenantCommand;
 
-use crate::{AccessChange, Client, Error};
+use crate::client::Client;
+use crate::error::Error;
+use crate::policies::AccessChange;
 
 impl Client {
     /// Adds a tenant.

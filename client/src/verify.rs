@@ -6,7 +6,7 @@ use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::lifecycle::{Event, KeyState, Verdict, decide};
 use symbolon_protocol::state::view::VersionView;
-use symbolon_protocol::suite::VerifyingKey;
+use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 
 use crate::format::any::AnySignature;
 use crate::format::{FormatError, ParsedSignature, Sshsig};
@@ -100,7 +100,7 @@ pub fn any_digest_signer(key: &VerifiedKey, digest: &[u8], signature: &[u8]) -> 
 #[must_use]
 pub fn taproot_signer(
     key: &VerifiedKey,
-    tweak: crate::TaprootTweak,
+    tweak: TaprootTweak,
     message: &[u8],
     signature: &[u8],
 ) -> Option<Signer<VerifyingKey>> {

@@ -30,7 +30,7 @@ use symbolon_rpc::v1;
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::{Created, NewKey};
+use crate::keys::create::{Created, NewKey};
 use crate::link::Link;
 use crate::roster::PlanOptions;
 use crate::rpc::Audit;

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{Page, UsageLine};
-use symbolon_protocol::id::KeyId;
+use symbolon_protocol::id::{KeyId, Name};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{UsageCommand, UsageSummary};
 
-use crate::{Client, Error, Name};
+use crate::client::Client;
+use crate::error::Error;
 
 /// The newest uses that match a filter.
 #[derive(Debug)]

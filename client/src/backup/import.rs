@@ -17,6 +17,7 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{MessageDigest, RestoreCommand, SecretId};
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::encode;
 
 use super::handovers::{HandoverFile, Verified};
@@ -119,7 +120,7 @@ impl Import<'_> {
             for Choice { resharing, .. } in choices {
                 let what = match &resharing.base {
                     base if base.is_post_quantum() => "post-quantum",
-                    base if base.key.suite() == crate::KeySuite::Rsa => "RSA",
+                    base if base.key.suite() == KeySuite::Rsa => "RSA",
                     _ => continue,
                 };
                 let error = Error::new(ErrorCode::WrongState, format!("key `{}` is {what}", resharing.base.name));

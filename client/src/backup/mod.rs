@@ -28,6 +28,7 @@ use symbolon_protocol::internal::backup::{DealingsReceipt, KeyBackups};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 use symbolon_protocol::state::custody::CustodyRecord;
+use symbolon_protocol::suite::KeySuite;
 
 pub use self::create::{BackupOptions, CreatedBackup};
 pub use self::evidence::Evidence;
@@ -48,7 +49,7 @@ const SPOILED: &str = "its shares cannot be reshared: import a new version";
 
 /// Splits versions into the requests that deal or restore them. An RSA version takes up to seconds, so it goes alone.
 fn batches<T>(versions: &[T], key_of: impl Fn(&T) -> KeyId) -> Vec<&[T]> {
-    let is_quick = |version: &T| key_of(version).suite() != crate::KeySuite::Rsa;
+    let is_quick = |version: &T| key_of(version).suite() != KeySuite::Rsa;
     versions.chunk_by(|one, next| is_quick(one) && is_quick(next)).flat_map(|run| run.chunks(BATCH)).collect()
 }
 

@@ -29,10 +29,10 @@ use tonic::{Code, Request, Response, Status};
 
 use super::*;
 use crate::client::Config;
-use crate::lock;
 use crate::rpc::ShowKey;
 use crate::trust::tests::{first_link, genesis, name, node, verified};
 use crate::verify::tests::signed;
+use crate::{lock, now_ms};
 
 /// Long enough for whatever a busy machine does.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -121,7 +121,7 @@ impl Symbolon for Node {
             oldest: 1,
             newest: 1,
             cluster_id,
-            time_ms: crate::now_ms(),
+            time_ms: now_ms(),
             release: String::new(),
             state_version: 0,
         }))

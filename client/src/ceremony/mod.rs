@@ -14,19 +14,20 @@ use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::membership::Link as SignedLink;
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, AsCommand, RequestBody, VersionSelector, check_value_of};
 use symbolon_protocol::state::ceremonies::{CeremonyRecord, Spoken};
 use symbolon_protocol::state::view::StatusView;
+use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::decode;
 
 pub use self::document::CeremonyFile;
 use crate::approvals::{Proposal, Said};
 use crate::client::Client;
 use crate::error::Error;
-use crate::keys::{Created, NewKey};
+use crate::keys::create::{CreateOptions, Created, KeyKind, NewKey};
 use crate::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};
-use crate::{CreateOptions, KeyKind, KeyPurpose, KeySuite};
 
 /// Digits of a check value that people compare, and how many stand together.
 const DIGITS: (usize, usize) = (32, 4);

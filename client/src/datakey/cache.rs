@@ -8,9 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 use symbolon_protocol::id::Name;
 
 use super::DataKey;
+use crate::client::Client;
 use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::error::Error;
+use crate::lock;
 use crate::wrapped::{DecryptOptions, WrappedKey};
-use crate::{Client, Error, lock};
 
 /// The bounds of a [`DataKeyCache`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -29,9 +29,10 @@ use zeroize::Zeroizing;
 
 pub use self::cache::{CacheLimits, DataKeyCache};
 pub use self::transport::{HPKE_INFO, Kek, open, seal};
+use crate::client::Client;
 use crate::encryption::EncryptOptions;
+use crate::error::Error;
 use crate::wrapped::{DecryptOptions, WrappedKey};
-use crate::{Client, Error};
 
 /// The lengths of a data key, bytes.
 pub const LENGTHS: [usize; 3] = [16, 32, 64];

@@ -44,9 +44,10 @@ pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
 pub use self::header::{HEADER_BYTES, Header, STANZAS};
 use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
+use crate::client::Client;
 use crate::encryption::EncryptOptions;
+use crate::error::Error;
 use crate::wrapped::DecryptOptions;
-use crate::{Client, Error};
 
 impl Client {
     /// Draws the key of one new file, and wraps it under the active version of `key`.

@@ -16,16 +16,19 @@ use symbolon_files::secret::redact;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::evaluate::Label;
 use symbolon_protocol::id::{KeyId, Name};
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_protocol::wire_struct;
 use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
 use super::stanza::{self, Locked};
+use crate::client::{Client, Config};
 use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::error::Error;
 use crate::format::kem::x25519_to_age;
+use crate::trust::VerifiedKey;
 use crate::wrapped::DecryptOptions;
-use crate::{Client, Config, Error, KeyPurpose, VerifiedKey};
 
 const RECIPIENT: Hrp = Hrp::parse_unchecked("age1symbolon");
 const IDENTITY: Hrp = Hrp::parse_unchecked("age-plugin-symbolon-");

@@ -10,13 +10,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
+use symbolon_protocol::purpose::KeyPurpose;
 use zeroize::Zeroizing;
 
 use crate::agreement::{Agreed, Exchange};
+use crate::client::Client;
 use crate::encryption::{Decrypted, EncryptOptions};
+use crate::error::Error;
 use crate::format::kem::x25519_to_age;
+use crate::trust::VerifiedKey;
 use crate::wrapped::{DecryptOptions, WrappedKey, damaged};
-use crate::{Client, Error, KeyPurpose, VerifiedKey};
 
 /// The most `symbolon` stanzas of one file that are sent to the cluster.
 pub const STANZAS_TRIED: usize = 8;

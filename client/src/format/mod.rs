@@ -30,11 +30,11 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use symbolon_files::{public_key, text};
-
 pub use public::{PublicFormat, parse_public};
 pub use security_key::SecurityKey;
 pub use sshsig::Sshsig;
+use symbolon_files::{public_key, text};
+use symbolon_protocol::suite::KeySuite;
 
 /// Digits of 64 bytes in base64, with its padding.
 const SIGNATURE_BASE64: usize = 88;
@@ -140,7 +140,7 @@ pub enum FormatError {
         /// The form.
         form: &'static str,
         /// The suite.
-        suite: crate::KeySuite,
+        suite: KeySuite,
     },
     /// An SSHSIG namespace that OpenSSH would refuse.
     Namespace {

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use rustls::pki_types::{CertificateDer, ServerName};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::suite::RsaScheme;
 use x509_cert::Certificate;
 use x509_cert::der::asn1::Ia5String;
 use x509_cert::der::{Decode as _, Encode as _};
@@ -46,7 +47,7 @@ impl Authority {
         let key =
             certificate.tbs_certificate().subject_public_key_info().to_der().ok().and_then(|der| from_spki_der(&der));
         let key = key.ok_or_else(|| invalid("the CA certificate is not for a key of a cluster"))?;
-        let key = ClusterKey(key, crate::RsaScheme::of_request(client.context())?);
+        let key = ClusterKey(key, RsaScheme::of_request(client.context())?);
         Ok(Self { client: client.without_proposals(), name: name.clone(), certificate, key, chain })
     }
 

@@ -38,6 +38,7 @@ use crate::batch::BatchSigner;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::any::{from_spki_der, to_spki_der};
+use crate::now_ms;
 
 /// Handshakes that may wait for a signature at once, per key. Each blocks a thread; further ones fail.
 pub const MAX_HANDSHAKES: usize = 256;
@@ -133,7 +134,7 @@ impl ServerKey {
         let leaf = leaf.tbs_certificate();
         let expiry = leaf.validity().not_after;
         let usages = leaf.get_extension::<ExtendedKeyUsage>().ok().flatten();
-        let problem = if expiry.to_unix_duration().as_secs() < crate::now_ms() / 1000 {
+        let problem = if expiry.to_unix_duration().as_secs() < now_ms() / 1000 {
             format!("expired at {expiry}")
         } else if usages.is_some_and(|(_, usages)| !usages.0.contains(&ID_KP_SERVER_AUTH)) {
             "is not for a TLS server".to_owned()

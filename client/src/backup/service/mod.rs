@@ -25,7 +25,7 @@ use self::dealings::{Due, StoredSet};
 use self::state::Cursor;
 use super::folder::{self, Folder};
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, waits};
 use crate::trust::bad;
 
 /// A session is renewed halfway through its life, which leaves time for approvals.
@@ -210,7 +210,7 @@ impl<'a> Service<'a> {
     async fn begin(&mut self) -> Result<(Digest, u64), Error> {
         if let Some((id, _)) = self.proposal.filter(|(_, asked)| asked.elapsed() < RENEWAL) {
             return match self.check_session(id).await {
-                Err(error) if error.code() == ErrorCode::NotFound => Err(crate::error::waits(id).into()),
+                Err(error) if error.code() == ErrorCode::NotFound => Err(waits(id).into()),
                 polled => polled.map(|()| (id, 0)).inspect_err(|error| {
                     self.proposal.take_if(|_| error.code() == ErrorCode::WrongState);
                 }),
