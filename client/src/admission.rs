@@ -10,8 +10,8 @@ use symbolon_protocol::error::ErrorCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::Error;
-use crate::lock;
+use crate::base::error::Error;
+use crate::base::lock;
 
 /// A call waits for at most its deadline divided by this.
 const WAIT_DIVISOR: u32 = 10;

@@ -13,9 +13,9 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
+use crate::base::error::Error;
 use crate::client::Client;
 use crate::encryption::Decrypted;
-use crate::error::Error;
 use crate::trust::{VerifiedKey, bad};
 use crate::wrapped::damaged;
 

@@ -10,8 +10,8 @@ use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
+use crate::base::error::{Error, waits};
 use crate::client::Client;
-use crate::error::{Error, waits};
 use crate::rpc::ReadPolicies;
 use crate::signing::{SignOutcome, Signed, Wanted};
 use crate::trust::{Trust, bad, read};

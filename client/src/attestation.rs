@@ -13,8 +13,8 @@ use symbolon_protocol::id::{Digest, KeyVersion, Name};
 use symbolon_protocol::membership::JoinTicket;
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 /// One holder in a verified attestation.
 #[derive(Debug, Clone)]

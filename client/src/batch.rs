@@ -9,8 +9,8 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::suite::KeySuite;
 
 use self::batcher::{Batcher, Operation, Results};
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::signing::{SignOutcome, Signed};
 
 /// Merges concurrent calls for one Ed25519 key into requests of up to 64 messages, which cost far less than single ones.

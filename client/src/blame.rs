@@ -5,8 +5,8 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::request::Action;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 use crate::rpc::ShowBlame;
 use crate::trust::{bad, read};

@@ -10,8 +10,8 @@ use symbolon_protocol::multiparty::PROGRESS;
 use symbolon_protocol::readiness::CAUSE;
 use symbolon_rpc::{convert, v1};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 use crate::load::SLOW;
 use crate::request::Prepared;

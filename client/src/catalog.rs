@@ -6,8 +6,8 @@ use symbolon_protocol::request::CatalogCommand;
 pub use symbolon_protocol::request::EntryChange;
 pub use symbolon_protocol::state::catalog::{Entry, Page};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::show::page_end;
 
 const ENTRY: &str = "catalog entry";

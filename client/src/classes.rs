@@ -6,8 +6,8 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::request::{Action, ClassRules, KeyClass};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 impl Client {
     /// The classes for which the cluster has rules; the others have their built-in values ([`ClassRules::built_in`]).

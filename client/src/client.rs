@@ -20,20 +20,17 @@ use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
 use crate::admission::Admission;
+use crate::base::error::Error;
+use crate::base::{Attributes, keyfile, lock};
 use crate::envelopes::Outbox;
-use crate::error::Error;
 use crate::factor::SecondFactor;
 use crate::fetches::Fetches;
 use crate::key_cache::KeyCache;
 use crate::link::Link;
 use crate::trust::Trust;
-use crate::{keyfile, lock};
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
-
-/// The attributes of a request, by name.
-pub(crate) type Attributes = BTreeMap<String, String>;
 
 /// Deadline of a call, unless another is set.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);

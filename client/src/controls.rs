@@ -8,8 +8,8 @@ use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::change::KeyChange;
 use crate::trust::{Trust, VerifiedKey};
 

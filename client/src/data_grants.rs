@@ -7,8 +7,8 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{DataGrant, GrantCommand};
 use symbolon_protocol::state::data_grants::GrantPage;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::show::page_end;
 
 impl Client {

@@ -12,8 +12,8 @@ use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::VersionView;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::create::{Created, KeyKind, NewKey};
 use crate::roster::PlanOptions;
 use crate::shares::{ShareMove, shown_version};

@@ -15,11 +15,11 @@ use symbolon_protocol::request::{Action, DeletionCommand, VersionSelector};
 pub use symbolon_protocol::state::deletion::DeletionStatus;
 use symbolon_protocol::state::view::{KeyView, ScheduledView, VersionView};
 
+use crate::base::clock::millis;
+use crate::base::error::Error;
+use crate::base::names::{COMPANION_TAG, companion_name};
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::change::{KeyChange, selector};
-use crate::millis;
-use crate::names::{COMPANION_TAG, companion_name};
 use crate::trust::{Trust, VerifiedKey};
 
 /// The first state version with pending deletions.

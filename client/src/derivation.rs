@@ -10,8 +10,8 @@ use symbolon_protocol::evaluate::{Item, Operation, derive};
 use symbolon_protocol::id::{KeyVersion, Name};
 use zeroize::Zeroizing;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 /// Which key is derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

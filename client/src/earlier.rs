@@ -7,10 +7,10 @@ use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{EarlierSigning, EarlierVersions, SigningCommand, VersionSelector};
 
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::change::KeyChange;
-use crate::now_ms;
 use crate::trust::VerifiedKey;
 
 impl Client {

@@ -28,8 +28,8 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::VerifiedKey;
 
 /// The longest plaintext of [`Client::encrypt`], bytes. Longer data is encrypted as a file, or under a data key.

@@ -22,9 +22,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
+use crate::base::lock;
 use crate::client::Client;
 use crate::link::Link;
-use crate::lock;
 use crate::pipeline::Pipeline;
 use crate::trust::{bad, read};
 

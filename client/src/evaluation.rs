@@ -17,9 +17,9 @@ use symbolon_rpc::convert::from_status;
 use symbolon_rpc::v1;
 use tonic::Status;
 
+use crate::base::error::{Error, waits};
 use crate::client::Client;
 use crate::envelopes::{Delivered, Invalid, Letter};
-use crate::error::{Error, waits};
 use crate::key_cache::Need;
 use crate::keys::change::selector;
 use crate::link::Link;

@@ -12,8 +12,8 @@ use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::Action;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::rpc::ReadEvents;
 use crate::trust::{bad, read};
 

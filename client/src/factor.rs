@@ -16,11 +16,11 @@ use symbolon_protocol::request::{
 };
 use zeroize::Zeroizing;
 
-use crate::error::Error;
+use crate::base::error::Error;
+use crate::base::keyfile;
 use crate::format::security_key::Touched;
 use crate::format::sshsig::HashAlgorithm;
 use crate::format::{SecurityKey, parse_public};
-use crate::keyfile;
 
 const TOOL: &str = "ssh-keygen";
 

@@ -13,9 +13,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::Attributes;
-use crate::error::Error;
-use crate::lock;
+use crate::base::error::Error;
+use crate::base::{Attributes, lock};
 
 /// How long an answer can be used again.
 const TTL: Duration = Duration::from_secs(1);

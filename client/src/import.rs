@@ -40,8 +40,8 @@ use tokio::time::{sleep, timeout};
 
 pub use self::private_key::{Passphrase, PrivateKey};
 use crate::approvals::Proposal;
+use crate::base::error::{Error, waits};
 use crate::client::Client;
-use crate::error::{Error, waits};
 use crate::keys::create::{CreateOptions, NewKey, RotateOptions};
 use crate::trust::{Trust, VerifiedKey, bad};
 

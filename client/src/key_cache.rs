@@ -13,9 +13,8 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::suite::KeySuite;
 
-use crate::client::Attributes;
-use crate::error::Error;
-use crate::lock;
+use crate::base::error::Error;
+use crate::base::{Attributes, lock};
 use crate::trust::{AnyCertified, Certified, VerifiedKey};
 
 const TTL: Duration = Duration::from_secs(10);

@@ -7,8 +7,8 @@ use symbolon_protocol::id::Name;
 pub use symbolon_protocol::request::{LeaseCommand, LeaseTerms};
 pub use symbolon_protocol::state::leases::{Lease, LeasePage};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::bad;
 
 impl Client {

@@ -51,18 +51,14 @@ pub mod degraded;
 pub mod deletion;
 pub mod derivation;
 pub mod encryption;
-pub mod error;
 pub mod factor;
 pub mod file;
 pub mod format;
 pub mod import;
-pub mod keyfile;
 pub mod leases;
 pub mod logins;
 pub mod migration;
 pub mod mounts;
-#[doc(hidden)]
-pub mod names;
 #[doc(hidden)]
 pub mod oidc;
 pub mod profiles;
@@ -117,11 +113,20 @@ mod signing;
 mod stub;
 mod time;
 
+mod base;
+
 pub use self::approvals::{Proposal, Said};
 pub use self::barrier::Enforcement;
+#[doc(hidden)]
+pub use self::base::clock::millis;
+pub use self::base::clock::now_ms;
+pub use self::base::error;
+pub use self::base::error::Error;
+pub use self::base::keyfile;
+#[doc(hidden)]
+pub use self::base::names;
 pub use self::blame::Accusation;
 pub use self::client::{Client, Config, Report, load_genesis};
-pub use self::error::Error;
 pub use self::events::EventStream;
 pub use self::factor::SecondFactor;
 pub use self::keys::change::KeyChange;
@@ -144,28 +149,7 @@ pub use symbolon_protocol::request::{
 };
 pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
-
 /// Compiles the code of the library guide.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/library.md")]
 struct LibraryGuide;
-
-/// This machine's clock, milliseconds since 1970.
-#[must_use]
-pub fn now_ms() -> u64 {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// A duration in milliseconds, saturating.
-#[doc(hidden)]
-#[must_use]
-pub fn millis(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Nothing here leaves a half-made change behind when it panics, so a poisoned lock is as good as any.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -11,12 +11,13 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_rpc::v1::HelloRequest;
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, connect, convert, negotiate, tls};
 
-use crate::error::Error;
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
+use crate::base::lock;
 use crate::load::{Load, OpenAttempt, Rank};
 use crate::pipeline::Pipeline;
 use crate::stub::{Stub, catch_panic};
 use crate::trust::Trust;
-use crate::{lock, now_ms};
 
 /// For TCP and TLS: two round trips, and time for a lost packet. Resolving the name has its own timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use symbolon_rpc::serve::STREAMED;
 use tokio::time::{sleep, timeout};
 
-use crate::lock;
+use crate::base::lock;
 
 /// An attempt that ends without an answer after this long means that the node hangs.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);

@@ -14,10 +14,10 @@ pub use symbolon_protocol::state::login_roles::LoginRoleRecord;
 pub use symbolon_protocol::state::principals::Owner;
 pub use symbolon_protocol::state::sessions::{Caller, Session};
 
+use crate::base::clock::millis;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::show::page_end;
-use crate::millis;
 use crate::policies::AccessChange;
 use crate::tenants::Tenant;
 

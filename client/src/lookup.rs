@@ -8,8 +8,8 @@ use symbolon_protocol::events::question::Filter;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::limits;
 
+use crate::base::error::Error;
 use crate::client::{Client, DEADLINE};
-use crate::error::Error;
 use crate::key_cache::{Changes, Cursor, Need};
 use crate::trust::{Trust, VerifiedKey};
 

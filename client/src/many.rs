@@ -14,8 +14,8 @@ use symbolon_protocol::limits;
 use symbolon_protocol::multiparty::messages_per_request;
 use symbolon_protocol::suite::KeySuite;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::VerifiedKey;
 use crate::verify::{Signer, signer};
 

@@ -9,8 +9,8 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Name, NodeId};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 use crate::members::no_member;
 

@@ -16,8 +16,8 @@ use symbolon_protocol::state::view::MembersView;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::roster::PlanOptions;
 use crate::rpc::ListMembers;
 

@@ -9,13 +9,13 @@ use symbolon_protocol::request::Planned;
 pub use symbolon_protocol::suite::migration::{Party, Statement};
 use symbolon_protocol::suite::{KeySuite, migration};
 
+use crate::base::clock::{millis, now_ms};
+use crate::base::error::Error;
 use crate::catalog::EntryChange;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::create::NewKey;
 use crate::roster::PlanOptions;
 use crate::trust::VerifiedKey;
-use crate::{millis, now_ms};
 
 /// The successor's tag that names the old key.
 pub const PREDECESSOR: &str = "predecessor";

@@ -5,8 +5,8 @@ use symbolon_protocol::request::MountCommand;
 pub use symbolon_protocol::request::{Engine, Mount};
 pub use symbolon_protocol::state::mounts::MountPage;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::show::page_end;
 
 impl Client {

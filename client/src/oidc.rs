@@ -17,7 +17,7 @@ use symbolon_rpc::http::post::{Receiver, ReceiverError};
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// The scopes that are asked for unless others are named.
 pub const DEFAULT_SCOPE: &str = "openid email profile";

@@ -9,8 +9,8 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_rpc::v1;
 
 use crate::barrier::{Enforcement, Withdrawal};
+use crate::base::error::{Error, waits};
 use crate::client::Client;
-use crate::error::{Error, waits};
 use crate::keys::show::check_reply;
 use crate::request::{Prepared, Proposed};
 use crate::rpc::Order;

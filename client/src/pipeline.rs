@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tonic::Status;
 
-use crate::lock;
+use crate::base::lock;
 use crate::stub::{Stub, catch_panic};
 
 /// A pending request. It holds its permit until the reply arrives, as it does on the node, even if the caller gives up.

@@ -13,8 +13,8 @@ use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::rpc::ReadPolicies;
 use crate::trust::{bad, read};
 

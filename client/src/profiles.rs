@@ -11,8 +11,9 @@ use symbolon_files::config::read_toml;
 use symbolon_files::output::Output;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::connection::{Connection, config_file};
-use crate::error::Error;
+use crate::base::directories::config_file;
+use crate::base::error::Error;
+use crate::connection::Connection;
 
 /// The user's profiles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

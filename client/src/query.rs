@@ -12,8 +12,8 @@ use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
 use tokio::time::{Instant, sleep};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::trust::read;

@@ -13,8 +13,8 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
 use symbolon_rpc::v1;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 use crate::rpc::ShowStatus;
 use crate::trust::read;

@@ -17,8 +17,8 @@ use symbolon_rpc::convert::bounded;
 use symbolon_rpc::v1;
 
 use crate::barrier::Enforcement;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::show::page_end;
 use crate::link::Link;
 use crate::policies::AccessChange;

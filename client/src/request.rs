@@ -13,10 +13,9 @@ use symbolon_protocol::{limits, payload};
 use symbolon_rpc::v1;
 
 use crate::barrier::Withdrawal;
+use crate::base::clock::{millis, now_ms};
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
-use crate::millis;
-use crate::now_ms;
 
 /// A request is valid this long before it is made: the node's clock may be behind.
 const BACKDATE_MS: u64 = 30_000;

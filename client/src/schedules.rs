@@ -5,8 +5,8 @@ use symbolon_protocol::id::{KeyVersion, Name, RequestId};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Planned, VersionSelector};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::change::selector;
 use crate::trust::Trust;
 

@@ -36,11 +36,11 @@ use symbolon_rpc::v1;
 use zeroize::Zeroizing;
 
 use crate::barrier::Enforcement;
+use crate::base::clock::millis;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::fetches::Fetched;
 use crate::keys::show::page_end;
-use crate::millis;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::tenants::Tenant;

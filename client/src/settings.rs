@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 pub use symbolon_protocol::request::Setting;
 use symbolon_protocol::request::SettingsCommand;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 impl Client {
     /// The enabled settings that this release knows, according to one node.

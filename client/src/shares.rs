@@ -23,10 +23,10 @@ use symbolon_protocol::suite::VerifyingKey;
 use symbolon_rpc::{convert, v1};
 
 use crate::barrier::Enforcement;
+use crate::base::error::Error;
 use crate::client::Client;
 use crate::degraded;
 use crate::deletion::is_pending;
-use crate::error::Error;
 use crate::keys::change::selector;
 use crate::roster::{self, Holders, PlanOptions};
 use crate::rpc::ListOperations;

@@ -12,9 +12,9 @@ use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
 use symbolon_protocol::{limits, multiparty, payload};
 use symbolon_rpc::v1;
 
+use crate::base::error::Error;
 use crate::call::Failover;
 use crate::client::{Client, DEADLINE};
-use crate::error::Error;
 use crate::key_cache::Need;
 use crate::rpc::Sign;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};

@@ -7,8 +7,8 @@ use symbolon_protocol::identity::PublicKey;
 pub use symbolon_protocol::request::Tenant;
 use symbolon_protocol::request::TenantCommand;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::policies::AccessChange;
 
 impl Client {

@@ -4,9 +4,9 @@ use symbolon_protocol::id::RequestId;
 use symbolon_protocol::request::{Command, TimeCommand};
 use symbolon_protocol::state::clock::TimeView;
 
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
-use crate::now_ms;
 
 impl Client {
     /// State time and its unconfirmed gaps, as one node reports them.

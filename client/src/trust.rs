@@ -33,7 +33,7 @@ use symbolon_protocol::wire::{Wire, decode};
 
 pub(crate) use self::key::not_ed25519;
 pub use self::key::{AnyCertified, Certified, VerifiedKey};
-use crate::lock;
+use crate::base::lock;
 
 /// The most certificates that are remembered as verified. A client with more keys in use would verify each at every lookup.
 const PROVEN: usize = 32_768;

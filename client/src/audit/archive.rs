@@ -14,8 +14,8 @@ use symbolon_rpc::v1;
 
 pub use self::file::UsageArchive;
 use self::file::{ArchiveWriter, failed};
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 use crate::members::no_member;
 use crate::rpc::Query;

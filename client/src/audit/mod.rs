@@ -28,8 +28,8 @@ use symbolon_protocol::state::log_key::{LOG_KEY, least_threshold};
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::create::{Created, NewKey};
 use crate::link::Link;
 use crate::roster::PlanOptions;

@@ -11,7 +11,7 @@ use symbolon_protocol::audit::proof::{ConsistencyFile, InclusionFile, Proven};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::wire::{decode, encode};
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// The first line of an export.
 #[derive(Debug, Serialize, Deserialize)]

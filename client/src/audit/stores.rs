@@ -12,8 +12,8 @@ use symbolon_protocol::wire::Bytes;
 use symbolon_rpc::convert::bounded;
 
 use super::SignedCheckpoint;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::link::Link;
 
 /// How long a node gets to list membership changes.

@@ -9,8 +9,8 @@ use symbolon_protocol::id::{KeyId, Name};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{UsageCommand, UsageSummary};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 /// The newest uses that match a filter.
 #[derive(Debug)]

@@ -16,8 +16,8 @@ use symbolon_protocol::request::{BackupCommand, Command};
 use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::Wire;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::{bad, read};
 
 /// Snapshots that are tried.

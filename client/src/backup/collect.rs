@@ -13,8 +13,8 @@ use symbolon_protocol::membership::Followed;
 use symbolon_protocol::request::BackupCommand;
 
 use super::Progress;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::bad;
 
 /// The dealings so far.

@@ -15,8 +15,8 @@ use symbolon_protocol::state::backups::view::CertificatePage;
 use super::Progress;
 use super::attest::{Attestable, Voters};
 use super::collect::Collection;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::bad;
 
 /// Rounds without a new dealing after which the remaining versions are given up.

@@ -10,7 +10,7 @@ use symbolon_protocol::state::revocations::Revocation;
 
 use crate::audit::offline::{Verifier, is_export};
 use crate::audit::revocations::{Revocations, Revoked};
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// Files of the old cluster, verified under its log key as the snapshot has it.
 #[derive(Debug, Clone, Default)]

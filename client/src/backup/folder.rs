@@ -21,7 +21,7 @@ use symbolon_protocol::id::{ClusterId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Chain, Dealings, StateFile, WrittenDealings};
 use symbolon_protocol::membership::Followed;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 const STATE: &str = "state";
 const DEALINGS: &str = "dealings";

@@ -11,7 +11,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::internal::backup::{Dealt, HANDOVER_HEADER, INDEX_BYTES, Places, SavedState, verify_index};
 use symbolon_protocol::state::restore::RestoreRecord;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// A handover that is not verified yet.
 #[derive(Debug)]

@@ -37,9 +37,9 @@ pub use self::import::{Imported, Missing};
 pub use self::reach::BackupReach;
 pub use self::restore::Confirmation;
 use crate::barrier::Enforcement;
+use crate::base::clock::millis;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
-use crate::millis;
 use crate::trust::{Trust, bad};
 
 /// Is told a step's name, and how many of its items are done and due.

@@ -9,8 +9,8 @@ use symbolon_protocol::internal::backup::KeyBackups;
 use tokio::sync::{Mutex, OnceCell};
 
 use super::BackupStatus;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 /// Checks moves of data against the backups of their keys. Each source and target is looked up once.
 pub struct BackupReach<'a> {

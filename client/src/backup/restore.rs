@@ -12,8 +12,8 @@ use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::wire::Wire;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 
 /// Batches of keys that are confirmed at once.
 const PARALLEL: usize = 16;

@@ -10,8 +10,8 @@ use symbolon_protocol::request::{ServiceCommand, VersionSelector};
 use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
 
+use crate::base::error::{Error, waits};
 use crate::client::Client;
-use crate::error::{Error, waits};
 use crate::order::Ordered;
 use crate::request::Prepared;
 

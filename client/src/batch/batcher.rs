@@ -16,9 +16,9 @@ use symbolon_protocol::limits::{MESSAGES_BYTES, MESSAGES_PER_REQUEST};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::base::error::Error;
+use crate::base::lock;
 use crate::client::Client;
-use crate::error::Error;
-use crate::lock;
 
 /// The longest that a call waits for others, unless its operation is paced. The batch before it may be stuck at a node that hangs.
 const LINGER: Duration = Duration::from_millis(50);

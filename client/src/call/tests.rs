@@ -28,11 +28,12 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
 use super::*;
+use crate::base::clock::now_ms;
+use crate::base::lock;
 use crate::client::Config;
 use crate::rpc::ShowKey;
 use crate::trust::tests::{first_link, genesis, name, node, verified};
 use crate::verify::tests::signed;
-use crate::{lock, now_ms};
 
 /// Long enough for whatever a busy machine does.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -10,13 +10,12 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::membership::{Followed, Link};
-use symbolon_protocol::request::Action;
+use symbolon_protocol::request::{Action, AsCommand as _};
 use symbolon_protocol::state::ceremonies::Spoken;
 use symbolon_protocol::wire::{Wire, decode, encode};
 
 use super::{body_of, page, spoken};
-use crate::error::Error;
-use symbolon_protocol::request::AsCommand as _;
+use crate::base::error::Error;
 
 const FORMAT: &str = "symbolon-ceremony-v1";
 

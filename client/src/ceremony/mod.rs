@@ -23,8 +23,8 @@ use symbolon_protocol::wire::decode;
 
 pub use self::document::CeremonyFile;
 use crate::approvals::{Proposal, Said};
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::keys::create::{CreateOptions, Created, KeyKind, NewKey};
 use crate::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};

@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use symbolon_protocol::error::ErrorCode;
 
 use super::Connection;
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::profiles::Profiles;
 
 /// The connection flags and variables, to flatten into a program's clap parser.

@@ -16,7 +16,7 @@ use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::format::kem::{Kem, PrivateKey, PublicKey};
 
 /// The `info` with which data keys are sealed.

@@ -13,7 +13,7 @@ use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
 use super::invalid;
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::wrapped::damaged;
 
 /// The longest header, bytes.

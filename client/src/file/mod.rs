@@ -44,9 +44,9 @@ pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
 pub use self::header::{HEADER_BYTES, Header, STANZAS};
 use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
+use crate::base::error::Error;
 use crate::client::Client;
 use crate::encryption::EncryptOptions;
-use crate::error::Error;
 use crate::wrapped::DecryptOptions;
 
 impl Client {

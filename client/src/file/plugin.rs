@@ -23,9 +23,9 @@ use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
 use super::stanza::{self, Locked};
+use crate::base::error::Error;
 use crate::client::{Client, Config};
 use crate::encryption::{EncryptOptions, EncryptionContext};
-use crate::error::Error;
 use crate::format::kem::x25519_to_age;
 use crate::trust::VerifiedKey;
 use crate::wrapped::DecryptOptions;

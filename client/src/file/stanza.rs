@@ -14,9 +14,9 @@ use symbolon_protocol::purpose::KeyPurpose;
 use zeroize::Zeroizing;
 
 use crate::agreement::{Agreed, Exchange};
+use crate::base::error::Error;
 use crate::client::Client;
 use crate::encryption::{Decrypted, EncryptOptions};
-use crate::error::Error;
 use crate::format::kem::x25519_to_age;
 use crate::trust::VerifiedKey;
 use crate::wrapped::{DecryptOptions, WrappedKey, damaged};

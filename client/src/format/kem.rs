@@ -15,7 +15,7 @@ use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 const AGE: Hrp = Hrp::parse_unchecked("age");
 const AGE_PQ: Hrp = Hrp::parse_unchecked("age1pq");

@@ -17,7 +17,7 @@ use symbolon_protocol::internal::import::WholeKey;
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use zeroize::Zeroizing;
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::format::any::parse_any_public;
 
 /// A random 32-byte secret has one byte value this often with a probability of 2^-60. Small numbers and fillers have.

@@ -8,9 +8,9 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Command, VersionSelector};
 
 use crate::barrier::Enforcement;
+use crate::base::clock::millis;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
-use crate::millis;
 use crate::trust::Trust;
 
 /// What a change of state did.

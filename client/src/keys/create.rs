@@ -17,8 +17,8 @@ use symbolon_protocol::{kind, limits, payload};
 use symbolon_rpc::convert;
 
 use crate::barrier::Enforcement;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::members::Candidates;
 use crate::order::Ordered;
 use crate::roster::{self, PlanOptions};

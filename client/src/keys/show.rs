@@ -10,8 +10,8 @@ use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_rpc::v1;
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::rpc::{ListKeys, ShowKey};
 use crate::trust::{Trust, VerifiedKey, bad, read};
 

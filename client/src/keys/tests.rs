@@ -10,7 +10,7 @@ use symbolon_protocol::wire::encode;
 use symbolon_rpc::v1;
 
 use super::create::is_certified;
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::keys::show::{check_reply, page_end};
 use crate::order::check_outcome;
 use crate::request::Proposed;

@@ -4,8 +4,8 @@ use futures::future::join_all;
 use symbolon_protocol::id::KeyVersion;
 
 use super::ShareMove;
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::trust::VerifiedKey;
 
 /// Versions whose shares are moved at once.

@@ -15,8 +15,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_cert::time::{Time, Validity};
 
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
 use crate::format::any::from_spki_der;
 use crate::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
 

@@ -34,11 +34,11 @@ use x509_cert::der::oid::db::rfc5280::ID_KP_SERVER_AUTH;
 use x509_cert::ext::pkix::ExtendedKeyUsage;
 
 pub use self::authority::Authority;
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
 use crate::batch::BatchSigner;
 use crate::client::Client;
-use crate::error::Error;
 use crate::format::any::{from_spki_der, to_spki_der};
-use crate::now_ms;
 
 /// Handshakes that may wait for a signature at once, per key. Each blocks a thread; further ones fail.
 pub const MAX_HANDSHAKES: usize = 256;

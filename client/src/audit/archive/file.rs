@@ -13,7 +13,7 @@ use symbolon_protocol::id::{Digest, Name, NodeId};
 use symbolon_protocol::usage::{NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{Wire, decode, encode};
 
-use crate::error::Error;
+use crate::base::error::Error;
 use crate::trust::Trust;
 
 const FORMAT: &str = "symbolon-usage-archive-v1";

@@ -15,8 +15,8 @@ use symbolon_protocol::request::ServiceCommand;
 use super::Service;
 use crate::backup::collect::Collection;
 use crate::backup::folder;
-use crate::error::Error;
-use crate::now_ms;
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
 use crate::trust::bad;
 
 /// Versions in one step. It bounds memory, and how long a new version waits behind a backlog.

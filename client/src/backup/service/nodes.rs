@@ -11,7 +11,7 @@ use symbolon_protocol::request::ServiceCommand;
 use symbolon_protocol::wire::Wire;
 
 use super::Service;
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// How long one node may take to answer a small question.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);

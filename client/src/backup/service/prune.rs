@@ -12,9 +12,9 @@ use symbolon_protocol::request::ServiceCommand;
 use super::Service;
 use super::dealings::StoredSet;
 use crate::backup::folder::{self, remove};
+use crate::base::clock::{millis, now_ms};
+use crate::base::error::Error;
 use crate::client::Client;
-use crate::error::Error;
-use crate::{millis, now_ms};
 
 impl Service<'_> {
     pub(super) async fn prune(&mut self, custody: &Custody) -> Result<(), Error> {

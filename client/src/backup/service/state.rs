@@ -14,8 +14,8 @@ use symbolon_protocol::request::{Command, ServiceCommand};
 use super::{KnownKey, Service};
 use crate::backup::attest::{Attestable, Voters};
 use crate::backup::folder;
-use crate::error::Error;
-use crate::{millis, now_ms};
+use crate::base::clock::{millis, now_ms};
+use crate::base::error::Error;
 
 /// A full snapshot follows this many bytes of parts, which bounds the work of a restore.
 const CHAIN_BYTES: u64 = 32 << 20;

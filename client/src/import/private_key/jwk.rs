@@ -9,7 +9,7 @@ use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
 use super::{PrivateKey, damaged, public_key, rsa, several_keys, unsupported};
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// Starts an uncompressed point in SEC 1.
 const UNCOMPRESSED: u8 = 4;

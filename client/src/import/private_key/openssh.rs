@@ -9,7 +9,7 @@ use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
 use super::{Ask, PrivateKey, damaged, rsa, unsupported, wrong_passphrase};
-use crate::error::Error;
+use crate::base::error::Error;
 
 const MAGIC: &[u8] = b"openssh-key-v1\0";
 

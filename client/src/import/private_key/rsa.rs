@@ -8,7 +8,7 @@ use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use zeroize::Zeroizing;
 
 use super::{PrivateKey, damaged, mismatch, unsupported, weak};
-use crate::error::Error;
+use crate::base::error::Error;
 
 /// A modulus is divided by every number below this.
 const SMALL_FACTORS: u32 = 10_000;

@@ -10,7 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
 use super::{Ask, damaged, wrong_passphrase};
-use crate::error::Error;
+use crate::base::error::Error;
 
 type Plaintext = Zeroizing<Vec<u8>>;
 

@@ -19,8 +19,8 @@ use symbolon_files::{identity, is_stdio, output};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
 
-use crate::connection::config_file;
-use crate::error::Error;
+use crate::base::directories::config_file;
+use crate::base::error::Error;
 
 /// The first line.
 pub const HEAD: &str = IDENTITY_HEADER;

@@ -6,7 +6,7 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::internal::COMPANION_SUFFIX;
 use symbolon_protocol::limits::NAME_BYTES;
 
-use crate::error::Error;
+use crate::base::error::Error;
 
 const HASH_DIGITS: usize = 24;
 

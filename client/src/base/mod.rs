@@ -1,0 +1,19 @@
+//! What everything else builds on: the error type, the clock, names of keys, the user's directories and the identity's file.
+
+pub(crate) mod clock;
+pub(crate) mod directories;
+pub mod error;
+pub mod keyfile;
+#[doc(hidden)]
+pub mod names;
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The attributes of a request, by name.
+pub(crate) type Attributes = BTreeMap<String, String>;
+
+/// Nothing here leaves a half-made change behind when it panics, so a poisoned lock is as good as any.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
