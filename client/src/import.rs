@@ -14,8 +14,6 @@
 //! # }
 //! ```
 
-mod private_key;
-
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -38,10 +36,10 @@ use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::wire::encode;
 use tokio::time::{sleep, timeout};
 
-pub use self::private_key::{Passphrase, PrivateKey};
 use crate::approvals::Proposal;
 use crate::base::error::{Error, waits};
 use crate::client::Client;
+pub use crate::format::private_key::{Passphrase, PrivateKey};
 use crate::keys::create::{CreateOptions, NewKey, RotateOptions};
 use crate::trust::{Trust, VerifiedKey, bad};
 

@@ -66,15 +66,11 @@ pub mod rewrap;
 pub mod roster;
 pub mod secrets;
 pub mod settings;
-#[doc(hidden)] // shared by the command line and the agent; its types are those of ssh-key
-pub mod ssh_certificate;
 pub mod tenants;
 pub mod tls;
 pub mod trust;
 pub mod verify;
 pub mod wrapped;
-#[doc(hidden)] // shared by the command line and the agent; its types are those of x509-cert
-pub mod x509;
 
 mod admission;
 mod approvals;
@@ -129,6 +125,10 @@ pub use self::blame::Accusation;
 pub use self::client::{Client, Config, Report, load_genesis};
 pub use self::events::EventStream;
 pub use self::factor::SecondFactor;
+#[doc(hidden)]
+pub use self::format::ssh_certificate;
+#[doc(hidden)]
+pub use self::format::x509;
 pub use self::keys::change::KeyChange;
 pub use self::keys::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
 pub use self::keys::show::KeyPage;

@@ -8,7 +8,7 @@ use symbolon_protocol::lifecycle::{Event, KeyState, Verdict, decide};
 use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 
-use crate::format::any::AnySignature;
+use crate::format::any::{AnySignature, in_either_encoding};
 use crate::format::{FormatError, ParsedSignature, Sshsig};
 use crate::trust::VerifiedKey;
 
@@ -70,11 +70,6 @@ pub fn verifies_digest(key: &VerifyingKey, digest: &[u8; 32], signature: &[u8]) 
 #[must_use]
 pub fn verifies_any_digest(key: &VerifyingKey, digest: &[u8], signature: &[u8]) -> bool {
     in_either_encoding(key, signature, |signature| key.verifies_digest(digest, signature))
-}
-
-fn in_either_encoding(key: &VerifyingKey, signature: &[u8], is_valid: impl Fn(&[u8]) -> bool) -> bool {
-    let from_der = key.suite().signature_from_der(signature).filter(|fixed| fixed != signature);
-    is_valid(signature) || from_der.is_some_and(|fixed| is_valid(&fixed))
 }
 
 /// Finds the version that made a signature over a message: of those that count the newest, else of the others. A key that

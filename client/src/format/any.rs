@@ -314,3 +314,9 @@ fn from_ssh_ecdsa(mut rest: &[u8]) -> Option<Vec<u8>> {
     }
     Some(bytes)
 }
+
+/// Whether `is_valid` accepts a signature as it is, or as r and s if it is in DER.
+pub(crate) fn in_either_encoding(key: &VerifyingKey, signature: &[u8], is_valid: impl Fn(&[u8]) -> bool) -> bool {
+    let from_der = key.suite().signature_from_der(signature).filter(|fixed| fixed != signature);
+    is_valid(signature) || from_der.is_some_and(|fixed| is_valid(&fixed))
+}

@@ -17,10 +17,15 @@
 
 pub mod any;
 pub mod kem;
+pub(crate) mod private_key;
 pub mod public;
 pub mod security_key;
 mod ssh;
+#[doc(hidden)] // shared by the command line and the agent; its types are those of ssh-key
+pub mod ssh_certificate;
 pub mod sshsig;
+#[doc(hidden)] // shared by the command line and the agent; its types are those of x509-cert
+pub mod x509;
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]

@@ -56,7 +56,7 @@ impl<F: FnOnce() -> Result<Passphrase, Error>> Ask for F {}
 
 /// A whole private key, to be imported. Parsing may leave copies of it in this process's memory.
 #[derive(Debug)]
-pub struct PrivateKey(pub(super) WholeKey);
+pub struct PrivateKey(pub(crate) WholeKey);
 
 impl PrivateKey {
     /// Reads the contents of a key file. `passphrase` is called if it is encrypted. A secp256k1 key gets the suite

@@ -32,8 +32,7 @@ use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate};
 
 pub use self::constraints::check_name_constraints;
-use crate::format::any::to_spki_der;
-use crate::verify::verifies;
+use crate::format::any::{in_either_encoding, to_spki_der};
 
 const SERIAL_BYTES: usize = 17;
 
@@ -223,7 +222,7 @@ impl ClusterKey {
     /// Whether it made a signature. Before it was imported, it may have used another hash, and as an RSA key SHA-1.
     pub fn has_signed(&self, content: &[u8], signature: &BitString) -> bool {
         let legacy = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, self.0.uncompressed());
-        verifies(&self.0, content, signature.raw_bytes())
+        in_either_encoding(&self.0, signature.raw_bytes(), |signature| self.0.verifies(content, signature))
             || self.info().is_ok_and(|info| is_signed_by(&info, content, signature))
             || legacy.verify(content, signature.raw_bytes()).is_ok()
     }
