@@ -8,7 +8,7 @@ pub use symbolon_protocol::state::catalog::{Entry, Page};
 
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::keys::show::page_end;
+use crate::trust::page_end;
 
 const ENTRY: &str = "catalog entry";
 

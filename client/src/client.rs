@@ -25,9 +25,9 @@ use crate::base::{Attributes, keyfile, lock};
 use crate::envelopes::Outbox;
 use crate::factor::SecondFactor;
 use crate::fetches::Fetches;
-use crate::key_cache::KeyCache;
 use crate::link::Link;
 use crate::trust::Trust;
+use crate::trust::key_cache::KeyCache;
 
 /// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;

@@ -9,7 +9,7 @@ use symbolon_protocol::state::data_grants::GrantPage;
 
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::keys::show::page_end;
+use crate::trust::page_end;
 
 impl Client {
     /// Registers a client with a role for data or secrets, or adds that role to it.

@@ -20,11 +20,11 @@ use tonic::Status;
 use crate::base::error::{Error, waits};
 use crate::client::Client;
 use crate::envelopes::{Delivered, Invalid, Letter};
-use crate::key_cache::Need;
 use crate::keys::change::selector;
 use crate::link::Link;
 use crate::request::to_call;
 use crate::rpc::{Rpc, Sign};
+use crate::trust::key_cache::Need;
 use crate::trust::{Certified, Trust, bad, is_newer, newer, read};
 
 /// The results of an evaluation.

@@ -86,7 +86,6 @@ mod envelopes;
 mod evaluation;
 mod events;
 mod fetches;
-mod key_cache;
 mod keys;
 mod link;
 mod load;

@@ -17,9 +17,9 @@ pub use symbolon_protocol::state::sessions::{Caller, Session};
 use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::keys::show::page_end;
 use crate::policies::AccessChange;
 use crate::tenants::Tenant;
+use crate::trust::page_end;
 
 impl Client {
     /// Stores a login role. With `replace`, the sessions of an existing one get the new rights, and end if its method or tenant

@@ -1,4 +1,4 @@
-//! Looks keys up through the [cache](crate::key_cache), and keeps a large cache current by reading events.
+//! Looks keys up through the [cache](crate::trust::key_cache), and keeps a large cache current by reading events.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,7 +10,7 @@ use symbolon_protocol::limits;
 
 use crate::base::error::Error;
 use crate::client::{Client, DEADLINE};
-use crate::key_cache::{Changes, Cursor, Need};
+use crate::trust::key_cache::{Changes, Cursor, Need};
 use crate::trust::{Trust, VerifiedKey};
 
 impl Client {

@@ -7,7 +7,7 @@ pub use symbolon_protocol::state::mounts::MountPage;
 
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::keys::show::page_end;
+use crate::trust::page_end;
 
 impl Client {
     /// The mounts whose paths start with `prefix`, according to one node. A tenant's client sees only its own.

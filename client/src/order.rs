@@ -11,10 +11,9 @@ use symbolon_rpc::v1;
 use crate::barrier::{Enforcement, Withdrawal};
 use crate::base::error::{Error, waits};
 use crate::client::Client;
-use crate::keys::show::check_reply;
 use crate::request::{Prepared, Proposed};
 use crate::rpc::Order;
-use crate::trust::{VerifiedKey, bad, read};
+use crate::trust::{VerifiedKey, bad, check_reply, read};
 
 /// Pause before a request is sent again because a right is not gone yet.
 const ENFORCE_AGAIN: Duration = Duration::from_secs(2);

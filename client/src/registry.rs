@@ -19,11 +19,10 @@ use symbolon_rpc::v1;
 use crate::barrier::Enforcement;
 use crate::base::error::Error;
 use crate::client::Client;
-use crate::keys::show::page_end;
 use crate::link::Link;
 use crate::policies::AccessChange;
 use crate::rpc::{Doctor, Explain, ListClients, ShowStatus};
-use crate::trust::{bad, read};
+use crate::trust::{bad, page_end, read};
 
 /// A page of clients.
 #[derive(Debug, Clone)]

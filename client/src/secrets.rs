@@ -40,11 +40,10 @@ use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::client::Client;
 use crate::fetches::Fetched;
-use crate::keys::show::page_end;
 use crate::request::Prepared;
 use crate::rpc::Query;
 use crate::tenants::Tenant;
-use crate::trust::{Trust, VerifiedKey, bad, read};
+use crate::trust::{Trust, VerifiedKey, bad, page_end, read};
 
 /// How long a replaced version stays readable by default.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(3600);

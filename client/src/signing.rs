@@ -15,8 +15,8 @@ use symbolon_rpc::v1;
 use crate::base::error::Error;
 use crate::call::Failover;
 use crate::client::{Client, DEADLINE};
-use crate::key_cache::Need;
 use crate::rpc::Sign;
+use crate::trust::key_cache::Need;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 
 /// Signatures that verify under a certified key.

@@ -13,7 +13,7 @@ use symbolon_rpc::v1;
 use crate::base::error::Error;
 use crate::client::Client;
 use crate::rpc::{ListKeys, ShowKey};
-use crate::trust::{Trust, VerifiedKey, bad, read};
+use crate::trust::{VerifiedKey, bad, check_reply, page_end, read};
 
 /// How long a node waits for a key's share operations to end. It is shorter than any client timeout.
 const PATIENCE_MS: u32 = 500;
@@ -159,22 +159,4 @@ impl Client {
 
 fn active_version(key: &KeyView) -> Option<KeyVersion> {
     key.current.filter(|number| key.version(*number).is_some_and(|version| version.state == KeyState::Active))
-}
-
-/// A key in a reply, under the name that was asked for.
-pub(crate) fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Result<VerifiedKey, Refusal> {
-    let view: KeyView = read("key", &reply.key)?;
-    if view.name != *name {
-        return Err(bad(format!("shows key `{}`; `{name}` was asked for", view.name)));
-    }
-    trust.check_key(view, reply.index, reply.time_ms)
-}
-
-/// Where the next page begins. A list that does not move forward would never end.
-pub(crate) fn page_end(after: &str, next: String) -> Result<Option<String>, Refusal> {
-    match next {
-        next if next.is_empty() => Ok(None),
-        next if next.as_str() > after => Ok(Some(next)),
-        next => Err(bad(format!("shows a list that goes from `{after}` back to `{next}`"))),
-    }
 }

@@ -11,11 +11,10 @@ use symbolon_rpc::v1;
 
 use super::create::is_certified;
 use crate::base::error::Error;
-use crate::keys::show::{check_reply, page_end};
 use crate::order::check_outcome;
 use crate::request::Proposed;
-use crate::trust::Trust;
 use crate::trust::tests::{genesis, name, verified};
+use crate::trust::{Trust, check_reply, page_end};
 
 #[test]
 fn a_list_must_move_forward() {

@@ -12,7 +12,7 @@ use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 
-use super::incomplete;
+use super::replies::incomplete;
 
 /// A version of a key whose certificate was checked.
 #[derive(Debug, Clone)]

@@ -1,6 +1,7 @@
 //! Certificates made by hand, good ones and bad ones.
 
 use symbolon_protocol::certificate::Activation;
+use symbolon_protocol::error::Detail;
 use symbolon_protocol::history::Head;
 use symbolon_protocol::id::Epoch;
 use symbolon_protocol::identity::Domain;
@@ -10,6 +11,7 @@ use symbolon_protocol::state::view::SharesView;
 use symbolon_protocol::wire::encode;
 
 use super::*;
+use crate::trust::replies::MEMBERSHIP;
 
 mod made;
 

@@ -10,6 +10,8 @@
 //! same version may name another.
 
 mod key;
+pub(crate) mod key_cache;
+mod replies;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_files::input::read_lines;
 use symbolon_files::output::Output;
 use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCertificate};
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
@@ -29,10 +31,12 @@ use symbolon_protocol::limits::TICKET_BYTES;
 use symbolon_protocol::membership::{Followed, JoinTicket, Link as SignedLink, Membership};
 use symbolon_protocol::state::view::{KeyView, VersionView};
 use symbolon_protocol::suite::VerifyingKey;
-use symbolon_protocol::wire::{Wire, decode};
+use symbolon_rpc::v1;
 
 pub(crate) use self::key::not_ed25519;
 pub use self::key::{AnyCertified, Certified, VerifiedKey};
+use self::replies::incomplete;
+pub(crate) use self::replies::{bad, is_incomplete, is_newer, newer, page_end, read};
 use crate::base::lock;
 
 /// The most certificates that are remembered as verified. A client with more keys in use would verify each at every lookup.
@@ -43,41 +47,6 @@ const PUBLIC_KEYS: usize = 65_536;
 const LINKS_FILE: &str = "links";
 /// Where the highest version of the membership is kept.
 const VERSION_FILE: &str = "membership";
-/// Marks a refusal over something that names a membership which is not known here yet.
-const MEMBERSHIP: &str = "membership";
-/// Marks a refusal over a certificate that does not have all of its votes yet.
-const INCOMPLETE: &str = "incomplete";
-
-/// A certificate that does not have all of its votes yet, which passes by itself, or is kept back, which does not.
-fn incomplete(message: String) -> Refusal {
-    Refusal::new(ErrorCode::BadCertificate, message).with(INCOMPLETE, Detail::Number(1))
-}
-
-/// Whether waiting may help against a refusal that was made here.
-pub(crate) fn is_incomplete(refusal: &Refusal) -> bool {
-    refusal.code == ErrorCode::BadCertificate && refusal.details.contains_key(INCOMPLETE)
-}
-
-/// A reply that does not verify or does not even decode.
-pub(crate) fn bad(message: impl Into<String>) -> Refusal {
-    Refusal::new(ErrorCode::BadCertificate, message)
-}
-
-/// Reads a canonical value in a reply.
-pub(crate) fn read<T: Wire>(what: &str, bytes: &[u8]) -> Result<T, Refusal> {
-    decode(bytes).map_err(|error| bad(format!("answers with something that is no {what}: {error}")))
-}
-
-/// Something that was made under a membership that is not known here yet.
-pub(crate) fn newer(version: u64) -> Refusal {
-    let message = format!("names membership {version}, to which no node led this client yet");
-    incomplete(message).with(MEMBERSHIP, Detail::Number(version))
-}
-
-/// Whether a refusal that was made here may go once the membership is followed.
-pub(crate) fn is_newer(refusal: &Refusal) -> bool {
-    refusal.code == ErrorCode::BadCertificate && refusal.details.contains_key(MEMBERSHIP)
-}
 
 /// Why a certificate was not taken.
 enum Flaw {
@@ -393,6 +362,15 @@ impl Trust {
         }
         proven.insert(digest);
     }
+}
+
+/// A key in a reply, under the name that was asked for.
+pub(crate) fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Result<VerifiedKey, Refusal> {
+    let view: KeyView = read("key", &reply.key)?;
+    if view.name != *name {
+        return Err(bad(format!("shows key `{}`; `{name}` was asked for", view.name)));
+    }
+    trust.check_key(view, reply.index, reply.time_ms)
 }
 
 #[cfg(test)]
