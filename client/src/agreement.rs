@@ -14,8 +14,8 @@ use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::encryption::Decrypted;
+use crate::transport::client::Client;
 use crate::trust::{VerifiedKey, bad};
 use crate::wrapped::damaged;
 

@@ -9,11 +9,11 @@ use symbolon_protocol::request::{
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 use symbolon_rpc::v1;
 
-use crate::barrier::Enforcement;
 use crate::base::error::{Error, waits};
-use crate::client::Client;
-use crate::rpc::ReadPolicies;
 use crate::signing::{SignOutcome, Signed, Wanted};
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::ReadPolicies;
 use crate::trust::{Trust, bad, read};
 
 /// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; the rest is the word of

@@ -14,7 +14,7 @@ use symbolon_protocol::membership::JoinTicket;
 use symbolon_protocol::request::{KeyCommand, VersionSelector};
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// One holder in a verified attestation.
 #[derive(Debug, Clone)]

@@ -1,17 +1,16 @@
 //! Signing for many concurrent callers, such as the connections of a server.
 
-#[doc(hidden)] // shared with the agent
-pub mod batcher;
-
 use std::sync::Arc;
 
 use symbolon_protocol::id::Name;
 use symbolon_protocol::suite::KeySuite;
 
-use self::batcher::{Batcher, Operation, Results};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::signing::{SignOutcome, Signed};
+#[doc(hidden)] // shared with the agent
+pub use crate::transport::batching::batcher;
+use crate::transport::batching::batcher::{Batcher, Operation, Results};
+use crate::transport::client::Client;
 
 /// Merges concurrent calls for one Ed25519 key into requests of up to 64 messages, which cost far less than single ones.
 ///

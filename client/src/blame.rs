@@ -6,9 +6,9 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::request::Action;
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
-use crate::rpc::ShowBlame;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::ShowBlame;
 use crate::trust::{bad, read};
 
 /// What one node can prove against another.

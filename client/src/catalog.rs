@@ -7,7 +7,7 @@ pub use symbolon_protocol::request::EntryChange;
 pub use symbolon_protocol::state::catalog::{Entry, Page};
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::page_end;
 
 const ENTRY: &str = "catalog entry";

@@ -7,7 +7,7 @@ use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::request::{Action, ClassRules, KeyClass};
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 impl Client {
     /// The classes for which the cluster has rules; the others have their built-in values ([`ClassRules::built_in`]).

@@ -9,8 +9,8 @@ use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::keys::change::KeyChange;
+use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 
 impl Client {

@@ -8,7 +8,7 @@ use symbolon_protocol::request::{DataGrant, GrantCommand};
 use symbolon_protocol::state::data_grants::GrantPage;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::page_end;
 
 impl Client {

@@ -13,10 +13,10 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::VersionView;
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::keys::create::{Created, KeyKind, NewKey};
 use crate::roster::PlanOptions;
 use crate::shares::{ShareMove, shown_version};
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
 /// The nodes that a degraded version still waits for, according to the node that showed it.

@@ -18,8 +18,9 @@ use symbolon_protocol::state::view::{KeyView, ScheduledView, VersionView};
 use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::base::names::{COMPANION_TAG, companion_name};
-use crate::client::Client;
-use crate::keys::change::{KeyChange, selector};
+use crate::keys::change::KeyChange;
+use crate::transport::call::request::selector;
+use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 
 /// The first state version with pending deletions.

@@ -11,7 +11,7 @@ use symbolon_protocol::id::{KeyVersion, Name};
 use zeroize::Zeroizing;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// Which key is derived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use symbolon_protocol::request::{EarlierSigning, EarlierVersions, SigningCommand
 
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::keys::change::KeyChange;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
 impl Client {

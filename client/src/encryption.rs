@@ -29,7 +29,7 @@ use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
 /// The longest plaintext of [`Client::encrypt`], bytes. Longer data is encrypted as a file, or under a data key.

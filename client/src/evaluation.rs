@@ -18,12 +18,11 @@ use symbolon_rpc::v1;
 use tonic::Status;
 
 use crate::base::error::{Error, waits};
-use crate::client::Client;
-use crate::envelopes::{Delivered, Invalid, Letter};
-use crate::keys::change::selector;
-use crate::link::Link;
-use crate::request::to_call;
-use crate::rpc::{Rpc, Sign};
+use crate::transport::batching::envelopes::{Delivered, Invalid, Letter};
+use crate::transport::call::request::{selector, to_call};
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::{Rpc, Sign};
 use crate::trust::key_cache::Need;
 use crate::trust::{Certified, Trust, bad, is_newer, newer, read};
 

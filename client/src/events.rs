@@ -13,8 +13,8 @@ use symbolon_protocol::limits;
 use symbolon_protocol::request::Action;
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::rpc::ReadEvents;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::ReadEvents;
 use crate::trust::{bad, read};
 
 /// Between two questions for new events.

@@ -38,9 +38,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::approvals::Proposal;
 use crate::base::error::{Error, waits};
-use crate::client::Client;
 pub use crate::format::private_key::{Passphrase, PrivateKey};
 use crate::keys::create::{CreateOptions, NewKey, RotateOptions};
+use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey, bad};
 
 /// A key, and its version that is imported.

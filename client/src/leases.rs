@@ -8,7 +8,7 @@ pub use symbolon_protocol::request::{LeaseCommand, LeaseTerms};
 pub use symbolon_protocol::state::leases::{Lease, LeasePage};
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::bad;
 
 impl Client {

@@ -16,9 +16,9 @@ pub use symbolon_protocol::state::sessions::{Caller, Session};
 
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::policies::AccessChange;
 use crate::tenants::Tenant;
+use crate::transport::client::Client;
 use crate::trust::page_end;
 
 impl Client {

@@ -9,7 +9,8 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::limits;
 
 use crate::base::error::Error;
-use crate::client::{Client, DEADLINE};
+use crate::transport::client::Client;
+use crate::transport::connect::config::DEADLINE;
 use crate::trust::key_cache::{Changes, Cursor, Need};
 use crate::trust::{Trust, VerifiedKey};
 

@@ -15,7 +15,7 @@ use symbolon_protocol::multiparty::messages_per_request;
 use symbolon_protocol::suite::KeySuite;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 use crate::verify::{Signer, signer};
 

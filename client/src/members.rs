@@ -7,19 +7,15 @@ use std::time::Duration;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
 use symbolon_protocol::id::{Name, NodeId, RequestId};
-use symbolon_protocol::limits;
 use symbolon_protocol::membership::{JoinTicket, Membership, SEAT_ONLY};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
 use symbolon_protocol::state::records::ClientRecord;
-use symbolon_protocol::state::view::MembersView;
-use symbolon_rpc::v1;
 
-use crate::barrier::Enforcement;
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::roster::PlanOptions;
-use crate::rpc::ListMembers;
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
 
 /// A change of the membership that was made.
 #[derive(Debug, Clone)]
@@ -41,12 +37,6 @@ pub(crate) struct Candidates {
     pub(crate) reachable: BTreeSet<NodeId>,
 }
 
-/// The error for a name that no member has.
-pub(crate) fn no_member(node: &Name) -> Error {
-    Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
-        .with_hint("`symbolon member list` names the nodes")
-}
-
 impl Client {
     /// Lifts the bans from ECDSA signing that other nodes have placed on a member after a failed check. They then make new
     /// set-ups with it.
@@ -55,48 +45,6 @@ impl Client {
     /// `not_found`; `invalid_argument` below state version 3; and what the table has for ordered requests.
     pub async fn unban_member(&self, node: NodeId) -> Result<(), Error> {
         self.order_command(symbolon_protocol::request::SigningCommand::LiftBans(node)).await.map(drop)
-    }
-
-    /// The members as the asked node sees them. Who they are is proved, up to the version that the links of this client lead to;
-    /// how they are is the node's word.
-    ///
-    /// # Errors
-    /// What the table has for reads.
-    pub async fn list_members(&self) -> Result<MembersView, Error> {
-        loop {
-            let known = self.trust().membership().version;
-            let prepared = self.prepare(Action::ListMembers { after_version: known })?;
-            let check = |reply: v1::ListMembersReply| self.take_members(&reply);
-            let (view, taken) = self.query(ListMembers, prepared, check).await?;
-            // A page that is full has another one behind it.
-            if taken < limits::LINKS {
-                return Ok(view);
-            }
-        }
-    }
-
-    /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the
-    /// membership that it knows.
-    pub async fn refresh_members(&self) {
-        const LIMIT: Duration = Duration::from_secs(3);
-        // An attempt gets a part of the deadline, so a silent node leaves time to ask another.
-        let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
-    }
-
-    /// The number of a member, in the membership that this client knows.
-    ///
-    /// # Errors
-    /// `not_found` if no member has the name.
-    pub fn member_id(&self, node: &Name) -> Result<NodeId, Error> {
-        let membership = self.members();
-        let found = membership.members.iter().find(|(_, member)| member.name == *node);
-        found.map(|(id, _)| *id).ok_or_else(|| no_member(node))
-    }
-
-    /// The names of the members after a refresh, for a question to all of them.
-    pub(crate) async fn current_node_names(&self) -> Vec<Name> {
-        self.refresh_members().await;
-        self.members().members.values().map(|member| member.name.clone()).collect()
     }
 
     /// The membership in which to look up the nodes that the options name. They may be new to this client.
@@ -119,15 +67,6 @@ impl Client {
         }
         let reachable = status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect();
         Ok(Candidates { membership: self.members(), reachable })
-    }
-
-    /// Looks a member up by number. An unknown number refreshes the membership first, because the node may be new.
-    pub(crate) async fn find_member_by_id(&self, id: NodeId) -> Result<Member, Error> {
-        if !self.members().members.contains_key(&id) {
-            Box::pin(self.refresh_members()).await;
-        }
-        let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is no member"));
-        self.members().members.get(&id).cloned().ok_or_else(unknown)
     }
 
     /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket
@@ -233,12 +172,6 @@ impl Client {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-    }
-
-    /// The members whom this client believes, and their version.
-    #[must_use]
-    pub fn members(&self) -> Arc<Membership> {
-        self.trust().membership()
     }
 }
 

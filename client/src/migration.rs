@@ -12,9 +12,9 @@ use symbolon_protocol::suite::{KeySuite, migration};
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
 use crate::catalog::EntryChange;
-use crate::client::Client;
 use crate::keys::create::NewKey;
 use crate::roster::PlanOptions;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
 /// The successor's tag that names the old key.

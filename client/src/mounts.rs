@@ -6,7 +6,7 @@ pub use symbolon_protocol::request::{Engine, Mount};
 pub use symbolon_protocol::state::mounts::MountPage;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::page_end;
 
 impl Client {

@@ -12,10 +12,10 @@ use symbolon_protocol::state::policies::PolicyRecord;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
-use crate::barrier::Enforcement;
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::rpc::ReadPolicies;
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::ReadPolicies;
 use crate::trust::{bad, read};
 
 /// A change of who may do what.

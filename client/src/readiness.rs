@@ -14,9 +14,9 @@ use symbolon_protocol::state::view::StatusView;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
-use crate::rpc::ShowStatus;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::ShowStatus;
 use crate::trust::read;
 
 /// How long a node may take to answer, including a new connection over a slow network.

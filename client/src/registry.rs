@@ -16,12 +16,12 @@ use symbolon_protocol::state::view::{DoctorView, ExplainView, StatusView};
 use symbolon_rpc::convert::bounded;
 use symbolon_rpc::v1;
 
-use crate::barrier::Enforcement;
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
 use crate::policies::AccessChange;
-use crate::rpc::{Doctor, Explain, ListClients, ShowStatus};
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::{Doctor, Explain, ListClients, ShowStatus};
 use crate::trust::{bad, page_end, read};
 
 /// A page of clients.

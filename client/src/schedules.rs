@@ -6,8 +6,8 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Planned, VersionSelector};
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::keys::change::selector;
+use crate::transport::call::request::selector;
+use crate::transport::client::Client;
 use crate::trust::Trust;
 
 impl Client {

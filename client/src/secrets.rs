@@ -35,14 +35,14 @@ use symbolon_protocol::wire::{Wire, encode};
 use symbolon_rpc::v1;
 use zeroize::Zeroizing;
 
-use crate::barrier::Enforcement;
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::fetches::Fetched;
-use crate::request::Prepared;
-use crate::rpc::Query;
 use crate::tenants::Tenant;
+use crate::transport::barrier::Enforcement;
+use crate::transport::batching::shared_queries::Fetched;
+use crate::transport::call::request::Prepared;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::Query;
 use crate::trust::{Trust, VerifiedKey, bad, page_end, read};
 
 /// How long a replaced version stays readable by default.
@@ -393,7 +393,7 @@ impl Client {
             let query = Box::pin(async { asked.query(Query::of, asked.prepare(fetch.clone())?, check).await });
             let fetched = match std::mem::replace(&mut is_retry, true) {
                 true => Fetched::New(query.await?),
-                false => self.fetches().get(&question, self.deadline() / 10, query).await?,
+                false => self.shared_queries().get(&question, self.deadline() / 10, query).await?,
             };
             let (Fetched::New(v1::QueryReply { answer, .. }) | Fetched::Reused(answer)) = &fetched;
             let (sealed, more) = parse(answer)?;
@@ -401,7 +401,7 @@ impl Client {
                 Ok((id, body)) => return Ok((id, body, more)),
                 Err(error) => error,
             };
-            self.fetches().forget(&question);
+            self.shared_queries().forget(&question);
             let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
             // A reused answer may be from any node, so the first one has not been asked yet.
             if may_be_false && matches!(fetched, Fetched::Reused(_)) {

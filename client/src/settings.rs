@@ -6,7 +6,7 @@ pub use symbolon_protocol::request::Setting;
 use symbolon_protocol::request::SettingsCommand;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 impl Client {
     /// The enabled settings that this release knows, according to one node.

@@ -22,14 +22,14 @@ use symbolon_protocol::state::view::{OperationView, VersionView};
 use symbolon_protocol::suite::VerifyingKey;
 use symbolon_rpc::{convert, v1};
 
-use crate::barrier::Enforcement;
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::degraded;
 use crate::deletion::is_pending;
-use crate::keys::change::selector;
 use crate::roster::{self, Holders, PlanOptions};
-use crate::rpc::ListOperations;
+use crate::transport::barrier::Enforcement;
+use crate::transport::call::request::selector;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::ListOperations;
 use crate::trust::{Certified, Trust, VerifiedKey, bad, not_ed25519, read};
 
 /// Pause between two looks at shares that are being moved; it doubles up to the longest.

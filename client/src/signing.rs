@@ -13,9 +13,10 @@ use symbolon_protocol::{limits, multiparty, payload};
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
-use crate::call::Failover;
-use crate::client::{Client, DEADLINE};
-use crate::rpc::Sign;
+use crate::transport::call::failover::Failover;
+use crate::transport::client::Client;
+use crate::transport::connect::config::DEADLINE;
+use crate::transport::link::rpc::Sign;
 use crate::trust::key_cache::Need;
 use crate::trust::{AnyCertified, Trust, VerifiedKey, bad, not_ed25519, read};
 
@@ -339,7 +340,7 @@ mod tests {
     use symbolon_protocol::lifecycle::KeyState;
 
     use super::*;
-    use crate::client::Config;
+    use crate::transport::connect::config::Config;
     use crate::trust::tests::{genesis, next, verified};
     use crate::verify::tests::signed;
 

@@ -8,8 +8,8 @@ pub use symbolon_protocol::request::Tenant;
 use symbolon_protocol::request::TenantCommand;
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::policies::AccessChange;
+use crate::transport::client::Client;
 
 impl Client {
     /// Adds a tenant.

@@ -6,7 +6,7 @@ use symbolon_protocol::state::clock::TimeView;
 
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 impl Client {
     /// State time and its unconfirmed gaps, as one node reports them.

@@ -15,10 +15,10 @@ use symbolon_rpc::v1;
 pub use self::file::UsageArchive;
 use self::file::{ArchiveWriter, failed};
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
-use crate::members::no_member;
-use crate::rpc::Query;
+use crate::transport::call::discovery::no_member;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::Query;
 use crate::trust::read;
 
 /// How long the other nodes get to name their anchors.

@@ -29,11 +29,11 @@ use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::keys::create::{Created, NewKey};
-use crate::link::Link;
 use crate::roster::PlanOptions;
-use crate::rpc::Audit;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::Audit;
 use crate::trust::{Trust, bad, read};
 
 /// A checkpoint whose signature was checked.

@@ -9,7 +9,7 @@ use symbolon_protocol::id::{ClusterId, KeyVersion, Name};
 
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::bad;
 
 /// A list that was just asked for is no older, milliseconds: a client whose clock is further off can ask for nothing.

@@ -13,8 +13,8 @@ use symbolon_rpc::convert::bounded;
 
 use super::SignedCheckpoint;
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
 
 /// How long a node gets to list membership changes.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::request::{UsageCommand, UsageSummary};
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// The newest uses that match a filter.
 #[derive(Debug)]

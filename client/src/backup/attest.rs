@@ -17,7 +17,7 @@ use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::Wire;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::{bad, read};
 
 /// Snapshots that are tried.

@@ -14,7 +14,7 @@ use symbolon_protocol::request::BackupCommand;
 
 use super::Progress;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::bad;
 
 /// The dealings so far.

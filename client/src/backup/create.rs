@@ -16,7 +16,7 @@ use super::Progress;
 use super::attest::{Attestable, Voters};
 use super::collect::Collection;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::bad;
 
 /// Rounds without a new dealing after which the remaining versions are given up.

@@ -23,8 +23,8 @@ use symbolon_protocol::wire::encode;
 use super::handovers::{HandoverFile, Verified};
 use super::{Evidence, Progress};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::tenants::Tenant;
+use crate::transport::client::Client;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

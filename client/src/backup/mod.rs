@@ -22,10 +22,10 @@ use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::backup::{ATTRIBUTE, BATCH};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{Digest, KeyId, Name, Threshold};
+use symbolon_protocol::id::{KeyId, Name, Threshold};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
 use symbolon_protocol::internal::backup::{DealingsReceipt, KeyBackups};
-use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand, VersionSelector};
+use symbolon_protocol::request::{BackupCommand, ServiceCommand, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 use symbolon_protocol::state::custody::CustodyRecord;
 use symbolon_protocol::suite::KeySuite;
@@ -36,10 +36,10 @@ pub use self::handovers::HandoverFile;
 pub use self::import::{Imported, Missing};
 pub use self::reach::BackupReach;
 pub use self::restore::Confirmation;
-use crate::barrier::Enforcement;
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
 use crate::trust::{Trust, bad};
 
 /// Is told a step's name, and how many of its items are done and due.
@@ -237,13 +237,6 @@ impl Client {
         self.order(self.prepare_for(command, key, VersionSelector::All)?, Some(key), None)
             .await
             .map(|ordered| ordered.enforcement)
-    }
-
-    /// Orders a command that is about no key, and returns the digest of its request.
-    pub(crate) async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
-        let prepared = self.prepare(command)?;
-        let digest = prepared.digest();
-        self.order(prepared, None, None).await.map(|_| digest)
     }
 
     /// The name of a member, for [`Client::query_node`].

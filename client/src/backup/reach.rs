@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, OnceCell};
 
 use super::BackupStatus;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// Checks moves of data against the backups of their keys. Each source and target is looked up once.
 pub struct BackupReach<'a> {

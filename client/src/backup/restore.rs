@@ -13,7 +13,7 @@ use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::wire::Wire;
 
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// Batches of keys that are confirmed at once.
 const PARALLEL: usize = 16;

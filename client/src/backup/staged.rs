@@ -11,9 +11,9 @@ use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Error, waits};
-use crate::client::Client;
-use crate::order::Ordered;
-use crate::request::Prepared;
+use crate::transport::call::order::Ordered;
+use crate::transport::call::request::Prepared;
+use crate::transport::client::Client;
 
 /// How long a node may take to say whether a version is staged.
 const LOOKUP_DEADLINE: Duration = Duration::from_secs(2);

@@ -24,9 +24,9 @@ use symbolon_protocol::wire::decode;
 pub use self::document::CeremonyFile;
 use crate::approvals::{Proposal, Said};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::keys::create::{CreateOptions, Created, KeyKind, NewKey};
-use crate::rpc::{ReadPolicies, ShowStatus};
+use crate::transport::client::Client;
+use crate::transport::link::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};
 
 /// Digits of a check value that people compare, and how many stand together.

@@ -10,8 +10,8 @@ use symbolon_protocol::id::Name;
 use super::DataKey;
 use crate::base::error::Error;
 use crate::base::lock;
-use crate::client::Client;
 use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::transport::client::Client;
 use crate::wrapped::{DecryptOptions, WrappedKey};
 
 /// The bounds of a [`DataKeyCache`].

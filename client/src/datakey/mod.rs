@@ -30,8 +30,8 @@ use zeroize::Zeroizing;
 pub use self::cache::{CacheLimits, DataKeyCache};
 pub use self::transport::{HPKE_INFO, Kek, open, seal};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::encryption::EncryptOptions;
+use crate::transport::client::Client;
 use crate::wrapped::{DecryptOptions, WrappedKey};
 
 /// The lengths of a data key, bytes.

@@ -45,8 +45,8 @@ pub use self::header::{HEADER_BYTES, Header, STANZAS};
 use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::encryption::EncryptOptions;
+use crate::transport::client::Client;
 use crate::wrapped::DecryptOptions;
 
 impl Client {

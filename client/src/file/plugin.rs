@@ -24,9 +24,10 @@ use zeroize::Zeroizing;
 
 use super::stanza::{self, Locked};
 use crate::base::error::Error;
-use crate::client::{Client, Config};
 use crate::encryption::{EncryptOptions, EncryptionContext};
 use crate::format::kem::x25519_to_age;
+use crate::transport::client::Client;
+use crate::transport::connect::config::Config;
 use crate::trust::VerifiedKey;
 use crate::wrapped::DecryptOptions;
 

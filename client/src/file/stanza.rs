@@ -15,9 +15,9 @@ use zeroize::Zeroizing;
 
 use crate::agreement::{Agreed, Exchange};
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::encryption::{Decrypted, EncryptOptions};
 use crate::format::kem::x25519_to_age;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 use crate::wrapped::{DecryptOptions, WrappedKey, damaged};
 

@@ -7,10 +7,11 @@ use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Command, VersionSelector};
 
-use crate::barrier::Enforcement;
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::barrier::Enforcement;
+use crate::transport::call::request::selector;
+use crate::transport::client::Client;
 use crate::trust::Trust;
 
 /// What a change of state did.
@@ -95,8 +96,4 @@ impl Client {
         };
         Ok(KeyChange { key_id, versions, index: ordered.index, request_id, enforcement: ordered.enforcement })
     }
-}
-
-pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {
-    version.map_or(default, VersionSelector::Number)
 }

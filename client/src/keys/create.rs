@@ -16,13 +16,13 @@ use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::{kind, limits, payload};
 use symbolon_rpc::convert;
 
-use crate::barrier::Enforcement;
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::members::Candidates;
-use crate::order::Ordered;
 use crate::roster::{self, PlanOptions};
 use crate::shares::faults;
+use crate::transport::barrier::Enforcement;
+use crate::transport::call::order::Ordered;
+use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 use crate::{degraded, deletion};
 

@@ -11,8 +11,8 @@ use symbolon_protocol::state::view::KeyView;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::rpc::{ListKeys, ShowKey};
+use crate::transport::client::Client;
+use crate::transport::link::rpc::{ListKeys, ShowKey};
 use crate::trust::{VerifiedKey, bad, check_reply, page_end, read};
 
 /// How long a node waits for a key's share operations to end. It is shorter than any client timeout.

@@ -11,8 +11,8 @@ use symbolon_rpc::v1;
 
 use super::create::is_certified;
 use crate::base::error::Error;
-use crate::order::check_outcome;
-use crate::request::Proposed;
+use crate::transport::call::order::check_outcome;
+use crate::transport::call::request::Proposed;
 use crate::trust::tests::{genesis, name, verified};
 use crate::trust::{Trust, check_reply, page_end};
 

@@ -8,7 +8,7 @@ use symbolon_protocol::state::records::Trigger;
 use symbolon_protocol::state::view::{KeyView, OperationPhase};
 
 use super::*;
-use crate::client::Config;
+use crate::transport::connect::config::Config;
 use crate::trust::tests::{genesis, name, renewed};
 
 fn epoch(number: u32) -> Epoch {

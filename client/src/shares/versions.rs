@@ -5,7 +5,7 @@ use symbolon_protocol::id::KeyVersion;
 
 use super::ShareMove;
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
 /// Versions whose shares are moved at once.

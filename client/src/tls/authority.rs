@@ -16,9 +16,9 @@ use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_cert::time::{Time, Validity};
 
 use crate::base::error::Error;
-use crate::client::Client;
 use crate::format::any::from_spki_der;
 use crate::format::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
+use crate::transport::client::Client;
 
 /// Certificates start this long ago, for clients whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(60);

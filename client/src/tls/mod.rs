@@ -37,8 +37,8 @@ pub use self::authority::Authority;
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
 use crate::batch::BatchSigner;
-use crate::client::Client;
 use crate::format::any::{from_spki_der, to_spki_der};
+use crate::transport::client::Client;
 
 /// Handshakes that may wait for a signature at once, per key. Each blocks a thread; further ones fail.
 pub const MAX_HANDSHAKES: usize = 256;

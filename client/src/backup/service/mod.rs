@@ -25,7 +25,7 @@ use self::dealings::{Due, StoredSet};
 use self::state::Cursor;
 use super::folder::{self, Folder};
 use crate::base::error::{Error, waits};
-use crate::client::Client;
+use crate::transport::client::Client;
 use crate::trust::bad;
 
 /// A session is renewed halfway through its life, which leaves time for approvals.

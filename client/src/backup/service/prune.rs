@@ -14,7 +14,7 @@ use super::dealings::StoredSet;
 use crate::backup::folder::{self, remove};
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 impl Service<'_> {
     pub(super) async fn prune(&mut self, custody: &Custody) -> Result<(), Error> {

@@ -15,8 +15,8 @@ use symbolon_protocol::error::ErrorCode;
 pub use self::args::ConnectionArgs;
 use crate::base::directories::{config_file, directory};
 use crate::base::error::Error;
-use crate::client::Config;
-use crate::factor::SecondFactor;
+use crate::transport::connect::config::Config;
+use crate::transport::connect::factor::SecondFactor;
 
 /// The files and addresses of one connection.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

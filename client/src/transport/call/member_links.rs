@@ -10,9 +10,9 @@ use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Name, NodeId};
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
-use crate::members::no_member;
+use crate::transport::call::discovery::no_member;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
 
 impl Client {
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.

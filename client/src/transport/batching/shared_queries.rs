@@ -76,7 +76,7 @@ enum Role {
 
 /// One identity's recent answers.
 #[derive(Default)]
-pub(crate) struct Fetches {
+pub(crate) struct SharedQueries {
     answers: Arc<Mutex<Answers>>,
     /// The index that the next shared query reports. That query has not been sent yet.
     next: Mutex<Option<watch::Receiver<Option<u64>>>>,
@@ -84,7 +84,7 @@ pub(crate) struct Fetches {
     turn: tokio::sync::Mutex<()>,
 }
 
-impl Fetches {
+impl SharedQueries {
     /// Answers a question with data at least as new as `query` would get. It waits at most `patience` for another reader's query.
     pub(crate) async fn get(
         &self,

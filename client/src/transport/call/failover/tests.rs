@@ -30,8 +30,8 @@ use tonic::{Code, Request, Response, Status};
 use super::*;
 use crate::base::clock::now_ms;
 use crate::base::lock;
-use crate::client::Config;
-use crate::rpc::ShowKey;
+use crate::transport::connect::config::Config;
+use crate::transport::link::rpc::ShowKey;
 use crate::trust::tests::{first_link, genesis, name, node, verified};
 use crate::verify::tests::signed;
 

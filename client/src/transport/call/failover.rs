@@ -1,4 +1,4 @@
-//! Failover: sending one signed request to node after node until a reply verifies. [`crate::retry`] decides when to stop.
+//! Failover: sending one signed request to node after node until a reply verifies. [`crate::transport::call::retry`] decides when to stop.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use symbolon_protocol::readiness::CAUSE;
 use symbolon_rpc::{convert, v1};
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::link::Link;
-use crate::load::SLOW;
-use crate::request::Prepared;
-use crate::retry::{Attempts, Round, leaves_outcome_open};
-use crate::rpc::Rpc;
+use crate::transport::call::request::Prepared;
+use crate::transport::call::retry::{Attempts, Round, leaves_outcome_open};
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::load::SLOW;
+use crate::transport::link::rpc::Rpc;
 use crate::trust::{is_incomplete, is_newer};
 
 impl Client {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::base::error::Error;
 use crate::base::lock;
-use crate::client::Client;
+use crate::transport::client::Client;
 
 /// The longest that a call waits for others, unless its operation is paced. The batch before it may be stuck at a node that hangs.
 const LINGER: Duration = Duration::from_millis(50);
@@ -221,7 +221,7 @@ mod tests {
     use tokio::runtime::{Builder, Runtime};
 
     use super::*;
-    use crate::client::Config;
+    use crate::transport::connect::config::Config;
     use crate::trust::tests::{genesis, name};
 
     /// Its request hangs if an input says so.

@@ -17,7 +17,7 @@ fn reply(answer: &'static str, index: u64) -> Reply {
     Ok(QueryReply { answer: answer.into(), index: Some(index) })
 }
 
-fn read<'a>(fetches: &'a Fetches, secret: u8, query: impl Future<Output = Reply> + 'a) -> Read<'a> {
+fn read<'a>(fetches: &'a SharedQueries, secret: u8, query: impl Future<Output = Reply> + 'a) -> Read<'a> {
     Box::pin(async move {
         Ok(match fetches.get(&(vec![secret], Attributes::new()), PATIENCE, query).await? {
             Fetched::New(reply) => (reply.answer, false),
@@ -32,8 +32,8 @@ fn begun(mut read: Read<'_>) -> Read<'_> {
 }
 
 /// With the answer "old" for three secrets, from index 7.
-async fn warm() -> Fetches {
-    let fetches = Fetches::default();
+async fn warm() -> SharedQueries {
+    let fetches = SharedQueries::default();
     for secret in 0..3 {
         read(&fetches, secret, ready(reply("old", 7))).await.unwrap();
     }
@@ -106,7 +106,7 @@ async fn answers_are_kept_briefly_within_a_limit_and_for_the_same_attributes() {
 
 #[tokio::test(start_paused = true)]
 async fn forgotten_answers_leave_only_one_sweep_behind() {
-    let fetches = Fetches::default();
+    let fetches = SharedQueries::default();
     let question = (vec![0], Attributes::new());
     for _ in 0..2 {
         read(&fetches, 0, ready(reply("refused", 7))).await.unwrap();

@@ -13,7 +13,7 @@ use symbolon_protocol::error::ErrorCode;
 
 use crate::base::directories::config_file;
 use crate::base::error::Error;
-use crate::connection::Connection;
+use crate::transport::connect::connection::Connection;
 
 /// The user's profiles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,16 +1,21 @@
 //! Following the membership chain. Its links are signed, so any endpoint may supply them. The known version never goes back.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::genesis::Member;
+use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::limits;
+use symbolon_protocol::membership::Membership;
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::MembersView;
 use symbolon_rpc::v1;
 
-use crate::client::Client;
-use crate::link::Link;
-use crate::rpc::ListMembers;
+use crate::base::error::Error;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::ListMembers;
 use crate::trust::read;
 
 /// Timeout for an endpoint that may no longer be a member.
@@ -71,4 +76,67 @@ impl Client {
             link.forget_unknown_identity(started);
         }
     }
+
+    /// The members whom this client believes, and their version.
+    #[must_use]
+    pub fn members(&self) -> Arc<Membership> {
+        self.trust().membership()
+    }
+
+    /// The number of a member, in the membership that this client knows.
+    ///
+    /// # Errors
+    /// `not_found` if no member has the name.
+    pub fn member_id(&self, node: &Name) -> Result<NodeId, Error> {
+        let membership = self.members();
+        let found = membership.members.iter().find(|(_, member)| member.name == *node);
+        found.map(|(id, _)| *id).ok_or_else(|| no_member(node))
+    }
+
+    /// The members as the asked node sees them. Who they are is proved, up to the version that the links of this client lead to;
+    /// how they are is the node's word.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn list_members(&self) -> Result<MembersView, Error> {
+        loop {
+            let known = self.trust().membership().version;
+            let prepared = self.prepare(Action::ListMembers { after_version: known })?;
+            let check = |reply: v1::ListMembersReply| self.take_members(&reply);
+            let (view, taken) = self.query(ListMembers, prepared, check).await?;
+            // A page that is full has another one behind it.
+            if taken < limits::LINKS {
+                return Ok(view);
+            }
+        }
+    }
+
+    /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the
+    /// membership that it knows.
+    pub async fn refresh_members(&self) {
+        const LIMIT: Duration = Duration::from_secs(3);
+        // An attempt gets a part of the deadline, so a silent node leaves time to ask another.
+        let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
+    }
+
+    /// The names of the members after a refresh, for a question to all of them.
+    pub(crate) async fn current_node_names(&self) -> Vec<Name> {
+        self.refresh_members().await;
+        self.members().members.values().map(|member| member.name.clone()).collect()
+    }
+
+    /// Looks a member up by number. An unknown number refreshes the membership first, because the node may be new.
+    pub(crate) async fn find_member_by_id(&self, id: NodeId) -> Result<Member, Error> {
+        if !self.members().members.contains_key(&id) {
+            Box::pin(self.refresh_members()).await;
+        }
+        let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is no member"));
+        self.members().members.get(&id).cloned().ok_or_else(unknown)
+    }
+}
+
+/// The error for a name that no member has.
+pub(crate) fn no_member(node: &Name) -> Error {
+    Error::new(ErrorCode::NotFound, format!("there is no node `{node}`"))
+        .with_hint("`symbolon member list` names the nodes")
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use symbolon_rpc::v1;
 use tonic::{Code, Request, Response, Status};
 
-use crate::link::Link;
-use crate::stub::catch_panic;
+use crate::transport::link::Link;
+use crate::transport::link::stub::catch_panic;
 
 /// A call of the client service with its message.
 pub(crate) trait Rpc: Send + Sync {

@@ -2,7 +2,7 @@
 
 use prost::bytes::Bytes;
 use rand_core::{OsRng, RngCore as _};
-use symbolon_protocol::id::{Digest, KeyId, RequestId};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, RequestId};
 use symbolon_protocol::request::{
     Action, AsCommand as _, BackupCommand, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest,
     VersionSelector,
@@ -12,10 +12,10 @@ use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::{limits, payload};
 use symbolon_rpc::v1;
 
-use crate::barrier::Withdrawal;
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
-use crate::client::Client;
+use crate::transport::barrier::Withdrawal;
+use crate::transport::client::Client;
 
 /// A request is valid this long before it is made: the node's clock may be behind.
 const BACKDATE_MS: u64 = 30_000;
@@ -163,4 +163,8 @@ impl Client {
         let is_upload = matches!(body.action, Command::Backup(BackupCommand::Register(_)));
         Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal, is_upload })
     }
+}
+
+pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {
+    version.map_or(default, VersionSelector::Number)
 }

@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use tonic::Status;
 
 use crate::base::lock;
-use crate::stub::{Stub, catch_panic};
+use crate::transport::link::stub::{Stub, catch_panic};
 
 /// A pending request. It holds its permit until the reply arrives, as it does on the node, even if the caller gives up.
 type Waiter = (oneshot::Sender<Result<SignReply, Status>>, OwnedSemaphorePermit);

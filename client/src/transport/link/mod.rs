@@ -1,4 +1,12 @@
 //! One endpoint: its connection, the identity behind it, and the version handshake.
+//!
+//! `rpc` has the methods that can be sent over it, `stub` the gRPC client, `pipeline` the stream for signatures, and `load` how busy
+//! it is.
+
+pub(crate) mod load;
+pub(crate) mod pipeline;
+pub(crate) mod rpc;
+pub(crate) mod stub;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,9 +22,9 @@ use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, connect, co
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
 use crate::base::lock;
-use crate::load::{Load, OpenAttempt, Rank};
-use crate::pipeline::Pipeline;
-use crate::stub::{Stub, catch_panic};
+use crate::transport::link::load::{Load, OpenAttempt, Rank};
+use crate::transport::link::pipeline::Pipeline;
+use crate::transport::link::stub::{Stub, catch_panic};
 use crate::trust::Trust;
 
 /// For TCP and TLS: two round trips, and time for a lost packet. Resolving the name has its own timeout.

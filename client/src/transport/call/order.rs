@@ -4,15 +4,16 @@ use std::time::{Duration, Instant};
 
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{KeyId, Name};
+use symbolon_protocol::id::{Digest, KeyId, Name};
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::Command;
 use symbolon_rpc::v1;
 
-use crate::barrier::{Enforcement, Withdrawal};
 use crate::base::error::{Error, waits};
-use crate::client::Client;
-use crate::request::{Prepared, Proposed};
-use crate::rpc::Order;
+use crate::transport::barrier::{Enforcement, Withdrawal};
+use crate::transport::call::request::{Prepared, Proposed};
+use crate::transport::client::Client;
+use crate::transport::link::rpc::Order;
 use crate::trust::{VerifiedKey, bad, check_reply, read};
 
 /// Pause before a request is sent again because a right is not gone yet.
@@ -72,6 +73,13 @@ impl Client {
             }
         }
         Ok(ordered)
+    }
+
+    /// Orders a command that is about no key, and returns the digest of its request.
+    pub(crate) async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
+        let prepared = self.prepare(command)?;
+        let digest = prepared.digest();
+        self.order(prepared, None, None).await.map(|_| digest)
     }
 }
 

@@ -23,9 +23,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
 use crate::base::lock;
-use crate::client::Client;
-use crate::link::Link;
-use crate::pipeline::Pipeline;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::pipeline::Pipeline;
 use crate::trust::{bad, read};
 
 /// The first state version with envelopes.

@@ -2,100 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand_core::{OsRng, RngCore as _};
-use symbolon_files::input::read_lines;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::genesis::{Genesis, Member};
+use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
-use symbolon_protocol::limits;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
-use crate::admission::Admission;
 use crate::base::error::Error;
-use crate::base::{Attributes, keyfile, lock};
-use crate::envelopes::Outbox;
-use crate::factor::SecondFactor;
-use crate::fetches::Fetches;
-use crate::link::Link;
+use crate::base::{Attributes, lock};
+use crate::transport::admission::Admission;
+use crate::transport::batching::envelopes::Outbox;
+use crate::transport::batching::shared_queries::SharedQueries;
+use crate::transport::connect::config::{Config, Report};
+use crate::transport::connect::factor::SecondFactor;
+use crate::transport::link::Link;
 use crate::trust::Trust;
 use crate::trust::key_cache::KeyCache;
 
-/// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
-pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
-
-/// Deadline of a call, unless another is set.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
-
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
-
-/// What a client is made from.
-pub struct Config {
-    /// The founding document of the cluster: who its members are.
-    pub genesis: Genesis,
-    /// Who asks.
-    pub identity: Identity,
-    /// What signs every change and every request for signatures beside the identity.
-    pub second_factor: Option<SecondFactor>,
-    /// Endpoints (`host:port`) in the order in which they are asked; empty for those in genesis, from a random one on.
-    pub endpoints: Vec<String>,
-    /// Deadline of one call.
-    pub deadline: Duration,
-    /// Directory for what outlives the process: how the members changed, and the highest version of that which was seen.
-    pub state: Option<PathBuf>,
-    /// Attributes of every request, which policies may go by. To encrypt and decrypt, the encryption context takes their place.
-    pub context: BTreeMap<String, String>,
-    /// Who is told of nodes whose answers do not verify, and of nodes that hang.
-    pub report: Option<Report>,
-}
-
-impl Config {
-    /// A configuration with defaults for the rest.
-    #[must_use]
-    pub fn new(genesis: Genesis, identity: Identity) -> Self {
-        let endpoints = Vec::new();
-        let context = BTreeMap::new();
-        let second_factor = None;
-        Self { genesis, identity, second_factor, endpoints, deadline: DEADLINE, state: None, context, report: None }
-    }
-
-    /// Reads genesis and identity from files.
-    ///
-    /// # Errors
-    /// `local_file` when one of them cannot be read or holds something else.
-    pub fn load(genesis: &Path, identity: &Path) -> Result<Self, Error> {
-        Ok(Self::new(load_genesis(genesis)?, keyfile::load(identity)?))
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config").field("endpoints", &self.endpoints).finish_non_exhaustive()
-    }
-}
-
-/// Reads a genesis file.
-///
-/// # Errors
-/// `local_file` when it cannot be read or holds something else.
-pub fn load_genesis(path: &Path) -> Result<Genesis, Error> {
-    let hint = "name the genesis file of the cluster with --genesis or SYMBOLON_GENESIS";
-    let text =
-        read_lines(path, limits::GENESIS_BYTES).map_err(|error| Error::file("read", path, &error).with_hint(hint))?;
-    Genesis::parse_file(&text).map_err(|error| {
-        let message = format!("{} is not a genesis file: {error}", path.display());
-        Error::new(ErrorCode::LocalFile, message).with_hint(hint)
-    })
-}
 
 fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
     members.values().map(|member| member.client_address.clone()).collect()
@@ -117,7 +50,7 @@ struct Shared {
     identity: Identity,
     second_factor: Option<SecondFactor>,
     keys: KeyCache,
-    fetches: Fetches,
+    shared_queries: SharedQueries,
     outbox: Outbox,
     committed: Mutex<Option<RequestId>>,
     /// Held while a use is proposed, so that concurrent calls make one proposal.
@@ -126,8 +59,8 @@ struct Shared {
 
 impl Shared {
     fn new(network: Arc<Network>, identity: Identity, second_factor: Option<SecondFactor>) -> Arc<Self> {
-        let (keys, fetches, outbox, committed, proposing) = Default::default();
-        Arc::new(Self { network, identity, second_factor, keys, fetches, outbox, committed, proposing })
+        let (keys, shared_queries, outbox, committed, proposing) = Default::default();
+        Arc::new(Self { network, identity, second_factor, keys, shared_queries, outbox, committed, proposing })
     }
 }
 
@@ -344,8 +277,8 @@ impl Client {
     pub(crate) fn key_cache(&self) -> &KeyCache {
         &self.shared.keys
     }
-    pub(crate) fn fetches(&self) -> &Fetches {
-        &self.shared.fetches
+    pub(crate) fn shared_queries(&self) -> &SharedQueries {
+        &self.shared.shared_queries
     }
     pub(crate) fn outbox(&self) -> &Outbox {
         &self.shared.outbox
@@ -388,7 +321,7 @@ mod tests {
     use symbolon_protocol::request::Action;
 
     use super::*;
-    use crate::call::Failover;
+    use crate::transport::call::failover::Failover;
     use crate::trust::tests::genesis;
 
     async fn client(endpoints: &[&str]) -> Result<Client, Error> {
@@ -455,7 +388,7 @@ mod tests {
     async fn only_the_first_search_for_a_member_waits_for_a_silent_endpoint() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let client = client(&[&silent.local_addr().unwrap().to_string()]).await.unwrap();
-        let client = client.with_deadline(crate::load::SLOW);
+        let client = client.with_deadline(crate::transport::link::load::SLOW);
         let node = "node1".parse().unwrap();
         assert_eq!(client.link_to(&node).await.unwrap().address(), "127.0.0.1:7201");
         assert!(futures::FutureExt::now_or_never(client.link_to(&node)).is_some());

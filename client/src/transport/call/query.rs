@@ -13,9 +13,9 @@ use symbolon_rpc::{convert, v1};
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::Error;
-use crate::client::Client;
-use crate::request::Prepared;
-use crate::rpc::Query;
+use crate::transport::call::request::Prepared;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::Query;
 use crate::trust::read;
 
 /// The first and the longest pause before the voters are asked again.

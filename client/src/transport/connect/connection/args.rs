@@ -8,7 +8,7 @@ use symbolon_protocol::error::ErrorCode;
 
 use super::Connection;
 use crate::base::error::Error;
-use crate::profiles::Profiles;
+use crate::transport::connect::profiles::Profiles;
 
 /// The connection flags and variables, to flatten into a program's clap parser.
 #[derive(Debug, Clone, clap::Args)]

@@ -1,0 +1,10 @@
+//! Three ways in which concurrent calls share work.
+//!
+//! - `batcher` merges calls for one key into one request, above failover.
+//! - `envelopes` packs separate requests for one node into one message, below failover.
+//! - `shared_queries` lets readers of secrets share a query.
+
+#[doc(hidden)] // shared with the agent
+pub mod batcher;
+pub(crate) mod envelopes;
+pub(crate) mod shared_queries;

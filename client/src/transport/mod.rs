@@ -1,0 +1,15 @@
+//! The `Client`, and how its requests reach the cluster. The layers above add their calls to it.
+//!
+//! - `connect`: what a client is made from. `client`: its state and handles.
+//! - `link`: the connection to one node.
+//! - `call`: one signed request, sent to node after node until a reply verifies.
+//! - `batching`: concurrent calls that share a request. `admission`: load shedding.
+//! - `barrier`: whether a withdrawn right is gone.
+
+pub(crate) mod admission;
+pub mod barrier;
+pub(crate) mod batching;
+pub(crate) mod call;
+pub(crate) mod client;
+pub(crate) mod connect;
+pub(crate) mod link;
