@@ -61,7 +61,6 @@ pub mod oidc;
 pub mod rewrap;
 pub mod roster;
 pub mod secrets;
-pub mod settings;
 pub mod tenants;
 pub mod tls;
 pub mod trust;
@@ -69,7 +68,6 @@ pub mod verify;
 pub mod wrapped;
 
 mod approvals;
-mod blame;
 mod classes;
 mod controls;
 mod data_grants;
@@ -79,18 +77,16 @@ mod events;
 mod keys;
 mod lookup;
 mod many;
-mod members;
 mod policies;
-mod readiness;
-mod registry;
 mod schedules;
 mod shares;
 mod signing;
-mod time;
 
 mod base;
 
 mod transport;
+
+mod cluster;
 
 pub use self::approvals::{Proposal, Said};
 #[doc(hidden)]
@@ -101,7 +97,13 @@ pub use self::base::error::Error;
 pub use self::base::keyfile;
 #[doc(hidden)]
 pub use self::base::names;
-pub use self::blame::Accusation;
+pub use self::cluster::blame::Accusation;
+pub use self::cluster::diagnosis::{Examination, NodeExplanation};
+pub use self::cluster::members::MembershipChange;
+pub use self::cluster::readiness::Health;
+pub use self::cluster::settings;
+pub use self::cluster::status::ClientPage;
+pub use self::cluster::upgrade::Upgrade;
 pub use self::events::EventStream;
 #[doc(hidden)]
 pub use self::format::ssh_certificate;
@@ -111,10 +113,7 @@ pub use self::keys::change::KeyChange;
 pub use self::keys::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
 pub use self::keys::show::KeyPage;
 pub use self::many::{ManySigned, in_requests, in_requests_for, verify_many};
-pub use self::members::MembershipChange;
 pub use self::policies::{AccessChange, Question};
-pub use self::readiness::Health;
-pub use self::registry::{ClientPage, Examination, NodeExplanation, Upgrade};
 pub use self::roster::PlanOptions;
 pub use self::shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use self::signing::{SignOutcome, Signed};

@@ -17,7 +17,7 @@ use symbolon_protocol::{kind, limits, payload};
 use symbolon_rpc::convert;
 
 use crate::base::error::Error;
-use crate::members::Candidates;
+use crate::cluster::members::Candidates;
 use crate::roster::{self, PlanOptions};
 use crate::shares::faults;
 use crate::transport::barrier::Enforcement;

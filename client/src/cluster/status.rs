@@ -3,25 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant};
 use symbolon_protocol::state::KeyUsers;
 use symbolon_protocol::state::records::ClientRecord;
-use symbolon_protocol::state::view::{DoctorView, ExplainView, StatusView};
-use symbolon_rpc::convert::bounded;
+use symbolon_protocol::state::view::StatusView;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::policies::AccessChange;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
-use crate::transport::link::Link;
-use crate::transport::link::rpc::{Doctor, Explain, ListClients, ShowStatus};
+use crate::transport::link::rpc::{ListClients, ShowStatus};
 use crate::trust::{bad, page_end, read};
 
 /// A page of clients.
@@ -35,59 +32,7 @@ pub struct ClientPage {
     pub index: u64,
 }
 
-/// What one node says about a request.
-#[derive(Debug)]
-pub struct NodeExplanation {
-    /// The node, or its endpoint when it could not be reached.
-    pub node: String,
-    /// What its usage log says, or why it does not answer.
-    pub result: Result<Vec<ExplainView>, Error>,
-}
-
-/// What one node finds when it examines itself.
-#[derive(Debug)]
-pub struct Examination {
-    /// The node, or its endpoint when it could not be reached.
-    pub node: String,
-    /// What it looked at, or why it does not answer.
-    pub result: Result<DoctorView, Error>,
-}
-
-/// An upgrade of the rules by which the cluster goes.
-#[derive(Debug, Clone)]
-pub struct Upgrade {
-    /// The state version that the cluster has.
-    pub state_version: u32,
-    /// Whether it had another one before this request.
-    pub changed: bool,
-    /// The request.
-    pub request_id: RequestId,
-}
-
 impl Client {
-    /// Raises the state version by one, for good, once every member has said that it knows the next one. A version that the
-    /// cluster has reached changes nothing.
-    ///
-    /// # Errors
-    /// `version_unknown` whose detail `lacking` names the members that do not know it, `wrong_state` for a version beyond
-    /// the next, and what the table has for ordered requests.
-    pub async fn upgrade_cluster(&self, to: u32) -> Result<Upgrade, Error> {
-        let prepared = self.prepare(Action::UpgradeCluster { to })?;
-        let request_id = prepared.id;
-        match self.order(prepared, None, None).await?.outcome {
-            Outcome::Upgraded { to } => Ok(Upgrade { state_version: to, changed: true, request_id }),
-            Outcome::Noted => {
-                // The cluster may be beyond `to`.
-                let state_version = self.node_status().await.map_or(to, |status| status.state_version.max(to));
-                Ok(Upgrade { state_version, changed: false, request_id })
-            }
-            other => {
-                let message = format!("an upgrade was asked for, the outcome is {other:?}");
-                Err(Error::new(ErrorCode::Internal, message).of_request(request_id))
-            }
-        }
-    }
-
     /// The cluster as the asked node sees it. Nothing in it is proved.
     ///
     /// # Errors
@@ -241,83 +186,4 @@ impl Client {
         };
         self.query(ListClients, prepared, check).await
     }
-
-    /// What each node did for a request and why, from the usage logs of all endpoints, asked at the same time.
-    ///
-    /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
-    pub async fn explain(&self, request: RequestId) -> Result<Vec<NodeExplanation>, Error> {
-        let prepared = self.prepare(Action::Explain { request })?;
-        let rpc = Explain(prepared.call);
-        let links = self.links();
-        let asked = links.iter().map(|link| self.explain_at(link, &rpc, request, prepared.id));
-        Ok(futures::future::join_all(asked).await)
-    }
-
-    /// What each node finds when it examines itself: all endpoints, one after the other, so that none disturbs another's
-    /// measurements. Each has the deadline of a call.
-    ///
-    /// # Errors
-    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
-    pub async fn doctor(&self) -> Result<Vec<Examination>, Error> {
-        let mut examined = Vec::new();
-        for link in self.links().iter() {
-            // Signed anew for each: a long list of silent nodes would outlive one request.
-            let prepared = self.prepare(Action::Doctor)?;
-            let rpc = Doctor(prepared.call);
-            let result = self.attempt(link, &rpc, self.deadline()).await.and_then(|reply| self.own_view(link, &reply));
-            let result = result.map_err(|refusal| Error::from(bounded(refusal)).of_request(prepared.id));
-            examined.push(Examination { node: link.name(self.trust()), result });
-        }
-        // A member that has moved may still have a link to its former address.
-        let answered: Vec<_> = examined.iter().filter(|one| one.result.is_ok()).map(|one| one.node.clone()).collect();
-        examined.retain(|one| one.result.is_ok() || !answered.contains(&one.node));
-        Ok(examined)
-    }
-
-    /// A node speaks for itself and for nobody else.
-    fn own_view(&self, link: &Link, reply: &v1::DoctorReply) -> Result<DoctorView, Refusal> {
-        let view: DoctorView = read("examination", &reply.view)?;
-        let name = link.name(self.trust());
-        if !view.is_within_limits() || self.node_name(view.node) != name {
-            return Err(bad(format!("{name} answers with an examination that cannot be its own")));
-        }
-        Ok(view)
-    }
-
-    async fn explain_at(&self, link: &Link, rpc: &Explain, request: RequestId, id: RequestId) -> NodeExplanation {
-        let result = self.attempt(link, rpc, self.deadline()).await.and_then(|reply| {
-            let mut records = Vec::new();
-            for bytes in &reply.records {
-                let record: ExplainView = read("usage record", bytes)?;
-                if record.request != request {
-                    return Err(bad("answers with a record of another request"));
-                }
-                records.push(record);
-            }
-            Ok(records)
-        });
-        let result = result.map_err(|refusal| Error::from(refusal).of_request(id));
-        NodeExplanation { node: link.name(self.trust()), result }
-    }
-}
-
-impl NodeExplanation {
-    /// Whether the node did not answer at all.
-    #[must_use]
-    pub fn is_silent(&self) -> bool {
-        is_silence(&self.result)
-    }
-}
-
-impl Examination {
-    /// Whether the node did not answer at all.
-    #[must_use]
-    pub fn is_silent(&self) -> bool {
-        is_silence(&self.result)
-    }
-}
-
-fn is_silence<T>(result: &Result<T, Error>) -> bool {
-    result.as_ref().is_err_and(|error| matches!(error.code(), ErrorCode::Unreachable | ErrorCode::DeadlineExceeded))
 }

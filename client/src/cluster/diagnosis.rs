@@ -1,0 +1,113 @@
+//! What each node says about a request, and finds when it examines itself.
+
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::RequestId;
+use symbolon_protocol::request::Action;
+use symbolon_protocol::state::view::{DoctorView, ExplainView};
+use symbolon_rpc::convert::bounded;
+use symbolon_rpc::v1;
+
+use crate::base::error::Error;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::{Doctor, Explain};
+use crate::trust::{bad, read};
+
+/// What one node says about a request.
+#[derive(Debug)]
+pub struct NodeExplanation {
+    /// The node, or its endpoint when it could not be reached.
+    pub node: String,
+    /// What its usage log says, or why it does not answer.
+    pub result: Result<Vec<ExplainView>, Error>,
+}
+
+impl NodeExplanation {
+    /// Whether the node did not answer at all.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        is_silence(&self.result)
+    }
+}
+
+/// What one node finds when it examines itself.
+#[derive(Debug)]
+pub struct Examination {
+    /// The node, or its endpoint when it could not be reached.
+    pub node: String,
+    /// What it looked at, or why it does not answer.
+    pub result: Result<DoctorView, Error>,
+}
+
+impl Examination {
+    /// Whether the node did not answer at all.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        is_silence(&self.result)
+    }
+}
+
+impl Client {
+    /// What each node did for a request and why, from the usage logs of all endpoints, asked at the same time.
+    ///
+    /// # Errors
+    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    pub async fn explain(&self, request: RequestId) -> Result<Vec<NodeExplanation>, Error> {
+        let prepared = self.prepare(Action::Explain { request })?;
+        let rpc = Explain(prepared.call);
+        let links = self.links();
+        let asked = links.iter().map(|link| self.explain_at(link, &rpc, request, prepared.id));
+        Ok(futures::future::join_all(asked).await)
+    }
+
+    /// What each node finds when it examines itself: all endpoints, one after the other, so that none disturbs another's
+    /// measurements. Each has the deadline of a call.
+    ///
+    /// # Errors
+    /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
+    pub async fn doctor(&self) -> Result<Vec<Examination>, Error> {
+        let mut examined = Vec::new();
+        for link in self.links().iter() {
+            // Signed anew for each: a long list of silent nodes would outlive one request.
+            let prepared = self.prepare(Action::Doctor)?;
+            let rpc = Doctor(prepared.call);
+            let result = self.attempt(link, &rpc, self.deadline()).await.and_then(|reply| self.own_view(link, &reply));
+            let result = result.map_err(|refusal| Error::from(bounded(refusal)).of_request(prepared.id));
+            examined.push(Examination { node: link.name(self.trust()), result });
+        }
+        // A member that has moved may still have a link to its former address.
+        let answered: Vec<_> = examined.iter().filter(|one| one.result.is_ok()).map(|one| one.node.clone()).collect();
+        examined.retain(|one| one.result.is_ok() || !answered.contains(&one.node));
+        Ok(examined)
+    }
+
+    /// A node speaks for itself and for nobody else.
+    fn own_view(&self, link: &Link, reply: &v1::DoctorReply) -> Result<DoctorView, Refusal> {
+        let view: DoctorView = read("examination", &reply.view)?;
+        let name = link.name(self.trust());
+        if !view.is_within_limits() || self.node_name(view.node) != name {
+            return Err(bad(format!("{name} answers with an examination that cannot be its own")));
+        }
+        Ok(view)
+    }
+
+    async fn explain_at(&self, link: &Link, rpc: &Explain, request: RequestId, id: RequestId) -> NodeExplanation {
+        let result = self.attempt(link, rpc, self.deadline()).await.and_then(|reply| {
+            let mut records = Vec::new();
+            for bytes in &reply.records {
+                let record: ExplainView = read("usage record", bytes)?;
+                if record.request != request {
+                    return Err(bad("answers with a record of another request"));
+                }
+                records.push(record);
+            }
+            Ok(records)
+        });
+        let result = result.map_err(|refusal| Error::from(refusal).of_request(id));
+        NodeExplanation { node: link.name(self.trust()), result }
+    }
+}
+
+fn is_silence<T>(result: &Result<T, Error>) -> bool {
+    result.as_ref().is_err_and(|error| matches!(error.code(), ErrorCode::Unreachable | ErrorCode::DeadlineExceeded))
+}
