@@ -36,7 +36,7 @@ use symbolon_protocol::state::view::VersionView;
 use symbolon_protocol::wire::encode;
 use tokio::time::{sleep, timeout};
 
-use crate::approvals::Proposal;
+use crate::access::approvals::Proposal;
 use crate::base::error::{Error, waits};
 pub use crate::format::private_key::{Passphrase, PrivateKey};
 use crate::keys::create::{CreateOptions, NewKey, RotateOptions};

@@ -52,32 +52,23 @@ pub mod encryption;
 pub mod file;
 pub mod format;
 pub mod import;
-pub mod leases;
-pub mod logins;
 pub mod migration;
-pub mod mounts;
-#[doc(hidden)]
-pub mod oidc;
 pub mod rewrap;
 pub mod roster;
 pub mod secrets;
-pub mod tenants;
 pub mod tls;
 pub mod trust;
 pub mod verify;
 pub mod wrapped;
 
-mod approvals;
 mod classes;
 mod controls;
-mod data_grants;
 mod earlier;
 mod evaluation;
 mod events;
 mod keys;
 mod lookup;
 mod many;
-mod policies;
 mod schedules;
 mod shares;
 mod signing;
@@ -88,7 +79,17 @@ mod transport;
 
 mod cluster;
 
-pub use self::approvals::{Proposal, Said};
+mod access;
+
+pub use self::access::approvals::{Proposal, Said};
+pub use self::access::clients::ClientPage;
+pub use self::access::leases;
+pub use self::access::logins;
+pub use self::access::mounts;
+#[doc(hidden)]
+pub use self::access::oidc;
+pub use self::access::policies::{AccessChange, Question};
+pub use self::access::tenants;
 #[doc(hidden)]
 pub use self::base::clock::millis;
 pub use self::base::clock::now_ms;
@@ -102,7 +103,6 @@ pub use self::cluster::diagnosis::{Examination, NodeExplanation};
 pub use self::cluster::members::MembershipChange;
 pub use self::cluster::readiness::Health;
 pub use self::cluster::settings;
-pub use self::cluster::status::ClientPage;
 pub use self::cluster::upgrade::Upgrade;
 pub use self::events::EventStream;
 #[doc(hidden)]
@@ -113,7 +113,6 @@ pub use self::keys::change::KeyChange;
 pub use self::keys::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
 pub use self::keys::show::KeyPage;
 pub use self::many::{ManySigned, in_requests, in_requests_for, verify_many};
-pub use self::policies::{AccessChange, Question};
 pub use self::roster::PlanOptions;
 pub use self::shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use self::signing::{SignOutcome, Signed};

@@ -35,9 +35,9 @@ use symbolon_protocol::wire::{Wire, encode};
 use symbolon_rpc::v1;
 use zeroize::Zeroizing;
 
+use crate::access::tenants::Tenant;
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::tenants::Tenant;
 use crate::transport::barrier::Enforcement;
 use crate::transport::batching::shared_queries::Fetched;
 use crate::transport::call::request::Prepared;

@@ -22,8 +22,8 @@ use symbolon_protocol::wire::encode;
 
 use super::handovers::{HandoverFile, Verified};
 use super::{Evidence, Progress};
+use crate::access::tenants::Tenant;
 use crate::base::error::Error;
-use crate::tenants::Tenant;
 use crate::transport::client::Client;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -22,7 +22,7 @@ use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::decode;
 
 pub use self::document::CeremonyFile;
-use crate::approvals::{Proposal, Said};
+use crate::access::approvals::{Proposal, Said};
 use crate::base::error::Error;
 use crate::keys::create::{CreateOptions, Created, KeyKind, NewKey};
 use crate::transport::client::Client;

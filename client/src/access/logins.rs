@@ -14,10 +14,10 @@ pub use symbolon_protocol::state::login_roles::LoginRoleRecord;
 pub use symbolon_protocol::state::principals::Owner;
 pub use symbolon_protocol::state::sessions::{Caller, Session};
 
+use crate::access::policies::AccessChange;
+use crate::access::tenants::Tenant;
 use crate::base::clock::millis;
 use crate::base::error::Error;
-use crate::policies::AccessChange;
-use crate::tenants::Tenant;
 use crate::transport::client::Client;
 use crate::trust::page_end;
 

@@ -7,8 +7,8 @@ use symbolon_protocol::identity::PublicKey;
 pub use symbolon_protocol::request::Tenant;
 use symbolon_protocol::request::TenantCommand;
 
+use crate::access::policies::AccessChange;
 use crate::base::error::Error;
-use crate::policies::AccessChange;
 use crate::transport::client::Client;
 
 impl Client {

@@ -1,0 +1,143 @@
+//! Registered clients: their identities, roles and second credentials.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Name, RequestId};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant};
+use symbolon_protocol::state::KeyUsers;
+use symbolon_protocol::state::records::ClientRecord;
+use symbolon_rpc::v1;
+
+use crate::access::policies::AccessChange;
+use crate::base::error::Error;
+use crate::transport::barrier::Enforcement;
+use crate::transport::client::Client;
+use crate::transport::link::rpc::ListClients;
+use crate::trust::{page_end, read};
+
+/// A page of clients.
+#[derive(Debug, Clone)]
+pub struct ClientPage {
+    /// The clients, by name.
+    pub clients: Vec<ClientRecord>,
+    /// The name to go on after.
+    pub next: Option<String>,
+    /// Index of the state that they were read from.
+    pub index: u64,
+}
+
+impl Client {
+    /// Registers a client under a name, or adds a grant to it. Returns the request.
+    ///
+    /// # Errors
+    /// `already_exists` when the name or the key is somebody else's, and what the table has for ordered requests.
+    pub async fn add_client(&self, name: &Name, key: PublicKey, grant: Grant) -> Result<RequestId, Error> {
+        self.order_client(Action::AddClient { name: name.clone(), key, grant }).await.map(|(request, _)| request)
+    }
+
+    /// Removes a client. Returns the request, and how far the client's rights are gone.
+    ///
+    /// # Errors
+    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    pub async fn remove_client(&self, name: &Name) -> Result<(RequestId, Option<Enforcement>), Error> {
+        self.order_client(Action::RemoveClient { name: name.clone() }).await
+    }
+
+    /// A page of clients.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn list_clients(&self, after: &str, limit: u32) -> Result<ClientPage, Error> {
+        let action = Action::ListClients { after: after.to_owned(), limit };
+        let prepared = self.prepare(action)?;
+        let check = |reply: v1::ListClientsReply| {
+            let clients =
+                reply.clients.iter().map(|bytes| read::<ClientRecord>("client", bytes)).collect::<Result<_, _>>()?;
+            Ok(ClientPage { clients, next: page_end(after, reply.next)?, index: reply.index })
+        };
+        self.query(ListClients, prepared, check).await
+    }
+
+    /// Gives a client a new identity. It keeps its name, roles, groups, schedules and shared secrets; its sessions end.
+    /// Earlier identities work for at most `overlap`. Given the current identity, this only shortens that time. Needs
+    /// state version 3. For an administrator or operator, another administrator calls this and then [`Client::move_seats`].
+    ///
+    /// # Errors
+    /// `already_exists` for an identity that was used before, and what the table has for ordered requests.
+    pub async fn set_identity(&self, name: &Name, key: PublicKey, overlap: Duration) -> Result<AccessChange, Error> {
+        let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+        self.change_access(name, ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms }).await
+    }
+
+    /// Whether every former identity of a client stops working within a time, according to a majority of the voters. Needs
+    /// state version 3.
+    ///
+    /// # Errors
+    /// `no_quorum`, and what the table has for reads.
+    pub async fn overlaps_end_within(&self, name: &Name, time: Duration) -> Result<bool, Error> {
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(ClientCommand::ShowOverlap(name.clone()))?;
+            Ok(Duration::from_millis(client.query_node(&node, "overlap", request, Vec::new()).await?) <= time)
+        };
+        self.ask_majority("the overlap", ask).await
+    }
+
+    /// Takes all of these roles from a client, or none. Needs state version 3.
+    ///
+    /// # Errors
+    /// `not_found` if it lacks one, `unsupported` for `admin` and `operator`, and what the table has for ordered requests.
+    pub async fn remove_grants(
+        &self,
+        name: &Name,
+        grants: BTreeSet<Grant>,
+        data_grants: BTreeSet<DataGrant>,
+    ) -> Result<AccessChange, Error> {
+        self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
+    }
+
+    /// The clients and login roles that may use a key, according to one node. Needs state version 3.
+    ///
+    /// # Errors
+    /// `not_found`, and what the table has for reads.
+    pub async fn key_users(&self, key: &Name) -> Result<KeyUsers, Error> {
+        self.query_any("list of users", self.prepare(ClientCommand::ListUsers(key.clone()))?).await
+    }
+
+    /// Gives a client a second credential.
+    ///
+    /// # Errors
+    /// `already_exists`, `not_found`, and what the table has for ordered requests.
+    pub async fn add_credential(
+        &self,
+        client: &Name,
+        key: PublicKey,
+        kind: CredentialKind,
+    ) -> Result<RequestId, Error> {
+        let action = Action::AddCredential { client: client.clone(), key, kind };
+        self.order_client(action).await.map(|(request, _)| request)
+    }
+
+    /// Takes a second credential from a client. Returns the request, and how far the right to sign with it is gone.
+    ///
+    /// # Errors
+    /// `not_found`, `last_administrator`, and what the table has for ordered requests.
+    pub async fn remove_credential(
+        &self,
+        client: &Name,
+        key: PublicKey,
+    ) -> Result<(RequestId, Option<Enforcement>), Error> {
+        self.order_client(Action::RemoveCredential { client: client.clone(), key }).await
+    }
+
+    async fn order_client(&self, action: Action) -> Result<(RequestId, Option<Enforcement>), Error> {
+        if self.context().contains_key(symbolon_protocol::membership::SEAT_ONLY) {
+            return Err(Error::new(ErrorCode::InvalidArgument, "the attribute `symbolon.seat-only` is reserved"));
+        }
+        let prepared = self.prepare(action)?;
+        let id = prepared.id;
+        self.order(prepared, None, None).await.map(|ordered| (id, ordered.enforcement))
+    }
+}

@@ -1,0 +1,17 @@
+//! Who may do what.
+//!
+//! - `clients`, `data_grants`, `policies` and `tenants`: identities, their roles, and the rules over them.
+//! - `logins` and `oidc`: sessions for those who have no identity of their own.
+//! - `approvals`: requests that wait for others.
+//! - `mounts` and `leases`: what agents keep in the cluster.
+
+pub(crate) mod approvals;
+pub(crate) mod clients;
+pub(crate) mod data_grants;
+pub mod leases;
+pub mod logins;
+pub mod mounts;
+#[doc(hidden)]
+pub mod oidc;
+pub(crate) mod policies;
+pub mod tenants;
