@@ -38,39 +38,25 @@
 //! fewer dependencies. The feature `clap`, which `cli` includes, adds `connection::ConnectionArgs` and clap's traits.
 
 pub mod agreement;
-pub mod attestation;
 pub mod audit;
 pub mod backup;
 pub mod batch;
-pub mod catalog;
-pub mod ceremony;
 pub mod datakey;
-pub mod degraded;
-pub mod deletion;
 pub mod derivation;
 pub mod encryption;
 pub mod file;
 pub mod format;
-pub mod import;
-pub mod migration;
 pub mod rewrap;
-pub mod roster;
 pub mod secrets;
 pub mod tls;
 pub mod trust;
 pub mod verify;
 pub mod wrapped;
 
-mod classes;
-mod controls;
-mod earlier;
 mod evaluation;
 mod events;
 mod keys;
-mod lookup;
 mod many;
-mod schedules;
-mod shares;
 mod signing;
 
 mod base;
@@ -109,12 +95,21 @@ pub use self::events::EventStream;
 pub use self::format::ssh_certificate;
 #[doc(hidden)]
 pub use self::format::x509;
-pub use self::keys::change::KeyChange;
-pub use self::keys::create::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
+pub use self::keys::catalog;
+pub use self::keys::create::ceremony;
+pub use self::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
+pub use self::keys::create::import;
+pub use self::keys::create::migration;
+pub use self::keys::create::roster;
+pub use self::keys::create::roster::PlanOptions;
+pub use self::keys::degraded;
+pub use self::keys::lifecycle::deletion;
+pub use self::keys::lifecycle::states::KeyChange;
+pub use self::keys::rules::policy::PolicyChange;
+pub use self::keys::shares::attestation;
+pub use self::keys::shares::reshare::{NewShares, OperationPage, ShareMove};
 pub use self::keys::show::KeyPage;
 pub use self::many::{ManySigned, in_requests, in_requests_for, verify_many};
-pub use self::roster::PlanOptions;
-pub use self::shares::{NewShares, OperationPage, PolicyChange, ShareMove};
 pub use self::signing::{SignOutcome, Signed};
 pub use self::transport::barrier;
 pub use self::transport::barrier::Enforcement;

@@ -29,8 +29,8 @@ use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
-use crate::keys::create::{Created, NewKey};
-use crate::roster::PlanOptions;
+use crate::keys::create::generation::{Created, NewKey};
+use crate::keys::create::roster::PlanOptions;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::Audit;

@@ -13,7 +13,6 @@ mod reach;
 mod restore;
 #[doc(hidden)] // shared with the command line
 pub mod service;
-mod staged;
 
 use std::time::Duration;
 
@@ -23,8 +22,8 @@ use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::backup::{ATTRIBUTE, BATCH};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name, Threshold};
+use symbolon_protocol::internal::backup::DealingsReceipt;
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
-use symbolon_protocol::internal::backup::{DealingsReceipt, KeyBackups};
 use symbolon_protocol::request::{BackupCommand, ServiceCommand, VersionSelector};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 use symbolon_protocol::state::custody::CustodyRecord;
@@ -208,11 +207,6 @@ impl Client {
     /// What no backup service has written yet, according to one node; `None` if none has ever run.
     async fn backlog(&self) -> Result<Option<Backlog>, Error> {
         Ok(self.show_backup_status(None, None).await?.backlog)
-    }
-
-    /// The backups of a key, according to one node. It needs state version 3.
-    async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
-        self.query_any("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?).await
     }
 
     /// The cluster's genesis, and the changes of membership that this client has verified.

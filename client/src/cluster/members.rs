@@ -1,7 +1,6 @@
 //! Listing and changing the members.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
@@ -13,7 +12,6 @@ use symbolon_protocol::request::{Action, Role, SettingsCommand};
 use symbolon_protocol::state::records::ClientRecord;
 
 use crate::base::error::Error;
-use crate::roster::PlanOptions;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 
@@ -30,13 +28,6 @@ pub struct MembershipChange {
     pub enforcement: Option<Enforcement>,
 }
 
-/// The nodes that a new key version may have as holders.
-pub(crate) struct Candidates {
-    pub(crate) membership: Arc<Membership>,
-    /// Those to prefer. Empty if the caller names the roster.
-    pub(crate) reachable: BTreeSet<NodeId>,
-}
-
 impl Client {
     /// Lifts the bans from ECDSA signing that other nodes have placed on a member after a failed check. They then make new
     /// set-ups with it.
@@ -45,28 +36,6 @@ impl Client {
     /// `not_found`; `invalid_argument` below state version 3; and what the table has for ordered requests.
     pub async fn unban_member(&self, node: NodeId) -> Result<(), Error> {
         self.order_command(symbolon_protocol::request::SigningCommand::LiftBans(node)).await.map(drop)
-    }
-
-    /// The membership in which to look up the nodes that the options name. They may be new to this client.
-    pub(crate) async fn membership_for(&self, options: &PlanOptions) -> Arc<Membership> {
-        if !options.roster.is_empty() {
-            self.refresh_members().await;
-        }
-        self.members()
-    }
-
-    /// The current members, to choose a roster from. A client that was idle may have missed a change, and would then choose a node
-    /// that has left, or leave out one that has joined.
-    pub(crate) async fn candidates(&self, options: &PlanOptions) -> Result<Candidates, Error> {
-        if !options.roster.is_empty() {
-            return Ok(Candidates { membership: self.membership_for(options).await, reachable: BTreeSet::new() });
-        }
-        let status = self.node_status().await?;
-        if status.membership > self.members().version {
-            self.refresh_members().await;
-        }
-        let reachable = status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect();
-        Ok(Candidates { membership: self.members(), reachable })
     }
 
     /// Adds a member by its enrolment line, under a number that nobody ever had. The node then starts with the ticket

@@ -9,8 +9,8 @@ use symbolon_protocol::state::records::{AttemptRecord, Trigger};
 use symbolon_protocol::wire::encode;
 use symbolon_rpc::v1;
 
-use super::create::is_certified;
 use crate::base::error::Error;
+use crate::keys::create::generation::is_certified;
 use crate::transport::call::order::check_outcome;
 use crate::transport::call::request::Proposed;
 use crate::trust::tests::{genesis, name, verified};

@@ -1,7 +1,7 @@
 //! Verified keys by name, and certificates by key id, so that using a key does not look it up every time.
 //!
 //! An entry is used for ten seconds after a node last confirmed it. With few keys, each is then looked up again. With many, the client
-//! reads the new events instead, and that confirms every key that no event names ([`crate::lookup`]).
+//! reads the new events instead, and that confirms every key that no event names ([`crate::keys::lookup`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::RosterPlan;
@@ -13,9 +12,9 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::VersionView;
 
 use crate::base::error::Error;
-use crate::keys::create::{Created, KeyKind, NewKey};
-use crate::roster::PlanOptions;
-use crate::shares::{ShareMove, shown_version};
+use crate::keys::create::generation::{Created, KeyKind, NewKey};
+use crate::keys::create::roster::PlanOptions;
+use crate::keys::shares::reshare::{ShareMove, shown_version};
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
@@ -24,14 +23,6 @@ use crate::trust::VerifiedKey;
 pub fn awaited(version: &VersionView) -> Vec<NodeId> {
     let stale = version.shares.iter().flat_map(|shares| &shares.stale);
     stale.copied().filter(|node| !version.roster.contains(node)).collect()
-}
-
-/// Points to the degraded form of an operation that failed for lack of nodes.
-pub(crate) fn suggest(error: Error) -> Error {
-    if error.code() != ErrorCode::RosterUnreachable {
-        return error;
-    }
-    error.with_hint("bring the named nodes back, or add --allow-degraded: they then get their shares when they return")
 }
 
 impl Client {

@@ -3,8 +3,8 @@
 use futures::future::join_all;
 use symbolon_protocol::id::KeyVersion;
 
-use super::ShareMove;
 use crate::base::error::Error;
+use crate::keys::shares::reshare::ShareMove;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 

@@ -24,7 +24,7 @@ use symbolon_protocol::wire::decode;
 pub use self::document::CeremonyFile;
 use crate::access::approvals::{Proposal, Said};
 use crate::base::error::Error;
-use crate::keys::create::{CreateOptions, Created, KeyKind, NewKey};
+use crate::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey};
 use crate::transport::client::Client;
 use crate::transport::link::rpc::{ReadPolicies, ShowStatus};
 use crate::trust::{bad, read};

@@ -9,7 +9,7 @@ use symbolon_protocol::request::{KeyCommand, VersionSelector};
 use symbolon_protocol::state::controls::ControlsView;
 
 use crate::base::error::Error;
-use crate::keys::change::KeyChange;
+use crate::keys::lifecycle::states::KeyChange;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 

@@ -1,11 +1,13 @@
 //! Creates and rotates keys, and waits until the new version is certified.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::membership::Membership;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
@@ -17,14 +19,14 @@ use symbolon_protocol::{kind, limits, payload};
 use symbolon_rpc::convert;
 
 use crate::base::error::Error;
-use crate::cluster::members::Candidates;
-use crate::roster::{self, PlanOptions};
-use crate::shares::faults;
+use crate::keys::create::roster::{self, PlanOptions};
+use crate::keys::degraded;
+use crate::keys::lifecycle::deletion;
+use crate::keys::shares::failures::{faults, suggest_degraded};
 use crate::transport::barrier::Enforcement;
 use crate::transport::call::order::Ordered;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
-use crate::{degraded, deletion};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -123,6 +125,13 @@ pub struct Created {
     pub request_id: RequestId,
     /// For a rotation: whether every holder has stopped using the previous version.
     pub enforcement: Option<Enforcement>,
+}
+
+/// The nodes that a new key version may have as holders.
+pub(crate) struct Candidates {
+    pub(crate) membership: Arc<Membership>,
+    /// Those to prefer. Empty if the caller names the roster.
+    pub(crate) reachable: BTreeSet<NodeId>,
 }
 
 impl Client {
@@ -232,7 +241,7 @@ impl Client {
         let new_key = prepared.new_key.ok_or_else(no_id)?;
         let ordered = match self.order_version(prepared, new_key, name).await {
             Err(error) if error.code() == ErrorCode::AlreadyExists => Err(self.suggest_undelete(name, error).await),
-            ordered if may_degrade => ordered.map_err(degraded::suggest),
+            ordered if may_degrade => ordered.map_err(suggest_degraded),
             ordered => ordered,
         }?;
         self.key_cache().remove(name);
@@ -272,7 +281,7 @@ impl Client {
             if options.post_quantum { KeyCommand::RotatePostQuantum(action).into() } else { action.into() };
         let prepared = self.prepare_for(command, key, VersionSelector::Active)?;
         let id = prepared.id;
-        let mut ordered = self.order_version(prepared, key, name).await.map_err(degraded::suggest)?;
+        let mut ordered = self.order_version(prepared, key, name).await.map_err(suggest_degraded)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let created = self.generated(name, ordered, id, started).await;
@@ -337,10 +346,32 @@ impl Client {
             };
         }
     }
+
+    /// The membership in which to look up the nodes that the options name. They may be new to this client.
+    pub(crate) async fn membership_for(&self, options: &PlanOptions) -> Arc<Membership> {
+        if !options.roster.is_empty() {
+            self.refresh_members().await;
+        }
+        self.members()
+    }
+
+    /// The current members, to choose a roster from. A client that was idle may have missed a change, and would then choose a node
+    /// that has left, or leave out one that has joined.
+    pub(crate) async fn candidates(&self, options: &PlanOptions) -> Result<Candidates, Error> {
+        if !options.roster.is_empty() {
+            return Ok(Candidates { membership: self.membership_for(options).await, reachable: BTreeSet::new() });
+        }
+        let status = self.node_status().await?;
+        if status.membership > self.members().version {
+            self.refresh_members().await;
+        }
+        let reachable = status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect();
+        Ok(Candidates { membership: self.members(), reachable })
+    }
 }
 
 /// Whether a version that was asked for is there; an error when it will never be.
-pub(super) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust) -> Result<bool, Error> {
+pub(crate) fn is_certified(key: &VerifiedKey, version: KeyVersion, trust: &Trust) -> Result<bool, Error> {
     let name = &key.view.name;
     let Some(view) = key.view.version(version) else { return Ok(false) };
     match view.state {

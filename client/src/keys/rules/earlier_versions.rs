@@ -9,7 +9,7 @@ use symbolon_protocol::request::{EarlierSigning, EarlierVersions, SigningCommand
 
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::keys::change::KeyChange;
+use crate::keys::lifecycle::states::KeyChange;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 

@@ -11,9 +11,9 @@ use symbolon_protocol::suite::{KeySuite, migration};
 
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
-use crate::catalog::EntryChange;
-use crate::keys::create::NewKey;
-use crate::roster::PlanOptions;
+use crate::keys::catalog::EntryChange;
+use crate::keys::create::generation::NewKey;
+use crate::keys::create::roster::PlanOptions;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
-use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, staged_refusal};
+use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, KeyBackups, staged_refusal};
 use symbolon_protocol::request::{ServiceCommand, VersionSelector};
 use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
@@ -105,6 +105,11 @@ impl Client {
 
     async fn staged_version(&self, key: KeyId) -> Result<Option<KeyVersion>, Error> {
         Ok(self.with_deadline(LOOKUP_DEADLINE).key_backups(key).await?.exposure.staged)
+    }
+
+    /// The backups of a key, according to one node. It needs state version 3.
+    pub(crate) async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
+        self.query_any("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?).await
     }
 }
 

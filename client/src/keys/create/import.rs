@@ -39,7 +39,8 @@ use tokio::time::{sleep, timeout};
 use crate::access::approvals::Proposal;
 use crate::base::error::{Error, waits};
 pub use crate::format::private_key::{Passphrase, PrivateKey};
-use crate::keys::create::{CreateOptions, NewKey, RotateOptions};
+use crate::keys::create::generation::{CreateOptions, NewKey, RotateOptions};
+use crate::keys::shares::failures::suggest_degraded;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey, bad};
 
@@ -283,7 +284,7 @@ impl Client {
             None if error.code() == ErrorCode::AlreadyExists => error.with_hint(format!(
                 "nothing was changed: `symbolon key show {name}` shows that key's origin, public key and rules"
             )),
-            None => crate::degraded::suggest(error),
+            None => suggest_degraded(error),
         };
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
             return Err(repeat(waits(waiting.digest).into()));

@@ -1,10 +1,8 @@
-//! Shares: renewed, moved to other holders, watched while they are; and how keys are kept.
+//! Refreshing shares, moving them to other holders, and waiting until that is done.
 //!
 //! A change of shares is ordered like everything that changes state, and then done by the nodes among themselves. For this
 //! client it is over when the certificate of the new shares is there: their holders have them on disk, the threshold of them
 //! said so once more after the commit, and a majority of the voters signed the history that it stands in.
-
-mod versions;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,18 +13,16 @@ use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, Name, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, KeyPolicy, RosterPlan, VersionSelector};
+use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
 use symbolon_protocol::state::ACTIVATED;
-use symbolon_protocol::state::records::AttemptRecord;
 use symbolon_protocol::state::view::{OperationView, VersionView};
 use symbolon_protocol::suite::VerifyingKey;
 use symbolon_rpc::{convert, v1};
 
 use crate::base::error::Error;
-use crate::degraded;
-use crate::deletion::is_pending;
-use crate::roster::{self, Holders, PlanOptions};
-use crate::transport::barrier::Enforcement;
+use crate::keys::create::roster::{self, Holders, PlanOptions};
+use crate::keys::lifecycle::deletion::is_pending;
+use crate::keys::shares::failures::{faults, suggest_degraded};
 use crate::transport::call::request::selector;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ListOperations;
@@ -64,15 +60,6 @@ pub struct NewShares<K = PublicKey> {
     pub certified: Certified<K>,
     /// Members of the roster without a share, and awaited nodes, by the asked node's word.
     pub stale: Vec<NodeId>,
-}
-
-/// What a change of a policy did.
-#[derive(Debug, Clone)]
-pub struct PolicyChange {
-    /// The request.
-    pub request_id: RequestId,
-    /// For a rule of what the key signs: how far signatures by the rule before are gone.
-    pub enforcement: Option<Enforcement>,
 }
 
 /// A page of share operations that run.
@@ -126,7 +113,7 @@ impl Client {
         let holders = self.holders_now(key, shown).await?;
         let absent = self.absent(absent, &holders.roster).await?;
         let plan = RosterPlan { roster: holders.roster, spares: Vec::new(), threshold: holders.threshold };
-        self.check_parties(key, shown.number, &plan, &absent).map_err(|refusal| degraded::suggest(refusal.into()))?;
+        self.check_parties(key, shown.number, &plan, &absent).map_err(|refusal| suggest_degraded(refusal.into()))?;
         self.begin(key, version, Action::RefreshKey { absent: absent.clone() }, absent).await
     }
 
@@ -234,20 +221,6 @@ impl Client {
                 .after_commit(begun.request_id)
         };
         Ok(NewShares { certified: certified.ed25519().ok_or_else(other_suite)?, stale })
-    }
-
-    /// Changes how a key is kept and what it signs.
-    ///
-    /// # Errors
-    /// `invalid_argument` naming the limit, `not_found`, and what the table has for ordered requests.
-    pub async fn set_key_policy(&self, name: &Name, policy: KeyPolicy) -> Result<PolicyChange, Error> {
-        policy.check()?;
-        let key = Trust::certified_id(&self.show_key(name).await?)?;
-        let prepared = self.prepare_for(Action::SetKeyPolicy { policy }, key, VersionSelector::All)?;
-        let request_id = prepared.id;
-        let ordered = self.order(prepared, Some(key), None).await?;
-        self.key_cache().remove(name);
-        Ok(PolicyChange { request_id, enforcement: ordered.enforcement })
     }
 
     /// A page of the share operations that run, of keys that this client may see, after the operation with an id; an empty one
@@ -436,25 +409,6 @@ fn look(key: &VerifiedKey, begun: &ShareMove, trust: &Trust) -> Result<Look, Err
         Refusal::new(ErrorCode::RosterUnreachable, format!("the shares of {what} stay as they were ({attempts})"))
             .with("culprits", Detail::List(culprits));
     Err(Error::from(convert::bounded(refusal)).with_hint("look at the nodes that the message names, then try again"))
-}
-
-/// What went wrong in attempts, in words, and everybody who is blamed for it.
-pub(crate) fn faults<'a>(
-    attempts: impl IntoIterator<Item = &'a AttemptRecord>,
-    names: impl Fn(&[NodeId]) -> Vec<String>,
-) -> (String, Vec<String>) {
-    let mut said = Vec::new();
-    let mut culprits = BTreeSet::new();
-    for attempt in attempts {
-        let Some(fault) = attempt.fault else { continue };
-        said.push(match attempt.culprits.as_slice() {
-            [] => format!("epoch {}: {fault}", attempt.epoch),
-            blamed => format!("epoch {}: {fault} of {}", attempt.epoch, names(blamed).join(", ")),
-        });
-        culprits.extend(attempt.culprits.iter().copied());
-    }
-    let culprits: Vec<NodeId> = culprits.into_iter().collect();
-    (said.join("; "), names(&culprits))
 }
 
 /// Where the next page begins. A list that does not move forward would never end.

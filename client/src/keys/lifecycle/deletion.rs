@@ -18,7 +18,7 @@ use symbolon_protocol::state::view::{KeyView, ScheduledView, VersionView};
 use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::base::names::{COMPANION_TAG, companion_name};
-use crate::keys::change::KeyChange;
+use crate::keys::lifecycle::states::KeyChange;
 use crate::transport::call::request::selector;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};

@@ -4,7 +4,7 @@ use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{OperationId, Threshold};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::state::records::Trigger;
+use symbolon_protocol::state::records::{AttemptRecord, Trigger};
 use symbolon_protocol::state::view::{KeyView, OperationPhase};
 
 use super::*;

@@ -1,0 +1,10 @@
+//! The ways to a new key or version: `generation`, `import`, a `ceremony` before witnesses, and `migration` to another suite.
+//!
+//! `roster` chooses its holders, and `staged` waits until it is backed up.
+
+pub mod ceremony;
+pub(crate) mod generation;
+pub mod import;
+pub mod migration;
+pub mod roster;
+pub(crate) mod staged;
