@@ -40,7 +40,6 @@
 pub mod agreement;
 pub mod audit;
 pub mod backup;
-pub mod batch;
 pub mod datakey;
 pub mod derivation;
 pub mod encryption;
@@ -48,16 +47,12 @@ pub mod file;
 pub mod format;
 pub mod rewrap;
 pub mod secrets;
-pub mod tls;
 pub mod trust;
-pub mod verify;
 pub mod wrapped;
 
 mod evaluation;
 mod events;
 mod keys;
-mod many;
-mod signing;
 
 mod base;
 
@@ -66,6 +61,8 @@ mod transport;
 mod cluster;
 
 mod access;
+
+mod signing;
 
 pub use self::access::approvals::{Proposal, Said};
 pub use self::access::clients::ClientPage;
@@ -109,8 +106,11 @@ pub use self::keys::rules::policy::PolicyChange;
 pub use self::keys::shares::attestation;
 pub use self::keys::shares::reshare::{NewShares, OperationPage, ShareMove};
 pub use self::keys::show::KeyPage;
-pub use self::many::{ManySigned, in_requests, in_requests_for, verify_many};
-pub use self::signing::{SignOutcome, Signed};
+pub use self::signing::batch;
+pub use self::signing::many::{ManySigned, in_requests, in_requests_for, verify_many};
+pub use self::signing::sign::{SignOutcome, Signed};
+pub use self::signing::tls;
+pub use self::signing::verify;
 pub use self::transport::barrier;
 pub use self::transport::barrier::Enforcement;
 pub use self::transport::client::Client;

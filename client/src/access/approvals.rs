@@ -1,4 +1,4 @@
-//! What waits for approvals: reading it, approving it, speaking against it, taking it back; signatures that take some.
+//! Proposals, which are requests that wait for approvals: making, reading, approving, rejecting and withdrawing them.
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
@@ -9,8 +9,7 @@ use symbolon_protocol::request::{
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 use symbolon_rpc::v1;
 
-use crate::base::error::{Error, waits};
-use crate::signing::{SignOutcome, Signed, Wanted};
+use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ReadPolicies;
@@ -160,47 +159,6 @@ impl Client {
     /// `permission_denied` when another client asked, `wrong_state` when it is too late, and what the table has for ordered requests.
     pub async fn withdraw(&self, proposal: &Proposal<impl AsCommand>) -> Result<(RequestId, Said), Error> {
         self.speak(proposal, Action::Withdraw { proposal: proposal.digest }).await
-    }
-
-    /// Signs as [`Client::sign_batch`] does. Where others have to approve it first, they are asked for that, once; the same call signs
-    /// when they have.
-    ///
-    /// # Errors
-    /// `approval_needed` while it waits: [`Error::proposal`] is what others approve. Else as [`Client::sign_batch`] and
-    /// [`Client::propose_signatures`].
-    pub async fn sign_approved(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<SignOutcome, Error> {
-        self.sign_approved_as(Wanted::Ed25519, key, messages).await?.ed25519(key)
-    }
-
-    /// Like [`Client::sign_approved`], for a key of any suite.
-    ///
-    /// # Errors
-    /// As [`Client::sign_approved`].
-    pub async fn sign_any_approved(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
-        self.sign_approved_as(Wanted::Messages, key, messages).await
-    }
-
-    async fn sign_approved_as(&self, wanted: Wanted, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
-        let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
-        match self.sign_as(wanted, key, messages).await {
-            Err(error) if self.proposes_after(&error) => {
-                Err(waits(self.propose_signatures(key, digests).await?).into())
-            }
-            result => result,
-        }
-    }
-
-    /// Asks others to approve signatures over these messages, which they are shown by length and digest. Gives the digest of what
-    /// they approve: as long as that waits, the same however often it is asked.
-    ///
-    /// # Errors
-    /// `permission_denied` when nobody could approve it or this client may not sign, `wrong_state` when it takes no approval, and what
-    /// the table has for ordered requests.
-    pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
-        let key = self.look_up(key).await?;
-        let id = Trust::certified_id(&key)?;
-        let signs = key.view.policy.content.name();
-        self.propose_use(signs, Action::AllowSignatures.into(), (id, self.signing_version()), (messages, true)).await
     }
 
     /// Asks for approval of a use of a key, unless the same request waits already. Its messages are compared if they are approved.

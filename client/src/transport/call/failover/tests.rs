@@ -30,10 +30,10 @@ use tonic::{Code, Request, Response, Status};
 use super::*;
 use crate::base::clock::now_ms;
 use crate::base::lock;
+use crate::signing::verify::tests::signed;
 use crate::transport::connect::config::Config;
 use crate::transport::link::rpc::ShowKey;
 use crate::trust::tests::{first_link, genesis, name, node, verified};
-use crate::verify::tests::signed;
 
 /// Long enough for whatever a busy machine does.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::suite::KeySuite;
 
 use crate::base::error::Error;
-use crate::signing::{SignOutcome, Signed};
+use crate::signing::sign::{SignOutcome, Signed};
 #[doc(hidden)] // shared with the agent
 pub use crate::transport::batching::batcher;
 use crate::transport::batching::batcher::{Batcher, Operation, Results};

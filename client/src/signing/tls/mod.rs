@@ -36,8 +36,8 @@ use x509_cert::ext::pkix::ExtendedKeyUsage;
 pub use self::authority::Authority;
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::batch::BatchSigner;
 use crate::format::any::{from_spki_der, to_spki_der};
+use crate::signing::batch::BatchSigner;
 use crate::transport::client::Client;
 
 /// Handshakes that may wait for a signature at once, per key. Each blocks a thread; further ones fail.

@@ -340,9 +340,9 @@ mod tests {
     use symbolon_protocol::lifecycle::KeyState;
 
     use super::*;
+    use crate::signing::verify::tests::signed;
     use crate::transport::connect::config::Config;
     use crate::trust::tests::{genesis, next, verified};
-    use crate::verify::tests::signed;
 
     async fn client() -> Client {
         Client::connect(Config::new(genesis(), Identity::from_seed(&[99; 32]))).await.unwrap()

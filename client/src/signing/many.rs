@@ -15,9 +15,9 @@ use symbolon_protocol::multiparty::messages_per_request;
 use symbolon_protocol::suite::KeySuite;
 
 use crate::base::error::Error;
+use crate::signing::verify::{Signer, signer};
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
-use crate::verify::{Signer, signer};
 
 /// Requests of one stream that are on the way at once.
 const REQUESTS: usize = 16;
@@ -140,8 +140,8 @@ mod tests {
     use symbolon_protocol::lifecycle::KeyState;
 
     use super::*;
+    use crate::signing::verify::tests::signed;
     use crate::trust::tests::verified;
-    use crate::verify::tests::signed;
 
     #[test]
     fn messages_are_split_as_requests_take_them() {

@@ -1,0 +1,52 @@
+//! Signatures that others have to approve first.
+
+use symbolon_protocol::id::{Digest, Name};
+use symbolon_protocol::request::{Action, MessageDigest};
+
+use crate::base::error::{Error, waits};
+use crate::signing::sign::{SignOutcome, Signed, Wanted};
+use crate::transport::client::Client;
+use crate::trust::Trust;
+
+impl Client {
+    /// Signs as [`Client::sign_batch`] does. Where others have to approve it first, they are asked for that, once; the same call signs
+    /// when they have.
+    ///
+    /// # Errors
+    /// `approval_needed` while it waits: [`Error::proposal`] is what others approve. Else as [`Client::sign_batch`] and
+    /// [`Client::propose_signatures`].
+    pub async fn sign_approved(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<SignOutcome, Error> {
+        self.sign_approved_as(Wanted::Ed25519, key, messages).await?.ed25519(key)
+    }
+
+    /// Like [`Client::sign_approved`], for a key of any suite.
+    ///
+    /// # Errors
+    /// As [`Client::sign_approved`].
+    pub async fn sign_any_approved(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
+        self.sign_approved_as(Wanted::Messages, key, messages).await
+    }
+
+    async fn sign_approved_as(&self, wanted: Wanted, key: &Name, messages: Vec<Vec<u8>>) -> Result<Signed, Error> {
+        let digests: Vec<MessageDigest> = messages.iter().map(|message| MessageDigest::of(message)).collect();
+        match self.sign_as(wanted, key, messages).await {
+            Err(error) if self.proposes_after(&error) => {
+                Err(waits(self.propose_signatures(key, digests).await?).into())
+            }
+            result => result,
+        }
+    }
+
+    /// Asks others to approve signatures over these messages, which they are shown by length and digest. Gives the digest of what
+    /// they approve: as long as that waits, the same however often it is asked.
+    ///
+    /// # Errors
+    /// `permission_denied` when nobody could approve it or this client may not sign, `wrong_state` when it takes no approval, and what
+    /// the table has for ordered requests.
+    pub async fn propose_signatures(&self, key: &Name, messages: Vec<MessageDigest>) -> Result<Digest, Error> {
+        let key = self.look_up(key).await?;
+        let id = Trust::certified_id(&key)?;
+        let signs = key.view.policy.content.name();
+        self.propose_use(signs, Action::AllowSignatures.into(), (id, self.signing_version()), (messages, true)).await
+    }
+}
