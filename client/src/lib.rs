@@ -37,20 +37,11 @@
 //! The default feature `cli` builds the programs. Without it (`default-features = false`) the library behaves the same and has
 //! fewer dependencies. The feature `clap`, which `cli` includes, adds `connection::ConnectionArgs` and clap's traits.
 
-pub mod agreement;
 pub mod audit;
 pub mod backup;
-pub mod datakey;
-pub mod derivation;
-pub mod encryption;
-pub mod file;
 pub mod format;
-pub mod rewrap;
-pub mod secrets;
 pub mod trust;
-pub mod wrapped;
 
-mod evaluation;
 mod events;
 mod keys;
 
@@ -63,6 +54,8 @@ mod cluster;
 mod access;
 
 mod signing;
+
+mod data;
 
 pub use self::access::approvals::{Proposal, Said};
 pub use self::access::clients::ClientPage;
@@ -87,6 +80,14 @@ pub use self::cluster::members::MembershipChange;
 pub use self::cluster::readiness::Health;
 pub use self::cluster::settings;
 pub use self::cluster::upgrade::Upgrade;
+pub use self::data::agreement;
+pub use self::data::datakey;
+pub use self::data::derivation;
+pub use self::data::encryption;
+pub use self::data::file;
+pub use self::data::rewrap;
+pub use self::data::secrets;
+pub use self::data::wrapped;
 pub use self::events::EventStream;
 #[doc(hidden)]
 pub use self::format::ssh_certificate;

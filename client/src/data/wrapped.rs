@@ -15,7 +15,7 @@ use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use crate::base::error::Error;
-use crate::encryption::{Ciphertext, Decrypted, EncryptOptions, EncryptionContext};
+use crate::data::encryption::{Ciphertext, Decrypted, EncryptOptions, EncryptionContext};
 use crate::transport::client::Client;
 
 /// How the text of a wrapped key starts.

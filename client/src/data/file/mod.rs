@@ -45,9 +45,9 @@ pub use self::header::{HEADER_BYTES, Header, STANZAS};
 use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
 use crate::base::error::Error;
-use crate::encryption::EncryptOptions;
+use crate::data::encryption::EncryptOptions;
+use crate::data::wrapped::DecryptOptions;
 use crate::transport::client::Client;
-use crate::wrapped::DecryptOptions;
 
 impl Client {
     /// Draws the key of one new file, and wraps it under the active version of `key`.

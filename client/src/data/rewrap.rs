@@ -17,13 +17,13 @@ use symbolon_protocol::state::view::VersionView;
 
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
-use crate::encryption::{EncryptOptions, EncryptionContext};
-use crate::file::stanza::{check_target, has_x25519, recipients, too_many, wrapped_keys};
-use crate::file::{Encryptor, Header, Reencryption, STANZAS_TRIED, Unlocked};
+use crate::data::encryption::{EncryptOptions, EncryptionContext};
+use crate::data::file::stanza::{check_target, has_x25519, recipients, too_many, wrapped_keys};
+use crate::data::file::{Encryptor, Header, Reencryption, STANZAS_TRIED, Unlocked};
+use crate::data::wrapped::{DecryptOptions, WrappedKey};
 use crate::keys::lifecycle::deletion;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
-use crate::wrapped::{DecryptOptions, WrappedKey};
 
 /// What to move, and where.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

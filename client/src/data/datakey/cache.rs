@@ -10,9 +10,9 @@ use symbolon_protocol::id::Name;
 use super::DataKey;
 use crate::base::error::Error;
 use crate::base::lock;
-use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::data::encryption::{EncryptOptions, EncryptionContext};
+use crate::data::wrapped::{DecryptOptions, WrappedKey};
 use crate::transport::client::Client;
-use crate::wrapped::{DecryptOptions, WrappedKey};
 
 /// The bounds of a [`DataKeyCache`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

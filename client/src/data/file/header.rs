@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::invalid;
 use crate::base::error::Error;
-use crate::wrapped::damaged;
+use crate::data::wrapped::damaged;
 
 /// The longest header, bytes.
 pub const HEADER_BYTES: usize = 128 << 10;

@@ -18,7 +18,7 @@
 //! data key on to somebody who has no identity in the cluster.
 
 mod cache;
-mod transport;
+mod transfer;
 
 use std::fmt;
 
@@ -28,11 +28,11 @@ use symbolon_protocol::id::Name;
 use zeroize::Zeroizing;
 
 pub use self::cache::{CacheLimits, DataKeyCache};
-pub use self::transport::{HPKE_INFO, Kek, open, seal};
+pub use self::transfer::{HPKE_INFO, Kek, open, seal};
 use crate::base::error::Error;
-use crate::encryption::EncryptOptions;
+use crate::data::encryption::EncryptOptions;
+use crate::data::wrapped::{DecryptOptions, WrappedKey};
 use crate::transport::client::Client;
-use crate::wrapped::{DecryptOptions, WrappedKey};
 
 /// The lengths of a data key, bytes.
 pub const LENGTHS: [usize; 3] = [16, 32, 64];

@@ -24,12 +24,12 @@ use zeroize::Zeroizing;
 
 use super::stanza::{self, Locked};
 use crate::base::error::Error;
-use crate::encryption::{EncryptOptions, EncryptionContext};
+use crate::data::encryption::{EncryptOptions, EncryptionContext};
+use crate::data::wrapped::DecryptOptions;
 use crate::format::kem::x25519_to_age;
 use crate::transport::client::Client;
 use crate::transport::connect::config::Config;
 use crate::trust::VerifiedKey;
-use crate::wrapped::DecryptOptions;
 
 const RECIPIENT: Hrp = Hrp::parse_unchecked("age1symbolon");
 const IDENTITY: Hrp = Hrp::parse_unchecked("age-plugin-symbolon-");

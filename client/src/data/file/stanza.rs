@@ -13,13 +13,13 @@ use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
 use symbolon_protocol::purpose::KeyPurpose;
 use zeroize::Zeroizing;
 
-use crate::agreement::{Agreed, Exchange};
 use crate::base::error::Error;
-use crate::encryption::{Decrypted, EncryptOptions};
+use crate::data::agreement::{Agreed, Exchange};
+use crate::data::encryption::{Decrypted, EncryptOptions};
+use crate::data::wrapped::{DecryptOptions, WrappedKey, damaged};
 use crate::format::kem::x25519_to_age;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
-use crate::wrapped::{DecryptOptions, WrappedKey, damaged};
 
 /// The most `symbolon` stanzas of one file that are sent to the cluster.
 pub const STANZAS_TRIED: usize = 8;

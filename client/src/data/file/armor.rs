@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use super::header::VERSION_LINE;
 use super::invalid;
-use crate::wrapped;
+use crate::data::wrapped;
 
 /// How much of a file's start [`Encoding::of`] and [`is_wrapped_key`] need, bytes.
 pub const SNIFF_BYTES: usize = 512;

@@ -193,7 +193,7 @@ mod tests {
     use age_core::format::Stanza;
 
     use super::*;
-    use crate::file::Header;
+    use crate::data::file::Header;
 
     const SIZES: [usize; 7] = [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 2 * CHUNK_BYTES, 200_000];
 

@@ -14,10 +14,10 @@ use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
 use zeroize::Zeroizing;
 
 use crate::base::error::Error;
-use crate::encryption::Decrypted;
+use crate::data::encryption::Decrypted;
+use crate::data::wrapped::damaged;
 use crate::transport::client::Client;
 use crate::trust::{VerifiedKey, bad};
-use crate::wrapped::damaged;
 
 /// The suite id of DHKEM(X25519, HKDF-SHA256).
 const KEM_SUITE: &[u8] = b"KEM\x00\x20";
