@@ -42,7 +42,6 @@ pub mod backup;
 pub mod format;
 pub mod trust;
 
-mod events;
 mod keys;
 
 mod base;
@@ -66,6 +65,7 @@ pub use self::access::mounts;
 pub use self::access::oidc;
 pub use self::access::policies::{AccessChange, Question};
 pub use self::access::tenants;
+pub use self::audit::events::EventStream;
 #[doc(hidden)]
 pub use self::base::clock::millis;
 pub use self::base::clock::now_ms;
@@ -88,7 +88,6 @@ pub use self::data::file;
 pub use self::data::rewrap;
 pub use self::data::secrets;
 pub use self::data::wrapped;
-pub use self::events::EventStream;
 #[doc(hidden)]
 pub use self::format::ssh_certificate;
 #[doc(hidden)]

@@ -1,0 +1,206 @@
+//! The log key, records, checkpoints and proofs.
+
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey, origin};
+use symbolon_protocol::audit::proof::{ConsistencyFile, InclusionFile, Shown};
+use symbolon_protocol::audit::question::{
+    CheckpointAnswer, ExportPage, LogPage, Page, ProofAnswer, Question, Signed, Target, UsagePage,
+};
+use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::id::{Name, Threshold};
+use symbolon_protocol::request::Action;
+use symbolon_protocol::state::log_key::{LOG_KEY, least_threshold};
+use symbolon_protocol::wire::Wire;
+use symbolon_rpc::v1;
+
+use crate::base::error::Error;
+use crate::keys::create::generation::{Created, NewKey};
+use crate::keys::create::roster::PlanOptions;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::Audit;
+use crate::trust::{Trust, bad, read};
+
+/// A checkpoint whose signature was checked.
+#[derive(Debug, Clone)]
+pub struct SignedCheckpoint {
+    /// Size and root of the history.
+    pub checkpoint: Checkpoint,
+    /// The same with its signatures.
+    pub note: Note,
+    /// The key of the log.
+    pub key: VerifierKey,
+}
+
+impl Trust {
+    /// The key of the log: certified under the one name that only this key has.
+    pub(crate) fn check_log_key(&self, certificate: &KeyCertificate) -> Result<VerifierKey, Refusal> {
+        let core = &certificate.core;
+        let certified = self.check_certificate(certificate, &core.key, &log_key_name()?, core.version)?;
+        Ok(VerifierKey::of_log(&self.cluster(), certified.public_key))
+    }
+
+    /// Checks that the key of the log signed a note.
+    pub(crate) fn check_note(&self, signed: &Signed) -> Result<(Note, VerifierKey), Refusal> {
+        let key = self.check_log_key(&signed.certificate)?;
+        let note: Note = signed.note.parse().map_err(|error| bad(format!("answers with no signed note: {error}")))?;
+        match note.signed_by(&key) {
+            Some(_) => Ok((note, key)),
+            None => Err(bad("answers with a note that the key of the log did not sign")),
+        }
+    }
+
+    /// The same for a checkpoint.
+    pub(crate) fn check_checkpoint(&self, signed: &Signed) -> Result<SignedCheckpoint, Refusal> {
+        let (note, key) = self.check_note(signed)?;
+        let checkpoint: Checkpoint = note.text.parse().map_err(|error| bad(format!("signs no checkpoint: {error}")))?;
+        if checkpoint.origin == origin(&self.cluster()) {
+            Ok(SignedCheckpoint { checkpoint, note, key })
+        } else {
+            Err(bad("answers with the checkpoint of another log"))
+        }
+    }
+}
+
+impl Client {
+    /// Makes the key that signs the history. Its threshold is the least that it may have, or a higher one that the options name.
+    ///
+    /// # Errors
+    /// As [`Client::create_key`]: `already_exists` when there is one.
+    pub async fn create_log_key(&self, options: &PlanOptions) -> Result<Created, Error> {
+        let name = log_key_name()?;
+        let mut plan = self.plan(&name, &PlanOptions { threshold: None, ..options.clone() }).await?;
+        let holders = plan.roster.len();
+        let threshold = options.threshold.unwrap_or_else(|| least_threshold(holders));
+        plan.threshold = Threshold::new(threshold, holders).ok_or_else(|| {
+            let message = format!("threshold {threshold} does not fit {holders} holders");
+            Error::new(ErrorCode::InvalidArgument, message)
+        })?;
+        self.create_key(&name, NewKey::new(plan)).await.map_err(|error| match error.code() {
+            ErrorCode::RosterUnreachable => {
+                error.with_hint("bring the named nodes back, or use `symbolon key create audit-log --allow-degraded`")
+            }
+            _ => error,
+        })
+    }
+
+    /// Asks any node about the audit log.
+    pub(crate) async fn ask_audit<A: Wire, T>(
+        &self,
+        question: Question,
+        check: impl Fn(A) -> Result<T, Refusal> + Send + Sync,
+    ) -> Result<T, Error> {
+        let prepared = self.prepare(Action::Audit(question))?;
+        let checked = |reply: v1::AuditReply| check(read("answer about the audit log", &reply.answer)?);
+        self.query(Audit, prepared, checked).await
+    }
+
+    /// Asks one node about its own part of the audit log.
+    pub(crate) async fn ask_audit_at<A: Wire>(&self, link: &Link, question: Question) -> Result<A, Error> {
+        let prepared = self.prepare(Action::Audit(question))?;
+        let reply = self.attempt(link, &Audit(prepared.call), self.deadline()).await;
+        let answer = reply.and_then(|reply| read("answer about the audit log", &reply.answer));
+        answer.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
+    }
+
+    /// A page of records of the history, as a node shows them. [`Client::prove`] proves one of them.
+    ///
+    /// # Errors
+    /// `not_found` for a name that does not exist, and what the table has for reads.
+    pub async fn audit_log(&self, page: Page, filter: &Filter) -> Result<LogPage, Error> {
+        self.ask_audit(Question::Log { page, filter: filter.clone() }, Ok).await
+    }
+
+    /// A page of the usage log of one node: who asked it for shares of which key, and what it decided.
+    ///
+    /// # Errors
+    /// `not_found` without such a node or an endpoint of it, `unreachable` if an endpoint that may be its own is down,
+    /// and the errors of any read.
+    pub async fn usage_log(&self, node: &Name, page: Page, filter: &Filter) -> Result<UsagePage, Error> {
+        let (id, member) = self.find_member(node).await?;
+        // `audit follow` polls this, and any other link would reconnect each time.
+        let link = self.find_endpoint(id, &member).await.ok_or_else(|| self.no_endpoint(&member))?;
+        self.ask_audit_at(&link, Question::Usage { page, filter: filter.clone() }).await
+    }
+
+    /// The newest checkpoint, with the proof that it continues an older one.
+    ///
+    /// # Errors
+    /// `not_found` while the log has no key, `bad_certificate` when it does not continue the older one, and what the table has
+    /// for reads.
+    pub async fn checkpoint(&self, since: Option<&Checkpoint>) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
+        self.checkpoint_from(since.map_or(0, |since| since.size), since).await
+    }
+
+    /// The newest checkpoint, with a consistency proof from a tree size, for a witness that knows the root at that size.
+    /// Only the checkpoint's signature is checked here.
+    ///
+    /// # Errors
+    /// As [`Client::checkpoint`].
+    pub async fn checkpoint_since_size(&self, size: u64) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
+        self.checkpoint_from(size, None).await
+    }
+
+    async fn checkpoint_from(
+        &self,
+        old: u64,
+        since: Option<&Checkpoint>,
+    ) -> Result<(SignedCheckpoint, ConsistencyFile), Error> {
+        let check = |answer: CheckpointAnswer| {
+            let signed = self.trust().check_checkpoint(&answer.signed)?;
+            let file = ConsistencyFile { old, path: answer.path, checkpoint: signed.note.clone() };
+            match since {
+                Some(since) if !file.continues(since, &signed.checkpoint) => {
+                    Err(bad("shows a history that does not continue the one that was seen before"))
+                }
+                _ => Ok((signed, file)),
+            }
+        };
+        self.ask_audit(Question::Checkpoint { since: old }, check).await
+    }
+
+    /// A proof that an entry is in the history, checked.
+    ///
+    /// # Errors
+    /// `not_found` without such an entry or while the log has no key, and what the table has for reads.
+    pub async fn prove(&self, target: Target) -> Result<(InclusionFile, VerifierKey), Error> {
+        let check = |answer: ProofAnswer| {
+            let ProofAnswer { proven, signed } = answer;
+            let SignedCheckpoint { checkpoint, note, key } = self.trust().check_checkpoint(&signed)?;
+            let is_meant = match (&target, &proven.shown) {
+                (Target::Index(index), _) => proven.index == *index,
+                (Target::Request(request), Shown::Record(record)) => record.request_id() == Some(*request),
+                (Target::Request(_), Shown::Hash(_)) => false,
+            };
+            if is_meant && proven.is_in(&checkpoint) {
+                Ok((InclusionFile { proven, checkpoint: note }, key))
+            } else {
+                Err(bad("answers with a proof of something else, or with none"))
+            }
+        };
+        self.ask_audit(Question::Prove(target), check).await
+    }
+
+    /// Entries in a row from an index on, each with its path under a checkpoint, all of them checked.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn export(&self, under: &Checkpoint, from: u64, limit: u32) -> Result<ExportPage, Error> {
+        let check = |page: ExportPage| {
+            let in_row = (from..).zip(&page.leaves).all(|(index, leaf)| leaf.index == index && leaf.is_in(under));
+            if in_row && page.names.len() == page.leaves.len() && !page.leaves.is_empty() {
+                Ok(page)
+            } else {
+                Err(bad("answers with entries that are not those of the checkpoint"))
+            }
+        };
+        let page = Page { from, down: false, limit };
+        self.ask_audit(Question::Export { page, size: under.size }, check).await
+    }
+}
+
+/// The name of the log key.
+fn log_key_name() -> Result<Name, Refusal> {
+    Ok(Name::new(LOG_KEY)?)
+}
