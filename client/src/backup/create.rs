@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use symbolon_protocol::backup::archive::{Archive, Manifest, Part, SignedManifest};
+use symbolon_protocol::backup::archive::{Archive, Manifest, Part, Receipt, SignedManifest};
 use symbolon_protocol::backup::snapshot::{Origin, Snapshot};
 use symbolon_protocol::backup::{OMITTED, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::request::{BackupCommand, Command};
+use symbolon_protocol::internal::backup::DealingsReceipt;
+use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand};
 use symbolon_protocol::state::backups::view::CertificatePage;
 
 use super::Progress;
@@ -159,5 +160,19 @@ impl Client {
                 Some(_) => return Err(bad("shows a list of certificates that does not advance").into()),
             }
         }
+    }
+
+    /// Records a custodian's receipt. A backup is good once it has those of all its custodians.
+    ///
+    /// # Errors
+    /// `bad_signature`, `not_found` for a forgotten backup, and what the table has for ordered requests.
+    pub async fn confirm_backup(&self, receipt: Receipt) -> Result<(), Error> {
+        self.order_command(BackupCommand::Confirm(receipt)).await.map(drop)
+    }
+
+    /// Records a batch of a custodian's receipt for a backup folder.
+    #[doc(hidden)]
+    pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
+        self.order_command(ServiceCommand::Confirm(receipt)).await.map(drop)
     }
 }

@@ -1,0 +1,60 @@
+//! The custodians, to whom backups are dealt.
+
+use std::time::Duration;
+
+use symbolon_protocol::backup::custodian::{Custodian, Custody};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Threshold;
+use symbolon_protocol::request::BackupCommand;
+use symbolon_protocol::state::custody::CustodyRecord;
+
+use crate::base::clock::millis;
+use crate::base::error::Error;
+use crate::transport::client::Client;
+
+impl Client {
+    /// Sets the custodians, and the `delay` of later changes. If keys rely on the present custodians, this takes those keys'
+    /// approvals and the present delay.
+    ///
+    /// # Errors
+    /// `invalid_argument` for a threshold that does not fit, and what the table has for ordered requests.
+    pub async fn set_custodians(
+        &self,
+        threshold: usize,
+        custodians: &[Custodian],
+        delay: Duration,
+    ) -> Result<(), Error> {
+        let count = custodians.len();
+        let Some(threshold) = Threshold::new(threshold, count) else {
+            let message = format!("the threshold must be at least 2, and at most the number of custodians ({count})");
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        };
+        let named = custodians.iter().map(|custodian| (custodian.name.clone(), custodian.fingerprint()));
+        let mut custody = Custody { threshold, custodians: named.collect(), delay_ms: millis(delay) };
+        custody.custodians.sort();
+        custody.check()?;
+        for custodian in custodians {
+            self.order_command(BackupCommand::Register(custodian.clone())).await?;
+        }
+        self.order_command(BackupCommand::SetCustodians(custody)).await.map(drop)
+    }
+
+    /// Cancels a change of custodians during its delay. Every administrator may.
+    ///
+    /// # Errors
+    /// `wrong_state` if none is pending, and what the table has for ordered requests.
+    pub async fn cancel_custodians(&self) -> Result<(), Error> {
+        self.order_command(BackupCommand::CancelCustodians).await.map(drop)
+    }
+
+    pub(super) async fn custody(&self) -> Result<Custody, Error> {
+        Ok(self.custody_record().await?.current)
+    }
+
+    pub(super) async fn custody_record(&self) -> Result<CustodyRecord, Error> {
+        self.backups(0).await?.custody.ok_or_else(|| {
+            Error::new(ErrorCode::WrongState, "the cluster has no custodians")
+                .with_hint("run `symbolon custodian set` first")
+        })
+    }
+}
