@@ -24,7 +24,24 @@ const PROTOCOL: Stack = Stack {
     top: &["internal.rs", "lib.rs", "macros.rs", "testing.rs"],
 };
 
-// CLIENT
+const CLIENT: Stack = Stack {
+    directory: "../client/src",
+    module: "crate::",
+    layers: &[
+        "base",
+        "format",
+        "trust",
+        "transport",
+        "cluster",
+        "access",
+        "keys",
+        "signing",
+        "data",
+        "audit",
+        "backup",
+    ],
+    top: &["bin", "cli", "lib.rs", "main.rs"],
+};
 
 const COMMAND_LINE: Stack = Stack {
     directory: "../client/src/cli",
@@ -114,7 +131,10 @@ fn the_protocol_imports_from_no_higher_layer() {
     PROTOCOL.check();
 }
 
-// CLIENT test
+#[test]
+fn the_client_imports_from_no_higher_layer() {
+    CLIENT.check();
+}
 
 #[test]
 fn the_command_line_imports_from_no_higher_layer() {
