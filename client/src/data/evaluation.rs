@@ -18,7 +18,7 @@ use symbolon_rpc::v1;
 use tonic::Status;
 
 use crate::base::error::{Error, waits};
-use crate::transport::batching::envelopes::{Delivered, Invalid, Letter};
+use crate::transport::batching::outbox::{Delivered, Invalid, Letter};
 use crate::transport::call::request::{selector, to_call};
 use crate::transport::client::Client;
 use crate::transport::link::Link;

@@ -16,8 +16,9 @@ use x509_cert::der::asn1::BitString;
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 
+use super::error::FormatError;
 use super::sshsig::{self, HashAlgorithm};
-use super::{FormatError, ParsedSignature, PublicFormat, parse_public, parse_signature, public, ssh};
+use super::{ParsedSignature, PublicFormat, parse_public, parse_signature, public};
 
 const OWN_LABEL: &str = "SYMBOLON PUBLIC KEY";
 const SSH_P256: Algorithm = Algorithm::Ecdsa { curve: EcdsaCurve::NistP256 };
@@ -291,7 +292,7 @@ fn is_rsa(bytes: &[u8]) -> bool {
 }
 
 fn from_sshsig(text: &str) -> Option<AnySignature> {
-    let (file, hash_algorithm) = ssh::decode_signature_by(text.as_bytes(), &[SSH_P256, SSH_RSA]).ok()?;
+    let (file, hash_algorithm) = sshsig::decode_signature_by(text.as_bytes(), &[SSH_P256, SSH_RSA]).ok()?;
     let key = from_ssh(file.public_key())?;
     let bytes = if key.suite() == KeySuite::Rsa {
         // It names its hash, which must be the one inside.

@@ -6,7 +6,8 @@ use pem::{EncodeConfig, LineEnding, Pem};
 use serde_json::{Map, Value};
 use symbolon_files::public_key::{self, SPKI_PREFIX};
 
-use super::{FormatError, ssh};
+use super::error::FormatError;
+use super::ssh;
 
 /// The form a public key is written in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

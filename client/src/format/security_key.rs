@@ -6,8 +6,9 @@ use ssh_key::public::KeyData;
 use symbolon_files::{public_key, text};
 use zeroize::Zeroizing;
 
-use super::sshsig::HashAlgorithm;
-use super::{FormatError, ssh};
+use super::error::FormatError;
+use super::ssh;
+use super::sshsig::{self, HashAlgorithm};
 
 /// The public half of a security key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +66,7 @@ impl Touched {
     /// # Errors
     /// [`FormatError`] when it is not exactly one SSHSIG by a security key.
     pub fn decode(armored: &[u8]) -> Result<Self, FormatError> {
-        let (file, hash_algorithm) = ssh::decode_signature(armored)?;
+        let (file, hash_algorithm) = sshsig::decode_signature(armored)?;
         let key = SecurityKey::of(file.public_key())?;
         let namespace = file.namespace().to_owned();
         let Ok([signature @ .., flags, a, b, c, d]) = <[u8; 69]>::try_from(file.signature_bytes()) else {

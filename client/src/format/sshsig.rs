@@ -14,10 +14,15 @@
 
 use std::io::{self, Read};
 
+use pem::{EncodeConfig, LineEnding, Pem};
 use sha2::digest::Output;
 use sha2::{Digest, Sha256, Sha512};
+use ssh_encoding::{Decode as _, Encode};
+use ssh_key::{Algorithm, HashAlg, SshSig};
+use symbolon_files::escape::excerpt;
 
-use super::{FormatError, ssh};
+use super::error::FormatError;
+use super::ssh::{self, ED25519, other_type};
 
 /// What both the file and the signed blob begin with: no SSH login can be mistaken for it.
 const MAGIC: &[u8; 6] = b"SSHSIG";
@@ -149,7 +154,7 @@ pub fn encode(public: &[u8; 32], namespace: &str, signature: &[u8; 64]) -> Strin
 /// [`FormatError`] if this is not exactly one whole SSHSIG of version 1 by an Ed25519 key, with
 /// a namespace, SHA-256 or SHA-512, and nothing after it but white space.
 pub fn decode(armored: impl AsRef<[u8]>) -> Result<Sshsig, FormatError> {
-    let (file, hash_algorithm) = ssh::decode_signature(armored.as_ref())?;
+    let (file, hash_algorithm) = decode_signature(armored.as_ref())?;
     let (Some(public), Ok(signature)) = (file.public_key().ed25519(), file.signature_bytes().try_into()) else {
         return Err(ssh::other_type(file.algorithm().as_str()));
     };
@@ -194,7 +199,7 @@ impl Sshsig {
 /// The file for a key and a signature in SSH's encoding.
 pub(super) fn armored(public: &[u8], (namespace, hash): (&str, HashAlgorithm), signature: &[u8]) -> String {
     let fields = [public, namespace.as_bytes(), b"", hash.name().as_bytes(), signature];
-    ssh::armor(&[MAGIC.as_slice(), &VERSION.to_be_bytes(), &ssh::strings(&fields)].concat())
+    armor(&[MAGIC.as_slice(), &VERSION.to_be_bytes(), &ssh::strings(&fields)].concat())
 }
 
 pub(super) fn blob_to_sign(namespace: &str, algorithm: HashAlgorithm, hash: &[u8]) -> Result<Vec<u8>, FormatError> {
@@ -216,6 +221,75 @@ pub(super) fn check_namespace(namespace: &str) -> Result<(), FormatError> {
         return Err(FormatError::Namespace { problem: "contains a NUL byte" });
     }
     Ok(())
+}
+
+const FORM: &str = "SSH signature";
+const LABEL: &str = "SSH SIGNATURE";
+/// PROTOCOL.sshsig says 76, but OpenSSH writes 70.
+const LINE_WIDTH: usize = 70;
+
+pub(super) fn armor(blob: &[u8]) -> String {
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF).set_line_wrap(LINE_WIDTH);
+    pem::encode_config(&Pem::new(LABEL, blob), config)
+}
+
+/// With the `pem` crate, because ssh-key reads only one line width.
+pub(super) fn dearmor(text: &[u8]) -> Result<Vec<u8>, FormatError> {
+    match pem::parse_many(text).as_deref() {
+        Ok([block]) if text.trim_ascii_end().ends_with(format!("-----END {LABEL}-----").as_bytes()) => {
+            Ok(block.contents().to_vec())
+        }
+        _ => Err(malformed("base64 between one BEGIN SSH SIGNATURE line and its END line is expected")),
+    }
+}
+
+/// Reads an armored signature by an Ed25519 key or security key.
+pub(super) fn decode_signature(armored: &[u8]) -> Result<(SshSig, HashAlgorithm), FormatError> {
+    decode_signature_by(armored, &[Algorithm::Ed25519, Algorithm::SkEd25519])
+}
+
+/// Reads an armored signature by one of these types of key.
+pub(super) fn decode_signature_by(armored: &[u8], types: &[Algorithm]) -> Result<(SshSig, HashAlgorithm), FormatError> {
+    let blob = dearmor(armored)?;
+    let signature = SshSig::decode(&mut blob.as_slice()).map_err(|error| explain(&blob, &error))?;
+    check_namespace(signature.namespace())?;
+    if signature.version() != SshSig::VERSION {
+        return Err(FormatError::SshsigVersion(signature.version()));
+    }
+    if !signature.reserved().is_empty() {
+        return Err(malformed("its reserved field is not empty"));
+    }
+    let key_type = signature.public_key().algorithm();
+    if !types.contains(&key_type) {
+        return Err(other_type(key_type.as_str()));
+    }
+    let mut again = Vec::new();
+    let fits_key = signature.algorithm() == key_type || (signature.algorithm().is_rsa() && key_type.is_rsa());
+    if signature.encode(&mut again).is_err() || again != blob || !fits_key {
+        return Err(malformed("it has surplus bytes, or fields that do not match"));
+    }
+    let hash = if signature.hash_alg() == HashAlg::Sha256 { HashAlgorithm::Sha256 } else { HashAlgorithm::Sha512 };
+    Ok((signature, hash))
+}
+
+/// ssh-key's errors do not say which field is at fault, and callers match on that.
+fn explain(blob: &[u8], error: &ssh_key::Error) -> FormatError {
+    let mut rest = blob.strip_prefix(b"SSHSIG\0\0\0\x01").unwrap_or_default();
+    let [key, _namespace, _reserved, hash] = [(); 4].map(|()| Vec::<u8>::decode(&mut rest).ok());
+    let key_type = key.and_then(|key| String::decode(&mut key.as_slice()).ok());
+    match (error, key_type, hash) {
+        (ssh_key::Error::Version { number }, ..) => FormatError::SshsigVersion(*number),
+        (ssh_key::Error::Namespace, ..) => FormatError::Namespace { problem: "is empty" },
+        (_, Some(name), _) if name != ED25519 => other_type(&name),
+        (_, _, Some(name)) if name != b"sha256" && name != b"sha512" => {
+            FormatError::HashAlgorithm(excerpt(&String::from_utf8_lossy(&name)))
+        }
+        _ => malformed("it is cut short or damaged"),
+    }
+}
+
+const fn malformed(problem: &'static str) -> FormatError {
+    FormatError::Malformed { form: FORM, problem }
 }
 
 #[cfg(test)]

@@ -9,21 +9,14 @@ use symbolon_protocol::id::{KeyVersion, Name, NodeId};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::RosterPlan;
 use symbolon_protocol::state::degraded;
-use symbolon_protocol::state::view::VersionView;
 
 use crate::base::error::Error;
 use crate::keys::create::generation::{Created, KeyKind, NewKey};
 use crate::keys::create::roster::PlanOptions;
+pub use crate::keys::shares::reshare::awaited;
 use crate::keys::shares::reshare::{ShareMove, shown_version};
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
-
-/// The nodes that a degraded version still waits for, according to the node that showed it.
-#[must_use]
-pub fn awaited(version: &VersionView) -> Vec<NodeId> {
-    let stale = version.shares.iter().flat_map(|shares| &shares.stale);
-    stale.copied().filter(|node| !version.roster.contains(node)).collect()
-}
 
 impl Client {
     /// As [`Client::create_key`], without the `absent` nodes of the roster; by default those that cannot be reached.

@@ -19,7 +19,7 @@ use tokio::sync::SemaphorePermit;
 use crate::base::error::Error;
 use crate::base::{Attributes, lock};
 use crate::transport::admission::Admission;
-use crate::transport::batching::envelopes::Outbox;
+use crate::transport::batching::outbox::Outbox;
 use crate::transport::batching::shared_queries::SharedQueries;
 use crate::transport::connect::config::{Config, Report};
 use crate::transport::connect::factor::SecondFactor;

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
+use super::errors::invalid;
 use super::header::VERSION_LINE;
-use super::invalid;
 use crate::data::wrapped;
 
 /// How much of a file's start [`Encoding::of`] and [`is_wrapped_key`] need, bytes.

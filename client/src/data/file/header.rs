@@ -12,7 +12,7 @@ use sha2::Sha256;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use super::invalid;
+use super::errors::{in_body, invalid};
 use crate::base::error::Error;
 use crate::data::wrapped::damaged;
 
@@ -40,7 +40,7 @@ impl Header {
         let mut text = Vec::new();
         let last_line = loop {
             let mut line = Vec::new();
-            input.read_until(b'\n', &mut line).map_err(super::in_body)?;
+            input.read_until(b'\n', &mut line).map_err(in_body)?;
             match line.strip_suffix(b"\n") {
                 Some(line) if line.starts_with(MAC_MARK) => break line.to_vec(),
                 Some(_) => text.append(&mut line),

@@ -26,6 +26,7 @@
 //! ```
 
 mod armor;
+mod errors;
 pub(crate) mod header;
 mod payload;
 pub mod plugin;
@@ -41,6 +42,7 @@ use symbolon_protocol::id::{KeyVersion, Name};
 use zeroize::Zeroizing;
 
 pub use self::armor::{Encoding, SNIFF_BYTES, is_wrapped_key};
+use self::errors::{in_body, invalid};
 pub use self::header::{HEADER_BYTES, Header, STANZAS};
 use self::payload::{Decrypting, Encrypting};
 pub use self::stanza::{STANZAS_TRIED, Unlocked};
@@ -245,16 +247,4 @@ impl Read for Reader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer).map_err(in_body)
     }
-}
-
-fn in_body(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::UnexpectedEof => invalid("it is truncated"),
-        io::ErrorKind::InvalidData => invalid(&format!("it was altered, truncated or extended ({error})")),
-        _ => error,
-    }
-}
-
-fn invalid(message: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -10,7 +10,7 @@ use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use rand_core::{OsRng, RngCore as _};
 use zeroize::Zeroizing;
 
-use super::invalid;
+use super::errors::invalid;
 
 const CHUNK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;

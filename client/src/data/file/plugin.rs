@@ -22,6 +22,8 @@ use symbolon_protocol::wire_struct;
 use tokio::runtime::Runtime;
 use zeroize::Zeroizing;
 
+use super::errors;
+use super::header::STANZAS;
 use super::stanza::{self, Locked};
 use crate::base::error::Error;
 use crate::data::encryption::{EncryptOptions, EncryptionContext};
@@ -169,7 +171,7 @@ impl Plugin {
             receive(age, ["add-recipient", "add-identity", "wrap-file-key", "extension-labels"])?;
         let file_keys: Vec<_> = file_keys.into_iter().map(|command| Zeroizing::new(command.body)).collect();
         let file_keys = file_keys.iter().map(|bytes| stanza::file_key(bytes)).collect::<Option<Vec<_>>>();
-        let file_keys = file_keys.ok_or_else(|| super::invalid("age sent a malformed file key"))?;
+        let file_keys = file_keys.ok_or_else(|| errors::invalid("age sent a malformed file key"))?;
         age.bidir_send(|mut age| {
             // The specification allows no stanza once any recipient has failed.
             let mut stanzas = Vec::new();
@@ -204,7 +206,7 @@ impl Plugin {
         let [identities, stanzas, ..] = receive(age, ["add-identity", "recipient-stanza", "", ""])?;
         let mut files: BTreeMap<String, Vec<Stanza>> = BTreeMap::new();
         for Stanza { args, body, .. } in stanzas {
-            let [file, tag, args @ ..] = args.as_slice() else { return Err(super::invalid("a stanza has no type")) };
+            let [file, tag, args @ ..] = args.as_slice() else { return Err(errors::invalid("a stanza has no type")) };
             files.entry(file.clone()).or_default().push(Stanza { tag: tag.clone(), args: args.to_vec(), body });
         }
         age.bidir_send(|mut age| {
@@ -250,8 +252,8 @@ impl Plugin {
 }
 
 async fn unlock(client: &Client, stanzas: &[Stanza], expected: &DecryptOptions) -> Result<FileKey, Locked> {
-    if stanzas.len() > super::STANZAS {
-        let message = format!("the file has more than {} stanzas", super::STANZAS);
+    if stanzas.len() > STANZAS {
+        let message = format!("the file has more than {} stanzas", STANZAS);
         return Err(Error::new(ErrorCode::TooLarge, message).with_hint("decrypt it with another identity").into());
     }
     Ok(client.unlock(stanzas, expected).await?.file_key)

@@ -8,7 +8,9 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
-use super::{PrivateKey, damaged, public_key, rsa, several_keys, unsupported};
+use super::errors::{damaged, public_key, several_keys, unsupported};
+use super::key::PrivateKey;
+use super::rsa;
 use crate::base::error::Error;
 
 /// Starts an uncompressed point in SEC 1.

@@ -1,6 +1,8 @@
 //! Private keys as other tools store them: PKCS#8, PKCS#1, SEC1 and OpenSSH, in PEM or DER, with or without a passphrase; and JWK.
 
+mod errors;
 mod jwk;
+mod key;
 mod openssh;
 mod rsa;
 mod traditional;
@@ -13,15 +15,16 @@ use sec1::EcPrivateKey;
 use serde_json::Value;
 use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::internal::import::WholeKey;
-use symbolon_protocol::suite::{KeySuite, VerifyingKey};
+use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
+use self::errors::{
+    damaged, invalid, mismatch, public_key, several_keys, unnamed_curve, unreadable, unsupported, wrong_passphrase,
+};
+use self::key::Ask;
+pub use self::key::{Passphrase, PrivateKey};
 use crate::base::error::Error;
 use crate::format::any::parse_any_public;
-
-/// A random 32-byte secret has one byte value this often with a probability of 2^-60. Small numbers and fillers have.
-const WEAK_REPEATS: usize = 12;
 
 /// The most memory that a file may ask for to derive its key from the passphrase.
 const SCRYPT_BYTES: u128 = 1 << 31;
@@ -46,17 +49,6 @@ const UNSUPPORTED: [(&str, &str); 10] = [
     ("1.3.132.0.35", "P-521"),
     ("1.3.36.3.3.2.8.1.1.7", "brainpoolP256r1"),
 ];
-
-/// A passphrase. It is wiped when dropped.
-pub type Passphrase = Zeroizing<Vec<u8>>;
-
-/// Asks for the passphrase, and is called only for an encrypted key.
-trait Ask: FnOnce() -> Result<Passphrase, Error> {}
-impl<F: FnOnce() -> Result<Passphrase, Error>> Ask for F {}
-
-/// A whole private key, to be imported. Parsing may leave copies of it in this process's memory.
-#[derive(Debug)]
-pub struct PrivateKey(pub(crate) WholeKey);
 
 impl PrivateKey {
     /// Reads the contents of a key file. `passphrase` is called if it is encrypted. A secp256k1 key gets the suite
@@ -100,53 +92,6 @@ impl PrivateKey {
             }
             "EC PRIVATE KEY" => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unnamed_curve())),
             _ => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unreadable())),
-        }
-    }
-
-    /// Its public key, which names its suite.
-    #[must_use]
-    pub const fn public_key(&self) -> &VerifyingKey {
-        self.0.public_key()
-    }
-
-    /// The same key for another suite of its curve, such as `bip340`.
-    ///
-    /// # Errors
-    /// `invalid_argument` if the suite does not fit the key.
-    pub fn with_suite(&self, suite: KeySuite) -> Result<Self, Error> {
-        let message =
-            || format!("it is a key of suite {}, and cannot become one of suite {suite}", self.public_key().suite());
-        self.0.for_suite(suite).map(Self).ok_or_else(|| invalid(&message(), "leave the suite out"))
-    }
-
-    /// From an RFC 8032 seed.
-    fn ed25519(key: &SigningKey) -> Result<Self, Error> {
-        check_strength(key.as_bytes())?;
-        Self::from_scalar(KeySuite::Ed25519, &Zeroizing::new(key.to_scalar().to_bytes()))
-    }
-
-    /// From a big-endian number of any length.
-    fn ecdsa(suite: KeySuite, number: &[u8]) -> Result<Self, Error> {
-        let (excess, digits) = number.split_at(number.len().saturating_sub(32));
-        if excess.iter().any(|byte| *byte != 0) {
-            return Err(out_of_range());
-        }
-        let mut scalar = Zeroizing::new([0; 32]);
-        scalar.iter_mut().rev().zip(digits.iter().rev()).for_each(|(byte, digit)| *byte = *digit);
-        let key = Self::from_scalar(suite, &scalar)?;
-        check_strength(&scalar).map(|()| key)
-    }
-
-    fn from_scalar(suite: KeySuite, scalar: &[u8; 32]) -> Result<Self, Error> {
-        WholeKey::new(suite, scalar).map(Self).ok_or_else(out_of_range)
-    }
-
-    /// Compares it with the public key that its file states, if any.
-    fn matching(self, stated: Option<&[u8]>) -> Result<Self, Error> {
-        let own = self.public_key();
-        match stated.map(|bytes| VerifyingKey::from_bytes(own.suite(), bytes)) {
-            Some(stated) if stated.as_ref().ok() != Some(own) => Err(mismatch()),
-            _ => Ok(self),
         }
     }
 }
@@ -195,14 +140,6 @@ fn from_sec1(key: &EcPrivateKey<'_>, curve: Option<Oid>) -> Result<PrivateKey, E
     PrivateKey::ecdsa(suite, key.private_key)?.matching(key.public_key)
 }
 
-fn check_strength(secret: &[u8; 32]) -> Result<(), Error> {
-    let repeats = |value: &u8| secret.iter().filter(|byte| *byte == value).count();
-    if secret.iter().map(repeats).max() >= Some(WEAK_REPEATS) {
-        return Err(weak("its secret is not random"));
-    }
-    Ok(())
-}
-
 fn name_of(oid: Oid) -> String {
     let dotted = oid.to_string();
     UNSUPPORTED.iter().find(|(known, _)| *known == dotted).map_or(dotted, |(_, name)| (*name).to_owned())
@@ -234,56 +171,4 @@ fn no_key(file: &[u8], text: &str) -> Error {
             "PKCS#8, PKCS#1, SEC1 and OpenSSH keys are read, in PEM or DER, and so are JWKs",
         )
     }
-}
-
-fn invalid(message: &str, hint: &str) -> Error {
-    Error::new(ErrorCode::InvalidArgument, message).with_hint(hint)
-}
-
-fn public_key() -> Error {
-    invalid("it is a public key", "name the private half, usually the same file name without .pub")
-}
-
-fn several_keys() -> Error {
-    invalid("it holds several private keys", "put the one to import into a file of its own")
-}
-
-fn unsupported(algorithm: &str) -> Error {
-    Error::new(ErrorCode::Unsupported, format!("its algorithm, {algorithm}, is not supported"))
-        .with_hint("Ed25519, P-256, secp256k1 and RSA keys of 2048 to 4096 bits can be imported")
-}
-
-fn weak(why: &str) -> Error {
-    invalid(&format!("the key is weak: {why}"), "replace it with `symbolon key create`")
-}
-
-fn damaged(what: &str) -> Error {
-    invalid(&format!("the key is damaged: {what}"), "use an intact copy of the file")
-}
-
-fn out_of_range() -> Error {
-    damaged("its secret is 0 or not below the order of its curve")
-}
-
-fn mismatch() -> Error {
-    damaged("its public key does not belong to its private key")
-}
-
-fn unreadable() -> Error {
-    invalid(
-        "the key is damaged, or is encrypted in an unsupported way",
-        "rewrite a copy: openssl pkey -in FILE -aes256 -out COPY",
-    )
-}
-
-/// OpenSSL fails with this option for any other kind of key.
-fn unnamed_curve() -> Error {
-    invalid(
-        "the key spells out its curve, or is damaged",
-        "rewrite a copy: openssl pkey -in FILE -ec_param_enc named_curve -aes256 -out COPY",
-    )
-}
-
-fn wrong_passphrase() -> Error {
-    invalid("the passphrase is wrong, or the file is damaged", "try again; blanks at either end of a passphrase count")
 }

@@ -8,7 +8,9 @@ use ssh_key::{Cipher, EcdsaCurve, Kdf};
 use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
-use super::{Ask, PrivateKey, damaged, rsa, unsupported, wrong_passphrase};
+use super::errors::{damaged, unsupported, wrong_passphrase};
+use super::key::{Ask, PrivateKey};
+use super::rsa;
 use crate::base::error::Error;
 
 const MAGIC: &[u8] = b"openssh-key-v1\0";

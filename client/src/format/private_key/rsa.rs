@@ -7,7 +7,8 @@ use symbolon_protocol::internal::import::{RSA_BITS, WholeKey};
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use zeroize::Zeroizing;
 
-use super::{PrivateKey, damaged, mismatch, unsupported, weak};
+use super::errors::{damaged, mismatch, unsupported, weak};
+use super::key::PrivateKey;
 use crate::base::error::Error;
 
 /// A modulus is divided by every number below this.

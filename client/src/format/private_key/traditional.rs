@@ -9,7 +9,8 @@ use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
 use zeroize::Zeroizing;
 
-use super::{Ask, damaged, wrong_passphrase};
+use super::errors::{damaged, wrong_passphrase};
+use super::key::Ask;
 use crate::base::error::Error;
 
 type Plaintext = Zeroizing<Vec<u8>>;

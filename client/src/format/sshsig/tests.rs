@@ -103,10 +103,10 @@ fn a_file_cut_anywhere_is_refused() {
     let scratch = Scratch::new("cut");
     let (file, _) = signed_by_ssh_keygen(&scratch, "file", "hashalg=sha512");
     testing::assert_prefixes_refused(file.trim_ascii_end(), |text| decode(std::str::from_utf8(text).unwrap()));
-    let blob = ssh::dearmor(&file).unwrap();
-    testing::assert_prefixes_refused(&blob, |cut| decode(ssh::armor(cut)));
+    let blob = dearmor(&file).unwrap();
+    testing::assert_prefixes_refused(&blob, |cut| decode(armor(cut)));
     let overlong = [blob.as_slice(), b"\0"].concat();
-    assert!(decode(ssh::armor(&overlong)).is_err());
+    assert!(decode(armor(&overlong)).is_err());
 }
 
 /// The fields of a file, to be spoiled one at a time.
@@ -136,7 +136,7 @@ fn decode_spoiled(spoil: impl FnOnce(&mut Fields)) -> Result<Sshsig, FormatError
     for string in strings {
         blob.extend(ssh::strings(&[string]));
     }
-    decode(ssh::armor(&blob))
+    decode(armor(&blob))
 }
 
 #[test]
@@ -219,14 +219,14 @@ fn a_message_over_many_chunks_hashes_as_openssl_hashes_it() {
 
 #[test]
 fn armor_is_read_at_any_width_and_only_whole() {
-    let armored = ssh::armor(b"foobar");
+    let armored = armor(b"foobar");
     assert_eq!(armored, "-----BEGIN SSH SIGNATURE-----\nZm9vYmFy\n-----END SSH SIGNATURE-----\n");
     for text in [armored.trim_end(), &armored.replace('\n', "\r\n"), &armored.replace("Zm9v", "Zm9v\n")] {
-        assert_eq!(ssh::dearmor(text.as_bytes()).unwrap(), b"foobar");
+        assert_eq!(dearmor(text.as_bytes()).unwrap(), b"foobar");
     }
     let damaged = ["Ym-y", "Yg", "Zh=="].map(|digits| armored.replace("YmFy", digits));
     for text in damaged.into_iter().chain([format!("{armored}more"), armored.repeat(2), armored.replace("SSH", "PGP")])
     {
-        assert!(ssh::dearmor(text.as_bytes()).is_err(), "{text}");
+        assert!(dearmor(text.as_bytes()).is_err(), "{text}");
     }
 }

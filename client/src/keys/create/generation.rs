@@ -20,9 +20,9 @@ use symbolon_rpc::convert;
 
 use crate::base::error::Error;
 use crate::keys::create::roster::{self, PlanOptions};
-use crate::keys::degraded;
 use crate::keys::lifecycle::deletion;
 use crate::keys::shares::failures::{faults, suggest_degraded};
+use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
 use crate::transport::call::order::Ordered;
 use crate::transport::client::Client;
@@ -160,7 +160,7 @@ impl Client {
             let message = format!("version {} of key `{}` is not certified: name the roster", before.number, view.name);
             return Err(Error::new(ErrorCode::WrongState, message));
         }
-        let awaited = degraded::awaited(before);
+        let awaited = awaited(before);
         let before = self.holders_now(key, before).await?;
         let Candidates { membership, reachable } = self.candidates(options).await?;
         let members = &membership.members;

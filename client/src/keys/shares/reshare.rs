@@ -420,6 +420,13 @@ fn page_end(after: &[u8], next: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     }
 }
 
+/// The nodes that a degraded version still waits for, according to the node that showed it.
+#[must_use]
+pub fn awaited(version: &VersionView) -> Vec<NodeId> {
+    let stale = version.shares.iter().flat_map(|shares| &shares.stale);
+    stale.copied().filter(|node| !version.roster.contains(node)).collect()
+}
+
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;

@@ -3,25 +3,25 @@
 //! This sits below failover: each request keeps its own deadline, retries and choice of node. A request to an idle node goes at once.
 //! Under load about three envelopes of equal size are under way, so that client, coordinator and holders all have work.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rand_core::OsRng;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::Session;
-use symbolon_protocol::id::{Digest, KeyVersion, NodeId};
+use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::envelope::{
-    ENVELOPE_ITEMS, Enclosed, Envelope, EnvelopeAnswer, Opened, Outcome, Proved, REPLY_KEY_MS, Recipient, Reply,
+    Envelope, EnvelopeAnswer, Opened, Outcome, REPLY_KEY_MS, Recipient, Reply,
 };
 use symbolon_protocol::limits::ROSTER_NODES;
-use symbolon_protocol::wire::{Bytes, encode};
+use symbolon_protocol::wire::encode;
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::v1;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
+use super::outbox::{Answer, Delivered, Invalid, Letter, Period, Queue, Waiting};
 use crate::base::lock;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
@@ -32,94 +32,6 @@ use crate::trust::{bad, read};
 const STATE_VERSION: u32 = 3;
 /// Agreeing on reply keys costs about as much as this many single requests, so a client makes that many first.
 const SINGLE_REQUESTS: u32 = 3;
-/// The longest that a request waits for others to join it.
-const LINGER: Duration = Duration::from_millis(5);
-
-/// One identity's reply keys and waiting requests.
-#[derive(Default)]
-pub(crate) struct Outbox {
-    period: Arc<Mutex<Option<Period>>>,
-    /// By the address of the node.
-    queues: Mutex<BTreeMap<String, Arc<Mutex<Queue<Waiting>>>>>,
-}
-
-/// The lifetime of one offer.
-struct Period {
-    ends: Instant,
-    requests: u32,
-    recipient: Option<Arc<Recipient>>,
-}
-
-/// A request with what it takes to open its replies.
-#[derive(Clone)]
-pub(crate) struct Letter {
-    pub(crate) enclosed: Enclosed,
-    pub(crate) digest: Digest,
-    pub(crate) session: Arc<Session>,
-    pub(crate) recipient: Arc<Recipient>,
-}
-
-/// What the holders gave for one request. It has yet to be checked against the key's certificate.
-pub(crate) struct Delivered {
-    pub(crate) version: KeyVersion,
-    pub(crate) certificate: Bytes,
-    pub(crate) partials: Result<Vec<Proved>, Invalid>,
-}
-
-/// A holder in whose name something invalid came.
-#[derive(Clone, Copy)]
-pub(crate) struct Invalid {
-    pub(crate) node: NodeId,
-    /// Whether the holder vouched for it. Otherwise the coordinator may be at fault.
-    pub(crate) is_signed: bool,
-}
-
-/// None if the request was deferred.
-type Answer = Result<Option<Delivered>, Status>;
-
-struct Waiting {
-    letter: Letter,
-    pipeline: Arc<Pipeline>,
-    deadline: Instant,
-    answer: oneshot::Sender<Answer>,
-}
-
-/// Requests that wait for an envelope, each with its number of items and its arrival.
-struct Queue<T> {
-    waiting: VecDeque<(T, usize, Instant)>,
-    /// The items in envelopes that are not answered yet.
-    under_way: usize,
-    has_timer: bool,
-}
-
-impl<T> Queue<T> {
-    const fn new() -> Self {
-        Self { waiting: VecDeque::new(), under_way: 0, has_timer: false }
-    }
-
-    /// When the oldest request goes at the latest.
-    fn due(&self) -> Option<Instant> {
-        self.waiting.front().map(|(.., since)| *since + LINGER)
-    }
-
-    /// The next envelope and its number of items, if one is due. `may_join` says whether two requests can share one.
-    fn next_envelope(&mut self, now: Instant, may_join: impl Fn(&T, &T) -> bool) -> Option<(Vec<T>, usize)> {
-        let waiting: usize = self.waiting.iter().map(|(_, items, _)| items).sum();
-        if now < self.due()? && waiting < ENVELOPE_ITEMS && 2 * waiting < self.under_way {
-            return None;
-        }
-        let (first, mut total, _) = self.waiting.pop_front()?;
-        let mut envelope = vec![first];
-        while let Some((next, items, _)) = self.waiting.pop_front_if(|(next, items, _)| {
-            total + *items <= ENVELOPE_ITEMS && envelope.last().is_some_and(|last| may_join(last, next))
-        }) {
-            envelope.push(next);
-            total += items;
-        }
-        self.under_way += total;
-        Some((envelope, total))
-    }
-}
 
 impl Link {
     pub(crate) fn takes_envelopes(&self) -> bool {
@@ -290,42 +202,5 @@ impl Client {
 async fn abandoned(callers: &mut [oneshot::Sender<Answer>]) {
     for caller in callers {
         caller.closed().await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Adds requests, each with its number of items, and returns the envelopes that leave meanwhile.
-    fn add(queue: &mut Queue<usize>, now: Instant, requests: &[usize]) -> Vec<Vec<usize>> {
-        let mut sent = Vec::new();
-        for items in requests {
-            queue.waiting.push_back((*items, *items, now));
-            sent.extend(std::iter::from_fn(|| queue.next_envelope(now, |_, _| true)).map(|(envelope, _)| envelope));
-        }
-        sent
-    }
-
-    #[test]
-    fn few_callers_never_wait_and_many_share_envelopes() {
-        let mut queue = Queue::new();
-        let now = Instant::now();
-        let sizes = Vec::from_iter(add(&mut queue, now, &[1; 20]).iter().map(Vec::len));
-        assert_eq!(sizes, [1, 1, 1, 2, 3, 4, 6]);
-        // The last two go when their time is up, however long the others take.
-        assert_eq!(queue.next_envelope(now + LINGER / 2, |_, _| true), None);
-        assert_eq!(queue.next_envelope(now + LINGER, |_, _| true), Some((vec![1, 1], 2)));
-        assert_eq!((queue.under_way, queue.due()), (20, None));
-    }
-
-    #[test]
-    fn an_envelope_holds_only_what_fits_and_belongs_together() {
-        let mut queue = Queue::new();
-        let now = Instant::now();
-        queue.under_way = 1_000;
-        assert_eq!(add(&mut queue, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
-        assert!(add(&mut queue, now, &[2, 2, 3]).is_empty());
-        assert_eq!(queue.next_envelope(now + LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
     }
 }

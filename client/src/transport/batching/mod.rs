@@ -1,10 +1,11 @@
 //! Three ways in which concurrent calls share work.
 //!
 //! - `batcher` merges calls for one key into one request, above failover.
-//! - `envelopes` packs separate requests for one node into one message, below failover.
+//! - `envelopes` packs separate requests for one node into one message, below failover. They wait in the `outbox`.
 //! - `shared_queries` lets readers of secrets share a query.
 
 #[doc(hidden)] // shared with the agent
 pub mod batcher;
-pub(crate) mod envelopes;
+mod envelopes;
+pub(crate) mod outbox;
 pub(crate) mod shared_queries;

@@ -14,7 +14,7 @@ use symbolon_protocol::request::{Action, AsCommand as _};
 use symbolon_protocol::state::ceremonies::Spoken;
 use symbolon_protocol::wire::{Wire, decode, encode};
 
-use super::{body_of, page, spoken};
+use super::{body_of, spoken};
 use crate::base::error::Error;
 
 const FORMAT: &str = "symbolon-ceremony-v1";
@@ -148,14 +148,6 @@ impl CeremonyFile {
         Ok(text + "\n")
     }
 
-    /// A page for people to print and sign: plain HTML, which loads nothing.
-    ///
-    /// # Errors
-    /// `verification_failed` when the record does not hold.
-    pub fn to_html(&self, genesis: &Genesis) -> Result<String, Error> {
-        Ok(page::html(&self.document(genesis)?))
-    }
-
     fn whole(&self, genesis: &Genesis) -> Result<Whole, Error> {
         let evidence = Evidence {
             record: to_hex(&self.record),
@@ -182,7 +174,7 @@ impl CeremonyFile {
         Ok(followed)
     }
 
-    fn document(&self, genesis: &Genesis) -> Result<Document, Error> {
+    pub(super) fn document(&self, genesis: &Genesis) -> Result<Document, Error> {
         let (facts, recorded_at_entry) = self.verify(genesis).map_err(failed)?;
         let followed = self.followed(genesis).map_err(failed)?;
         let member = |node: &NodeId| followed.member(*node);

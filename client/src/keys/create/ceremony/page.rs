@@ -2,7 +2,10 @@
 
 use std::fmt::Write as _;
 
-use super::document::Document;
+use symbolon_protocol::genesis::Genesis;
+
+use super::document::{CeremonyFile, Document};
+use crate::base::error::Error;
 
 const STYLE: &str = "\
 @page { size: A4; margin: 18mm }
@@ -17,6 +20,16 @@ code { font: 9pt 'DejaVu Sans Mono', Menlo, Consolas, monospace; overflow-wrap: 
 .sign td { height: 11mm; border-bottom: .2mm solid #000; vertical-align: bottom }
 footer { margin-top: 8mm; font-size: 9pt }
 ";
+
+impl CeremonyFile {
+    /// A page for people to print and sign: plain HTML, which loads nothing.
+    ///
+    /// # Errors
+    /// `verification_failed` when the record does not hold.
+    pub fn to_html(&self, genesis: &Genesis) -> Result<String, Error> {
+        Ok(html(&self.document(genesis)?))
+    }
+}
 
 /// Text as it may stand anywhere in a page.
 fn safe(text: &str) -> String {
@@ -45,7 +58,7 @@ fn table(class: &str, headings: &[&str], rows: impl Iterator<Item = Vec<String>>
     format!("<table class=\"{class}\">\n<thead><tr>{head}</tr></thead>\n<tbody>\n{body}</tbody>\n</table>\n")
 }
 
-pub(super) fn html(of: &Document) -> String {
+fn html(of: &Document) -> String {
     let mut key = vec![
         ("Name", safe(&of.key)),
         ("Algorithm", safe(&of.algorithm)),
