@@ -3,7 +3,7 @@
 //! A call to an idle lane goes at once. Under load, calls go in two batches of equal size, so that one is prepared while the cluster
 //! works on the other. An operation can be [paced](Operation::PACE) instead.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,6 +16,7 @@ use symbolon_protocol::limits::{MESSAGES_BYTES, MESSAGES_PER_REQUEST};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::queue::Queue;
 use crate::base::error::Error;
 use crate::base::lock;
 use crate::transport::client::Client;
@@ -24,7 +25,7 @@ use crate::transport::client::Client;
 const LINGER: Duration = Duration::from_millis(50);
 
 /// A key or login role, and what else the inputs of a request have in common.
-type Lane<O> = (Name, <O as Operation>::Context);
+type LaneId<O> = (Name, <O as Operation>::Context);
 /// One for each input.
 pub type Results<O> = Vec<Result<<O as Operation>::Output, Error>>;
 
@@ -65,52 +66,48 @@ pub trait Operation: Sized + 'static {
 
 struct Call<O: Operation> {
     input: O::Input,
-    arrived: Instant,
     reply: oneshot::Sender<Result<O::Output, Error>>,
 }
 
-struct Queue<O: Operation> {
-    calls: VecDeque<Call<O>>,
-    /// Calls whose request is under way.
-    sent: usize,
+/// The calls that may share a request. Each has the size 1.
+struct Lane<O: Operation> {
+    queue: Queue<Call<O>>,
     /// The most calls that were recently queued or under way together.
     peak: usize,
 }
 
-impl<O: Operation> Queue<O> {
-    /// The next batch, if one is due.
-    fn next_batch(&mut self) -> Option<Vec<Call<O>>> {
-        self.calls.retain(|call| !call.reply.is_closed());
-        self.peak = self.peak.max(self.sent + self.calls.len());
+impl<O: Operation> Lane<O> {
+    /// The next batch and its number of calls, if one is due.
+    fn next_batch(&mut self) -> Option<(Vec<Call<O>>, usize)> {
+        let queue = &mut self.queue;
+        queue.drop_abandoned(|call| call.reply.is_closed());
+        self.peak = self.peak.max(queue.under_way + queue.waiting);
         let size = if O::PACE.is_some() { O::MAX_ITEMS } else { (self.peak / 2).clamp(1, O::MAX_ITEMS) };
-        let is_overdue = O::PACE.is_none() && self.calls.front()?.arrived.elapsed() >= LINGER;
-        if self.calls.is_empty() || (self.sent > 0 && self.calls.len() < size && !is_overdue) {
+        let is_overdue = O::PACE.is_none() && queue.due(LINGER)? <= Instant::now();
+        if queue.under_way > 0 && queue.waiting < size && !is_overdue {
             return None;
         }
         let mut bytes = 0;
-        let fitting = self.calls.iter().take(size).take_while(|call| {
-            bytes += O::bytes(&call.input);
-            bytes <= O::MAX_BYTES
-        });
-        let count = fitting.count().max(1);
-        self.sent += count;
-        Some(self.calls.drain(..count).collect())
+        queue.take(size, |last, next| {
+            bytes += O::bytes(&last.input);
+            bytes + O::bytes(&next.input) <= O::MAX_BYTES
+        })
     }
 }
 
 /// Counts a batch as under way, until its task ends or is dropped.
 struct Sent<O: Operation> {
     batcher: Arc<Batcher<O>>,
-    lane: Lane<O>,
+    id: LaneId<O>,
     count: usize,
 }
 
 impl<O: Operation> Drop for Sent<O> {
     fn drop(&mut self) {
-        if let Some(queue) = self.batcher.queues().get_mut(&self.lane) {
-            queue.sent -= self.count;
-            if queue.sent == 0 {
-                queue.peak -= queue.peak.div_ceil(4);
+        if let Some(lane) = self.batcher.lanes().get_mut(&self.id) {
+            lane.queue.under_way -= self.count;
+            if lane.queue.under_way == 0 {
+                lane.peak -= lane.peak.div_ceil(4);
             }
         }
     }
@@ -122,7 +119,7 @@ pub struct Batcher<O: Operation> {
     /// An approval of a batch would be of no use, because the same batch never forms again.
     for_batches: Client,
     /// Only those that are in use.
-    queues: Mutex<HashMap<Lane<O>, Queue<O>>>,
+    lanes: Mutex<HashMap<LaneId<O>, Lane<O>>>,
 }
 
 impl<O: Operation> fmt::Debug for Batcher<O> {
@@ -136,7 +133,7 @@ impl<O: Operation> Batcher<O> {
     #[must_use]
     pub fn new(client: &Client) -> Arc<Self> {
         let client = client.twin();
-        Arc::new(Self { for_batches: client.without_proposals(), client, queues: Mutex::default() })
+        Arc::new(Self { for_batches: client.without_proposals(), client, lanes: Mutex::default() })
     }
 
     /// Makes a call, together with those that are ready.
@@ -145,12 +142,12 @@ impl<O: Operation> Batcher<O> {
     /// Those that it would have had alone.
     pub async fn submit(self: &Arc<Self>, key: &Name, input: O::Input) -> Result<O::Output, Error> {
         let (reply, mut result) = oneshot::channel();
-        let lane = (key.clone(), O::context(&input));
+        let id = (key.clone(), O::context(&input));
         let arrived = Instant::now();
-        self.dispatch(&lane, Some(Call { input, arrived, reply }));
+        self.dispatch(&id, |queue| queue.push(Call { input, reply }, 1, arrived));
         let mut waited = timeout(LINGER, &mut result).await;
         if waited.is_err() {
-            self.dispatch(&lane, None);
+            self.dispatch(&id, |_| ());
             // A little longer than a request, whose own error says more.
             waited = timeout(self.client.deadline().mul_f32(1.2), result).await;
         }
@@ -158,29 +155,29 @@ impl<O: Operation> Batcher<O> {
         waited.ok().and_then(Result::ok).unwrap_or_else(late)
     }
 
-    /// Queues a call if there is one, and sends the batches that are due.
-    fn dispatch(self: &Arc<Self>, lane: &Lane<O>, call: Option<Call<O>>) {
-        let mut queues = self.queues();
-        let queue = queues.entry(lane.clone()).or_insert_with(|| Queue { calls: VecDeque::new(), sent: 0, peak: 0 });
-        queue.calls.extend(call);
-        let due = Vec::from_iter(std::iter::from_fn(|| queue.next_batch()));
-        if queue.sent == 0 {
-            queues.remove(lane);
+    /// Changes a lane's queue, and sends the batches that are then due.
+    fn dispatch(self: &Arc<Self>, id: &LaneId<O>, change: impl FnOnce(&mut Queue<Call<O>>)) {
+        let mut lanes = self.lanes();
+        let lane = lanes.entry(id.clone()).or_insert_with(|| Lane { queue: Queue::new(), peak: 0 });
+        change(&mut lane.queue);
+        let due = Vec::from_iter(std::iter::from_fn(|| lane.next_batch()));
+        if lane.queue.under_way == 0 {
+            lanes.remove(id);
         }
         // A runtime that is shutting down drops a new task at once, and `Sent` then takes the lock.
-        drop(queues);
-        for calls in due {
-            let sent = Sent { batcher: Arc::clone(self), lane: lane.clone(), count: calls.len() };
+        drop(lanes);
+        for (calls, count) in due {
+            let sent = Sent { batcher: Arc::clone(self), id: id.clone(), count };
             tokio::spawn(Arc::clone(self).send(sent, calls));
         }
     }
 
     async fn send(self: Arc<Self>, sent: Sent<O>, calls: Vec<Call<O>>) {
         let started = Instant::now();
-        let lane = sent.lane.clone();
-        let results = self.run(&lane.0, calls.iter().map(|call| &call.input).collect()).await;
+        let id = sent.id.clone();
+        let results = self.run(&id.0, calls.iter().map(|call| &call.input).collect()).await;
         // Before the replies, so that a caller who waits for each is never slowed down.
-        let overlaps = || sent.count > 1 || self.queues().get(&lane).is_some_and(|queue| !queue.calls.is_empty());
+        let overlaps = || sent.count > 1 || self.lanes().get(&id).is_some_and(|lane| lane.queue.waiting > 0);
         let pace = O::PACE.filter(|_| overlaps());
         for (call, result) in calls.into_iter().zip(results) {
             let _ = call.reply.send(result);
@@ -189,7 +186,7 @@ impl<O: Operation> Batcher<O> {
             sleep_until(started + pace).await;
         }
         drop(sent);
-        self.dispatch(&lane, None);
+        self.dispatch(&id, |_| ());
     }
 
     async fn run(&self, key: &Name, inputs: Vec<&O::Input>) -> Results<O> {
@@ -208,8 +205,8 @@ impl<O: Operation> Batcher<O> {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, HashMap<Lane<O>, Queue<O>>> {
-        lock(&self.queues)
+    fn lanes(&self) -> MutexGuard<'_, HashMap<LaneId<O>, Lane<O>>> {
+        lock(&self.lanes)
     }
 }
 

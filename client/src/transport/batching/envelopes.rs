@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use super::outbox::{Answer, Delivered, Invalid, Letter, Period, Queue, Waiting};
+use super::outbox::{Answer, Delivered, Invalid, Lane, Letter, Period, Waiting};
 use crate::base::lock;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
@@ -76,15 +76,15 @@ impl Client {
 
     /// Sends a request with whichever others are ready, and again by itself if the node defers it.
     pub(crate) async fn post(&self, link: &Link, letter: Letter, budget: Duration) -> Result<Delivered, Status> {
-        let queue = {
-            let mut queues = lock(&self.outbox().queues);
-            Arc::clone(queues.entry(link.address().to_owned()).or_insert_with(|| Arc::new(Mutex::new(Queue::new()))))
+        let lane = {
+            let mut lanes = lock(&self.outbox().lanes);
+            Arc::clone(lanes.entry(link.address().to_owned()).or_insert_with(|| Arc::new(Mutex::new(Lane::new()))))
         };
         let (answer, answered) = oneshot::channel();
         let now = Instant::now();
         let items = letter.enclosed.items.len();
         let waiting = Waiting { letter: letter.clone(), pipeline: link.pipeline(), deadline: now + budget, answer };
-        self.dispatch(&queue, |queue| queue.waiting.push_back((waiting, items, now)));
+        self.dispatch(&lane, |lane| lane.queue.push(waiting, items, now));
         if let Some(delivered) = answered.await.map_err(|_| Status::unavailable("the envelope was not sent"))?? {
             return Ok(delivered);
         }
@@ -92,36 +92,36 @@ impl Client {
         alone.transpose()?.flatten().ok_or_else(|| to_status(&bad("defers a request that came by itself")))
     }
 
-    /// Changes a queue, and sends the envelopes that are then due.
-    fn dispatch(&self, shared: &Arc<Mutex<Queue<Waiting>>>, change: impl FnOnce(&mut Queue<Waiting>)) {
-        let mut queue = lock(shared);
-        change(&mut queue);
-        queue.waiting.retain(|(waiting, ..)| !waiting.answer.is_closed());
+    /// Changes a lane, and sends the envelopes that are then due.
+    fn dispatch(&self, shared: &Arc<Mutex<Lane<Waiting>>>, change: impl FnOnce(&mut Lane<Waiting>)) {
+        let mut lane = lock(shared);
+        change(&mut lane);
+        lane.queue.drop_abandoned(|waiting| waiting.answer.is_closed());
         let may_join = |one: &Waiting, next: &Waiting| {
             Arc::ptr_eq(&one.letter.recipient, &next.letter.recipient) && Arc::ptr_eq(&one.pipeline, &next.pipeline)
         };
-        while let Some((envelope, items)) = queue.next_envelope(Instant::now(), may_join) {
+        while let Some((envelope, items)) = lane.next_envelope(Instant::now(), may_join) {
             self.spawn_send(shared, envelope, items);
         }
-        if let Some(due) = queue.due().filter(|_| !queue.has_timer) {
-            queue.has_timer = true;
+        if let Some(due) = lane.due().filter(|_| !lane.has_timer) {
+            lane.has_timer = true;
             self.spawn_timer(shared, due);
         }
     }
 
-    fn spawn_timer(&self, queue: &Arc<Mutex<Queue<Waiting>>>, due: Instant) {
+    fn spawn_timer(&self, lane: &Arc<Mutex<Lane<Waiting>>>, due: Instant) {
         let client = self.twin();
-        let queue = Arc::clone(queue);
+        let lane = Arc::clone(lane);
         tokio::spawn(async move {
             sleep_until(due).await;
-            client.dispatch(&queue, |queue| queue.has_timer = false);
+            client.dispatch(&lane, |lane| lane.has_timer = false);
         });
     }
 
     /// In a task of its own, so that one caller who gives up does not cancel the others.
-    fn spawn_send(&self, queue: &Arc<Mutex<Queue<Waiting>>>, envelope: Vec<Waiting>, items: usize) {
+    fn spawn_send(&self, lane: &Arc<Mutex<Lane<Waiting>>>, envelope: Vec<Waiting>, items: usize) {
         let client = self.twin();
-        let queue = Arc::clone(queue);
+        let lane = Arc::clone(lane);
         let Some(last) = envelope.iter().max_by_key(|waiting| waiting.deadline) else { return };
         let pipeline = Arc::clone(&last.pipeline);
         let deadline = last.deadline;
@@ -132,7 +132,7 @@ impl Client {
                 answers = client.exchange_envelope(&pipeline, letters, deadline) => answers,
                 () = abandoned(&mut callers) => Ok(Vec::new()),
             };
-            client.dispatch(&queue, |queue| queue.under_way -= items);
+            client.dispatch(&lane, |lane| lane.queue.under_way -= items);
             let answers = answers.unwrap_or_else(|status| callers.iter().map(|_| Err(status.clone())).collect());
             for (caller, answer) in callers.into_iter().zip(answers) {
                 // The caller may have given up.

@@ -1,6 +1,6 @@
 //! One identity's reply keys, and its requests that wait for an envelope.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::queue::Queue;
 use crate::transport::link::pipeline::Pipeline;
 
 /// The longest that a request waits for others to join it.
@@ -22,7 +23,7 @@ const LINGER: Duration = Duration::from_millis(5);
 pub(crate) struct Outbox {
     pub(super) period: Arc<Mutex<Option<Period>>>,
     /// By the address of the node.
-    pub(super) queues: Mutex<BTreeMap<String, Arc<Mutex<Queue<Waiting>>>>>,
+    pub(super) lanes: Mutex<BTreeMap<String, Arc<Mutex<Lane<Waiting>>>>>,
 }
 
 /// The lifetime of one offer.
@@ -66,40 +67,29 @@ pub(super) struct Waiting {
     pub(super) answer: oneshot::Sender<Answer>,
 }
 
-/// Requests that wait for an envelope, each with its number of items and its arrival.
-pub(super) struct Queue<T> {
-    pub(super) waiting: VecDeque<(T, usize, Instant)>,
-    /// The items in envelopes that are not answered yet.
-    pub(super) under_way: usize,
+/// The requests that wait for an envelope to one node. A request's size is its number of items.
+pub(super) struct Lane<T> {
+    pub(super) queue: Queue<T>,
     pub(super) has_timer: bool,
 }
 
-impl<T> Queue<T> {
+impl<T> Lane<T> {
     pub(super) const fn new() -> Self {
-        Self { waiting: VecDeque::new(), under_way: 0, has_timer: false }
+        Self { queue: Queue::new(), has_timer: false }
     }
 
     /// When the oldest request goes at the latest.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.waiting.front().map(|(.., since)| *since + LINGER)
+        self.queue.due(LINGER)
     }
 
     /// The next envelope and its number of items, if one is due. `may_join` says whether two requests can share one.
     pub(super) fn next_envelope(&mut self, now: Instant, may_join: impl Fn(&T, &T) -> bool) -> Option<(Vec<T>, usize)> {
-        let waiting: usize = self.waiting.iter().map(|(_, items, _)| items).sum();
-        if now < self.due()? && waiting < ENVELOPE_ITEMS && 2 * waiting < self.under_way {
+        let Queue { waiting, under_way, .. } = self.queue;
+        if now < self.due()? && waiting < ENVELOPE_ITEMS && 2 * waiting < under_way {
             return None;
         }
-        let (first, mut total, _) = self.waiting.pop_front()?;
-        let mut envelope = vec![first];
-        while let Some((next, items, _)) = self.waiting.pop_front_if(|(next, items, _)| {
-            total + *items <= ENVELOPE_ITEMS && envelope.last().is_some_and(|last| may_join(last, next))
-        }) {
-            envelope.push(next);
-            total += items;
-        }
-        self.under_way += total;
-        Some((envelope, total))
+        self.queue.take(ENVELOPE_ITEMS, may_join)
     }
 }
 
@@ -108,34 +98,34 @@ mod tests {
     use super::*;
 
     /// Adds requests, each with its number of items, and returns the envelopes that leave meanwhile.
-    fn add(queue: &mut Queue<usize>, now: Instant, requests: &[usize]) -> Vec<Vec<usize>> {
+    fn add(lane: &mut Lane<usize>, now: Instant, requests: &[usize]) -> Vec<Vec<usize>> {
         let mut sent = Vec::new();
         for items in requests {
-            queue.waiting.push_back((*items, *items, now));
-            sent.extend(std::iter::from_fn(|| queue.next_envelope(now, |_, _| true)).map(|(envelope, _)| envelope));
+            lane.queue.push(*items, *items, now);
+            sent.extend(std::iter::from_fn(|| lane.next_envelope(now, |_, _| true)).map(|(envelope, _)| envelope));
         }
         sent
     }
 
     #[test]
     fn few_callers_never_wait_and_many_share_envelopes() {
-        let mut queue = Queue::new();
+        let mut lane = Lane::new();
         let now = Instant::now();
-        let sizes = Vec::from_iter(add(&mut queue, now, &[1; 20]).iter().map(Vec::len));
+        let sizes = Vec::from_iter(add(&mut lane, now, &[1; 20]).iter().map(Vec::len));
         assert_eq!(sizes, [1, 1, 1, 2, 3, 4, 6]);
         // The last two go when their time is up, however long the others take.
-        assert_eq!(queue.next_envelope(now + LINGER / 2, |_, _| true), None);
-        assert_eq!(queue.next_envelope(now + LINGER, |_, _| true), Some((vec![1, 1], 2)));
-        assert_eq!((queue.under_way, queue.due()), (20, None));
+        assert_eq!(lane.next_envelope(now + LINGER / 2, |_, _| true), None);
+        assert_eq!(lane.next_envelope(now + LINGER, |_, _| true), Some((vec![1, 1], 2)));
+        assert_eq!((lane.queue.under_way, lane.due()), (20, None));
     }
 
     #[test]
     fn an_envelope_holds_only_what_fits_and_belongs_together() {
-        let mut queue = Queue::new();
+        let mut lane = Lane::new();
         let now = Instant::now();
-        queue.under_way = 1_000;
-        assert_eq!(add(&mut queue, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
-        assert!(add(&mut queue, now, &[2, 2, 3]).is_empty());
-        assert_eq!(queue.next_envelope(now + LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
+        lane.queue.under_way = 1_000;
+        assert_eq!(add(&mut lane, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
+        assert!(add(&mut lane, now, &[2, 2, 3]).is_empty());
+        assert_eq!(lane.next_envelope(now + LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
     }
 }
