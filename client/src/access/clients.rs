@@ -12,6 +12,7 @@ use symbolon_protocol::state::records::ClientRecord;
 use symbolon_rpc::v1;
 
 use crate::access::policies::AccessChange;
+use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
@@ -68,7 +69,7 @@ impl Client {
     /// # Errors
     /// `already_exists` for an identity that was used before, and what the table has for ordered requests.
     pub async fn set_identity(&self, name: &Name, key: PublicKey, overlap: Duration) -> Result<AccessChange, Error> {
-        let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+        let overlap_ms = millis(overlap);
         self.change_access(name, ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms }).await
     }
 

@@ -45,9 +45,7 @@ impl Client {
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer counts as not ready.
     pub async fn ready_node(&self) -> Result<Option<NodeId>, Error> {
-        let mut prepared = self.prepare(Action::Status)?;
-        prepared.call.without_keys = true;
-        let rpc = ShowStatus(prepared.call);
+        let rpc = self.status_probe()?;
         let links = self.links();
         let budget = TIMEOUT.min(self.deadline());
         let mut replies: FuturesUnordered<_> = links.iter().map(|link| self.attempt(link, &rpc, budget)).collect();
@@ -109,9 +107,7 @@ impl Client {
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer is left out.
     pub async fn full_nodes(&self, status: &StatusView) -> Result<Vec<(NodeId, Cause)>, Error> {
-        let mut prepared = self.prepare(Action::Status)?;
-        prepared.call.without_keys = true;
-        let rpc = ShowStatus(prepared.call);
+        let rpc = self.status_probe()?;
         let links = self.links();
         let budget = PEER_TIMEOUT.min(self.deadline());
         let is_skipped = |id| id == status.asked || status.nodes.iter().any(|node| node.id == id && !node.reachable);
@@ -128,6 +124,13 @@ impl Client {
             status.causes().into_iter().find(is_full).map(|cause| (status.asked, cause))
         };
         Ok(others.iter().filter(|other| other.asked != status.asked).chain([status]).filter_map(full).collect())
+    }
+
+    /// A request for the status without keys, which any node can be sent.
+    fn status_probe(&self) -> Result<ShowStatus, Error> {
+        let mut prepared = self.prepare(Action::Status)?;
+        prepared.call.without_keys = true;
+        Ok(ShowStatus(prepared.call))
     }
 }
 
