@@ -1,124 +1,126 @@
 //! The client of a Symbolon cluster: signs, encrypts, keeps secrets and manages keys, and believes no single node.
 //!
+//! # What an application calls
+//!
+//! | Call | What it does |
+//! |---|---|
+//! | [`Config::load`], [`Client::connect`] | Make a client from the genesis file and an identity. Share it between tasks |
+//! | [`Client::sign_any`] | Signs messages with a key of any suite |
+//! | [`BatchSigner::sign`](batch::BatchSigner::sign) | Signs for many concurrent callers, in shared requests |
+//! | [`Client::show_key`] | Reads a key, with its verified public keys |
+//! | [`verify::any_signer`] | Verifies a signature, and finds the version that made it |
+//! | [`Client::encrypt`], [`Client::decrypt`] | Encrypt a value in this process, and decrypt it |
+//! | [`Client::new_data_key`], [`Client::unwrap_data_key`] | Make a key for your own cipher, and get it back |
+//! | [`Client::file_encryptor`], [`Client::unlock_file`] | Encrypt a stream of any size, and decrypt it |
+//! | [`Client::put_secret`], [`Client::get_secret`] | Store a small value in the cluster, and read it |
+//! | [`Client::derive`], [`Client::mac`] | Derive a key, or compute a MAC |
+//! | [`Client::plan`], [`Client::create_key_for`] | Choose the holders of a new key, and generate it |
+//! | [`Client::with_deadline`] | Returns a handle with another time limit than 10 seconds |
+//!
+//! ```no_run
+//! use symbolon_client::encryption::{EncryptOptions, EncryptionContext};
+//! use symbolon_client::{Client, Config, Name};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let client = Client::connect(Config::load("genesis".as_ref(), "identity".as_ref())?).await?;
+//!
+//! let signed = client.sign_any(&Name::new("release")?, vec![b"a message".to_vec()]).await?;
+//! assert!(signed.public_key.verifies(b"a message", &signed.signatures[0]));
+//!
+//! let ciphertext = client.encrypt(&Name::new("orders")?, b"card number", &EncryptOptions::default()).await?;
+//! let decrypted = client.decrypt(&ciphertext, &EncryptionContext::new()).await?;
+//! assert_eq!(*decrypted.plaintext, b"card number");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Client`](Client#methods-by-task) lists all of its methods by task. `docs/library.md` is a guide, and `examples/sign.rs` a whole
+//! program.
+//!
+//! # What every call does
+//!
 //! - Every key comes with a certificate, which is checked against the members of the genesis file; every signature is
 //!   verified under the certified key before it is returned. A node that shows something else is reported and left.
 //! - Every call is one signed request. It goes to the next node, the same, until a node answers well or the deadline is over;
 //!   a refusal counts once a second node refuses as well (or there is no second one).
 //! - A change whose outcome is unknown is never reported as refused: see [`Error::may_take_effect`].
 //!
-//! ```no_run
-//! use std::time::Duration;
-//!
-//! use symbolon_client::{Client, Config, Name, NewKey, PlanOptions};
-//!
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = Config::load("genesis".as_ref(), "admin/identity".as_ref())?;
-//! let client = Client::connect(config).await?;
-//!
-//! let name = Name::new("release")?;
-//! let plan = client.plan(&name, &PlanOptions::default()).await?;
-//! let created = client.with_deadline(Duration::from_secs(60)).create_key(&name, NewKey::new(plan)).await?;
-//! println!("public key {:?}", created.key.public_key(created.version));
-//!
-//! let signed = client.sign(&name, b"a message").await?;
-//! println!("{} signature by version {}", signed.signatures.len(), signed.version);
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! `docs/library.md` is a guide, and `examples/sign.rs` a whole program.
-//! Reading order: [`Client`] and [`Config`], then [`trust`] (what is believed, and
-//! why), [`keyfile`] (the identity's file), [`format`](mod@format) (keys and signatures for other tools), [`factor`] (a second credential), [`verify`]
-//! (signatures, offline), [`audit`] (what was done, and proofs of it), [`ceremony`] (keys that are made before witnesses),
-//! [`backup`] (custodians, backups and restores). To protect data: [`encryption`], [`file`](mod@file) (the age format), [`datakey`],
-//! [`agreement`] (messages from senders without an identity) and [`rewrap`]. For a TLS server: [`tls`].
-//! For ECDSA and other suites: [`Client::sign_any`], [`format::any`] and [`migration`].
+//! # Features
 //!
 //! The default feature `cli` builds the programs. Without it (`default-features = false`) the library behaves the same and has
 //! fewer dependencies. The feature `clap`, which `cli` includes, adds `connection::ConnectionArgs` and clap's traits.
+//!
+//! # Layers
+//!
+//! The source is arranged in layers. Each imports only from those above it in this table, which is also the reading order:
+//!
+//! | Folder | Contents | Public modules |
+//! |---|---|---|
+//! | `base` | Errors, the clock and the identity's file | [`error`], [`keyfile`] |
+//! | `format` | Keys, signatures and certificates as other tools write them | [`format`](mod@format) |
+//! | `trust` | What is believed, and why | [`trust`] |
+//! | `transport` | The [`Client`]: links, failover and batching | [`connection`], [`profiles`], [`factor`], [`barrier`] |
+//! | `cluster` | Status, members and settings | [`settings`] |
+//! | `access` | Clients, policies, logins and approvals | [`logins`], [`tenants`], [`mounts`], [`leases`] |
+//! | `keys` | Creating and managing keys | [`catalog`], [`roster`], [`import`], [`ceremony`], [`migration`], [`deletion`], [`attestation`], [`degraded`] |
+//! | `signing` | Making and verifying signatures | [`batch`], [`verify`], [`tls`] |
+//! | `data` | Encryption, secrets and derivation | [`encryption`], [`datakey`], [`file`](mod@file), [`wrapped`], [`rewrap`], [`secrets`], [`derivation`], [`agreement`] |
+//! | `audit` | What was done, and proofs of it | [`audit`] |
+//! | `backup` | Custodians, backups and restores | [`backup`] |
 
-pub mod audit;
-pub mod backup;
+mod base;
 pub mod format;
 pub mod trust;
 
-mod keys;
-
-mod base;
-
+// In the order of their sections on the page of `Client`, which rustdoc takes from here. Blank lines keep rustfmt from sorting them.
 mod transport;
-
-mod cluster;
-
-mod access;
 
 mod signing;
 
 mod data;
+mod keys;
+
+mod access;
+mod cluster;
+
+pub mod audit;
+pub mod backup;
+
+pub use self::access::{leases, logins, mounts, tenants};
+pub use self::base::{error, keyfile};
+pub use self::cluster::settings;
+pub use self::data::{agreement, datakey, derivation, encryption, file, rewrap, secrets, wrapped};
+pub use self::keys::create::{ceremony, import, migration, roster};
+pub use self::keys::lifecycle::deletion;
+pub use self::keys::shares::attestation;
+pub use self::keys::{catalog, degraded};
+pub use self::signing::{batch, tls, verify};
+pub use self::transport::barrier;
+pub use self::transport::connect::{connection, factor, profiles};
 
 pub use self::access::approvals::{Proposal, Said};
 pub use self::access::clients::ClientPage;
-pub use self::access::leases;
-pub use self::access::logins;
-pub use self::access::mounts;
-#[doc(hidden)]
-pub use self::access::oidc;
 pub use self::access::policies::{AccessChange, Question};
-pub use self::access::tenants;
 pub use self::audit::events::EventStream;
-#[doc(hidden)]
-pub use self::base::clock::millis;
 pub use self::base::clock::now_ms;
-pub use self::base::error;
 pub use self::base::error::Error;
-pub use self::base::keyfile;
-#[doc(hidden)]
-pub use self::base::names;
 pub use self::cluster::blame::Accusation;
 pub use self::cluster::diagnosis::{Examination, NodeExplanation};
 pub use self::cluster::members::MembershipChange;
 pub use self::cluster::readiness::Health;
-pub use self::cluster::settings;
 pub use self::cluster::upgrade::Upgrade;
-pub use self::data::agreement;
-pub use self::data::datakey;
-pub use self::data::derivation;
-pub use self::data::encryption;
-pub use self::data::file;
-pub use self::data::rewrap;
-pub use self::data::secrets;
-pub use self::data::wrapped;
-#[doc(hidden)]
-pub use self::format::ssh_certificate;
-#[doc(hidden)]
-pub use self::format::x509;
-pub use self::keys::catalog;
-pub use self::keys::create::ceremony;
 pub use self::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
-pub use self::keys::create::import;
-pub use self::keys::create::migration;
-pub use self::keys::create::roster;
 pub use self::keys::create::roster::PlanOptions;
-pub use self::keys::degraded;
-pub use self::keys::lifecycle::deletion;
 pub use self::keys::lifecycle::states::KeyChange;
 pub use self::keys::rules::policy::PolicyChange;
-pub use self::keys::shares::attestation;
 pub use self::keys::shares::reshare::{NewShares, OperationPage, ShareMove};
 pub use self::keys::show::KeyPage;
-pub use self::signing::batch;
 pub use self::signing::many::{ManySigned, in_requests, in_requests_for, verify_many};
 pub use self::signing::sign::{SignOutcome, Signed};
-pub use self::signing::tls;
-pub use self::signing::verify;
-pub use self::transport::barrier;
 pub use self::transport::barrier::Enforcement;
 pub use self::transport::client::Client;
 pub use self::transport::connect::config::{Config, Report, load_genesis};
-pub use self::transport::connect::connection;
-pub use self::transport::connect::factor;
 pub use self::transport::connect::factor::SecondFactor;
-pub use self::transport::connect::profiles;
 pub use self::trust::VerifiedKey;
 pub use symbolon_protocol::id::Name;
 pub use symbolon_protocol::kind::KeyOrigin;
@@ -127,6 +129,16 @@ pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
 pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
+
+// Shared with the command line and the agent. Any release may change these.
+#[doc(hidden)]
+pub use self::access::oidc;
+#[doc(hidden)]
+pub use self::base::clock::millis;
+#[doc(hidden)]
+pub use self::base::names;
+#[doc(hidden)]
+pub use self::format::{ssh_certificate, x509};
 
 /// Compiles the code of the library guide.
 #[cfg(doctest)]

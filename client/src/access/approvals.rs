@@ -82,6 +82,7 @@ fn only<T>(mut found: Vec<T>, digest: &str) -> Result<T, Error> {
     })
 }
 
+/// # Approvals
 impl Client {
     /// Those of [`Client::all_proposals`] that ask for an [`Action`].
     ///

@@ -30,6 +30,7 @@ pub struct ClientPage {
     pub index: u64,
 }
 
+/// # Clients and credentials
 impl Client {
     /// Registers a client under a name, or adds a grant to it. Returns the request.
     ///

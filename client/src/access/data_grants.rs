@@ -11,6 +11,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::trust::page_end;
 
+/// # Roles for data and secrets
 impl Client {
     /// Registers a client with a role for data or secrets, or adds that role to it.
     ///

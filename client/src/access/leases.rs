@@ -11,6 +11,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::trust::bad;
 
+/// # Credential leases
 impl Client {
     /// Opens, renews, revokes or closes leases. That takes the right `manage leases` on their mount.
     ///

@@ -21,6 +21,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::trust::page_end;
 
+/// # Logins and sessions
 impl Client {
     /// Stores a login role. With `replace`, the sessions of an existing one get the new rights, and end if its method or tenant
     /// changes.

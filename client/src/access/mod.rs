@@ -5,13 +5,18 @@
 //! - `approvals`: requests that wait for others.
 //! - `mounts` and `leases`: what agents keep in the cluster.
 
+#[doc(hidden)]
+pub mod oidc;
+
+// In the order of their sections on the page of `Client`.
+pub mod logins;
+
 pub(crate) mod approvals;
 pub(crate) mod clients;
 pub(crate) mod data_grants;
-pub mod leases;
-pub mod logins;
-pub mod mounts;
-#[doc(hidden)]
-pub mod oidc;
 pub(crate) mod policies;
 pub mod tenants;
+
+pub mod mounts;
+
+pub mod leases;

@@ -9,6 +9,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::trust::page_end;
 
+/// # Mounts
 impl Client {
     /// The mounts whose paths start with `prefix`, according to one node. A tenant's client sees only its own.
     ///

@@ -42,6 +42,7 @@ pub struct Question {
     pub context: BTreeMap<String, String>,
 }
 
+/// # Policies and groups
 impl Client {
     /// Writes a policy, or writes it anew.
     ///

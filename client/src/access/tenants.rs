@@ -11,6 +11,7 @@ use crate::access::policies::AccessChange;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// # Tenants
 impl Client {
     /// Adds a tenant.
     ///

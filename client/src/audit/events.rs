@@ -31,6 +31,7 @@ pub struct EventStream<'a> {
     found: BTreeMap<NodeId, u64>,
 }
 
+/// # Events
 impl Client {
     /// A page of events: those after a place, or the newest. The word of the asked node; see [`Client::event_signature`].
     ///

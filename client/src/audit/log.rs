@@ -63,6 +63,7 @@ impl Trust {
     }
 }
 
+/// # The audit log
 impl Client {
     /// Makes the key that signs the history. Its threshold is the least that it may have, or a higher one that the options name.
     ///

@@ -8,12 +8,17 @@
 //! - [`stores`]: whether the stores of all nodes are as the nodes wrote them.
 //! - [`uses`]: recent uses of keys, from all nodes.
 
-pub mod archive;
-pub(crate) mod events;
-mod log;
 pub mod offline;
-pub mod revocations;
-pub mod stores;
+
+// In the order of their sections on the page of `Client`.
+mod log;
+
+pub(crate) mod events;
 pub mod uses;
+
+pub mod revocations;
+
+pub mod archive;
+pub mod stores;
 
 pub use self::log::SignedCheckpoint;

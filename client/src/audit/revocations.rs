@@ -94,6 +94,7 @@ fn parse_line(line: &str) -> Option<Revoked> {
     })
 }
 
+/// # The revocation list
 impl Client {
     /// The revocation list as of now, signed by the log key.
     ///

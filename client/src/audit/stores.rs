@@ -40,6 +40,7 @@ struct Evidence {
     anchored: BTreeMap<NodeId, u64>,
 }
 
+/// # Examining stores
 impl Client {
     /// Has every node examine its store, and compares the nodes with each other by what they signed. The largest logs take
     /// minutes; each question has the deadline of a call.

@@ -24,6 +24,7 @@ pub struct RecentUses {
     pub unread: Vec<(Name, Error)>,
 }
 
+/// # Uses of keys
 impl Client {
     /// Reads at most `pages` pages from the end of each node's usage log. Every record is the word of one node.
     ///

@@ -79,6 +79,7 @@ impl Attestable for FileSnapshot {
     }
 }
 
+/// # Creating backups
 impl Client {
     /// Has every included key dealt to the custodians. No share is readable on the way.
     ///

@@ -12,6 +12,7 @@ use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// # Custodians
 impl Client {
     /// Sets the custodians, and the `delay` of later changes. If keys rely on the present custodians, this takes those keys'
     /// approvals and the present delay.

@@ -156,6 +156,7 @@ fn relies_on_tenancy(snapshot: &Snapshot) -> bool {
         || snapshot.clients.iter().flat_map(|client| &client.groups).any(|group| Tenant::of_group(group).is_some())
 }
 
+/// # Restoring key versions
 impl Client {
     /// Restores every version for which the handovers have enough dealers. Each handover comes with a name for messages.
     ///

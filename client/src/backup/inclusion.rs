@@ -11,6 +11,7 @@ use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::trust::Trust;
 
+/// # Including keys in backups
 impl Client {
     /// A handle whose new keys are included in backups from the start, and the custodians who will hold them. If a change of
     /// the custodians is pending, the keys go to the new ones too; below state version 3 no key can be included then.

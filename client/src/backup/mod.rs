@@ -1,21 +1,30 @@
 //! Custodians, backups and restores (`docs/operating/backup.md`). What custodians do offline is in
 //! [`symbolon_protocol::backup`].
 
+// `custodians`, `inclusion` and `status`: who gets backups, and of what. `create` writes a backup file and `service` a `folder`;
+// both `collect` dealings and have the voters `attest` a snapshot. `restore` and `import` read them back, with the custodians'
+// `handovers` and later `evidence`. `rewrap_guard` keeps data on key versions that are backed up.
+
 mod attest;
 mod collect;
-mod create;
-mod custodians;
 mod evidence;
 #[doc(hidden)] // shared with the command line
 pub mod folder;
 mod handovers;
-mod import;
-mod inclusion;
-mod restore;
 mod rewrap_guard;
 #[doc(hidden)] // shared with the command line
 pub mod service;
+
+// In the order of their sections on the page of `Client`.
+mod custodians;
+mod inclusion;
+
+mod create;
 mod status;
+
+mod restore;
+
+mod import;
 
 use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::snapshot::Lineage;

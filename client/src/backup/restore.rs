@@ -30,6 +30,7 @@ pub struct Confirmation {
     pub drop_policies: BTreeSet<Name>,
 }
 
+/// # Restoring
 impl Client {
     /// The restore into this cluster, according to one node.
     ///

@@ -10,6 +10,7 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::trust::bad;
 
+/// # Backup status
 impl Client {
     /// The custodians, the recent backups, and whether each key is backed up, according to one node. It lists the keys
     /// that this client may see, or all if it may collect backups.

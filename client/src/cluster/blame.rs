@@ -20,6 +20,7 @@ pub struct Accusation {
     pub result: Result<Proofs, Error>,
 }
 
+/// # Proofs against nodes
 impl Client {
     /// What each node can prove against another: all endpoints, asked at the same time. A blame by its number, the newest without
     /// one. What does not hold is an error of the node that shows it.

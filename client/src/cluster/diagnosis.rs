@@ -47,6 +47,7 @@ impl Examination {
     }
 }
 
+/// # Diagnosis
 impl Client {
     /// What each node did for a request and why, from the usage logs of all endpoints, asked at the same time.
     ///

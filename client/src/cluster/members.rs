@@ -28,6 +28,7 @@ pub struct MembershipChange {
     pub enforcement: Option<Enforcement>,
 }
 
+/// # Managing members
 impl Client {
     /// Lifts the bans from ECDSA signing that other nodes have placed on a member after a failed check. They then make new
     /// set-ups with it.

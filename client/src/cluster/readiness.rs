@@ -38,6 +38,7 @@ pub struct Health {
     pub has_stopped_keys: bool,
 }
 
+/// # Readiness and health
 impl Client {
     /// Asks all endpoints for their status at once, and returns the first node that claims to be ready.
     /// [`StatusView::causes`] says why a node is not.

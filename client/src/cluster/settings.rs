@@ -8,6 +8,7 @@ use symbolon_protocol::request::SettingsCommand;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// # Cluster settings
 impl Client {
     /// The enabled settings that this release knows, according to one node.
     ///

@@ -11,6 +11,7 @@ use crate::transport::client::Client;
 use crate::transport::link::rpc::ShowStatus;
 use crate::trust::{bad, read};
 
+/// # Status
 impl Client {
     /// The cluster as the asked node sees it. Nothing in it is proved.
     ///

@@ -8,6 +8,7 @@ use crate::base::clock::now_ms;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// # Cluster time
 impl Client {
     /// State time and its unconfirmed gaps, as one node reports them.
     ///

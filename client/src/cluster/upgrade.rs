@@ -19,6 +19,7 @@ pub struct Upgrade {
     pub request_id: RequestId,
 }
 
+/// # Upgrading
 impl Client {
     /// Raises the state version by one, for good, once every member has said that it knows the next one. A version that the
     /// cluster has reached changes nothing.

@@ -7,7 +7,7 @@ use aes_gcm::{Aes128Gcm, Aes256Gcm};
 use hkdf::{Hkdf, HkdfExtract};
 use sha2::Sha256;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::evaluate::{Item, Operation};
+use symbolon_protocol::evaluate::{Item, Operation, Output};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
@@ -86,6 +86,7 @@ pub(crate) struct Agreed<T> {
     pub(crate) request_id: RequestId,
 }
 
+/// # Key agreement
 impl Client {
     /// Opens a single-shot RFC 9180 message in base mode, with DHKEM(X25519, HKDF-SHA256) and HKDF-SHA256. `message` is the
     /// encapsulated key followed by the ciphertext. It names no version, so each is tried, the newest first, in a request of its own.
@@ -158,6 +159,16 @@ impl Client {
             }
         }
         Ok(None)
+    }
+
+    /// The X25519 shared secrets between a version of an `agree` key and up to 64 senders' public keys.
+    ///
+    /// # Errors
+    /// `invalid_argument` for a public key that is not of prime order, which no honest sender has; otherwise as [`Client::decrypt`].
+    pub async fn agree(&self, key: &Name, version: KeyVersion, senders: &[[u8; 32]]) -> Result<Vec<Output>, Error> {
+        let id = self.key_for(key, &Operation::Agree).await?;
+        let items = senders.iter().copied().map(Item::Value).collect();
+        Ok(self.evaluate((id, Some(version)), Operation::Agree, items).await?.outputs)
     }
 }
 

@@ -96,6 +96,7 @@ impl FromStr for Mac {
     }
 }
 
+/// # Derived keys and MACs
 impl Client {
     /// Derives the key for a path of 1 to 255 bytes. Policies and the usage log see the path.
     ///

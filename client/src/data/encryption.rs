@@ -22,7 +22,7 @@ use std::fmt;
 use futures::future::join_all;
 use rand_core::OsRng;
 use symbolon_protocol::error::{ErrorCode, Fault};
-use symbolon_protocol::evaluate::{self, Item, Operation, Seed};
+use symbolon_protocol::evaluate::{self, Operation, Seed};
 pub use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Header, Output};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name, RequestId};
 use symbolon_protocol::limits::MESSAGES_PER_REQUEST;
@@ -87,6 +87,7 @@ impl fmt::Debug for Decrypted {
     }
 }
 
+/// # Encrypting and decrypting
 impl Client {
     /// Encrypts with the active version of a key.
     ///
@@ -198,16 +199,6 @@ impl Client {
         let decrypted = self.decrypt(ciphertext, context).await?;
         let options = EncryptOptions::of(&ciphertext.header, context.clone());
         self.encrypt(to.unwrap_or(&decrypted.key), &decrypted.plaintext, &options).await
-    }
-
-    /// The X25519 shared secrets between a version of an `agree` key and up to 64 senders' public keys.
-    ///
-    /// # Errors
-    /// `invalid_argument` for a public key that is not of prime order, which no honest sender has; otherwise as [`Client::decrypt`].
-    pub async fn agree(&self, key: &Name, version: KeyVersion, senders: &[[u8; 32]]) -> Result<Vec<Output>, Error> {
-        let id = self.key_for(key, &Operation::Agree).await?;
-        let items = senders.iter().copied().map(Item::Value).collect();
-        Ok(self.evaluate((id, Some(version)), Operation::Agree, items).await?.outputs)
     }
 }
 

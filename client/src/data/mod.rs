@@ -5,12 +5,17 @@
 //!   `rewrap` moves it to another version.
 //! - `secrets` stores values in the cluster, `derivation` makes keys and MACs, and `agreement` opens what outsiders encrypted.
 
-pub mod agreement;
-pub mod datakey;
-pub mod derivation;
-pub mod encryption;
 pub(crate) mod evaluation;
-pub mod file;
-pub mod rewrap;
-pub mod secrets;
 pub mod wrapped;
+
+// In the order of their sections on the page of `Client`.
+pub mod encryption;
+
+pub mod datakey;
+pub mod file;
+pub mod secrets;
+
+pub mod derivation;
+
+pub mod agreement;
+pub mod rewrap;

@@ -75,6 +75,7 @@ impl RewrapOptions {
     }
 }
 
+/// # Rewrapping
 impl Client {
     /// Rewraps a data key.
     ///

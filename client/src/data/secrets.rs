@@ -116,6 +116,7 @@ pub struct SecretChange {
     pub enforcement: Option<Enforcement>,
 }
 
+/// # Secrets
 impl Client {
     /// Writes the next version of a secret, of at most 24 KiB, and makes it current.
     ///

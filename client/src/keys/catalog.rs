@@ -12,6 +12,7 @@ use crate::trust::page_end;
 
 const ENTRY: &str = "catalog entry";
 
+/// # Labels and aliases
 impl Client {
     /// An entry, by one node's word; none if there is none that this client may see.
     ///

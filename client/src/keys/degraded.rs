@@ -18,6 +18,7 @@ use crate::keys::shares::reshare::{ShareMove, shown_version};
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
+/// # Managing keys while nodes are down
 impl Client {
     /// As [`Client::create_key`], without the `absent` nodes of the roster; by default those that cannot be reached.
     ///

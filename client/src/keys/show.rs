@@ -29,6 +29,7 @@ pub struct KeyPage {
     pub index: u64,
 }
 
+/// # Reading keys
 impl Client {
     /// One key, its certificates checked. The current version is certified; a key without one (it is being made, or was
     /// never made) has nothing to certify.

@@ -8,6 +8,7 @@ use crate::signing::sign::{SignOutcome, Signed, Wanted};
 use crate::transport::client::Client;
 use crate::trust::Trust;
 
+/// # Signing with approvals
 impl Client {
     /// Signs as [`Client::sign_batch`] does. Where others have to approve it first, they are asked for that, once; the same call signs
     /// when they have.

@@ -37,6 +37,7 @@ pub struct ManySigned {
     pub public_key: PublicKey,
 }
 
+/// # Signing many messages
 impl Client {
     /// Signs a stream of messages with the active version of a key: one result for each, in order. An error stands for every message
     /// of its request; the stream goes on behind it.
@@ -56,6 +57,16 @@ impl Client {
             results
         };
         batches.map(begin).buffered(REQUESTS).flat_map(stream::iter)
+    }
+
+    /// Like [`in_requests_for`] for a key of this cluster. From state version 3, an ECDSA request has six messages.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn in_requests_for(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Vec<Vec<Vec<u8>>>, Error> {
+        let suite = self.suite_of(key).await?;
+        let is_dkls23 = suite.is_ecdsa() && self.has_dkls23();
+        Ok(split(messages, if is_dkls23 { DKLS23_MESSAGES } else { messages_per_request(suite) }))
     }
 
     async fn sign_one_of_many(&self, key: &Name, batch: Vec<Vec<u8>>) -> Vec<Result<ManySigned, Error>> {
@@ -82,18 +93,6 @@ pub fn in_requests(messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
 #[must_use]
 pub fn in_requests_for(suite: KeySuite, messages: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     split(messages, messages_per_request(suite))
-}
-
-impl Client {
-    /// Like [`in_requests_for`] for a key of this cluster. From state version 3, an ECDSA request has six messages.
-    ///
-    /// # Errors
-    /// What the table has for reads.
-    pub async fn in_requests_for(&self, key: &Name, messages: Vec<Vec<u8>>) -> Result<Vec<Vec<Vec<u8>>>, Error> {
-        let suite = self.suite_of(key).await?;
-        let is_dkls23 = suite.is_ecdsa() && self.has_dkls23();
-        Ok(split(messages, if is_dkls23 { DKLS23_MESSAGES } else { messages_per_request(suite) }))
-    }
 }
 
 fn split(messages: Vec<Vec<u8>>, most: usize) -> Vec<Vec<Vec<u8>>> {

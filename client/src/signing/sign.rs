@@ -78,6 +78,7 @@ pub(crate) enum Wanted {
     Digest,
 }
 
+/// # Signing
 impl Client {
     /// Signs one message with the active version of an Ed25519 key; [`Client::sign_any`] takes every suite. What a message may be says the policy of the key.
     ///

@@ -66,6 +66,48 @@ impl Shared {
 
 /// A client of one cluster. Calls may run at the same time, also on handles that share its connections
 /// ([`Client::starting_at`], [`Client::with_deadline`]).
+///
+/// # Methods by task
+///
+/// An application needs the first few groups, and [the crate's page](crate#what-an-application-calls) picks a dozen calls from
+/// them. The later groups administer the cluster.
+///
+/// - **Setting up:** [Connecting](#connecting) · [Handles with other settings](#handles-with-other-settings) ·
+///   [What a client knows](#what-a-client-knows) · [Known members](#known-members)
+/// - **Signing:** [Signing](#signing) · [Signing many messages](#signing-many-messages) ·
+///   [Signing with approvals](#signing-with-approvals)
+/// - **Protecting data:** [Encrypting and decrypting](#encrypting-and-decrypting) · [Data keys](#data-keys) ·
+///   [Encrypted files](#encrypted-files) · [Secrets](#secrets) · [Derived keys and MACs](#derived-keys-and-macs) ·
+///   [Key agreement](#key-agreement) · [Rewrapping](#rewrapping)
+/// - **Reading and creating keys:** [Reading keys](#reading-keys) · [Labels and aliases](#labels-and-aliases) ·
+///   [Creating and rotating keys](#creating-and-rotating-keys) · [Importing keys](#importing-keys) ·
+///   [Key ceremonies](#key-ceremonies) · [Migrating to another suite](#migrating-to-another-suite)
+/// - **Managing keys:** [Suspending, revoking and destroying](#suspending-revoking-and-destroying) ·
+///   [Deleting keys](#deleting-keys) · [Scheduled actions](#scheduled-actions) · [Key policies](#key-policies) ·
+///   [Earlier versions](#earlier-versions) ·
+///   [Controls of keys that protect data](#controls-of-keys-that-protect-data) · [Key classes](#key-classes) ·
+///   [Refreshing and moving shares](#refreshing-and-moving-shares) · [Attesting shares](#attesting-shares) ·
+///   [Managing keys while nodes are down](#managing-keys-while-nodes-are-down)
+/// - **Access:** [Logins and sessions](#logins-and-sessions) · [Approvals](#approvals) ·
+///   [Clients and credentials](#clients-and-credentials) · [Roles for data and secrets](#roles-for-data-and-secrets) ·
+///   [Policies and groups](#policies-and-groups) · [Tenants](#tenants) · [Mounts](#mounts) ·
+///   [Credential leases](#credential-leases)
+/// - **The cluster:** [Status](#status) · [Readiness and health](#readiness-and-health) · [Diagnosis](#diagnosis) ·
+///   [Proofs against nodes](#proofs-against-nodes) · [Managing members](#managing-members) ·
+///   [Cluster settings](#cluster-settings) · [Cluster time](#cluster-time) · [Upgrading](#upgrading)
+/// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Uses of keys](#uses-of-keys) ·
+///   [The revocation list](#the-revocation-list) · [Archiving usage logs](#archiving-usage-logs) ·
+///   [Examining stores](#examining-stores)
+/// - **Backup:** [Custodians](#custodians) · [Including keys in backups](#including-keys-in-backups) ·
+///   [Creating backups](#creating-backups) · [Backup status](#backup-status) · [Restoring](#restoring) ·
+///   [Restoring key versions](#restoring-key-versions)
+///
+/// # The error table
+///
+/// Any call that asks the cluster can fail with a general code, such as `permission_denied`, `unreachable` or `deadline_exceeded`. An
+/// *ordered request* is a change that goes through the cluster's log: it can also fail with `approval_needed`, or
+/// [take effect despite its error](Error::may_take_effect). Each method names its own codes, and refers to "the table" for
+/// these: `symbolon help errors` prints it, and [`ErrorCode`] lists its codes.
 pub struct Client {
     shared: Arc<Shared>,
     /// The node that answered well last, by its place in the list of endpoints.
@@ -86,6 +128,7 @@ impl fmt::Debug for Client {
     }
 }
 
+/// # Connecting
 impl Client {
     /// Makes a client. Connections are opened when they are first used, and again after they broke.
     ///
@@ -136,7 +179,10 @@ impl Client {
         let all = links.iter().cloned().chain(more.map(Arc::new)).collect();
         *links = Arc::new(all);
     }
+}
 
+/// # Handles with other settings
+impl Client {
     /// A handle on the same connections that asks another node first; for callers that spread their load.
     #[must_use]
     pub fn starting_at(&self, node: usize) -> Self {
@@ -238,7 +284,10 @@ impl Client {
             asks_majority: self.asks_majority,
         }
     }
+}
 
+/// # What a client knows
+impl Client {
     /// What certificates are checked against.
     #[must_use]
     pub fn trust(&self) -> &Trust {

@@ -9,7 +9,10 @@
 pub(crate) mod admission;
 pub mod barrier;
 pub(crate) mod batching;
-pub(crate) mod call;
-pub(crate) mod client;
 pub(crate) mod connect;
 pub(crate) mod link;
+
+// In the order of their sections on the page of `Client`.
+pub(crate) mod client;
+
+pub(crate) mod call;

@@ -9,6 +9,8 @@
 //! before. A public key that was certified once is remembered for as long as the process lives: no later certificate of the
 //! same version may name another.
 
+// `key` has the verified keys, `key_cache` remembers them, and `replies` has the refusals for what does not verify.
+
 mod key;
 pub(crate) mod key_cache;
 mod replies;

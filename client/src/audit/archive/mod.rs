@@ -26,6 +26,7 @@ const ANCHOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval at which a trimming node is asked how far it is.
 const POLL: Duration = Duration::from_millis(200);
 
+/// # Archiving usage logs
 impl Client {
     /// Writes a node's oldest usage records that are not archived yet, up to `max_records`, as an archive. Returns their
     /// number; with none, nothing is written. The records must match the node's latest anchor in the history.

@@ -53,6 +53,7 @@ impl fmt::Debug for DataKey {
     }
 }
 
+/// # Data keys
 impl Client {
     /// Draws a data key of one of the [`LENGTHS`], and encrypts it with the active version of `key`.
     ///

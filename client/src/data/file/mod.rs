@@ -51,6 +51,7 @@ use crate::data::encryption::EncryptOptions;
 use crate::data::wrapped::DecryptOptions;
 use crate::transport::client::Client;
 
+/// # Encrypted files
 impl Client {
     /// Draws the key of one new file, and wraps it under the active version of `key`.
     ///

@@ -134,6 +134,7 @@ pub(crate) struct Candidates {
     pub(crate) reachable: BTreeSet<NodeId>,
 }
 
+/// # Creating and rotating keys
 impl Client {
     /// Who would hold the shares of a new key: what the options say, else the default by what the cluster's status says of
     /// reachable members.

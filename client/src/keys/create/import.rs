@@ -105,6 +105,7 @@ impl<'a> Terms<'a> {
     }
 }
 
+/// # Importing keys
 impl Client {
     /// Splits a private key among the holders of a new key, has the shares refreshed, and proves the import with a signature. It needs
     /// the cluster setting `key-import`, and the rights `import key` and `create key`.

@@ -32,6 +32,7 @@ pub struct Migration {
     pub signatures: [Vec<u8>; 2],
 }
 
+/// # Migrating to another suite
 impl Client {
     /// Creates a successor with the key's roster, threshold, policy, tags and place in backups. Both keys sign a statement, and the old
     /// one is scheduled to be suspended `overlap` after the successor's creation.

@@ -2,9 +2,12 @@
 //!
 //! `roster` chooses its holders, and `staged` waits until it is backed up.
 
-pub mod ceremony;
-pub(crate) mod generation;
-pub mod import;
-pub mod migration;
 pub mod roster;
 pub(crate) mod staged;
+
+// In the order of their sections on the page of `Client`.
+pub(crate) mod generation;
+pub mod import;
+
+pub mod ceremony;
+pub mod migration;

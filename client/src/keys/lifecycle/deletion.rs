@@ -70,6 +70,7 @@ fn is_scheduled(key: &KeyView, version: Option<KeyVersion>, at_ms: u64) -> Error
     Error::new(ErrorCode::WrongState, message).with_hint(hint)
 }
 
+/// # Deleting keys
 impl Client {
     /// Whether the cluster's state version has pending deletions and deletion rules.
     ///

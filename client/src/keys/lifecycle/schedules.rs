@@ -10,6 +10,7 @@ use crate::transport::call::request::selector;
 use crate::transport::client::Client;
 use crate::trust::Trust;
 
+/// # Scheduled actions
 impl Client {
     /// Has something happen to a key at a time, milliseconds since 1970; gives its number, and the request. Without a version it means
     /// what the action means when it is asked for directly. The client needs the right to it now and then.

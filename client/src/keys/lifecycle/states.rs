@@ -29,6 +29,7 @@ pub struct KeyChange {
     pub enforcement: Option<Enforcement>,
 }
 
+/// # Suspending, revoking and destroying
 impl Client {
     /// Suspends a version until it is resumed; by default the active one.
     ///

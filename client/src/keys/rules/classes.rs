@@ -9,6 +9,7 @@ use symbolon_protocol::request::{Action, ClassRules, KeyClass};
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// # Key classes
 impl Client {
     /// The classes for which the cluster has rules; the others have their built-in values ([`ClassRules::built_in`]).
     ///

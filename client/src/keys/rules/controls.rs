@@ -13,6 +13,7 @@ use crate::keys::lifecycle::states::KeyChange;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey};
 
+/// # Controls of keys that protect data
 impl Client {
     /// A key's suspension, minimum version and secrets, and when each version last decrypted or derived. That time is the latest that
     /// a reachable member knows of, so it misses uses by holders that have all left or are down.

@@ -13,6 +13,7 @@ use crate::keys::lifecycle::states::KeyChange;
 use crate::transport::client::Client;
 use crate::trust::VerifiedKey;
 
+/// # Earlier versions
 impl Client {
     /// Lets the versions that are rotated from now on keep signing for a time; see [`Client::with_signing_version`].
     /// A changed rule also applies to the versions that still sign. `None` stops them all, for good.

@@ -17,6 +17,7 @@ pub struct PolicyChange {
     pub enforcement: Option<Enforcement>,
 }
 
+/// # Key policies
 impl Client {
     /// Changes how a key is kept and what it signs.
     ///

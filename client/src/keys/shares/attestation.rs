@@ -29,6 +29,7 @@ pub struct AttestedHolder {
     pub pcrs: BTreeMap<u8, Digest>,
 }
 
+/// # Attesting shares
 impl Client {
     /// Asks each holder of a version, by default the current one, for a quote over the challenge. Also returns why some gave none.
     ///

@@ -3,7 +3,10 @@
 //! `reshare` refreshes or moves them, and `versions` does so for all of a key. `failures` puts failed attempts into words, and
 //! `attestation` proves where the shares are.
 
-pub mod attestation;
 pub(crate) mod failures;
-pub(crate) mod reshare;
 pub(crate) mod versions;
+
+// In the order of their sections on the page of `Client`.
+pub(crate) mod reshare;
+
+pub mod attestation;

@@ -82,6 +82,7 @@ enum Look {
     Nothing,
 }
 
+/// # Refreshing and moving shares
 impl Client {
     /// Gives the roster of a version new shares; without a version of the active one. Waits until the last change of its shares
     /// is activated. Members that are `absent` take no part;

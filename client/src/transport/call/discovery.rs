@@ -21,6 +21,7 @@ use crate::trust::read;
 /// Timeout for an endpoint that may no longer be a member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// # Known members
 impl Client {
     /// Verifies and follows the membership changes in a reply. Also returns how many were new.
     pub(crate) fn take_members(&self, reply: &v1::ListMembersReply) -> Result<(MembersView, usize), Refusal> {

@@ -72,6 +72,7 @@ pub struct Ceremony {
 
 type Answer = (CeremonyRecord, Option<KeyCertificate>);
 
+/// # Key ceremonies
 impl Client {
     /// Asks for a key that is to be made in a ceremony. Gives the digest that every participant confirms; nothing is made yet.
     ///
