@@ -7,7 +7,7 @@ mod shares;
 use super::*;
 use crate::base::id::RequestId;
 use crate::base::identity::Domain;
-use crate::base::table::write_to;
+use crate::base::table::{Overlay, write_to};
 use crate::command::entry::{Entry, LogEntry, Payload};
 use crate::command::membership::{Endorsement, Followed, Link};
 use crate::command::request::{Grant, RequestBody, Role, SignedRequest};

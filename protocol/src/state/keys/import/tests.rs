@@ -8,7 +8,7 @@ use rand_core::SeedableRng as _;
 use super::*;
 use crate::base::id::{Epoch, NodeId, RequestId};
 use crate::base::identity::Identity;
-use crate::base::table::write_to;
+use crate::base::table::{Overlay, write_to};
 use crate::base::wire::decode;
 use crate::command::entry::{Payload, Witness};
 use crate::command::request::Planned;

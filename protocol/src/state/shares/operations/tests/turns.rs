@@ -112,9 +112,13 @@ fn few_rsa_keys_run_at_once_and_others_do_not_wait_for_the_rest() {
     let cluster = records::cluster(&bench.tables).unwrap();
     let mut overlay = Overlay::new(&bench.tables);
     overlay.remove(schema::turn((1 << 62) + next.begun_ms, &next.ceremony.operation));
-    crate::state::shares::turns::begin(&mut overlay, OperationRecord { trigger: Trigger::Schedule, ..next }).unwrap();
+    overlay
+        .transact(|tables| {
+            crate::state::shares::turns::begin(tables, OperationRecord { trigger: Trigger::Schedule, ..next })
+        })
+        .unwrap();
     let first = running_operations(&overlay, usize::MAX).unwrap().into_iter().find(|one| one.ceremony.key == keys[36]);
-    crate::state::shares::turns::end(&mut overlay, &cluster, &first.unwrap()).unwrap();
+    overlay.transact(|tables| crate::state::shares::turns::end(tables, &cluster, &first.unwrap())).unwrap();
     let started = Vec::from_iter(running_operations(&overlay, usize::MAX).unwrap().iter().map(|one| one.ceremony.key));
     assert!(started.contains(&keys[34]) && !started.contains(&keys[35]));
 }

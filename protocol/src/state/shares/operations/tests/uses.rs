@@ -17,7 +17,7 @@ impl Bench {
         let next = VersionRecord { number: KeyVersion::new(2).unwrap(), ..self.version() };
         let cluster = records::cluster(&self.tables).unwrap();
         let mut overlay = Overlay::new(&self.tables);
-        keys::activate(&mut overlay, &cluster, &self.key, &next).unwrap();
+        overlay.transact(|tables| keys::activate(tables, &cluster, &self.key, &next)).unwrap();
         let writes = overlay.into_writes();
         write_to(&mut self.tables, writes);
         cluster.time_ms
