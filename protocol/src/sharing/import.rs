@@ -45,9 +45,9 @@ impl WholeKey {
     /// From an RSA public key and its private exponent, big-endian. None unless they belong together.
     #[must_use]
     pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Option<Self> {
-        let modulus = Modulus::new(public_key.as_bytes())?;
-        let exponent = Integer::from_bytes(exponent)?;
-        let is_valid = public_key.suite() == KeySuite::Rsa && rsa::is_private_exponent(&modulus, &exponent);
+        let modulus = Modulus::new(public_key.as_bytes()).ok()?;
+        let exponent = Integer::from_bytes(exponent).ok()?;
+        let is_valid = public_key.suite() == KeySuite::Rsa && rsa::check_private_exponent(&modulus, &exponent).is_ok();
         is_valid.then(|| Self { secret: exponent.into(), public_key })
     }
 
@@ -61,8 +61,8 @@ impl WholeKey {
     #[must_use]
     pub fn for_suite(&self, suite: KeySuite) -> Option<Self> {
         let same = match self.secret.integer() {
-            Some(exponent) => Self::rsa(self.public_key.clone(), &exponent.to_bytes()),
-            None => Self::new(suite, self.secret.expose()),
+            Ok(exponent) => Self::rsa(self.public_key.clone(), &exponent.to_bytes()),
+            Err(_) => Self::new(suite, self.secret.expose()),
         };
         same.filter(|_| suite.spec().group == self.public_key.suite().spec().group)
     }
@@ -80,7 +80,10 @@ impl WholeKey {
         let coefficients = &mut ChaCha20Rng::from_seed(*seed.as_bytes());
         let bridge::Dealing { commitments, subshares } = in_group!(self.public_key.suite(),
             G => bridge::deal::<G>(&self.secret, ceremony.threshold, &ceremony.roster, coefficients),
-            Rsa => rsa::split((&Modulus::new(self.public_key.as_bytes())?, self.secret.integer()?), ceremony, coefficients),
+            Rsa => {
+                let modulus = Modulus::new(self.public_key.as_bytes()).ok()?;
+                rsa::split(&modulus, self.secret.integer().ok()?, ceremony, coefficients).ok()
+            },
         )?;
         let seal = |(holder, key): &(NodeId, &SealingKey)| {
             let share = key.seal(&binding(ceremony, *holder, &commitments), subshares.get(holder)?, rng)?;
@@ -104,7 +107,7 @@ impl Delivery {
     pub(crate) fn core(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
         in_group!(ceremony.key.suite(),
             G => self.core_in::<G>(ceremony),
-            Rsa => rsa::imported(ceremony, TRANSCRIPT, &self.commitments),
+            Rsa => rsa::imported(ceremony, TRANSCRIPT, &self.commitments).ok(),
         )
     }
 

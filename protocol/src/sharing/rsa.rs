@@ -2,6 +2,8 @@
 //!
 //! Holders share Δ³·d. To reshare, a dealer draws a whole polynomial at random, and publishes how far its share is from
 //! Δ times the constant term. So new shares are as long as the masks, however long the old ones were.
+//!
+//! Symbols, and the numbers of the steps of resharing, are those of the specification.
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
@@ -18,7 +20,7 @@ use crate::base::id::{NodeId, Threshold};
 use crate::base::identity::tagged_hash;
 use crate::base::limits;
 use crate::base::wire::{Bytes, Wire, joined};
-use crate::crypto::rsa::{DELTA, Element, Integer, Modulus, SCALE, weight};
+use crate::crypto::rsa::{DELTA, Element, Integer, Modulus, RsaError, SCALE, weight};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v3::rsa::{from_words, to_words};
 use crate::format::words::Word;
@@ -27,241 +29,401 @@ use crate::model::public_shares::{RsaDealing, RsaSharing};
 /// How many bits longer than the modulus a coefficient is: 128 for Δ³ and interpolation, and 128 to hide the key.
 const MASK_BITS: u32 = 256;
 
-/// The x coordinate of a node's share: its rank among the roster's node numbers, from 1.
-pub(crate) fn position(roster: &[NodeId], node: NodeId) -> Option<u8> {
-    let is_listed = roster.contains(&node) && roster.len() <= limits::ROSTER_NODES;
-    u8::try_from(roster.iter().filter(|other| **other <= node).count()).ok().filter(|_| is_listed)
+/// The position j of `node`, which is the x coordinate of its share: its rank among the node numbers of `roster`, from 1.
+///
+/// # Errors
+/// [`RsaError::RosterTooLarge`] or [`RsaError::NotInRoster`].
+fn position(roster: &[NodeId], node: NodeId) -> Result<u8, RsaError> {
+    if roster.len() > limits::ROSTER_NODES {
+        return Err(RsaError::RosterTooLarge);
+    }
+    if !roster.contains(&node) {
+        return Err(RsaError::NotInRoster);
+    }
+    Ok(roster.iter().map(|other| u8::from(*other <= node)).sum())
 }
 
-/// Δ times the Lagrange coefficient of each of some distinct nodes of a roster.
-pub(crate) fn weights(roster: &[NodeId], nodes: impl IntoIterator<Item = NodeId>) -> Option<Vec<i128>> {
-    let positions: Vec<u8> = nodes.into_iter().map(|node| position(roster, node)).collect::<Option<_>>()?;
-    Some(positions.iter().map(|i| weight(*i, positions.iter().copied())).collect())
+/// The weight `L_i` of each of some distinct `nodes` of `roster`: Δ times its Lagrange coefficient among them.
+///
+/// # Errors
+/// As [`position`].
+pub(crate) fn weights(roster: &[NodeId], nodes: impl IntoIterator<Item = NodeId>) -> Result<Vec<i128>, RsaError> {
+    let positions: Vec<u8> = nodes.into_iter().map(|node| position(roster, node)).collect::<Result<_, _>>()?;
+    Ok(positions.iter().map(|i| weight(*i, positions.iter().copied())).collect())
 }
 
 const fn bit_length(value: u128) -> u32 {
     u128::BITS - value.leading_zeros()
 }
 
-/// The bound on the values of an honest polynomial at the positions of a roster.
-fn value_bits(modulus: &Modulus, (roster, threshold): (&[NodeId], Threshold)) -> u32 {
+/// The bound, in bits, on the values at the positions of `roster` of an honest polynomial with `threshold` coefficients.
+fn value_bits(modulus: &Modulus, roster: &[NodeId], threshold: Threshold) -> u32 {
     let last = roster.len() as u128;
     let sum_of_powers = (0..threshold.get()).fold(0, |sum: u128, _| sum.saturating_mul(last).saturating_add(1));
     modulus.bits() + MASK_BITS + bit_length(sum_of_powers)
 }
 
-/// Coefficients, the constant term first.
-struct Polynomial(Vec<Integer>);
+/// A secret polynomial over the integers.
+struct Polynomial {
+    constant: Integer,
+    /// The coefficients of degree 1 to t-1.
+    higher: Vec<Integer>,
+}
 
 impl Polynomial {
+    /// Draws `threshold` coefficients below 2^(B+256), the constant term first.
     fn random(modulus: &Modulus, threshold: Threshold, rng: &mut impl RngCore) -> Self {
-        Self((0..threshold.get()).map(|_| Integer::random(modulus.bits() + MASK_BITS, rng)).collect())
+        let mut draw = || Integer::random(modulus.bits() + MASK_BITS, rng);
+        let constant = draw();
+        Self { constant, higher: (1..threshold.get()).map(|_| draw()).collect() }
     }
 
-    /// Commitments to the coefficients from this degree on.
-    fn commit(&self, modulus: &Modulus, degree: usize) -> Option<Vec<Bytes>> {
-        let generator = modulus.generator();
-        let bits = modulus.bits() + MASK_BITS;
-        let commit = |coefficient| Some(Bytes(modulus.encode(&Modulus::secret_power(&generator, coefficient, bits)?)));
-        self.0.iter().skip(degree).map(commit).collect()
+    /// All coefficients, the constant term first.
+    fn coefficients(&self) -> impl DoubleEndedIterator<Item = &Integer> {
+        std::iter::once(&self.constant).chain(&self.higher)
     }
 
-    fn values(&self, roster: &[NodeId], receivers: &[NodeId]) -> Option<BTreeMap<NodeId, ShareSecret>> {
-        let value = |x: u8| self.0.iter().rev().fold(Integer::from(0), |sum, next| sum.times(x.into()).plus(next));
-        receivers.iter().map(|node| Some((*node, value(position(roster, *node)?).into()))).collect()
+    /// Its value for each of the `receivers`, at that node's position in `roster`.
+    ///
+    /// # Errors
+    /// As [`position`].
+    fn values(&self, roster: &[NodeId], receivers: &[NodeId]) -> Result<BTreeMap<NodeId, ShareSecret>, RsaError> {
+        let value =
+            |x: u8| self.coefficients().rev().fold(Integer::from(0), |sum, next| sum.times(x.into()).plus(next));
+        receivers.iter().map(|node| Ok((*node, value(position(roster, *node)?).into()))).collect()
     }
 }
 
-/// Whether `v^value` is the committed polynomial at a position, and the value is within its bound.
-fn is_on_polynomial(modulus: &Modulus, commitments: &[Element], position: u8, (value, bits): (&Integer, u32)) -> bool {
-    Modulus::secret_power(&modulus.generator(), value, bits) == Some(modulus.evaluate(commitments, position))
+/// The encoded commitment `v^a` to each secret coefficient a.
+///
+/// # Errors
+/// As [`Modulus::secret_power`], whose bound is that of a mask.
+fn commit<'a>(modulus: &Modulus, coefficients: impl IntoIterator<Item = &'a Integer>) -> Result<Vec<Bytes>, RsaError> {
+    let generator = modulus.generator();
+    let bits = modulus.bits() + MASK_BITS;
+    let commit = |coefficient| Ok(Bytes(modulus.encode(&Modulus::secret_power(&generator, coefficient, bits)?)));
+    coefficients.into_iter().map(commit).collect()
 }
 
-fn decode_all(modulus: &Modulus, elements: &[Bytes]) -> Option<Vec<Element>> {
+/// Checks a share or subshare against a committed polynomial: `v^value = ∏ C_k^(j^k)`.
+///
+/// - `commitments` are the `C_k`, the constant term first.
+/// - `position` is j, that of the value's holder.
+/// - `value` is secret, and `bits` is the public bound on its length.
+///
+/// # Errors
+/// [`RsaError::NotOnPolynomial`], or as [`Modulus::secret_power`].
+fn check_value(
+    modulus: &Modulus,
+    commitments: &[Element],
+    position: u8,
+    value: &Integer,
+    bits: u32,
+) -> Result<(), RsaError> {
+    if Modulus::secret_power(&modulus.generator(), value, bits)? != modulus.evaluate(commitments, position) {
+        return Err(RsaError::NotOnPolynomial);
+    }
+    Ok(())
+}
+
+fn decode_all(modulus: &Modulus, elements: &[Bytes]) -> Result<Vec<Element>, RsaError> {
     elements.iter().map(|element| modulus.decode(&element.0)).collect()
 }
 
-/// Whether `exponent` is the private exponent of a modulus, and no longer than it.
-pub(super) fn is_private_exponent(modulus: &Modulus, exponent: &Integer) -> bool {
-    Modulus::secret_power(&modulus.generator(), exponent, modulus.bits()) == Some(modulus.test_signature())
+/// Checks that `exponent` is the private exponent d of `modulus`, and no longer than it: `v^d = w`.
+///
+/// # Errors
+/// [`RsaError::WrongPrivateExponent`], or as [`Modulus::secret_power`].
+pub(super) fn check_private_exponent(modulus: &Modulus, exponent: &Integer) -> Result<(), RsaError> {
+    if Modulus::secret_power(&modulus.generator(), exponent, modulus.bits())? != modulus.test_signature() {
+        return Err(RsaError::WrongPrivateExponent);
+    }
+    Ok(())
 }
 
-/// Splits a private exponent among the roster of an import. The commitments are the sharing itself.
+/// The importer's dealing: shares of Δ³·d. Its commitments are the sharing itself.
+///
+/// - `modulus` and `exponent` are N and d, which have passed [`check_private_exponent`].
+/// - `ceremony` gives the roster and the threshold.
+/// - `rng` draws the other coefficients.
+///
+/// # Errors
+/// [`RsaError::RosterTooLarge`], or as [`commit`].
 pub(super) fn split(
-    (modulus, exponent): (&Modulus, &Integer),
+    modulus: &Modulus,
+    exponent: &Integer,
     ceremony: &Ceremony,
     rng: &mut impl RngCore,
-) -> Option<Dealing> {
-    let mut polynomial = Polynomial::random(modulus, ceremony.threshold, rng);
-    *polynomial.0.first_mut()? = exponent.times(SCALE);
+) -> Result<Dealing, RsaError> {
+    let Ceremony { roster, threshold, .. } = ceremony;
+    let polynomial = Polynomial { constant: exponent.times(SCALE), ..Polynomial::random(modulus, *threshold, rng) };
     let sharing = RsaSharing {
         modulus: Bytes(modulus.as_bytes().to_vec()),
-        share_bits: value_bits(modulus, (&ceremony.roster, ceremony.threshold)),
-        commitments: polynomial.commit(modulus, 1)?,
+        share_bits: value_bits(modulus, roster, *threshold),
+        commitments: commit(modulus, &polynomial.higher)?,
     };
-    Some(Dealing { commitments: to_words(&sharing), subshares: polynomial.values(&ceremony.roster, &ceremony.roster)? })
+    Ok(Dealing { commitments: to_words(&sharing), subshares: polynomial.values(roster, roster)? })
 }
 
-/// The certificate core of an import; none unless its bound on shares is that of an honest importer.
-pub(super) fn imported(ceremony: &Ceremony, tag: &str, sharing: &[Word]) -> Option<CertificateCore> {
+/// The certificate core of an import.
+///
+/// - `ceremony` is the attempt, and `tag` the domain of its transcript's hash.
+/// - `sharing` is what the importer claims to have got from [`split`].
+///
+/// # Errors
+/// [`RsaError::WrongShareBound`] unless its bound on shares is that of an honest importer. Otherwise as [`Sharing::of`].
+pub(super) fn imported(ceremony: &Ceremony, tag: &str, sharing: &[Word]) -> Result<CertificateCore, RsaError> {
     let sharing: RsaSharing = from_words(sharing)?;
-    let bits = value_bits(&Modulus::new(&sharing.modulus.0)?, (&ceremony.roster, ceremony.threshold));
-    conclude(ceremony, (tag, &()), &sharing).filter(|_| sharing.share_bits == bits)
+    if sharing.share_bits != value_bits(&Modulus::new(&sharing.modulus.0)?, &ceremony.roster, ceremony.threshold) {
+        return Err(RsaError::WrongShareBound);
+    }
+    conclude(ceremony, tag, &(), &sharing)
 }
 
-/// The certificate core of an attempt that results in this sharing; none if that is invalid.
-fn conclude(ceremony: &Ceremony, (tag, inputs): (&str, &impl Wire), sharing: &RsaSharing) -> Option<CertificateCore> {
+/// The certificate core of the attempt `ceremony`, which results in `sharing`. Its transcript is a hash, in the domain
+/// `tag`, of both and of the public `inputs` that led to the sharing.
+///
+/// # Errors
+/// As [`Sharing::of`].
+fn conclude(
+    ceremony: &Ceremony,
+    tag: &str,
+    inputs: &impl Wire,
+    sharing: &RsaSharing,
+) -> Result<CertificateCore, RsaError> {
     let transcript = tagged_hash(tag, &joined!(ceremony.digest(), inputs, sharing));
     let core = ceremony.core(sharing.verifying_key()?.short(), to_words(sharing), transcript);
-    Sharing::of(&core).is_some().then_some(core)
+    Sharing::of(&core)?;
+    Ok(core)
 }
 
 /// How many coefficients a dealing commits to.
-pub(super) fn coefficients(dealing: &[Word]) -> usize {
-    from_words(dealing).map_or(0, |dealing: RsaDealing| dealing.commitments.len())
+///
+/// # Errors
+/// [`RsaError::MalformedWords`].
+pub(super) fn coefficients(dealing: &[Word]) -> Result<usize, RsaError> {
+    Ok(from_words::<RsaDealing>(dealing)?.commitments.len())
 }
 
 /// The decoded sharing of a certificate core.
+///
+/// In resharing it is the old sharing, whose holders deal. The parameters `roster` and `threshold` of its methods are those
+/// of the new one, and a `dealing` is the public part of what [`Sharing::deal`] returns.
 pub(crate) struct Sharing<'a> {
     core: &'a CertificateCore,
     modulus: Modulus,
     share_bits: u32,
-    /// The constant term first.
+    /// `C_k`, the constant term first.
     commitments: Vec<Element>,
 }
 
-/// A decoded dealing.
+/// The decoded dealing of a dealer i.
 struct Dealt {
+    /// `p_i = s_i - Δ·g_i(0)`.
     offset: Integer,
+    /// `C_ik`, the constant term first.
     commitments: Vec<Element>,
+}
+
+/// The decoded dealing set Q.
+struct DealingSet {
+    /// Each dealing with its dealer's weight `L_i`.
+    weighted: Vec<(i128, Dealt)>,
+    /// `P = (Σ L_i·p_i) / Δ`, which every new share includes.
+    constant: Integer,
+}
+
+/// The factors of `∏ C_ik^L_i` over some `weighted` dealings, where k is `degree`. Each is a base with its exponent.
+fn terms(weighted: &[(i128, Dealt)], degree: usize) -> Result<Vec<(&Element, Integer)>, RsaError> {
+    let terms = weighted.iter().map(|(weight, dealt)| Some((dealt.commitments.get(degree)?, Integer::from(*weight))));
+    terms.collect::<Option<_>>().ok_or(RsaError::CommitmentCount)
 }
 
 impl<'a> Sharing<'a> {
-    pub(crate) fn of(core: &'a CertificateCore) -> Option<Self> {
+    /// Decodes the sharing of `core`, and computes `C_0`.
+    ///
+    /// # Errors
+    /// As [`CertificateCore::rsa_sharing`]. [`RsaError::ElementNotReduced`] for a commitment.
+    pub(crate) fn of(core: &'a CertificateCore) -> Result<Self, RsaError> {
         let RsaSharing { modulus, share_bits, commitments } = core.rsa_sharing()?;
         let modulus = Modulus::new(&modulus.0)?;
         let commitments = [vec![modulus.secret_commitment()], decode_all(&modulus, &commitments)?].concat();
-        Some(Self { core, modulus, share_bits, commitments })
+        Ok(Self { core, modulus, share_bits, commitments })
     }
 
-    /// Whether a secret is a node's share. This signs the test message v with it.
-    pub(crate) fn has_share(&self, node: NodeId, share: &ShareSecret) -> bool {
-        position(&self.core.roster, node).zip(share.integer()).is_some_and(|(position, share)| {
-            is_on_polynomial(&self.modulus, &self.commitments, position, (share, self.share_bits))
-        })
+    /// Checks that `share` is that of `node`: `v^s_j = Y_j`. This signs the test message v with it.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`], or as [`position`] and [`check_value`].
+    pub(crate) fn check_share(&self, node: NodeId, share: &ShareSecret) -> Result<(), RsaError> {
+        let position = position(&self.core.roster, node)?;
+        check_value(&self.modulus, &self.commitments, position, share.integer()?, self.share_bits)
     }
 
-    /// Reshares a share to a roster, with subshares for `receivers`.
+    /// Step 1: a dealer reshares its share.
+    ///
+    /// - `share` is the dealer's, `s_i`.
+    /// - `receivers` are the nodes of `roster` that get a subshare.
+    /// - `rng` draws the polynomial `g_i`.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`], or as [`commit`], and as [`position`] for a receiver.
     pub(super) fn deal(
         &self,
         share: &ShareSecret,
-        (roster, threshold): (&[NodeId], Threshold),
+        roster: &[NodeId],
+        threshold: Threshold,
         receivers: &[NodeId],
         rng: &mut impl RngCore,
-    ) -> Option<Dealing> {
+    ) -> Result<Dealing, RsaError> {
         let polynomial = Polynomial::random(&self.modulus, threshold, rng);
-        let offset = polynomial.0.first()?.times(-DELTA).plus(share.integer()?);
-        let dealing =
-            RsaDealing { offset: Bytes(offset.to_bytes().to_vec()), commitments: polynomial.commit(&self.modulus, 0)? };
-        Some(Dealing { commitments: to_words(&dealing), subshares: polynomial.values(roster, receivers)? })
-    }
-
-    /// None unless it has t commitments, and an offset that an honest dealer could have.
-    fn decode(&self, dealing: &[Word], threshold: Threshold) -> Option<Dealt> {
-        let RsaDealing { offset, commitments } = from_words(dealing)?;
-        let offset = Integer::from_bytes(&offset.0).filter(|_| offset.0.len() == Integer::BYTES)?;
-        let mask_bits = self.modulus.bits() + MASK_BITS + bit_length(DELTA.unsigned_abs());
-        let is_valid = offset.is_below(self.share_bits.max(mask_bits) + 1) && commitments.len() == threshold.get();
-        Some(Dealt { offset, commitments: decode_all(&self.modulus, &commitments).filter(|_| is_valid)? })
-    }
-
-    pub(super) fn is_well_formed(&self, dealing: &[Word], threshold: Threshold) -> bool {
-        self.decode(dealing, threshold).is_some()
-    }
-
-    /// Whether a dealing splits its dealer's share: `v^offset · C_0^Δ = Y_dealer`, and every commitment is a unit.
-    pub(super) fn is_sound(&self, dealing: &[Word], threshold: Threshold, dealer: NodeId) -> bool {
-        let check = || {
-            let Dealt { offset, commitments } = self.decode(dealing, threshold)?;
-            let generator = self.modulus.generator();
-            self.modulus.product(commitments.iter().map(|commitment| (commitment, Integer::from(-1))))?;
-            let claimed = self.modulus.product([(&generator, offset), (commitments.first()?, DELTA.into())])?;
-            Some(claimed == self.modulus.evaluate(&self.commitments, position(&self.core.roster, dealer)?))
+        let offset = polynomial.constant.times(-DELTA).plus(share.integer()?);
+        let dealing = RsaDealing {
+            offset: Bytes(offset.to_bytes().to_vec()),
+            commitments: commit(&self.modulus, polynomial.coefficients())?,
         };
-        check() == Some(true)
+        Ok(Dealing { commitments: to_words(&dealing), subshares: polynomial.values(roster, receivers)? })
     }
 
-    /// Whether a subshare for a node of the new roster matches a dealing.
-    pub(super) fn fits(
+    /// Step 2, the log's check: a dealing has `threshold` commitments, and an offset that an honest dealer could have.
+    ///
+    /// # Errors
+    /// - [`RsaError::MalformedWords`] or [`RsaError::CommitmentCount`].
+    /// - [`RsaError::IntegerLength`] or [`RsaError::OffsetTooLong`] for the offset.
+    /// - As [`Modulus::decode`] for a commitment.
+    pub(super) fn check_shape(&self, dealing: &[Word], threshold: Threshold) -> Result<(), RsaError> {
+        self.decode(dealing, threshold).map(drop)
+    }
+
+    /// Decodes a dealing that passes [`Sharing::check_shape`].
+    fn decode(&self, dealing: &[Word], threshold: Threshold) -> Result<Dealt, RsaError> {
+        let RsaDealing { offset, commitments } = from_words(dealing)?;
+        if commitments.len() != threshold.get() {
+            return Err(RsaError::CommitmentCount);
+        }
+        if offset.0.len() != Integer::BYTES {
+            return Err(RsaError::IntegerLength);
+        }
+        let offset = Integer::from_bytes(&offset.0)?;
+        let mask_bits = self.modulus.bits() + MASK_BITS + bit_length(DELTA.unsigned_abs());
+        if !offset.is_below(self.share_bits.max(mask_bits) + 1) {
+            return Err(RsaError::OffsetTooLong);
+        }
+        Ok(Dealt { offset, commitments: decode_all(&self.modulus, &commitments)? })
+    }
+
+    /// Step 3, in public: every commitment is a unit, and the dealing splits the share of `dealer`: `v^p_i · C_i0^Δ = Y_i`.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAUnit`] or [`RsaError::NotDealersShare`]. As [`Sharing::check_shape`], and as [`position`] for the dealer.
+    pub(super) fn check_dealing(&self, dealing: &[Word], threshold: Threshold, dealer: NodeId) -> Result<(), RsaError> {
+        let Dealt { offset, commitments } = self.decode(dealing, threshold)?;
+        // Step 4 divides by the commitments of every dealer whose weight is negative.
+        self.modulus.check_units(&commitments)?;
+        let constant_term = commitments.first().ok_or(RsaError::CommitmentCount)?;
+        let claimed = self.modulus.product([(&self.modulus.generator(), offset), (constant_term, DELTA.into())])?;
+        if claimed != self.modulus.evaluate(&self.commitments, position(&self.core.roster, dealer)?) {
+            return Err(RsaError::NotDealersShare);
+        }
+        Ok(())
+    }
+
+    /// Step 3, in private: the `subshare` of the new holder `node` matches a dealing, and is no longer than an honest one.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`], or as [`Sharing::check_shape`], [`position`] and [`check_value`].
+    pub(super) fn check_subshare(
         &self,
         dealing: &[Word],
-        (roster, threshold): (&[NodeId], Threshold),
-        (node, subshare): (NodeId, &ShareSecret),
-    ) -> bool {
-        let check = || {
-            let dealt = self.decode(dealing, threshold)?;
-            let bits = value_bits(&self.modulus, (roster, threshold));
-            let value = (subshare.integer()?, bits);
-            Some(is_on_polynomial(&self.modulus, &dealt.commitments, position(roster, node)?, value))
-        };
-        check() == Some(true)
+        roster: &[NodeId],
+        threshold: Threshold,
+        node: NodeId,
+        subshare: &ShareSecret,
+    ) -> Result<(), RsaError> {
+        let dealt = self.decode(dealing, threshold)?;
+        let bits = value_bits(&self.modulus, roster, threshold);
+        check_value(&self.modulus, &dealt.commitments, position(roster, node)?, subshare.integer()?, bits)
     }
 
-    /// The dealings of a dealing set with their weights, and the constant P that every new share includes.
+    /// Decodes the `dealings` of a dealing set, each with its dealer, and computes the weights and P.
+    ///
+    /// # Errors
+    /// [`RsaError::DealerCount`], or [`RsaError::NotDivisible`] if P is no integer. As [`Sharing::check_shape`], and as
+    /// [`position`] for a dealer.
     fn weigh<'w>(
         &self,
         dealings: impl Iterator<Item = (NodeId, &'w [Word])> + Clone,
         threshold: Threshold,
-    ) -> Option<(Vec<(i128, Dealt)>, Integer)> {
+    ) -> Result<DealingSet, RsaError> {
         let weights = weights(&self.core.roster, dealings.clone().map(|(dealer, _)| dealer))?;
-        let dealt: Vec<Dealt> = dealings.map(|(_, dealing)| self.decode(dealing, threshold)).collect::<Option<_>>()?;
+        if weights.len() != self.core.threshold.get() {
+            return Err(RsaError::DealerCount);
+        }
+        let dealt: Vec<Dealt> =
+            dealings.map(|(_, dealing)| self.decode(dealing, threshold)).collect::<Result<_, _>>()?;
         let weighted = Vec::from_iter(weights.into_iter().zip(dealt));
         let sum = weighted.iter().fold(Integer::from(0), |sum, (weight, dealt)| sum.plus(&dealt.offset.times(*weight)));
-        let constant = sum.divided_vartime(DELTA).filter(|_| weighted.len() == self.core.threshold.get())?;
-        Some((weighted, constant))
+        Ok(DealingSet { weighted, constant: sum.divided_vartime(DELTA)? })
     }
 
-    /// The certificate core that a dealing set yields.
-    pub(super) fn result(&self, ceremony: &Ceremony, tag: &str, dealings: &Commitments) -> Option<CertificateCore> {
-        let listed = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.as_slice()));
-        let (weighted, constant) = self.weigh(listed, ceremony.threshold)?;
-        let commitment = |degree: usize| {
-            let terms = weighted.iter().map(|(weight, dealt)| Some((dealt.commitments.get(degree)?, (*weight).into())));
-            Some(Bytes(self.modulus.encode(&self.modulus.product(terms.collect::<Option<Vec<_>>>()?)?)))
-        };
-        let weight_bits = bit_length(weighted.iter().map(|(weight, _)| weight.unsigned_abs()).sum());
-        let sum_bits = value_bits(&self.modulus, (&ceremony.roster, ceremony.threshold)) + weight_bits;
+    /// Step 4: the certificate core of the new sharing, with `C'_k = ∏ C_ik^L_i`.
+    ///
+    /// - `ceremony` is the attempt, and `tag` the domain of its transcript's hash.
+    /// - `dealings` are those of the dealing set, by dealer.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAUnit`] for a commitment, or [`RsaError::ShareBoundTooLarge`]. As [`Sharing::weigh`].
+    pub(super) fn result(
+        &self,
+        ceremony: &Ceremony,
+        tag: &str,
+        dealings: &Commitments,
+    ) -> Result<CertificateCore, RsaError> {
+        let set = self.weigh(dealings.iter().map(|(dealer, one)| (*dealer, one.as_slice())), ceremony.threshold)?;
+        let commitment = |degree| Ok(Bytes(self.modulus.encode(&self.modulus.product(terms(&set.weighted, degree)?)?)));
+        let weight_bits = bit_length(set.weighted.iter().map(|(weight, _)| weight.unsigned_abs()).sum());
+        let sum_bits = value_bits(&self.modulus, &ceremony.roster, ceremony.threshold) + weight_bits;
         let sharing = RsaSharing {
             modulus: Bytes(self.modulus.as_bytes().to_vec()),
-            share_bits: sum_bits.max(constant.bits()) + 1,
-            commitments: (1..ceremony.threshold.get()).map(commitment).collect::<Option<_>>()?,
+            share_bits: sum_bits.max(set.constant.bits()) + 1,
+            commitments: (1..ceremony.threshold.get()).map(commitment).collect::<Result<_, RsaError>>()?,
         };
-        conclude(ceremony, (tag, dealings), &sharing)
+        conclude(ceremony, tag, dealings, &sharing)
     }
 
-    /// Whether a dealing set shares the same secret: `v^P · ∏ C_i0^L_i = C_0`. Sound dealings do, unless they were made
-    /// with the factors of the modulus.
-    pub(super) fn keeps_secret(&self, dealings: &Commitments, threshold: Threshold) -> bool {
-        let check = || {
-            let (weighted, constant) =
-                self.weigh(dealings.iter().map(|(dealer, one)| (*dealer, one.as_slice())), threshold)?;
-            let generator = self.modulus.generator();
-            let terms = weighted.iter();
-            let terms = terms.map(|(weight, dealt)| Some((dealt.commitments.first()?, (*weight).into())));
-            self.modulus.product(terms.chain([Some((&generator, constant))]).collect::<Option<Vec<_>>>()?)
-        };
-        check() == Some(self.modulus.secret_commitment())
+    /// Checks that the `dealings` of a dealing set share the same secret: `v^P · ∏ C_i0^L_i = C_0`. Those that pass
+    /// [`Sharing::check_dealing`] do, unless they were made with the factors of the modulus.
+    ///
+    /// # Errors
+    /// [`RsaError::SecretChanged`], or [`RsaError::NotAUnit`] for a commitment. As [`Sharing::weigh`].
+    pub(super) fn check_secret_kept(&self, dealings: &Commitments, threshold: Threshold) -> Result<(), RsaError> {
+        let DealingSet { weighted, constant } =
+            self.weigh(dealings.iter().map(|(dealer, one)| (*dealer, one.as_slice())), threshold)?;
+        let generator = self.modulus.generator();
+        let mut terms = terms(&weighted, 0)?;
+        terms.push((&generator, constant));
+        if self.modulus.product(terms)? != self.modulus.secret_commitment() {
+            return Err(RsaError::SecretChanged);
+        }
+        Ok(())
     }
 
-    /// A new share: P plus the weighted subshares of the dealing set. The caller must verify it.
+    /// Step 5: a new holder's share, `s'_j = P + Σ L_i·g_i(j)`. The caller must check it against the new sharing.
+    ///
+    /// `parts` has, for each dealer of the dealing set, its number, its dealing and this holder's subshare.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`] for a subshare. As [`Sharing::weigh`].
     pub(super) fn combine(
         &self,
         parts: &[(NodeId, &[Word], &ShareSecret)],
         threshold: Threshold,
-    ) -> Option<ShareSecret> {
-        let (weighted, constant) =
-            self.weigh(parts.iter().map(|(dealer, dealing, _)| (*dealer, *dealing)), threshold)?;
-        let mut terms = weighted.iter().zip(parts).map(|((weight, _), (.., subshare))| (*weight, subshare.integer()));
-        terms.try_fold(constant, |sum, (weight, subshare)| Some(sum.plus(&subshare?.times(weight)))).map(Into::into)
+    ) -> Result<ShareSecret, RsaError> {
+        let set = self.weigh(parts.iter().map(|(dealer, dealing, _)| (*dealer, *dealing)), threshold)?;
+        let mut share = set.constant;
+        for ((weight, _), (.., subshare)) in set.weighted.iter().zip(parts) {
+            share = share.plus(&subshare.integer()?.times(*weight));
+        }
+        Ok(share.into())
     }
 }

@@ -1,4 +1,6 @@
 //! Verifiable resharing for every suite: Feldman VSS in a group of prime order, or over the integers for RSA.
+//!
+//! The protocols answer every failed check alike, whatever its suite and cause. So RSA's errors end here.
 
 use rand_core::{CryptoRng, RngCore};
 
@@ -35,7 +37,7 @@ impl<'a> Vss<'a> {
     ) -> Option<Dealing> {
         in_group!(self.base.key.suite(),
             G => bridge::deal::<G>(share, self.threshold, receivers, rng),
-            Rsa => Sharing::of(self.base)?.deal(share, (self.roster, self.threshold), receivers, rng),
+            Rsa => Sharing::of(self.base).ok()?.deal(share, self.roster, self.threshold, receivers, rng).ok(),
         )
     }
 
@@ -43,7 +45,7 @@ impl<'a> Vss<'a> {
     pub(super) fn admits(self, commitments: &[Word], dealer: NodeId) -> bool {
         match self.base.key.suite() {
             KeySuite::Rsa => {
-                Sharing::of(self.base).is_some_and(|base| base.is_well_formed(commitments, self.threshold))
+                Sharing::of(self.base).and_then(|base| base.check_shape(commitments, self.threshold)).is_ok()
             }
             _ => is_sound(self.base, dealer, commitments, self.threshold),
         }
@@ -60,7 +62,8 @@ impl<'a> Vss<'a> {
         in_group!(self.base.key.suite(),
             G => arithmetic::fits::<G>(commitments, self.threshold, node, subshare),
             Rsa => Sharing::of(self.base)
-                .is_some_and(|base| base.fits(commitments, (self.roster, self.threshold), (node, subshare))),
+                .and_then(|base| base.check_subshare(commitments, self.roster, self.threshold, node, subshare))
+                .is_ok(),
         )
     }
 
@@ -70,27 +73,30 @@ impl<'a> Vss<'a> {
         let subshares = || Vec::from_iter(parts.iter().map(|(dealer, _, subshare)| (*dealer, *subshare)));
         in_group!(self.base.key.suite(),
             G => bridge::combine::<G>(&subshares(), self.base.threshold),
-            Rsa => Sharing::of(self.base)?.combine(parts, self.threshold),
+            Rsa => Sharing::of(self.base).ok()?.combine(parts, self.threshold).ok(),
         )
     }
 }
 
-/// How many coefficients are committed to.
+/// How many coefficients are committed to; 0 if the commitments are malformed.
 pub(super) fn coefficients(suite: KeySuite, commitments: &[Word]) -> usize {
-    in_group!(suite, G => commitments.len().saturating_sub(words::extra::<G>()), Rsa => rsa::coefficients(commitments))
+    in_group!(suite,
+        G => commitments.len().saturating_sub(words::extra::<G>()),
+        Rsa => rsa::coefficients(commitments).unwrap_or(0),
+    )
 }
 
 /// Whether a dealer committed to a polynomial of degree t-1 that splits its share of `base`.
 pub(super) fn is_sound(base: &CertificateCore, dealer: NodeId, commitments: &[Word], t: Threshold) -> bool {
     in_group!(base.key.suite(),
         G => arithmetic::are_sound::<G>(commitments, t, base, dealer),
-        Rsa => Sharing::of(base).is_some_and(|base| base.is_sound(commitments, t, dealer)),
+        Rsa => Sharing::of(base).and_then(|base| base.check_dealing(commitments, t, dealer)).is_ok(),
     )
 }
 
 /// What [`result`] leaves to the holders of an RSA key, because it is too slow for the log.
 pub(super) fn keeps_secret(base: &CertificateCore, dealt: &Commitments, t: Threshold) -> bool {
-    base.key.suite() != KeySuite::Rsa || Sharing::of(base).is_some_and(|base| base.keeps_secret(dealt, t))
+    base.key.suite() != KeySuite::Rsa || Sharing::of(base).and_then(|base| base.check_secret_kept(dealt, t)).is_ok()
 }
 
 /// The certificate core that a dealing set yields.
@@ -104,6 +110,6 @@ pub(super) fn result(
 ) -> Result<CertificateCore, Vec<NodeId>> {
     in_group!(base.key.suite(),
         G => arithmetic::result::<G>((ceremony, TRANSCRIPT), base, dealt),
-        Rsa => Sharing::of(base).and_then(|base| base.result(ceremony, TRANSCRIPT, dealt)).ok_or_else(Vec::new),
+        Rsa => Sharing::of(base).and_then(|base| base.result(ceremony, TRANSCRIPT, dealt)).map_err(|_| Vec::new()),
     )
 }

@@ -4,6 +4,8 @@ use crypto_bigint::{BoxedUint, Choice, CtNeg as _, NonZero, Resize as _};
 use rand_core::RngCore;
 use zeroize::Zeroizing;
 
+use super::RsaError;
+
 /// An integer in two's complement. It is wiped when dropped.
 ///
 /// Every value has the same width, whatever its key, and sums wrap around. Callers bound their inputs with
@@ -20,9 +22,12 @@ impl Integer {
         Self(Zeroizing::new(value))
     }
 
-    /// From big-endian bytes. Input that is shorter than [`Integer::BYTES`] is not negative; none if it is longer.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        BoxedUint::from_be_slice(bytes, Self::BITS).ok().map(Self::new)
+    /// From big-endian bytes. Input that is shorter than [`Integer::BYTES`] is not negative.
+    ///
+    /// # Errors
+    /// [`RsaError::IntegerLength`] if it is longer.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, RsaError> {
+        BoxedUint::from_be_slice(bytes, Self::BITS).map(Self::new).map_err(|_| RsaError::IntegerLength)
     }
 
     /// Exactly [`Integer::BYTES`] bytes, big-endian.
@@ -49,12 +54,19 @@ impl Integer {
         Self::new(self.0.wrapping_mul(BoxedUint::from(factor.unsigned_abs()))).negated_if(is_negative(factor))
     }
 
-    /// The quotient by a positive divisor; none unless it is exact.
-    pub(crate) fn divided_vartime(&self, divisor: i128) -> Option<Self> {
-        let divisor = NonZero::new(BoxedUint::from(u128::try_from(divisor).ok()?)).into_option()?;
+    /// The exact quotient by a positive divisor.
+    ///
+    /// # Errors
+    /// [`RsaError::NotDivisible`].
+    pub(crate) fn divided_vartime(&self, divisor: i128) -> Result<Self, RsaError> {
+        let divisor = u128::try_from(divisor).map_err(|_| RsaError::NotDivisible)?;
+        let divisor = NonZero::new(BoxedUint::from(divisor)).into_option().ok_or(RsaError::NotDivisible)?;
         let (is_negative, magnitude) = self.sign_and_magnitude();
         let (quotient, remainder) = magnitude.div_rem_vartime(&divisor);
-        remainder.is_zero().to_bool().then(|| Self::new(quotient).negated_if(is_negative))
+        if !remainder.is_zero().to_bool() {
+            return Err(RsaError::NotDivisible);
+        }
+        Ok(Self::new(quotient).negated_if(is_negative))
     }
 
     /// Whether its magnitude is below `2^bits`.
@@ -105,7 +117,15 @@ mod tests {
             prop_assert_eq!(value.bits(), 128 - (a * b + c).unsigned_abs().leading_zeros());
             prop_assert_eq!(Integer::from_bytes(&value.to_bytes()).unwrap().to_bytes(), value.to_bytes());
             prop_assert_eq!(Integer::from(a * c).divided_vartime(c).unwrap().to_bytes(), Integer::from(a).to_bytes());
-            prop_assert_eq!(Integer::from(a * c + 1).divided_vartime(c).is_some(), c == 1);
+            prop_assert_eq!(Integer::from(a * c + 1).divided_vartime(c).err(), (c != 1).then_some(RsaError::NotDivisible));
+        }
+    }
+
+    #[test]
+    fn no_integer_is_wider_than_the_width_or_divisible_by_less_than_one() {
+        assert_eq!(Integer::from_bytes(&[1; Integer::BYTES + 1]).err(), Some(RsaError::IntegerLength));
+        for divisor in [0, -1] {
+            assert_eq!(Integer::from(6).divided_vartime(divisor).err(), Some(RsaError::NotDivisible));
         }
     }
 

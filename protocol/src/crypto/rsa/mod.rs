@@ -1,5 +1,6 @@
 //! The arithmetic of threshold RSA, on crypto-bigint (`docs/spec/rsa.md`).
 
+mod error;
 mod integer;
 mod modulus;
 pub(crate) mod padding;
@@ -9,6 +10,7 @@ pub(crate) mod testing;
 
 use std::ops::RangeInclusive;
 
+pub use self::error::RsaError;
 pub(crate) use self::integer::Integer;
 pub(crate) use self::modulus::{Element, Modulus};
 

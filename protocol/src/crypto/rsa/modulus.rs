@@ -4,7 +4,7 @@ use crypto_bigint::modular::{BoxedMontyForm, BoxedMontyParams};
 use crypto_bigint::{BoxedUint, CtAssign as _};
 use zeroize::Zeroizing;
 
-use super::{EXPONENT, Integer, MODULUS_BITS, SCALE};
+use super::{EXPONENT, Integer, MODULUS_BITS, RsaError, SCALE};
 use crate::crypto::hash::hash32;
 
 /// A residue modulo a [`Modulus`]. Those of different moduli must not meet.
@@ -17,17 +17,34 @@ pub(crate) struct Modulus {
 }
 
 impl Modulus {
-    /// The size of a modulus in bits; none unless it is odd, of a supported size, and has no leading zero byte.
-    pub(crate) fn bits_of(bytes: &[u8]) -> Option<u32> {
-        let [first @ 1..=u8::MAX, .., last] = bytes else { return None };
-        let bits = u32::try_from(bytes.len()).ok()?.checked_mul(8)? - first.leading_zeros();
-        (last % 2 == 1 && MODULUS_BITS.contains(&bits)).then_some(bits)
+    /// B, the size in bits of a big-endian modulus.
+    ///
+    /// # Errors
+    /// [`RsaError::ModulusLeadingZero`], [`RsaError::ModulusSize`] or [`RsaError::EvenModulus`].
+    pub(crate) fn bits_of(bytes: &[u8]) -> Result<u32, RsaError> {
+        let [first, .., last] = bytes else { return Err(RsaError::ModulusSize) };
+        if *first == 0 {
+            return Err(RsaError::ModulusLeadingZero);
+        }
+        let length = u32::try_from(bytes.len()).map_err(|_| RsaError::ModulusSize)?;
+        let bits = length.saturating_mul(8) - first.leading_zeros();
+        if !MODULUS_BITS.contains(&bits) {
+            return Err(RsaError::ModulusSize);
+        }
+        if last.is_multiple_of(2) {
+            return Err(RsaError::EvenModulus);
+        }
+        Ok(bits)
     }
 
-    /// From big-endian bytes that [`Modulus::bits_of`] accepts.
-    pub(crate) fn new(bytes: &[u8]) -> Option<Self> {
-        let odd = BoxedUint::from_be_slice(bytes, Self::bits_of(bytes)?).ok()?.into_odd().into_option()?;
-        Some(Self { bytes: bytes.to_vec(), params: BoxedMontyParams::new_vartime(odd) })
+    /// From big-endian bytes.
+    ///
+    /// # Errors
+    /// As [`Modulus::bits_of`].
+    pub(crate) fn new(bytes: &[u8]) -> Result<Self, RsaError> {
+        let number = BoxedUint::from_be_slice(bytes, Self::bits_of(bytes)?).map_err(|_| RsaError::ModulusSize)?;
+        let odd = number.into_odd().into_option().ok_or(RsaError::EvenModulus)?;
+        Ok(Self { bytes: bytes.to_vec(), params: BoxedMontyParams::new_vartime(odd) })
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -38,10 +55,18 @@ impl Modulus {
         self.params.modulus().bit_width_vartime()
     }
 
-    /// From as many big-endian bytes as the modulus has; none unless the number is below it.
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Option<Element> {
-        let is_reduced = bytes.len() == self.bytes.len() && bytes < self.bytes.as_slice();
-        is_reduced.then(|| self.reduce(bytes))
+    /// A number below the modulus, from as many big-endian bytes as that has.
+    ///
+    /// # Errors
+    /// [`RsaError::ElementLength`] or [`RsaError::ElementNotReduced`].
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Element, RsaError> {
+        if bytes.len() != self.bytes.len() {
+            return Err(RsaError::ElementLength);
+        }
+        if bytes >= self.bytes.as_slice() {
+            return Err(RsaError::ElementNotReduced);
+        }
+        Ok(self.reduce(bytes))
     }
 
     fn reduce(&self, bytes: &[u8]) -> Element {
@@ -76,17 +101,32 @@ impl Modulus {
         base.pow_bounded_exp(&exponent.into(), u128::BITS - exponent.leading_zeros())
     }
 
-    /// `base^exponent` for a public base, in a time that depends only on the base and on `bits`. None if the exponent
-    /// has more bits, or the base is not a unit.
-    pub(crate) fn secret_power(base: &Element, exponent: &Integer, bits: u32) -> Option<Element> {
+    /// `base^exponent`, in a time that depends only on the base and on `bits`.
+    ///
+    /// - `base` is public.
+    /// - `exponent` is secret, and may be negative.
+    /// - `bits` is a public bound on the length of its magnitude.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAUnit`] for the base, whatever the exponent's sign. [`RsaError::ExponentTooLong`].
+    pub(crate) fn secret_power(base: &Element, exponent: &Integer, bits: u32) -> Result<Element, RsaError> {
         let (is_negative, magnitude) = exponent.sign_and_magnitude();
         let mut chosen = Zeroizing::new(base.clone());
-        chosen.ct_assign(&base.invert_vartime().into_option()?, is_negative);
-        exponent.is_below(bits).then(|| chosen.pow_bounded_exp(&magnitude, bits))
+        chosen.ct_assign(&inverse(base)?, is_negative);
+        if !exponent.is_below(bits) {
+            return Err(RsaError::ExponentTooLong);
+        }
+        Ok(chosen.pow_bounded_exp(&magnitude, bits))
     }
 
-    /// The product of `base^exponent` over public terms; none if it divides by a number that is not a unit.
-    pub(crate) fn product<'a>(&self, terms: impl IntoIterator<Item = (&'a Element, Integer)>) -> Option<Element> {
+    /// The product of `base^exponent` over public terms.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAUnit`] for a base whose exponent is negative.
+    pub(crate) fn product<'a>(
+        &self,
+        terms: impl IntoIterator<Item = (&'a Element, Integer)>,
+    ) -> Result<Element, RsaError> {
         let mut numerator = Element::one(&self.params);
         let mut denominator = Element::one(&self.params);
         for (base, exponent) in terms {
@@ -94,12 +134,70 @@ impl Modulus {
             let side = if is_negative.to_bool() { &mut denominator } else { &mut numerator };
             *side *= base.pow_bounded_exp(&magnitude, magnitude.bit_width_vartime());
         }
-        Some(numerator * denominator.invert_vartime().into_option()?)
+        Ok(numerator * inverse(&denominator)?)
+    }
+
+    /// Checks that public numbers are all units. That takes one inversion, since a product is a unit only if each factor is.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAUnit`].
+    pub(crate) fn check_units(&self, elements: &[Element]) -> Result<(), RsaError> {
+        let product = elements.iter().fold(Element::one(&self.params), |product, element| product * element);
+        inverse(&product).map(drop)
     }
 
     /// Evaluates a polynomial in the exponent, by Horner's rule. The constant term comes first.
     pub(crate) fn evaluate(&self, commitments: &[Element], position: u8) -> Element {
         let step = |sum: Element, commitment| Self::power(&sum, position.into()) * commitment;
         commitments.iter().rev().fold(Element::one(&self.params), step)
+    }
+}
+
+/// The inverse of a public number.
+fn inverse(element: &Element) -> Result<Element, RsaError> {
+    element.invert_vartime().into_option().ok_or(RsaError::NotAUnit)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_modulus_is_odd_of_a_supported_size_and_has_no_leading_zero() {
+        assert_eq!(Modulus::bits_of(&[0xff; 256]), Ok(2048));
+        assert_eq!(Modulus::bits_of(&[0xff; 512]), Ok(4096));
+        for (bytes, cause) in [
+            (Vec::new(), RsaError::ModulusSize),
+            (vec![0x7f; 256], RsaError::ModulusSize),
+            (vec![1; 513], RsaError::ModulusSize),
+            ([[0].as_slice(), &[0xff; 256]].concat(), RsaError::ModulusLeadingZero),
+            (vec![0xfe; 256], RsaError::EvenModulus),
+        ] {
+            assert_eq!(Modulus::new(&bytes).err(), Some(cause));
+        }
+    }
+
+    #[test]
+    fn a_number_has_one_encoding() {
+        let modulus = Modulus::new(&[0xfd; 256]).unwrap();
+        assert_eq!(modulus.encode(&modulus.decode(&[0xfc; 256]).unwrap()), [0xfc; 256]);
+        assert_eq!(modulus.decode(&[1; 255]), Err(RsaError::ElementLength));
+        assert_eq!(modulus.decode(&[0; 257]), Err(RsaError::ElementLength));
+        assert_eq!(modulus.decode(modulus.as_bytes()), Err(RsaError::ElementNotReduced));
+    }
+
+    #[test]
+    fn only_units_are_inverted_and_only_bounded_exponents_are_used() {
+        // 3 divides 2^2048 - 1.
+        let modulus = Modulus::new(&[0xff; 256]).unwrap();
+        let [two, three] = [2, 3].map(|number| modulus.reduce(&[number]));
+        assert_eq!(modulus.check_units(&[two.clone(), two.clone()]), Ok(()));
+        assert_eq!(modulus.check_units(&[two.clone(), three.clone()]), Err(RsaError::NotAUnit));
+        assert_eq!(modulus.product([(&three, Integer::from(1))]), Ok(three.clone()));
+        assert_eq!(modulus.product([(&three, Integer::from(-1))]), Err(RsaError::NotAUnit));
+        assert_eq!(Modulus::secret_power(&three, &Integer::from(1), 2), Err(RsaError::NotAUnit));
+        assert_eq!(Modulus::secret_power(&two, &Integer::from(3), 2), Ok(modulus.reduce(&[8])));
+        assert_eq!(Modulus::secret_power(&two, &Integer::from(4), 2), Err(RsaError::ExponentTooLong));
     }
 }

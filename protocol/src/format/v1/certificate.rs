@@ -87,7 +87,7 @@ impl CertificateCore {
         in_group!(suite, G => {
             let public = self.public_shares::<G>()?;
             VerifyingKey::from_parts(suite, public.public_key.as_ref(), &public.holder_keys)
-        }, Rsa => self.rsa_sharing()?.verifying_key())
+        }, Rsa => self.rsa_sharing().ok()?.verifying_key().ok())
     }
     /// Decodes its public key and verifying shares; none if words are missing or malformed.
     pub(crate) fn public_shares<G: Group>(&self) -> Option<PublicShares<G>> {
@@ -102,7 +102,7 @@ impl CertificateCore {
         let suite = self.key.suite();
         let holder_keys = in_group!(suite,
             G => self.public_shares::<G>().map(|public| public.holder_keys),
-            Rsa => self.rsa_sharing().map(|_| Vec::new()),
+            Rsa => self.rsa_sharing().ok().map(|_| Vec::new()),
         );
         holder_keys.is_some_and(|keys| {
             if suite.spec().has_holder_keys { quorum::is_well_formed(&keys) } else { keys.is_empty() }

@@ -2,7 +2,7 @@
 
 use crate::base::wire::{Reader, Wire, joined};
 use crate::crypto::pop::Pop;
-use crate::crypto::rsa::Modulus;
+use crate::crypto::rsa::{Modulus, RsaError};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::words::Word;
 use crate::model::public_shares::{RsaDealing, RsaSharing};
@@ -21,30 +21,53 @@ pub(crate) fn to_words(value: &impl Wire) -> Vec<Word> {
     bytes.as_chunks().0.to_vec()
 }
 
-/// The inverse of [`to_words`]; none for words that it does not produce.
-pub(crate) fn from_words<T: Wire>(words: &[Word]) -> Option<T> {
-    T::take(&mut Reader::new(words.as_flattened())).ok().filter(|value| to_words(value) == words)
+/// The inverse of [`to_words`].
+///
+/// # Errors
+/// [`RsaError::MalformedWords`] for words that it does not produce.
+pub(crate) fn from_words<T: Wire>(words: &[Word]) -> Result<T, RsaError> {
+    match T::take(&mut Reader::new(words.as_flattened())) {
+        Ok(value) if to_words(&value) == words => Ok(value),
+        _ => Err(RsaError::MalformedWords),
+    }
 }
 
 impl RsaSharing {
     /// How many bits longer than the modulus a share may be. Honest dealers stay below 400.
     const EXTRA_BITS: u32 = 768;
 
-    /// The public key; none unless the modulus and the bound on shares are valid.
-    pub(crate) fn verifying_key(&self) -> Option<VerifyingKey> {
-        let is_bounded = self.share_bits <= Modulus::bits_of(&self.modulus.0)? + Self::EXTRA_BITS;
-        let key = VerifyingKey::from_bytes(KeySuite::Rsa, &self.modulus.0).ok()?;
-        (is_bounded && key.as_bytes() == self.modulus.0).then_some(key)
+    /// The public key, if the modulus and the bound on shares are valid.
+    ///
+    /// # Errors
+    /// As [`Modulus::bits_of`]. [`RsaError::ShareBoundTooLarge`] or [`RsaError::AmbiguousModulus`].
+    pub(crate) fn verifying_key(&self) -> Result<VerifyingKey, RsaError> {
+        if self.share_bits > Modulus::bits_of(&self.modulus.0)? + Self::EXTRA_BITS {
+            return Err(RsaError::ShareBoundTooLarge);
+        }
+        match VerifyingKey::from_bytes(KeySuite::Rsa, &self.modulus.0) {
+            Ok(key) if key.as_bytes() == self.modulus.0 => Ok(key),
+            _ => Err(RsaError::AmbiguousModulus),
+        }
     }
 }
 
 impl CertificateCore {
-    /// Decodes the sharing of an RSA version; none if it is malformed or does not match the other fields.
-    pub(crate) fn rsa_sharing(&self) -> Option<RsaSharing> {
+    /// Decodes the sharing of an RSA version, and checks that it matches the other fields.
+    ///
+    /// # Errors
+    /// As [`from_words`] and [`RsaSharing::verifying_key`]. [`RsaError::WrongModulus`], [`RsaError::CommitmentCount`], or
+    /// [`RsaError::ElementLength`] for a commitment.
+    pub(crate) fn rsa_sharing(&self) -> Result<RsaSharing, RsaError> {
         let sharing: RsaSharing = from_words(&self.verifying_shares)?;
-        let is_valid = sharing.verifying_key()?.short() == self.public_key
-            && sharing.commitments.len() + 1 == self.threshold.get()
-            && sharing.commitments.iter().all(|commitment| commitment.0.len() == sharing.modulus.0.len());
-        is_valid.then_some(sharing)
+        if sharing.verifying_key()?.short() != self.public_key {
+            return Err(RsaError::WrongModulus);
+        }
+        if sharing.commitments.len() + 1 != self.threshold.get() {
+            return Err(RsaError::CommitmentCount);
+        }
+        if sharing.commitments.iter().any(|commitment| commitment.0.len() != sharing.modulus.0.len()) {
+            return Err(RsaError::ElementLength);
+        }
+        Ok(sharing)
     }
 }

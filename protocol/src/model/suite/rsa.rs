@@ -44,7 +44,7 @@ impl Verifier for Rsa {
             }
             _ => bytes,
         };
-        Modulus::bits_of(modulus).map(|_| modulus.to_vec())
+        Modulus::bits_of(modulus).ok().map(|_| modulus.to_vec())
     }
 
     fn verifies(&self, key: &VerifyingKey, message: &[u8], signature: &[u8]) -> bool {
@@ -74,6 +74,6 @@ impl VerifyingKey {
     /// The size of the modulus, if it is an RSA key.
     #[must_use]
     pub fn rsa_bits(&self) -> Option<u32> {
-        Modulus::bits_of(self.as_bytes()).filter(|_| self.suite() == KeySuite::Rsa)
+        Modulus::bits_of(self.as_bytes()).ok().filter(|_| self.suite() == KeySuite::Rsa)
     }
 }

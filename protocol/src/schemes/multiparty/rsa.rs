@@ -7,7 +7,7 @@ use crate::base::id::NodeId;
 use crate::base::wire::{Bytes, decode, encode};
 use crate::command::request::VerifiedRequest;
 use crate::crypto::hash::hash64;
-use crate::crypto::rsa::{DELTA, EXPONENT, Element, Integer, Modulus, SCALE};
+use crate::crypto::rsa::{DELTA, EXPONENT, Element, Integer, Modulus, RsaError, SCALE};
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::payload;
 use crate::model::suite::RsaScheme;
@@ -34,27 +34,43 @@ pub struct RsaJob {
 }
 
 impl RsaJob {
-    /// Pads the messages of a request. The salts of PSS follow from the request, so all signers agree on them.
+    /// Pads the messages of a request.
+    ///
+    /// - `core` describes the shares that will sign.
+    /// - `request` names the scheme, and says whether the messages are digests.
+    /// - `messages` are those whose hashes the request lists.
     ///
     /// # Errors
     /// `invalid_argument` for an unknown scheme, a digest of another length, or a key that is not RSA.
     pub fn new(core: &CertificateCore, request: &VerifiedRequest, messages: &[Bytes]) -> Result<Self, Refusal> {
-        let body = request.body();
-        let digest = request.digest();
-        let scheme = RsaScheme::of_request(&body.context)?;
-        let build = || {
-            let sharing = core.rsa_sharing()?;
-            let modulus = Modulus::new(&sharing.modulus.0)?;
-            let pad = |(index, Bytes(message)): (u8, &Bytes)| {
-                let salt = hash64("symbolon/rsa/salt/v1", &[digest.as_bytes(), &[index]]);
-                let hashed =
-                    if body.payload_type == payload::DIGEST { message.clone() } else { scheme.digest(message) };
-                modulus.decode(&scheme.encode(&hashed, salt.get(..scheme.digest_bytes())?, modulus.bits())?)
-            };
-            let padded = (0..=u8::MAX).zip(messages).map(pad).collect::<Option<_>>()?;
-            Some(Self { modulus, share_bits: sharing.share_bits, roster: core.roster.clone(), padded })
+        let scheme = RsaScheme::of_request(&request.body().context)?;
+        Self::pad(core, scheme, request, messages)
+            .map_err(|_| Refusal::new(ErrorCode::InvalidArgument, format!("this cannot be signed with {scheme}")))
+    }
+
+    /// Step 2 of signing: the encoding x of each message. The salts of PSS follow from the request, so all signers agree on
+    /// them.
+    ///
+    /// # Errors
+    /// As [`CertificateCore::rsa_sharing`] and [`RsaScheme::encode`].
+    fn pad(
+        core: &CertificateCore,
+        scheme: RsaScheme,
+        request: &VerifiedRequest,
+        messages: &[Bytes],
+    ) -> Result<Self, RsaError> {
+        let sharing = core.rsa_sharing()?;
+        let modulus = Modulus::new(&sharing.modulus.0)?;
+        let request_digest = request.digest();
+        let are_digests = request.body().payload_type == payload::DIGEST;
+        let pad = |(index, Bytes(message)): (u8, &Bytes)| {
+            let salt = hash64("symbolon/rsa/salt/v1", &[request_digest.as_bytes(), &[index]]);
+            let salt = salt.get(..scheme.digest_bytes()).ok_or(RsaError::DigestLength)?;
+            let digest = if are_digests { message.clone() } else { scheme.digest(message) };
+            modulus.decode(&scheme.encode(&digest, salt, modulus.bits())?)
         };
-        build().ok_or_else(|| Refusal::new(ErrorCode::InvalidArgument, format!("this cannot be signed with {scheme}")))
+        let padded = (0..=u8::MAX).zip(messages).map(pad).collect::<Result<_, _>>()?;
+        Ok(Self { modulus, share_bits: sharing.share_bits, roster: core.roster.clone(), padded })
     }
 
     /// The work of one signer, in partial signatures of RSA-2048.
@@ -69,37 +85,63 @@ impl RsaJob {
         Contribution(Vec::new())
     }
 
-    /// A signer's partial signatures, in constant time.
+    /// A signer's partial signatures with its share, in constant time.
     ///
     /// # Errors
     /// `storage_failed` if the secret is not an RSA share of this size.
     pub fn contribute(&self, share: &ShareSecret) -> Result<Contribution, Refusal> {
-        let sign =
-            |padded| Some(self.modulus.encode(&Modulus::secret_power(padded, share.integer()?, self.share_bits)?));
-        let partials: Option<Vec<Bytes>> = self.padded.iter().map(|padded| sign(padded).map(Bytes)).collect();
-        partials.map(|partials| Contribution(encode(&partials))).ok_or_else(|| {
+        let partials = self.partials(share).map_err(|_| {
             Refusal::new(ErrorCode::StorageFailed, "this node's share does not match the key's certificate")
-        })
+        })?;
+        Ok(Contribution(encode(&partials)))
     }
 
-    /// The signatures, from the released contributions of t distinct signers. None unless all of them verify.
-    #[must_use]
-    pub fn combine(&self, contributions: &[(NodeId, Bytes)]) -> Option<Vec<Bytes>> {
-        let read = |(_, Bytes(contribution)): &(NodeId, Bytes)| -> Option<Vec<Element>> {
-            let partials = decode::<Vec<Bytes>>(contribution).ok().filter(|all| all.len() == self.padded.len())?;
-            partials.iter().map(|partial| self.modulus.decode(&partial.0)).collect()
+    /// Step 3: `x_i = x^s_i` for each message.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`], or as [`Modulus::secret_power`].
+    fn partials(&self, share: &ShareSecret) -> Result<Vec<Bytes>, RsaError> {
+        let sign = |padded| {
+            let partial = Modulus::secret_power(padded, share.integer()?, self.share_bits)?;
+            Ok(Bytes(self.modulus.encode(&partial)))
         };
-        let partials: Vec<_> = contributions.iter().map(read).collect::<Option<_>>()?;
+        self.padded.iter().map(sign).collect()
+    }
+
+    /// Step 4: the verified signature of each message, from the released contributions of t distinct signers.
+    ///
+    /// # Errors
+    /// - [`RsaError::MalformedContribution`], [`RsaError::PartialCount`], [`RsaError::ElementLength`],
+    ///   [`RsaError::ElementNotReduced`] or [`RsaError::NotAUnit`] for a contribution that no share can give.
+    /// - [`RsaError::NotInRoster`] for a signer.
+    /// - [`RsaError::InvalidSignature`] if a partial signature is false, or they are too few.
+    pub fn combine(&self, contributions: &[(NodeId, Bytes)]) -> Result<Vec<Bytes>, RsaError> {
+        let partials: Vec<_> =
+            contributions.iter().map(|(_, contribution)| self.read(contribution)).collect::<Result<_, _>>()?;
         let weights = weights(&self.roster, contributions.iter().map(|(node, _)| *node))?;
         // The weighted product of the partials is y^(Δ⁴), and y^e = x. So y = x^b / (y^(Δ⁴))^a, where b·e = 1 + a·Δ⁴.
         let signature = |(index, padded): (usize, &Element)| {
             let b = Integer::from(SCALE).times(DELTA * BEZOUT).plus(&1.into()).divided_vartime(E)?;
-            let terms =
-                partials.iter().zip(&weights).map(|(of, weight)| Some((of.get(index)?, (-BEZOUT * weight).into())));
-            let signature = self.modulus.product(terms.chain([Some((padded, b))]).collect::<Option<Vec<_>>>()?)?;
-            (Modulus::power(&signature, EXPONENT.into()) == *padded).then(|| Bytes(self.modulus.encode(&signature)))
+            let mut terms = vec![(padded, b)];
+            for (of_signer, weight) in partials.iter().zip(&weights) {
+                terms.push((of_signer.get(index).ok_or(RsaError::PartialCount)?, Integer::from(-BEZOUT * weight)));
+            }
+            let signature = self.modulus.product(terms)?;
+            if Modulus::power(&signature, EXPONENT.into()) != *padded {
+                return Err(RsaError::InvalidSignature);
+            }
+            Ok(Bytes(self.modulus.encode(&signature)))
         };
         self.padded.iter().enumerate().map(signature).collect()
+    }
+
+    /// Decodes one signer's partial signatures.
+    fn read(&self, contribution: &Bytes) -> Result<Vec<Element>, RsaError> {
+        let partials: Vec<Bytes> = decode(&contribution.0).map_err(|_| RsaError::MalformedContribution)?;
+        if partials.len() != self.padded.len() {
+            return Err(RsaError::PartialCount);
+        }
+        partials.iter().map(|partial| self.modulus.decode(&partial.0)).collect()
     }
 }
 
@@ -188,6 +230,21 @@ mod tests {
             let job = RsaJob::new(&core, &request(scheme, payload::DIGEST, 1), &[Bytes(vec![1; length])]);
             assert_eq!(job.err().unwrap().code, ErrorCode::InvalidArgument);
         }
+        let request = request("pkcs1-sha256", payload::DIGEST, 1);
+        let job = RsaJob::pad(&core, RsaScheme::Pkcs1Sha256, &request, &[Bytes(vec![1; 256])]);
+        assert_eq!(job.err(), Some(RsaError::DigestLength));
+    }
+
+    #[test]
+    fn only_an_integer_within_the_bound_signs() {
+        let core = Shared::import(0, &[1, 2], 2).core;
+        let job = RsaJob::new(&core, &request("pkcs1-sha256", payload::RAW, 1), &[Bytes(MESSAGE.to_vec())]).unwrap();
+        let long = ShareSecret::from(Integer::from_bytes(&[1; 400]).unwrap());
+        for (share, cause) in [(ShareSecret::new(&[1; 32]), RsaError::NotAnRsaShare), (long, RsaError::ExponentTooLong)]
+        {
+            assert_eq!(job.partials(&share), Err(cause));
+            assert_eq!(job.contribute(&share).err().unwrap().code, ErrorCode::StorageFailed);
+        }
     }
 
     #[test]
@@ -210,12 +267,26 @@ mod tests {
         let job = |shared: &Shared| RsaJob::new(&shared.core, &request, &[Bytes(MESSAGE.to_vec())]).unwrap();
         let honest = contributions(&job(&shared), &shared, &[1, 2]);
         let refreshed = shared.reshare(&[1, 2, 3], 2);
-        let lies = [vec![], vec![vec![0; 256]], vec![vec![1; 256]], vec![vec![0xff; 256]], vec![vec![1; 256]; 2]];
-        let lies = lies.map(|partials| Bytes(encode(&Vec::from_iter(partials.into_iter().map(Bytes)))));
+        let listing =
+            |partials: &[[u8; 256]]| Bytes(encode(&Vec::from_iter(partials.iter().map(|one| Bytes(one.to_vec())))));
         let stale = contributions(&job(&refreshed), &refreshed, &[2]).remove(0).1;
-        for lie in lies.into_iter().chain([stale, honest[0].1.clone(), Bytes(Vec::new())]) {
-            assert_eq!(job(&shared).combine(&[honest[0].clone(), (node(2), lie)]), None);
+        for (lie, cause) in [
+            (listing(&[]), RsaError::PartialCount),
+            // The weight of signer 2 is negative, so its partial is a factor and no divisor.
+            (listing(&[[0; 256]]), RsaError::InvalidSignature),
+            (listing(&[[1; 256]]), RsaError::InvalidSignature),
+            (listing(&[[0xff; 256]]), RsaError::ElementNotReduced),
+            (listing(&[[1; 256]; 2]), RsaError::PartialCount),
+            (stale, RsaError::InvalidSignature),
+            (honest[0].1.clone(), RsaError::InvalidSignature),
+            (Bytes(Vec::new()), RsaError::MalformedContribution),
+        ] {
+            assert_eq!(job(&shared).combine(&[honest[0].clone(), (node(2), lie)]), Err(cause));
         }
-        assert_eq!(job(&shared).combine(&honest[..1]), None);
+        let zero = (node(1), listing(&[[0; 256]]));
+        assert_eq!(job(&shared).combine(&[zero, honest[1].clone()]), Err(RsaError::NotAUnit));
+        let stranger = (node(4), honest[1].1.clone());
+        assert_eq!(job(&shared).combine(&[honest[0].clone(), stranger]), Err(RsaError::NotInRoster));
+        assert_eq!(job(&shared).combine(&honest[..1]), Err(RsaError::InvalidSignature));
     }
 }

@@ -6,7 +6,7 @@ use crate::base::id::NodeId;
 use crate::base::limits;
 use crate::crypto::group::{Ed25519, Group, commit, scalar};
 use crate::crypto::prf::PrfKey;
-use crate::crypto::rsa::Integer;
+use crate::crypto::rsa::{Integer, RsaError};
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::in_group;
 use crate::sharing::rsa::Sharing;
@@ -68,7 +68,7 @@ impl ShareSecret {
     pub fn is_share_of(&self, core: &CertificateCore, node: NodeId) -> bool {
         in_group!(core.key.suite(), G => {
             core.share_in::<G>(node).is_some_and(|share| self.verifying_share_in::<G>() == Some(share))
-        }, Rsa => Sharing::of(core).is_some_and(|sharing| sharing.has_share(node, self)))
+        }, Rsa => Sharing::of(core).and_then(|sharing| sharing.check_share(node, self)).is_ok())
     }
 
     /// The scalar, followed by what it carries of a PRF key; or the marked integer.
@@ -85,7 +85,7 @@ impl ShareSecret {
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         if let Some(integer) = bytes.strip_prefix(&[INTEGER]).filter(|rest| rest.len() == Integer::BYTES) {
-            return Integer::from_bytes(integer).map(Self::from);
+            return Integer::from_bytes(integer).ok().map(Self::from);
         }
         let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
         (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))
@@ -98,10 +98,14 @@ impl ShareSecret {
         (core.prf_commitment() == Some(PrfKey::new(key).commitment())).then_some(key)
     }
 
-    pub(crate) const fn integer(&self) -> Option<&Integer> {
+    /// The share of an RSA key.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaShare`] for a scalar.
+    pub(crate) const fn integer(&self) -> Result<&Integer, RsaError> {
         match &self.value {
-            Value::Scalar(_) => None,
-            Value::Integer(integer) => Some(integer),
+            Value::Scalar(_) => Err(RsaError::NotAnRsaShare),
+            Value::Integer(integer) => Ok(integer),
         }
     }
     pub(crate) fn prf(&self) -> &[[u8; 32]] {

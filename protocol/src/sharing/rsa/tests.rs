@@ -187,38 +187,76 @@ fn a_holder_accepts_no_false_dealing() {
     let deal = |share| vss.deal(share, vss.roster, &mut rng(1)).unwrap();
     let honest = deal(&shared.shares[&node(1)]);
     let me = node(2);
-    let verdict = |words: &[Word], subshare| (vss.admits(words, node(1)), vss.accepts(words, node(1), (me, subshare)));
+    let verdict = |words: &[Word], subshare: &ShareSecret| {
+        (vss.admits(words, node(1)), vss.accepts(words, node(1), (me, subshare)))
+    };
     let changed = |change: &dyn Fn(&mut RsaDealing)| {
         let mut dealing = from_words(&honest.commitments).unwrap();
         change(&mut dealing);
         to_words(&dealing)
     };
+    let base = Sharing::of(&shared.core).unwrap();
+    let check = |words: &[Word], subshare: &ShareSecret| {
+        base.check_dealing(words, vss.threshold, node(1))?;
+        base.check_subshare(words, vss.roster, vss.threshold, me, subshare)
+    };
     let own = &honest.subshares[&me];
     assert_eq!(verdict(&honest.commitments, own), (true, true));
+    assert_eq!(check(&honest.commitments, own), Ok(()));
 
     let of_another_share = deal(&shared.shares[&node(3)]);
-    assert_eq!(verdict(&of_another_share.commitments, &of_another_share.subshares[&me]), (true, false));
-    assert_eq!(verdict(&changed(&|dealing| dealing.offset.0[Integer::BYTES - 1] ^= 1), own), (true, false));
-    assert_eq!(verdict(&changed(&|dealing| dealing.commitments.swap(0, 1)), own), (true, false));
     let scalar = ShareSecret::new(&[1; 32]);
-    for wrong in [&honest.subshares[&node(3)], &scalar] {
-        assert_eq!(verdict(&honest.commitments, wrong), (true, false));
+    for (words, subshare, cause) in [
+        (&of_another_share.commitments, &of_another_share.subshares[&me], RsaError::NotDealersShare),
+        (&changed(&|dealing| dealing.offset.0[Integer::BYTES - 1] ^= 1), own, RsaError::NotDealersShare),
+        (&changed(&|dealing| dealing.commitments.swap(0, 1)), own, RsaError::NotDealersShare),
+        (&honest.commitments, &honest.subshares[&node(3)], RsaError::NotOnPolynomial),
+        (&honest.commitments, &scalar, RsaError::NotAnRsaShare),
+    ] {
+        assert_eq!(verdict(words, subshare), (true, false));
+        assert_eq!(check(words, subshare), Err(cause));
     }
-    assert!(!vss::is_sound(
-        &shared.core,
-        node(1),
-        &changed(&|dealing| dealing.commitments[1].0.fill(0)),
-        vss.threshold
-    ));
+    let with_zero = changed(&|dealing| dealing.commitments[1].0.fill(0));
+    assert!(!vss::is_sound(&shared.core, node(1), &with_zero, vss.threshold));
+    assert_eq!(check(&with_zero, own), Err(RsaError::NotAUnit));
 
-    let malformed: [&dyn Fn(&mut RsaDealing); 4] = [
-        &|dealing| dealing.offset.0[1] ^= 1,
-        &|dealing| dealing.commitments.truncate(1),
-        &|dealing| dealing.commitments[1].0.fill(0xff),
-        &|dealing| dealing.commitments[1].0.truncate(255),
-    ];
-    assert!(malformed.into_iter().all(|change| verdict(&changed(change), own) == (false, false)));
-    assert_eq!(verdict(&[honest.commitments.clone(), vec![[0; 32]]].concat(), own), (false, false));
+    for (words, cause) in [
+        (changed(&|dealing| dealing.offset.0[1] ^= 1), RsaError::OffsetTooLong),
+        (changed(&|dealing| dealing.offset.0.truncate(1)), RsaError::IntegerLength),
+        (changed(&|dealing| dealing.commitments.truncate(1)), RsaError::CommitmentCount),
+        (changed(&|dealing| dealing.commitments[1].0.fill(0xff)), RsaError::ElementNotReduced),
+        (changed(&|dealing| dealing.commitments[1].0.truncate(255)), RsaError::ElementLength),
+        ([honest.commitments.clone(), vec![[0; 32]]].concat(), RsaError::MalformedWords),
+    ] {
+        assert_eq!(verdict(&words, own), (false, false));
+        assert_eq!(base.check_shape(&words, vss.threshold), Err(cause));
+    }
+}
+
+#[test]
+fn a_dealing_set_has_t_dealers_and_keeps_the_secret() {
+    let shared = Shared::import(0, &[1, 2, 3], 2);
+    let base = Sharing::of(&shared.core).unwrap();
+    let CertificateCore { roster, threshold, .. } = &shared.core;
+    let dealing = |dealer: u16, added: i128| {
+        let share = Integer::from(added).plus(shared.shares[&node(dealer)].integer().unwrap());
+        (node(dealer), base.deal(&share.into(), roster, *threshold, &[], &mut rng(dealer.into())).unwrap().commitments)
+    };
+    let check = |set: &[(NodeId, Vec<Word>)]| base.check_secret_kept(&set.iter().cloned().collect(), *threshold);
+    assert_eq!(check(&[dealing(1, 0), dealing(3, 0)]), Ok(()));
+    assert_eq!(check(&[dealing(1, 0)]), Err(RsaError::DealerCount));
+    assert_eq!(check(&[dealing(1, 0), (node(4), dealing(3, 0).1)]), Err(RsaError::NotInRoster));
+    // Beside holder 3, holder 1 has the Lagrange coefficient 3/2.
+    assert_eq!(check(&[dealing(1, 1), dealing(3, 0)]), Err(RsaError::NotDivisible));
+    assert_eq!(check(&[dealing(1, 2), dealing(3, 0)]), Err(RsaError::SecretChanged));
+}
+
+#[test]
+fn a_position_is_a_rank_among_at_most_15_nodes() {
+    let roster = nodes(&[9, 2, 400]);
+    assert_eq!([2, 9, 400].map(|number| position(&roster, node(number))), [Ok(1), Ok(2), Ok(3)]);
+    assert_eq!(position(&roster, node(3)), Err(RsaError::NotInRoster));
+    assert_eq!(position(&nodes(&Vec::from_iter(1..=16)), node(1)), Err(RsaError::RosterTooLarge));
 }
 
 #[test]
@@ -226,17 +264,21 @@ fn a_subshare_beyond_its_bound_is_refused_although_it_matches_the_commitments() 
     let shared = Shared::import(0, &[1, 2, 3], 2);
     let base = Sharing::of(&shared.core).unwrap();
     let roster = &shared.core.roster;
-    let polynomial = Polynomial([0, 40].map(|extra| Integer::random(2048 + MASK_BITS + extra, &mut rng(1))).into());
+    let [constant, slope] = [0, 40].map(|extra| Integer::random(2048 + MASK_BITS + extra, &mut rng(1)));
+    let polynomial = Polynomial { constant, higher: vec![slope] };
     let commit = |one: &Integer| Modulus::secret_power(&base.modulus.generator(), one, Integer::BITS).unwrap();
     let dealing = to_words(&RsaDealing {
         offset: Bytes(
-            polynomial.0[0].times(-DELTA).plus(shared.shares[&node(1)].integer().unwrap()).to_bytes().to_vec(),
+            polynomial.constant.times(-DELTA).plus(shared.shares[&node(1)].integer().unwrap()).to_bytes().to_vec(),
         ),
-        commitments: polynomial.0.iter().map(|one| Bytes(base.modulus.encode(&commit(one)))).collect(),
+        commitments: polynomial.coefficients().map(|one| Bytes(base.modulus.encode(&commit(one)))).collect(),
     });
     let subshare = &polynomial.values(roster, roster).unwrap()[&node(2)];
-    assert!(base.is_sound(&dealing, shared.core.threshold, node(1)));
-    assert!(!base.fits(&dealing, (roster, shared.core.threshold), (node(2), subshare)));
+    assert_eq!(base.check_dealing(&dealing, shared.core.threshold, node(1)), Ok(()));
+    assert_eq!(
+        base.check_subshare(&dealing, roster, shared.core.threshold, node(2), subshare),
+        Err(RsaError::ExponentTooLong)
+    );
 }
 
 #[test]
@@ -245,18 +287,22 @@ fn only_the_private_exponent_can_be_imported() {
     let ceremony = generation::<Ed25519>(nodes(&[1, 2]), 2);
     *exponent.last_mut().unwrap() ^= 2;
     assert!(WholeKey::rsa(whole(0).public_key().clone(), &exponent).is_none());
+    let modulus = Modulus::new(&modulus).unwrap();
+    let exponent = Integer::from_bytes(&exponent).unwrap();
+    assert_eq!(check_private_exponent(&modulus, &exponent), Err(RsaError::WrongPrivateExponent));
 
     // Nor does a holder take a share from an importer that skips that check.
-    let wrong = (&Modulus::new(&modulus).unwrap(), &Integer::from_bytes(&exponent).unwrap());
-    let dealt = split(wrong, &ceremony, &mut rng(1)).unwrap();
-    let core = conclude(&ceremony, ("test", &()), &from_words(&dealt.commitments).unwrap()).unwrap();
-    assert!(!Sharing::of(&core).unwrap().has_share(node(1), &dealt.subshares[&node(1)]));
+    let dealt = split(&modulus, &exponent, &ceremony, &mut rng(1)).unwrap();
+    let core = conclude(&ceremony, "test", &(), &from_words(&dealt.commitments).unwrap()).unwrap();
+    assert_eq!(
+        Sharing::of(&core).unwrap().check_share(node(1), &dealt.subshares[&node(1)]),
+        Err(RsaError::NotOnPolynomial)
+    );
 
     let honest: RsaSharing = from_words(&dealt.commitments).unwrap();
-    assert!(imported(&ceremony, "test", &dealt.commitments).is_some());
-    assert!(
-        imported(&ceremony, "test", &to_words(&RsaSharing { share_bits: honest.share_bits + 1, ..honest })).is_none()
-    );
+    assert!(imported(&ceremony, "test", &dealt.commitments).is_ok());
+    let wider = to_words(&RsaSharing { share_bits: honest.share_bits + 1, ..honest });
+    assert_eq!(imported(&ceremony, "test", &wider), Err(RsaError::WrongShareBound));
 }
 
 #[test]
@@ -276,11 +322,10 @@ fn shares_that_were_spoiled_with_a_multiple_of_the_order_are_recognised() {
     // With the coefficient 3/2 that holder 1 has beside holder 3, this leaves half of the least such multiple.
     let modulus = Modulus::new(&key(0)[0]).unwrap();
     let is_multiple = |half: &Integer| {
-        Modulus::secret_power(&modulus.generator(), half, Integer::BITS)
-            == Some(Modulus::power(&modulus.generator(), 0))
+        Modulus::secret_power(&modulus.generator(), half, Integer::BITS) == Ok(Modulus::power(&modulus.generator(), 0))
     };
     let mut least = Integer::from_bytes(&key(0)[1]).unwrap().times(65_537).plus(&Integer::from(-1));
-    while let Some(half) = least.divided_vartime(2).filter(is_multiple) {
+    while let Some(half) = least.divided_vartime(2).ok().filter(is_multiple) {
         least = half;
     }
     let mut shifted = Shared::import(0, &[1, 2, 3], 2);
@@ -303,14 +348,19 @@ fn shares_that_were_spoiled_with_a_multiple_of_the_order_are_recognised() {
 fn a_core_is_valid_only_with_its_own_modulus_and_degree() {
     let core = Shared::import(0, &[1, 2, 3], 2).core;
     assert!(core.has_all_words() && core.verifying_share(node(1)).is_none());
-    let unbounded = to_words(&RsaSharing { share_bits: Integer::BITS, ..core.rsa_sharing().unwrap() });
-    for changed in [
-        CertificateCore { public_key: whole(1).public_key().short(), ..core.clone() },
-        CertificateCore { threshold: Threshold::new(3, 3).unwrap(), ..core.clone() },
-        CertificateCore { verifying_shares: unbounded, ..core.clone() },
-        CertificateCore { verifying_shares: Vec::new(), ..core },
+    let honest = || core.rsa_sharing().unwrap();
+    let with = |sharing: RsaSharing| CertificateCore { verifying_shares: to_words(&sharing), ..core.clone() };
+    let der = Bytes(whole(0).public_key().uncompressed());
+    for (changed, cause) in [
+        (CertificateCore { public_key: whole(1).public_key().short(), ..core.clone() }, RsaError::WrongModulus),
+        (CertificateCore { threshold: Threshold::new(3, 3).unwrap(), ..core.clone() }, RsaError::CommitmentCount),
+        (CertificateCore { verifying_shares: Vec::new(), ..core.clone() }, RsaError::MalformedWords),
+        (with(RsaSharing { share_bits: Integer::BITS, ..honest() }), RsaError::ShareBoundTooLarge),
+        (with(RsaSharing { commitments: vec![Bytes(vec![1; 255])], ..honest() }), RsaError::ElementLength),
+        (with(RsaSharing { modulus: der, ..honest() }), RsaError::AmbiguousModulus),
     ] {
         assert!(!changed.has_all_words() && changed.verifying_key().is_none());
+        assert_eq!(Sharing::of(&changed).err(), Some(cause));
     }
 }
 

@@ -278,14 +278,14 @@ impl<P: Platform> MultipartyCoordinator<P> {
             return Ok(None);
         }
         let signatures = self.cx.compute(Priority::Low, move || rsa.combine(&partials)).await?;
-        if signatures.is_some() {
-            self.failures.remove(signers);
-        } else {
+        if let Err(cause) = &signatures {
             let signers_named = listed(signers.iter().map(|node| self.members.name_of(*node)));
-            tracing::warn!(key = %job.core.name, signers = %signers_named, "a partial signature is invalid");
+            tracing::warn!(key = %job.core.name, signers = %signers_named, %cause, "a partial signature is invalid");
             self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
+        } else {
+            self.failures.remove(signers);
         }
-        Ok(signatures)
+        Ok(signatures.ok())
     }
 
     /// Gives a task to holders.
