@@ -77,7 +77,7 @@ impl Offer {
     ///
     /// # Errors
     /// There is no randomness.
-    pub fn new(curve: Curve, execution: &[u8; 32], (me, peer): (Node, Node)) -> Result<(Self, Vec<u8>), Abort> {
+    pub fn new(curve: Curve, execution: &[u8; 32], me: Node, peer: Node) -> Result<(Self, Vec<u8>), Abort> {
         reseed()?;
         match curve {
             Curve::P256 => Secrets::<p256::NistP256>::offer(execution, me, peer),
@@ -114,10 +114,9 @@ struct Secrets<C: Arithmetic> {
 
 impl<C: Arithmetic> Secrets<C> {
     fn offer(execution: &[u8; 32], me: Node, peer: Node) -> Result<(Offer, Vec<u8>), Abort> {
-        let (chooser, correlation, blinds, choices) =
-            MulSender::<C>::init_phase1(&direction::<C>(execution, (me, peer)));
+        let (chooser, correlation, blinds, choices) = MulSender::<C>::init_phase1(&direction::<C>(execution, me, peer));
         let (transferrer, transfer_key, gadget_nonce) =
-            MulReceiver::<C>::init_phase1(&direction::<C>(execution, (peer, me)));
+            MulReceiver::<C>::init_phase1(&direction::<C>(execution, peer, me));
         let transfer_seed = chooser.seed;
         let zero_seed = rand::random();
         let message = encode(&OfferMessage { transfer_seed, choices, transfer_key, gadget_nonce, zero_seed })?;
@@ -150,7 +149,7 @@ impl<C: Arithmetic> Pending for Secrets<C> {
         let rejected = |_| Abort::Rejected(Some(*peer), Check::BaseTransfer);
         let sender = MulSender::init_phase2(
             &self.chooser,
-            &direction::<C>(execution, (*me, *peer)),
+            &direction::<C>(execution, *me, *peer),
             self.correlation.to_vec(),
             &self.blinds,
             &theirs.transfer_key,
@@ -159,7 +158,7 @@ impl<C: Arithmetic> Pending for Secrets<C> {
         .map_err(rejected)?;
         let receiver = MulReceiver::init_phase2(
             &self.transferrer,
-            &direction::<C>(execution, (*peer, *me)),
+            &direction::<C>(execution, *peer, *me),
             &theirs.transfer_seed,
             &theirs.choices,
             &self.gadget_nonce,
@@ -182,7 +181,7 @@ impl<C: Arithmetic> Drop for Secrets<C> {
 }
 
 /// The session id of the multiplications from one node to the other.
-fn direction<C: Arithmetic>(execution: &[u8; 32], (sender, receiver): (Node, Node)) -> [u8; 32] {
+fn direction<C: Arithmetic>(execution: &[u8; 32], sender: Node, receiver: Node) -> [u8; 32] {
     let parts = [execution, C::HASH_TO_CURVE_ID, &sender.to_be_bytes(), &receiver.to_be_bytes()];
     tagged_hash(b"symbolon/dkls23/direction/v1", &parts)
 }

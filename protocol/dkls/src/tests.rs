@@ -24,7 +24,8 @@ const DIGEST: [u8; 32] = [0xfe; 32];
 fn set_up(curve: Curve, nodes: &[Node]) -> Setups {
     let mut setups = Setups::new();
     for (a, b) in nodes.iter().flat_map(|a| nodes.iter().map(move |b| (*a, *b))).filter(|(a, b)| a < b) {
-        let [(of_a, to_b), (of_b, to_a)] = [(a, b), (b, a)].map(|pair| Offer::new(curve, &[1; 32], pair).unwrap());
+        let [(of_a, to_b), (of_b, to_a)] =
+            [(a, b), (b, a)].map(|(me, peer)| Offer::new(curve, &[1; 32], me, peer).unwrap());
         let of_a = of_a.complete(&to_a).unwrap();
         let of_b = of_b.complete(&to_b).unwrap();
         assert_eq!(of_a.id(), of_b.id());
@@ -193,7 +194,7 @@ fn six_p256_digests_fit_the_quota_of_a_session() {
 
 #[test]
 fn every_corrupted_field_of_an_offer_is_rejected_or_changes_the_id() {
-    let offer = |execution, pair| Offer::new(Curve::Secp256k1, execution, pair).unwrap();
+    let offer = |execution, (me, peer)| Offer::new(Curve::Secp256k1, execution, me, peer).unwrap();
     let (own, reflected) = offer(&[1; 32], (1, 2));
     let (_, message) = offer(&[1; 32], (2, 1));
     let complete = |message: &[u8]| own.0.complete(message).map(|setup| setup.id());

@@ -107,7 +107,8 @@ impl Permit {
         node: NodeId,
         request: Digest,
         core: &Arc<CertificateCore>,
-        (limits, term): (UseLimits, Option<SessionTerm>),
+        limits: UseLimits,
+        term: Option<SessionTerm>,
         fresh: impl FnOnce() -> Result<Fresh, Refusal>,
     ) -> Result<Self, Refusal> {
         check_holder(node, core, fresh)?;

@@ -126,8 +126,10 @@ impl Delivery {
     /// A holder's share of `core`. None unless it opens and matches the holder's verifying share.
     pub(crate) fn open(
         &self,
-        (ceremony, core): (&Ceremony, &CertificateCore),
-        (holder, key): (NodeId, &OpeningKey),
+        ceremony: &Ceremony,
+        core: &CertificateCore,
+        holder: NodeId,
+        key: &OpeningKey,
     ) -> Option<ShareSecret> {
         let share = key.open(&binding(ceremony, holder, &self.commitments), &self.share)?;
         share.is_complete_for(core, holder).then_some(share)

@@ -8,4 +8,4 @@ pub(crate) mod rsa;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
-mod vss;
+pub(crate) mod vss;

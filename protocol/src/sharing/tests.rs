@@ -156,7 +156,12 @@ type Deal = fn(&CertificateCore, (NodeId, &ShareSecret), (&Recipients, Threshold
 type Receive = fn(&Resharing, &Target, NodeId, &OpeningKey) -> Result<(CertificateCore, ShareSecret), BadDealers>;
 
 const TO_CUSTODIANS: (Deal, Receive) = (Dealing::new, Resharing::receive_in_custody);
-const TO_HOLDERS: (Deal, Receive) = (Dealing::for_holders, Resharing::receive);
+const TO_HOLDERS: (Deal, Receive) = (
+    |base, (dealer, share), (recipients, threshold), rng| {
+        Dealing::for_holders(base, dealer, share, recipients, threshold, rng)
+    },
+    Resharing::receive,
+);
 
 /// Dealers 1 and 2 deal to three recipients, of whom two are needed. `change` may replace a dealer's dealing.
 fn escrow(
@@ -179,9 +184,10 @@ fn escrow(
 
 /// A dealer with a valid share, which gives every recipient the same false words.
 fn false_dealer(key: &Sharing, number: u16) -> impl Fn(NodeId, (&Recipients, Threshold)) -> Option<Dealing> {
-    move |dealer, to| {
+    move |dealer, (recipients, threshold)| {
         let share = ShareSecret::new(key.shares[&dealer].expose()).with_prf(&[[9; 32]; 2]);
-        Dealing::for_holders(&key.core, (dealer, &share), to, &mut rng()).filter(|_| dealer == node(number))
+        Dealing::for_holders(&key.core, dealer, &share, recipients, threshold, &mut rng())
+            .filter(|_| dealer == node(number))
     }
 }
 
@@ -240,10 +246,11 @@ fn a_restore_never_goes_on_without_the_prf_key() {
 
     // A dealer that leaves its words out is named, by custodians and by new holders.
     for (from, way) in [(&key, TO_CUSTODIANS), (&backup, TO_HOLDERS)] {
-        let bare = |dealer: NodeId, to: (&Recipients, Threshold)| {
+        let bare = |dealer: NodeId, (recipients, threshold): (&Recipients, Threshold)| {
             let share = ShareSecret::new(from.shares[&dealer].expose());
-            assert!(way.0(&from.core, (dealer, &share), to, &mut rng()).is_none());
-            Dealing::with_prf(&from.core, (dealer, &share), to, |_| &[], &mut rng()).filter(|_| dealer == node(2))
+            assert!(way.0(&from.core, (dealer, &share), (recipients, threshold), &mut rng()).is_none());
+            Dealing::with_prf(&from.core, dealer, &share, recipients, threshold, |_| &[], &mut rng())
+                .filter(|_| dealer == node(2))
         };
         assert_eq!(escrow(from, way, bare).err(), Some(vec![node(2)]));
     }

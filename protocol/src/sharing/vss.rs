@@ -17,10 +17,10 @@ const TRANSCRIPT: &str = "symbolon/redistribute/transcript/v1";
 
 /// One sharing that is reshared to a roster and threshold.
 #[derive(Clone, Copy)]
-pub(super) struct Vss<'a> {
-    pub(super) base: &'a CertificateCore,
-    pub(super) roster: &'a [NodeId],
-    pub(super) threshold: Threshold,
+pub(crate) struct Vss<'a> {
+    pub(crate) base: &'a CertificateCore,
+    pub(crate) roster: &'a [NodeId],
+    pub(crate) threshold: Threshold,
 }
 
 impl<'a> Vss<'a> {
@@ -51,14 +51,15 @@ impl<'a> Vss<'a> {
         }
     }
 
-    /// A holder's check of a dealing that the log admitted, and of its subshare.
-    pub(super) fn accepts(self, commitments: &[Word], dealer: NodeId, subshare: (NodeId, &ShareSecret)) -> bool {
+    /// A holder's check of a dealing that the log admitted, and of its subshare. The holder is `node`.
+    pub(super) fn accepts(self, commitments: &[Word], dealer: NodeId, node: NodeId, subshare: &ShareSecret) -> bool {
         let is_checked = self.base.key.suite() != KeySuite::Rsa;
-        (is_checked || is_sound(self.base, dealer, commitments, self.threshold)) && self.fits(commitments, subshare)
+        (is_checked || is_sound(self.base, dealer, commitments, self.threshold))
+            && self.fits(commitments, node, subshare)
     }
 
     /// Whether a node's subshare lies on the committed polynomial.
-    pub(super) fn fits(self, commitments: &[Word], (node, subshare): (NodeId, &ShareSecret)) -> bool {
+    pub(super) fn fits(self, commitments: &[Word], node: NodeId, subshare: &ShareSecret) -> bool {
         in_group!(self.base.key.suite(),
             G => arithmetic::fits::<G>(commitments, self.threshold, node, subshare),
             Rsa => Sharing::of(self.base)
@@ -109,7 +110,7 @@ pub(super) fn result(
     dealt: &Commitments,
 ) -> Result<CertificateCore, Vec<NodeId>> {
     in_group!(base.key.suite(),
-        G => arithmetic::result::<G>((ceremony, TRANSCRIPT), base, dealt),
+        G => arithmetic::result::<G>(ceremony, TRANSCRIPT, base, dealt),
         Rsa => Sharing::of(base).and_then(|base| base.result(ceremony, TRANSCRIPT, dealt)).map_err(|_| Vec::new()),
     )
 }

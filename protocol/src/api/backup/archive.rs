@@ -44,7 +44,7 @@ impl SignedManifest {
     pub fn verify(&self, followed: &Followed, snapshot: &Snapshot) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
         let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
-        check_voters(followed, (&manifest.origin, manifest.membership), signatures, is_signed)?;
+        check_voters(followed, &manifest.origin, manifest.membership, signatures, is_signed)?;
         if snapshot.digest() != manifest.snapshot {
             return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
@@ -55,7 +55,8 @@ impl SignedManifest {
 /// Checks that a majority of the voters of a membership signed the manifest of a snapshot.
 pub(super) fn check_voters(
     followed: &Followed,
-    (origin, membership): (&Origin, u64),
+    origin: &Origin,
+    membership: u64,
     signatures: &BTreeMap<NodeId, Signature>,
     is_signed: impl Fn(&PublicKey, &Signature) -> bool,
 ) -> Result<(), Refusal> {

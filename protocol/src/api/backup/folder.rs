@@ -15,6 +15,7 @@ use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::sharing::escrow::dealing::{BadDealers, Resharing, Target};
 use crate::sharing::escrow::envelope::{OpeningKey, SealingKey};
 use crate::sharing::generate::ShareSecret;
+use crate::sharing::vss::Vss;
 use crate::state::backup::increment::Increment;
 use crate::state::backup::snapshot::Lineage;
 
@@ -40,7 +41,7 @@ impl StateFile {
     pub fn verify(&self) -> Result<(), Refusal> {
         let Self { lineage, manifest, signatures, increment } = self;
         let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
-        check_voters(&lineage.follow()?, (&manifest.origin, manifest.membership), signatures, is_signed)?;
+        check_voters(&lineage.follow()?, &manifest.origin, manifest.membership, signatures, is_signed)?;
         if increment.digest() != manifest.increment {
             return unverified("its content differs from what the voters signed for");
         }
@@ -203,12 +204,12 @@ impl<'a> CustodianKey<'a> {
     /// The holders whose subshare for this custodian is invalid.
     #[must_use]
     pub fn bad_dealers(&self, Dealings { session, custody, part }: &Dealings, seat: &Seat) -> BadDealers {
-        let core = &part.certificate.core;
-        let me = (seat.number, &self.opening);
         let roster = Vec::from_iter(custody.numbered().map(|(number, ..)| number));
-        let bad = part.dealings.iter().filter(|(dealer, dealing)| {
-            dealing.open(session, (core, **dealer), me, (&roster, custody.threshold)).is_none()
-        });
+        let vss = Vss { base: &part.certificate.core, roster: &roster, threshold: custody.threshold };
+        let bad = part
+            .dealings
+            .iter()
+            .filter(|(dealer, dealing)| dealing.open(session, vss, **dealer, seat.number, &self.opening).is_none());
         bad.map(|(dealer, _)| *dealer).collect()
     }
 

@@ -124,11 +124,9 @@ impl Accepted<'_> {
         old: Threshold,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(CertificateCore, Dealing), Refusal> {
-        match self
-            .terms
-            .threshold_for(old)
-            .and_then(|new| Dealing::for_holders(&base, dealer, (&self.recipients, new), rng))
-        {
+        let (dealer, share) = dealer;
+        let threshold = self.terms.threshold_for(old);
+        match threshold.and_then(|new| Dealing::for_holders(&base, dealer, share, &self.recipients, new, rng)) {
             Some(dealing) => Ok((base, dealing)),
             None => unverified(format!("the share of version {} of key `{}` is invalid", base.version, base.name)),
         }

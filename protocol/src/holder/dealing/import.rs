@@ -110,7 +110,7 @@ impl OneTimeKeys {
             let Some(key) = key else {
                 return refuse(ErrorCode::EpochChanged, "this node has no one-time key for the import: ask for one");
             };
-            let share = delivery.open((&ceremony, &core), (host.me(), &key));
+            let share = delivery.open(&ceremony, &core, host.me(), &key);
             let share = share.ok_or_else(|| invalid("does not open, or does not match its commitments"))?;
             Ok(Received { ceremony, core, share: Some(share) })
         }))

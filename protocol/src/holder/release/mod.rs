@@ -160,7 +160,7 @@ impl Gate {
         let request = context.caller.request.verified();
         let clocks = self.clocks(context.host)?;
         let past_ms = clocks.now_ms.min(clocks.state_ms);
-        lock(&self.sessions).count((request.digest(), request.body().expires_ms), context.caller.coordinator, past_ms)
+        lock(&self.sessions).count(request.digest(), request.body().expires_ms, context.caller.coordinator, past_ms)
     }
 
     /// Begins the round in which a contribution leaves.

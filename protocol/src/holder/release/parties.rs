@@ -160,7 +160,7 @@ impl UseRequest for evaluation::Request {
         clocks.check_behind()?;
         let core = standing.allows(clocks, self)?;
         let staleness_ms = standing.staleness_ms();
-        Permit::for_evaluation(node, self.digest(), core, (standing.limits(self.operation()), standing.term), || {
+        Permit::for_evaluation(node, self.digest(), core, standing.limits(self.operation()), standing.term, || {
             fresh(staleness_ms)
         })
     }

@@ -67,7 +67,8 @@ impl<S> Cache<S> {
     fn get_or_look_up(
         &self,
         body: &RequestBody<impl AsCommand>,
-        (revisions, host): (&Revisions, &dyn Host),
+        revisions: &Revisions,
+        host: &dyn Host,
         look_up: impl FnOnce() -> Result<S, Refusal>,
         term: impl FnOnce(&S) -> Option<SessionTerm>,
     ) -> Result<Arc<S>, Refusal> {
@@ -129,7 +130,7 @@ impl Permissions {
 
     pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
         let look_up = || Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))?;
-        self.signing.get_or_look_up(request.body(), (&self.revisions, host), look_up, |standing| standing.term)
+        self.signing.get_or_look_up(request.body(), &self.revisions, host, look_up, |standing| standing.term)
     }
 
     pub(super) fn evaluation(
@@ -146,7 +147,7 @@ impl Permissions {
                 self.secret_read((subject(body), secret.clone(), *as_current), time_ms, look_up)
             }
             operation if operation.secret().is_some() => self.revisions.read(look_up).map(Arc::new),
-            _ => self.evaluation.get_or_look_up(body, (&self.revisions, host), look_up, |standing| standing.term),
+            _ => self.evaluation.get_or_look_up(body, &self.revisions, host, look_up, |standing| standing.term),
         }
     }
 

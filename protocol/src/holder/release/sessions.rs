@@ -16,7 +16,8 @@ impl SessionCounts {
     /// Counts a session, unless it is one too many. Requests that expire by `past_ms` are forgotten.
     pub(super) fn count(
         &mut self,
-        (request, expires_ms): (Digest, u64),
+        request: Digest,
+        expires_ms: u64,
         coordinator: NodeId,
         past_ms: u64,
     ) -> Result<(), Refusal> {
@@ -52,11 +53,11 @@ mod tests {
     #[test]
     fn each_coordinator_has_its_own_allowance_until_the_request_expires() {
         let mut counts = SessionCounts::default();
-        let request = (Digest::from_bytes([1; 32]), 100);
+        let request = Digest::from_bytes([1; 32]);
         let mut granted =
-            |coordinator| (0..200).filter(|_| counts.count(request, node(coordinator), 99).is_ok()).count();
+            |coordinator| (0..200).filter(|_| counts.count(request, 100, node(coordinator), 99).is_ok()).count();
         assert_eq!([1, 2, 1].map(&mut granted), [32, 32, 0]);
-        assert!(counts.count((Digest::from_bytes([2; 32]), 200), node(1), 100).is_ok());
+        assert!(counts.count(Digest::from_bytes([2; 32]), 200, node(1), 100).is_ok());
         assert_eq!(counts.0.values().map(BTreeMap::len).sum::<usize>(), 1);
     }
 }

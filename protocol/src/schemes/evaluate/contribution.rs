@@ -1,6 +1,8 @@
 //! A holder's reply: its proved partials, sealed to the client with HPKE (X25519, HKDF-SHA256, ChaCha20-Poly1305) and
 //! signed.
 
+use std::sync::Arc;
+
 use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::X25519HkdfSha256 as X25519;
@@ -23,12 +25,21 @@ const SIGNED: &str = "symbolon/evaluate/contribution/v1";
 /// The private half. Wiped when dropped.
 pub(super) struct ReplySecret(pub(super) <X25519 as Kem>::PrivateKey);
 
-impl ReplySecret {
-    pub(super) fn generate(rng: &mut (impl RngCore + CryptoRng)) -> (Self, ReplyKey) {
-        let (secret, public) = X25519::gen_keypair_with_rng(&mut Rng(rng));
-        (Self(secret), ReplyKey(public.to_bytes().into()))
-    }
+/// The X25519 key that a request names for its replies, with its private half.
+#[derive(Clone)]
+pub(super) struct ReplyKeyPair {
+    pub(super) secret: Arc<ReplySecret>,
+    pub(super) public: ReplyKey,
+}
 
+impl ReplyKeyPair {
+    pub(super) fn generate(rng: &mut (impl RngCore + CryptoRng)) -> Self {
+        let (secret, public) = X25519::gen_keypair_with_rng(&mut Rng(rng));
+        Self { secret: Arc::new(ReplySecret(secret)), public: ReplyKey(public.to_bytes().into()) }
+    }
+}
+
+impl ReplySecret {
     pub(super) fn open(&self, binding: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (encapsulated, ciphertext) = sealed.split_first_chunk::<32>()?;
         let encapsulated = <X25519 as Kem>::EncappedKey::from_bytes(encapsulated).ok()?;

@@ -1,20 +1,19 @@
 //! A client's side of one evaluation. It trusts the certified public key and nothing else.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use curve25519_dalek_5::{EdwardsPoint, RistrettoPoint};
 use rand_core::{CryptoRng, RngCore};
 use zeroize::Zeroizing;
 
-use super::contribution::{Contribution, ReplySecret};
+use super::contribution::{Contribution, ReplyKeyPair};
 use super::interpolation::Interpolation;
 use super::proof::{Statement, Target};
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyVersion, NodeId};
 use crate::base::limits;
 use crate::base::wire::{Bytes, encode};
-use crate::command::operation::{Item, Operation, Points, ReplyKey, nonce, sender};
+use crate::command::operation::{Item, Operation, Points, nonce, sender};
 use crate::command::request::EvaluateCommand;
 use crate::crypto::group::{Ed25519, Group as _, Ristretto255};
 use crate::crypto::hash::hash32;
@@ -54,8 +53,7 @@ pub enum Flaw {
 pub struct Session {
     operation: Operation,
     items: Vec<Item>,
-    secret: Arc<ReplySecret>,
-    reply_key: ReplyKey,
+    reply_keys: ReplyKeyPair,
 }
 
 impl Session {
@@ -64,28 +62,24 @@ impl Session {
     /// # Errors
     /// `invalid_argument` for what every holder would refuse.
     pub fn new(operation: Operation, items: Vec<Item>, rng: &mut (impl RngCore + CryptoRng)) -> Result<Self, Refusal> {
-        Self::with_reply_key(operation, items, || {
-            let (secret, reply_key) = ReplySecret::generate(rng);
-            (Arc::new(secret), reply_key)
-        })
+        Self::with_reply_key(operation, items, || ReplyKeyPair::generate(rng))
     }
 
     pub(super) fn with_reply_key(
         operation: Operation,
         items: Vec<Item>,
-        keys: impl FnOnce() -> (Arc<ReplySecret>, ReplyKey),
+        keys: impl FnOnce() -> ReplyKeyPair,
     ) -> Result<Self, Refusal> {
         operation.check()?;
         operation.check_items(&items)?;
         if operation == Operation::Agree {
             items.iter().try_for_each(|item| sender(item).map(drop))?;
         }
-        let (secret, reply_key) = keys();
-        Ok(Self { operation, items, secret, reply_key })
+        Ok(Self { operation, items, reply_keys: keys() })
     }
 
-    pub(super) fn reply_keys(&self) -> (Arc<ReplySecret>, ReplyKey) {
-        (Arc::clone(&self.secret), self.reply_key)
+    pub(super) fn reply_keys(&self) -> ReplyKeyPair {
+        self.reply_keys.clone()
     }
 
     /// The operation.
@@ -103,7 +97,7 @@ impl Session {
     /// What the request asks for.
     #[must_use]
     pub fn command(&self) -> EvaluateCommand {
-        EvaluateCommand::Run { operation: self.operation.clone(), reply_key: self.reply_key }
+        EvaluateCommand::Run { operation: self.operation.clone(), reply_key: self.reply_keys.public }
     }
 
     /// The request's messages.
@@ -127,11 +121,15 @@ impl Session {
         let shares = Vec::from_iter(contributions.iter().map(|one| (one.node, one.version, one.verifying_share)));
         // Contributions have no PRF values, and an output without them would not resist a quantum computer.
         let holders = Holders::check(certified, &shares).filter(|_| !certified.is_post_quantum());
-        let holders = (&holders.ok_or(Flaw::Mismatched)?, contributions);
+        let holders = &holders.ok_or(Flaw::Mismatched)?;
         let values = match self.operation.points(&certified.public_key, request, &self.items) {
-            Ok(Points::Hashed(points)) => self.combine::<Ristretto255>(holders, request, &points, hashed_output),
+            Ok(Points::Hashed(points)) => {
+                self.combine::<Ristretto255>(holders, contributions, request, &points, hashed_output)
+            }
             Ok(Points::Senders(points)) => {
-                self.combine::<Ed25519>(holders, request, &points, |_, result| Zeroizing::new(result.to_montgomery().0))
+                self.combine::<Ed25519>(holders, contributions, request, &points, |_, result| {
+                    Zeroizing::new(result.to_montgomery().0)
+                })
             }
             Err(_) => Err(Flaw::Mismatched),
         }?;
@@ -142,12 +140,13 @@ impl Session {
     #[doc(hidden)]
     #[must_use]
     pub fn unseal(&self, request: &Digest, contribution: &Contribution) -> Option<Zeroizing<Vec<u8>>> {
-        self.secret.open(&contribution.binding(request), &contribution.sealed.0)
+        self.reply_keys.secret.open(&contribution.binding(request), &contribution.sealed.0)
     }
 
     fn combine<G: Target>(
         &self,
-        (holders, contributions): (&Holders, &[Contribution]),
+        holders: &Holders,
+        contributions: &[Contribution],
         request: &Digest,
         points: &[G::Point],
         finish: impl Fn(&[u8; 32], &G::Point) -> Zeroizing<[u8; 32]>,
@@ -156,7 +155,7 @@ impl Session {
         let mut partials = Vec::new();
         for (contribution, verifying_share) in contributions.iter().zip(&holders.verifying_shares) {
             let context = &contribution.binding(request);
-            let proof = self.secret.open(context, &contribution.sealed.0);
+            let proof = self.reply_keys.secret.open(context, &contribution.sealed.0);
             let proved = proof.and_then(|proof| {
                 Statement::<G> { context, points, encoded: &encoded }.verify(verifying_share, &proof)
             });

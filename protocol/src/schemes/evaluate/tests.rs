@@ -79,7 +79,7 @@ pub(crate) fn evaluations() -> Vec<Command> {
     let derive = Operation::Derive { path: "a".to_owned() };
     let read = Operation::ReadSecret { secret: secret.clone(), as_current: true };
     let plain = [Operation::Encrypt, Operation::Decrypt, Operation::Agree, Operation::MacKey, Operation::Mac];
-    let reply_key = contribution::ReplySecret::generate(&mut ChaCha20Rng::seed_from_u64(0)).1;
+    let reply_key = contribution::ReplyKeyPair::generate(&mut ChaCha20Rng::seed_from_u64(0)).public;
     let both = |operation: Operation| {
         [EvaluateCommand::Allow(operation.clone()), EvaluateCommand::Run { operation, reply_key }]
     };

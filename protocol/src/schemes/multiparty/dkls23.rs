@@ -27,7 +27,7 @@ pub const P256_SIGNATURES_PER_VERSION: u64 = 1 << 26;
 pub fn set_up_pair(seat: Seat, curve: EcdsaCurve) -> Result<Step<PairSetup>, Refusal> {
     let [peer] = *Vec::from_iter(seat.others()) else { return Err(aborted("a set-up is for two nodes")) };
     let (offer, message) =
-        Offer::new(curve.into(), seat.execution.as_bytes(), (seat.me.get(), peer.get())).map_err(refusal)?;
+        Offer::new(curve.into(), seat.execution.as_bytes(), seat.me.get(), peer.get()).map_err(refusal)?;
     Ok(Step::send([(peer, Bytes(message))].into(), move |mut received, _| {
         let setup = offer.complete(&received.remove(&peer).unwrap_or_default().0).map_err(refusal)?;
         Ok(Step::send(seat.to_all(&setup.id()), move |received, _| {
@@ -40,7 +40,8 @@ pub fn set_up_pair(seat: Seat, curve: EcdsaCurve) -> Result<Step<PairSetup>, Ref
 pub(super) fn start(
     seat: &Seat,
     signer: &Signer,
-    (curve, key): (EcdsaCurve, &VerifyingKey),
+    curve: EcdsaCurve,
+    key: &VerifyingKey,
     payload_type: &str,
     messages: &[Bytes],
 ) -> Result<Step<Vec<Bytes>>, Refusal> {

@@ -38,7 +38,8 @@ struct Signing<C: Ciphersuite> {
 /// Round 1: commits to a pair of nonces for each message.
 pub(super) fn start<C: Ciphersuite>(
     seat: Seat,
-    (packages, ml_dsa): (Packages<C>, Option<Arc<quorum::HolderKey>>),
+    packages: Packages<C>,
+    ml_dsa: Option<Arc<quorum::HolderKey>>,
     key: VerifyingKey,
     messages: &[Bytes],
     mut rng: &mut dyn CryptoRngCore,

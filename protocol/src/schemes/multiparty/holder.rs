@@ -110,20 +110,24 @@ impl Scheme for Release {
     type Reply = Vec<u8>;
     const IS_COUNTED_EARLIER: bool = true;
 
-    fn carried_request((call, _): &Self::Input) -> Option<&SignedRequest> {
+    fn carried_request(input: &Self::Input) -> Option<&SignedRequest> {
+        let (call, _) = input;
         Some(&call.request)
     }
-    fn subject((call, _): &Self::Job) -> (&SignedRequest, SigningSession) {
+    fn subject(job: &Self::Job) -> (&SignedRequest, SigningSession) {
+        let (call, _) = job;
         (&call.request, call.session)
     }
-    fn validate(&self, context: &Context<'_>, (call, contribution): &Self::Input) -> Result<Validated<Self>, Refusal> {
+    fn validate(&self, context: &Context<'_>, input: &Self::Input) -> Result<Validated<Self>, Refusal> {
+        let (call, contribution) = input;
         check(context, call)?;
         Ok(Validated::New((Arc::clone(call), Contribution(contribution.0.clone()))))
     }
     fn take_nonces(&self, _: &Context<'_>, _: &Self::Job) -> Result<(), Refusal> {
         Ok(())
     }
-    fn compute(&self, _: &dyn Host, _: &Caller, (_, contribution): &Self::Job, (): ()) -> Result<Vec<u8>, Refusal> {
+    fn compute(&self, _: &dyn Host, _: &Caller, job: &Self::Job, (): ()) -> Result<Vec<u8>, Refusal> {
+        let (_, contribution) = job;
         Ok(contribution.0.clone())
     }
 }

@@ -72,7 +72,7 @@ impl<'a> Session<'a> {
         rng: &mut impl CryptoRngCore,
     ) -> Result<Vec<Bytes>, Refusal> {
         let Algorithm::Ecdsa(curve) = signer.core.key.suite().spec().algorithm else {
-            let first = signer.start(self.seat, (payload_type, messages), rng)?;
+            let first = signer.start(self.seat, payload_type, messages, rng)?;
             return drive(first, self.channel, &mut self.inbox, rng);
         };
         let key = signer.verifying_key(self.seat.me)?;

@@ -68,24 +68,25 @@ impl Signer {
     pub fn start(
         &self,
         seat: Seat,
-        (payload_type, messages): (&str, &[Bytes]),
+        payload_type: &str,
+        messages: &[Bytes],
         rng: &mut dyn CryptoRngCore,
     ) -> Result<Step<Vec<Bytes>>, Refusal> {
         let key = self.verifying_key(seat.me)?;
         match key.suite().spec().protocol {
             Protocol::Multiparty(Multiparty::FrostEd25519) => {
                 let packages = Packages::<Ed25519Sha512>::of::<Ed25519>(&seat, self)?;
-                frost::start(seat, (packages, self.ml_dsa.clone()), key, messages, rng)
+                frost::start(seat, packages, self.ml_dsa.clone(), key, messages, rng)
             }
             Protocol::Multiparty(Multiparty::FrostBip340) => {
                 let mut packages = Packages::<Secp256K1Sha256TR>::of::<Secp256k1>(&seat, self)?;
                 if let Some(root) = self.tweak.as_ref().map(TaprootTweak::merkle_root) {
                     packages = Packages { own: packages.own.tweak(root), public: packages.public.tweak(root) };
                 }
-                frost::start(seat, (packages, None), key, messages, rng)
+                frost::start(seat, packages, None, key, messages, rng)
             }
             Protocol::Multiparty(Multiparty::Dkls23(curve)) => {
-                dkls23::start(&seat, self, (curve, &key), payload_type, messages)
+                dkls23::start(&seat, self, curve, &key, payload_type, messages)
             }
             Protocol::Multiparty(Multiparty::Cggmp24(_) | Multiparty::Rsa) | Protocol::CoordinatedFrost => {
                 let message = format!("suite {} does not sign in a multiparty session", key.suite());

@@ -219,7 +219,8 @@ impl Scheme for Frost {
         }
     }
 
-    fn subject((_, signers): &Self::Job) -> (&SignedRequest, SigningSession) {
+    fn subject(job: &Self::Job) -> (&SignedRequest, SigningSession) {
+        let (_, signers) = job;
         (signers.request(), signers.session())
     }
 
@@ -256,7 +257,8 @@ impl Scheme for Frost {
         Ok(Validated::New((key, signers)))
     }
 
-    fn take_nonces(&self, context: &Context<'_>, (key, signers): &Self::Job) -> Result<Taken, Refusal> {
+    fn take_nonces(&self, context: &Context<'_>, job: &Self::Job) -> Result<Taken, Refusal> {
+        let (key, signers) = job;
         let held = key.context(context)?;
         let taken = match signers.signers() {
             Signers::Committed(_) => lock(&self.holder).take(&held, signers),
@@ -265,13 +267,8 @@ impl Scheme for Frost {
         taken.map_err(|refused| key.refuse(context, refused))
     }
 
-    fn compute(
-        &self,
-        host: &dyn Host,
-        caller: &Caller,
-        (key, _): &Self::Job,
-        nonces: Taken,
-    ) -> Result<Shares, Refusal> {
+    fn compute(&self, host: &dyn Host, caller: &Caller, job: &Self::Job, nonces: Taken) -> Result<Shares, Refusal> {
+        let (key, _) = job;
         nonces.sign(key.share()?, (caller.coordinator != self.me).then(|| host.identity()))
     }
 

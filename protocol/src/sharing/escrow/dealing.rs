@@ -58,25 +58,29 @@ impl Dealing {
             false => Zeroizing::default(),
         };
         let prf = |at| split.get(at..=at).unwrap_or_default();
-        Self::with_prf(base, (dealer, share), (recipients, threshold), prf, rng)
+        Self::with_prf(base, dealer, share, recipients, threshold, prf, rng)
     }
 
     /// Like [`Dealing::new`], for the nodes of a restored cluster. Each gets all that the dealer has of the PRF key.
     pub(crate) fn for_holders(
         base: &CertificateCore,
-        (dealer, share): (NodeId, &ShareSecret),
-        to: (&Recipients, Threshold),
+        dealer: NodeId,
+        share: &ShareSecret,
+        recipients: &Recipients,
+        threshold: Threshold,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
         let has_prf = share.prf().is_empty() != base.is_post_quantum();
-        has_prf.then(|| Self::with_prf(base, (dealer, share), to, |_| share.prf(), rng))?
+        has_prf.then(|| Self::with_prf(base, dealer, share, recipients, threshold, |_| share.prf(), rng))?
     }
 
     /// `prf` gives what the recipient at a position gets of the PRF key.
     pub(crate) fn with_prf<'a>(
         base: &CertificateCore,
-        (dealer, share): (NodeId, &ShareSecret),
-        (recipients, threshold): (&Recipients, Threshold),
+        dealer: NodeId,
+        share: &ShareSecret,
+        recipients: &Recipients,
+        threshold: Threshold,
         prf: impl Fn(usize) -> &'a [[u8; 32]],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Self> {
@@ -106,17 +110,19 @@ impl Dealing {
         vss::is_sound(base, dealer, &self.commitments, threshold)
     }
 
-    /// A recipient's subshare; `None` unless it opens and matches the commitments.
+    /// The subshare that `dealer` sealed to the recipient `me`; `None` unless it opens and matches the commitments.
     pub(crate) fn open(
         &self,
         context: &Digest,
-        (base, dealer): (&CertificateCore, NodeId),
-        (me, key): (NodeId, &OpeningKey),
-        (roster, threshold): (&[NodeId], Threshold),
+        vss: Vss<'_>,
+        dealer: NodeId,
+        me: NodeId,
+        key: &OpeningKey,
     ) -> Option<ShareSecret> {
+        let base = vss.base;
         let subshare = key.open(&self.binding(context, &base.digest(), dealer, me), self.subshares.get(&me)?)?;
         let has_prf = subshare.prf().is_empty() != base.is_post_quantum();
-        (has_prf && Vss { base, roster, threshold }.fits(&self.commitments, (me, &subshare))).then_some(subshare)
+        (has_prf && vss.fits(&self.commitments, me, &subshare)).then_some(subshare)
     }
 
     pub(crate) fn binding(&self, context: &Digest, base: &Digest, dealer: NodeId, recipient: NodeId) -> Digest {
@@ -254,10 +260,11 @@ impl Resharing {
         key: &OpeningKey,
     ) -> Result<(CertificateCore, ShareSecret, Subshares), BadDealers> {
         let core = self.result(target)?;
+        let vss = Vss { base: &self.base, roster: &core.roster, threshold: core.threshold };
         let mut good = Vec::new();
         let mut bad = Vec::new();
         for (dealer, dealing) in &self.dealings {
-            match dealing.open(&target.context, (&self.base, *dealer), (me, key), (&core.roster, core.threshold)) {
+            match dealing.open(&target.context, vss, *dealer, me, key) {
                 Some(subshare) => good.push((*dealer, subshare)),
                 None => bad.push(*dealer),
             }
@@ -268,7 +275,6 @@ impl Resharing {
         let parts = good.iter().zip(self.dealings.values());
         let parts =
             Vec::from_iter(parts.map(|((dealer, subshare), one)| (*dealer, one.commitments.as_slice(), subshare)));
-        let vss = Vss { base: &self.base, roster: &core.roster, threshold: core.threshold };
         let share = vss.combine(&parts).ok_or_else(Vec::new)?;
         if share.is_share_of(&core, me) { Ok((core, share, good)) } else { Err(Vec::new()) }
     }

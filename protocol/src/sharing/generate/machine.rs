@@ -236,8 +236,9 @@ impl Generate {
         if keys.len() != ceremony.roster.len() || keys.get(&me) != Some(&identity.public()) {
             return Err(StartRefused::Keys);
         }
-        let drawn = dkg::draw(&ceremony, me, identity, rng).ok_or(StartRefused::Ceremony)?;
-        let (secret, package) = if is_post_quantum { prf::contribute(drawn, (&ceremony, me), rng) } else { drawn };
+        let (secret, package) = dkg::draw(&ceremony, me, identity, rng).ok_or(StartRefused::Ceremony)?;
+        let (secret, package) =
+            if is_post_quantum { prf::contribute(secret, package, &ceremony, me, rng) } else { (secret, package) };
         let mut session = Session::new(ceremony, me, keys, is_post_quantum);
         let message = session.sign_and_record(None, Body::Round1 { package: package.clone() }, identity);
         let step = record(&session, Participation::Begun).effects(send_effects(&session, &message));

@@ -30,10 +30,12 @@ fn commitment(ceremony: &Ceremony, node: NodeId, contribution: &[u8; 32]) -> [u8
     *hash32("symbolon/prf/contribution/v1", &[ceremony.digest().as_bytes(), &node.get().to_be_bytes(), contribution])
 }
 
-/// Adds a contribution to the result of [`super::dkg::draw`].
+/// Adds a contribution to the polynomial and the package that [`super::dkg::draw`] returned.
 pub(super) fn contribute(
-    (dkg, mut package): (Box<dyn Polynomial>, Bytes),
-    (ceremony, me): (&Ceremony, NodeId),
+    dkg: Box<dyn Polynomial>,
+    mut package: Bytes,
+    ceremony: &Ceremony,
+    me: NodeId,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> (Box<dyn Polynomial>, Bytes) {
     let mut random = Zeroizing::new([0; 32]);

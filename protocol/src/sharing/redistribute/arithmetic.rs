@@ -41,7 +41,8 @@ pub(crate) fn fits<G: Group>(commitments: &[Word], t: Threshold, node: NodeId, s
 /// The holders whose verifying share would be the identity. They colluded with dealers, because nobody else knows what
 /// an honest dealer sent them. The list is empty when the base is inconsistent.
 pub(crate) fn result<G: Group>(
-    (ceremony, transcript): (&Ceremony, &str),
+    ceremony: &Ceremony,
+    transcript: &str,
     base: &CertificateCore,
     dealt: &Commitments,
 ) -> Result<CertificateCore, Vec<NodeId>> {

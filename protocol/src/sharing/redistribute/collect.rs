@@ -74,7 +74,7 @@ impl Collect {
             let good = |secret: &ShareSecret| {
                 bound
                     && secret.has_prf_of(&attempt.base)
-                    && attempt.vss().accepts(commitments, *dealer, (attempt.me, secret))
+                    && attempt.vss().accepts(commitments, *dealer, attempt.me, secret)
             };
             *subshare = secret.take().filter(good).map_or(Subshare::Bad, Subshare::Good);
         }

@@ -42,8 +42,7 @@ impl Shared {
         let deliveries = whole(number).deal(&ceremony, &holders, &mut rng(1)).unwrap();
         let core = deliveries[0].core(&ceremony).unwrap();
         let shares = ceremony.roster.iter().zip(&deliveries);
-        let shares =
-            shares.map(|(node, one)| (*node, one.open((&ceremony, &core), (*node, &opening)).unwrap())).collect();
+        let shares = shares.map(|(node, one)| (*node, one.open(&ceremony, &core, *node, &opening).unwrap())).collect();
         Self { core, shares }
     }
 
@@ -188,7 +187,7 @@ fn a_holder_accepts_no_false_dealing() {
     let honest = deal(&shared.shares[&node(1)]);
     let me = node(2);
     let verdict = |words: &[Word], subshare: &ShareSecret| {
-        (vss.admits(words, node(1)), vss.accepts(words, node(1), (me, subshare)))
+        (vss.admits(words, node(1)), vss.accepts(words, node(1), me, subshare))
     };
     let changed = |change: &dyn Fn(&mut RsaDealing)| {
         let mut dealing = from_words(&honest.commitments).unwrap();

@@ -33,7 +33,7 @@ fn forge(liar: &Liar, stolen: &Arc<(CertificateCore, ShareSecret)>, factor: u8, 
         let request = Request::new(verified, &requests[0].items).unwrap();
         for own in answer.replies.iter_mut().filter(|reply| reply.node == node(1)) {
             let share = HolderShare::new(node(1), (*share.expose()).into(), core).unwrap();
-            *own = forge_reply(&offer, &request, (share, Some(&prf_key), factor), &signer, &mut OsRng).unwrap();
+            *own = forge_reply(&offer, &request, share, Some(&prf_key), factor, &signer, &mut OsRng).unwrap();
         }
         SignReply { envelope: encode(&answer).into(), ..reply }
     };

@@ -113,7 +113,7 @@ impl<P: Platform> Evaluations<P> {
             }
         }
         let reply =
-            prover.seal((&self.signer.host, &self.signer.reply_keys), &released, &mut self.cx.surroundings.rng())?;
+            prover.seal(&self.signer.host, &self.signer.reply_keys, &released, &mut self.cx.surroundings.rng())?;
         Ok(HolderAnswer::Decided { reply, refusals })
     }
 

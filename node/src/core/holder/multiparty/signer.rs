@@ -301,7 +301,7 @@ impl<P: Platform> MultipartySigner<P> {
             Multiparty::FrostEd25519 | Multiparty::FrostBip340 | Multiparty::Dkls23(_) => {
                 let terms = terms(Priority::Normal, ROUND_TIMEOUT);
                 self.sessions
-                    .run(&terms, &release, move |seat, rng| signer.start(seat, (&payload_type, &messages), rng))
+                    .run(&terms, &release, move |seat, rng| signer.start(seat, &payload_type, &messages, rng))
                     .await
             }
             Multiparty::Rsa => return Err(aborted("RSA has no sessions")),

@@ -81,25 +81,28 @@ impl<'a> Prover<'a> {
     /// `invalid_argument` if a key of the offer is invalid.
     pub fn seal(
         &self,
-        (host, keys): (&dyn Host, &ReplyKeys),
+        host: &dyn Host,
+        keys: &ReplyKeys,
         released: &[Partials],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Option<Reply>, Refusal> {
-        seal(self.offer, released, (host.identity(), keys, host.boot_ms()), rng)
+        seal(self.offer, released, host.identity(), keys, host.boot_ms(), rng)
     }
 }
 
 fn seal(
     offer: &Offer,
     released: &[Partials],
-    (identity, keys, boot_ms): (&Identity, &ReplyKeys, u64),
+    identity: &Identity,
+    keys: &ReplyKeys,
+    boot_ms: u64,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Option<Reply>, Refusal> {
     let Some(first) = released.first() else { return Ok(None) };
     let node = first.key.share()?.node();
     let cluster = &first.key.core().cluster;
     let invalid = || Refusal::new(ErrorCode::InvalidArgument, "the client's keys for replies are invalid");
-    let agreed = keys.get_or_agree((offer, cluster), (node, identity), boot_ms, rng).ok_or_else(invalid)?;
+    let agreed = keys.get_or_agree(offer, cluster, node, identity, boot_ms, rng).ok_or_else(invalid)?;
     let mut nonce = [0; 12];
     let mut random = Zeroizing::new([0; 32]);
     rng.fill_bytes(&mut nonce);
@@ -125,7 +128,9 @@ fn seal(
 pub fn forge_reply(
     offer: &Offer,
     request: &Request,
-    (share, prf_key, factor): (HolderShare, Option<&[u8; 32]>, u8),
+    share: HolderShare,
+    prf_key: Option<&[u8; 32]>,
+    factor: u8,
     identity: &Identity,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Option<Reply> {
@@ -137,7 +142,7 @@ pub fn forge_reply(
     };
     let mut partials = Partials::compute(digest, &key, &points).ok()?;
     partials.halves.iter_mut().for_each(|half| *half *= curve25519_dalek_5::Scalar::from(factor));
-    seal(offer, &[partials], (identity, &ReplyKeys::default(), 0), rng).ok()?
+    seal(offer, &[partials], identity, &ReplyKeys::default(), 0, rng).ok()?
 }
 
 impl Scheme for Prover<'_> {

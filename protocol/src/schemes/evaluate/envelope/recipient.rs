@@ -16,10 +16,10 @@ use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey};
 use crate::base::memo::lock;
-use crate::command::operation::{Item, Operation, Points, ReplyKey};
+use crate::command::operation::{Item, Operation, Points};
 use crate::crypto::group::{Group as _, Ristretto255};
 use crate::format::v1::certificate::CertificateCore;
-use crate::schemes::evaluate::contribution::ReplySecret;
+use crate::schemes::evaluate::contribution::ReplyKeyPair;
 use crate::schemes::evaluate::session::{Holders, hashed_output, hybrid_output, outputs};
 use crate::schemes::evaluate::{Flaw, Output, Session};
 
@@ -62,8 +62,7 @@ type PointCache = BTreeMap<(Digest, [u8; 32]), Arc<[RistrettoPoint]>>;
 impl Recipient {
     /// Draws the keys and signs their offer.
     pub fn generate(client: &Identity, cluster: &ClusterId, rng: &mut (impl RngCore + CryptoRng)) -> Self {
-        let (secret, reply_key) = ReplySecret::generate(rng);
-        Self::with_x25519((client, cluster), (Arc::new(secret), reply_key), rng)
+        Self::with_x25519(client, cluster, ReplyKeyPair::generate(rng), rng)
     }
 
     /// Offers the reply key of a session whose request is signed already, so that it can go in an envelope after all.
@@ -72,12 +71,13 @@ impl Recipient {
         client: (&Identity, &ClusterId),
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Self {
-        Self::with_x25519(client, session.reply_keys(), rng)
+        Self::with_x25519(client.0, client.1, session.reply_keys(), rng)
     }
 
     fn with_x25519(
-        (client, cluster): (&Identity, &ClusterId),
-        x25519: (Arc<ReplySecret>, ReplyKey),
+        client: &Identity,
+        cluster: &ClusterId,
+        x25519: ReplyKeyPair,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Self {
         let (secrets, offer) = OfferSecrets::generate(client, cluster, x25519, rng);
@@ -95,7 +95,10 @@ impl Recipient {
     /// # Errors
     /// As [`Session::new`].
     pub fn session(&self, operation: Operation, items: Vec<Item>) -> Result<Session, Refusal> {
-        Session::with_reply_key(operation, items, || (Arc::clone(&self.secrets.x25519), self.offer.x25519))
+        Session::with_reply_key(operation, items, || ReplyKeyPair {
+            secret: Arc::clone(&self.secrets.x25519),
+            public: self.offer.x25519,
+        })
     }
 
     /// Opens the replies to an envelope, given its sessions by the digests of their requests.
@@ -108,7 +111,7 @@ impl Recipient {
     /// Whether a holder made the agreement of a reply, so that nobody else but this client knows its key.
     #[must_use]
     pub fn is_agreed_by(&self, reply: &Reply, holder: &PublicKey, cluster: &ClusterId) -> bool {
-        reply.agreement.is_signed_by(holder, cluster, (&self.digest, reply.node))
+        reply.agreement.is_signed_by(holder, cluster, &self.digest, reply.node)
     }
 
     /// The key of a reply, and its proof and partials, unchecked. It lets tests search for them where they must not be.
@@ -137,7 +140,7 @@ impl Recipient {
         if let Some(known) = lock(&self.agreed).get(&reply.node).filter(|known| known.agreement == reply.agreement) {
             return Some(Arc::clone(known));
         }
-        let key = self.secrets.accept((&self.digest, reply.node), &reply.agreement)?;
+        let key = self.secrets.accept(&self.digest, reply.node, &reply.agreement)?;
         let agreed = Agreed::new(Arc::clone(&reply.agreement), key);
         let mut all = lock(&self.agreed);
         if all.len() >= HOLDERS {
@@ -195,7 +198,7 @@ impl Proved {
     #[must_use]
     pub fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
         let (offer, agreed) = &self.channel;
-        agreed.is_signed_by(holder, cluster, (offer, self.node))
+        agreed.is_signed_by(holder, cluster, offer, self.node)
     }
 
     /// The result for each item of the request with this digest, under the rules of [`Session::finish`].

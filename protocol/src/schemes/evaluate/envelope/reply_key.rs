@@ -25,7 +25,7 @@ use crate::command::operation::ReplyKey;
 use crate::command::request::{Command, EvaluateCommand, RequestBody};
 use crate::crypto::hash::hash32;
 use crate::crypto::rng::Rng;
-use crate::schemes::evaluate::contribution::ReplySecret;
+use crate::schemes::evaluate::contribution::{ReplyKeyPair, ReplySecret};
 
 /// How long clients and holders keep a reply key, in milliseconds.
 pub const REPLY_KEY_MS: u64 = 300_000;
@@ -93,19 +93,20 @@ impl OfferSecrets {
     pub(super) fn generate(
         client: &Identity,
         cluster: &ClusterId,
-        (x25519, reply_key): (Arc<ReplySecret>, ReplyKey),
+        x25519: ReplyKeyPair,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> (Self, Offer) {
         let (xwing, public) = XWing::gen_keypair_with_rng(&mut Rng(rng));
         let signature = Signature::from_bytes([0; 64]);
-        let mut offer = Offer { client: client.public(), x25519: reply_key, xwing: [0; XWING_KEY_BYTES], signature };
+        let mut offer =
+            Offer { client: client.public(), x25519: x25519.public, xwing: [0; XWING_KEY_BYTES], signature };
         public.write_exact(&mut offer.xwing);
         offer.signature = client.sign_tagged(OFFER, cluster, offer.digest().as_bytes());
-        (Self { x25519, xwing: Box::new(xwing) }, offer)
+        (Self { x25519: x25519.secret, xwing: Box::new(xwing) }, offer)
     }
 
     /// The key that a holder has encapsulated for this offer.
-    pub(super) fn accept(&self, (offer, holder): (&Digest, NodeId), agreement: &Agreement) -> Option<SharedKey> {
+    pub(super) fn accept(&self, offer: &Digest, holder: NodeId, agreement: &Agreement) -> Option<SharedKey> {
         let info = joined!(offer, holder);
         let classical = decapsulate::<X25519>(&self.x25519.0, &agreement.x25519, &info)?;
         let hybrid = decapsulate::<XWing>(&self.xwing, &agreement.xwing, &info)?;
@@ -125,8 +126,10 @@ crate::wire_struct!(Agreement { x25519, xwing, signature });
 impl Agreement {
     /// None if a key of the offer is invalid.
     fn make(
-        (offer, cluster): (&Offer, &ClusterId),
-        (node, identity): (NodeId, &Identity),
+        offer: &Offer,
+        cluster: &ClusterId,
+        node: NodeId,
+        identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<(Self, SharedKey)> {
         let digest = offer.digest();
@@ -134,16 +137,16 @@ impl Agreement {
         let (x25519, classical) = encapsulate::<X25519, _>(&offer.x25519.0, &info, rng)?;
         let (xwing, hybrid) = encapsulate::<XWing, _>(&offer.xwing, &info, rng)?;
         let mut agreement = Self { x25519, xwing, signature: Signature::from_bytes([0; 64]) };
-        agreement.signature = identity.sign_tagged(AGREEMENT, cluster, &agreement.payload((&digest, node)));
+        agreement.signature = identity.sign_tagged(AGREEMENT, cluster, &agreement.payload(&digest, node));
         Some((agreement, SharedKey::of(&classical, &hybrid)))
     }
 
-    fn payload(&self, (offer, holder): (&Digest, NodeId)) -> Vec<u8> {
+    fn payload(&self, offer: &Digest, holder: NodeId) -> Vec<u8> {
         joined!(offer, holder, self.x25519, self.xwing)
     }
 
-    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, parties: (&Digest, NodeId)) -> bool {
-        key.verifies_tagged(AGREEMENT, cluster, &self.payload(parties), &self.signature)
+    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, offer: &Digest, holder: NodeId) -> bool {
+        key.verifies_tagged(AGREEMENT, cluster, &self.payload(offer, holder), &self.signature)
     }
 }
 
@@ -203,8 +206,9 @@ impl Agreed {
     }
 
     /// As [`Agreement::is_signed_by`], with one verification for all replies.
-    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, parties: (&Digest, NodeId)) -> bool {
-        let verify = || self.agreement.is_signed_by(key, cluster, parties).then(|| self.signer.get_or_init(|| *key));
+    pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, offer: &Digest, holder: NodeId) -> bool {
+        let verify =
+            || self.agreement.is_signed_by(key, cluster, offer, holder).then(|| self.signer.get_or_init(|| *key));
         self.signer.get().or_else(verify) == Some(key)
     }
 }
@@ -217,8 +221,10 @@ impl ReplyKeys {
     /// The key for an offer, which is agreed if there is none. None if the offer has an invalid key.
     pub(super) fn get_or_agree(
         &self,
-        (offer, cluster): (&Offer, &ClusterId),
-        holder: (NodeId, &Identity),
+        offer: &Offer,
+        cluster: &ClusterId,
+        node: NodeId,
+        identity: &Identity,
         boot_ms: u64,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Option<Arc<Agreed>> {
@@ -226,7 +232,7 @@ impl ReplyKeys {
         if let Some((_, agreed)) = lock(&self.0).get(&digest).filter(|(expires_ms, _)| boot_ms < *expires_ms) {
             return Some(Arc::clone(agreed));
         }
-        let (agreement, key) = Agreement::make((offer, cluster), holder, rng)?;
+        let (agreement, key) = Agreement::make(offer, cluster, node, identity, rng)?;
         let agreed = Agreed::new(Arc::new(agreement), key);
         let expires_ms = boot_ms.saturating_add(REPLY_KEY_MS);
         insert_evicting(&mut lock(&self.0), REPLY_KEYS, digest, (expires_ms, Arc::clone(&agreed)));

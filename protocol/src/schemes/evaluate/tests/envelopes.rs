@@ -56,7 +56,7 @@ impl Cluster {
         for result in all.iter().map(release) {
             result.map_or_else(|refusal| refusals.push(refusal.code), |partials| released.push(partials));
         }
-        (prover.seal((&holder, keys), &released, &mut rng).unwrap(), refusals)
+        (prover.seal(&holder, keys, &released, &mut rng).unwrap(), refusals)
     }
 
     fn replies(&mut self, holders: [u16; 2], to: &Recipient, all: &[Asked]) -> [Reply; 2] {

@@ -197,7 +197,7 @@ fn an_rsa_dealer_with_a_false_offset_is_accused() {
         let vss = Vss::of(&ceremony, &key.core);
         let dealing = vss.deal(&key.shares[&node(split)], &ceremony.roster, &mut rng).unwrap();
         let subshare = &dealing.subshares[&node(1)];
-        assert!(vss.fits(&dealing.commitments, (node(1), subshare)));
+        assert!(vss.fits(&dealing.commitments, node(1), subshare));
 
         let digest = ceremony.digest();
         let bound = commitments_digest(&digest, node(2), &dealing.commitments);

@@ -272,7 +272,7 @@ fn only_the_importer_deals_and_only_the_key_that_was_authorised() {
     let opening = opening_key();
     let delivery = deal_to(&other, &ceremony, (node(1), &opening.public()), &mut cluster.rng);
     let core = delivery.core(&ceremony).unwrap();
-    let share = delivery.open((&ceremony, &core), (node(1), &opening)).unwrap();
+    let share = delivery.open(&ceremony, &core, node(1), &opening).unwrap();
     let vote = sign_ready(node(1), &core, &share, &identity(1), &mut cluster.rng).unwrap();
     assert!(matches!(cluster.world.order(Payload::Generate(vote)), Outcome::Refused(_)));
 }
