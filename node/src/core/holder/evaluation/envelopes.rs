@@ -151,7 +151,10 @@ impl<P: Platform> Evaluations<P> {
         Ok((results.pop().flatten().ok_or_else(stalled)??, replies))
     }
 
-    /// Asks each holder once for all requests that are due for it. Once holders are late, it ends as soon as any is not open.
+    /// Collects the holders' answers to several requests, with one call to a holder for all that are due for it.
+    ///
+    /// It returns when every request is settled. Once the hedge delay has passed, one is enough, so that it does not wait
+    /// for the slow holders of other requests. Those requests are left without a result.
     async fn collect_all(&self, offer: &Arc<Offer>, attempts: Vec<Option<Attempt>>) -> Collected {
         let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
         let mut open: BTreeMap<usize, Open> =

@@ -39,8 +39,9 @@ const SETUP_QUOTA: usize = 256 << 10;
 /// How often the partners are derived anew from the shares, so that those of destroyed keys are dropped.
 const SURVEY_MS: u64 = 3_600_000;
 const SURVEY_PAGE: usize = 256;
-/// So many failed attempts in a row, which take 15 seconds, are reported.
-const FAILING: u32 = 6;
+/// After this many failed set-ups in a row, the node's health lists the peer as unpaired. The pauses between them add up to
+/// about 15 seconds.
+const FAILURES_UNTIL_REPORTED: u32 = 6;
 
 /// A peer, on the curve of one suite.
 type Partner = (KeySuite, NodeId);
@@ -179,7 +180,8 @@ impl<P: Platform> PairSetups<P> {
     /// The reachable peers with which set-ups keep failing.
     pub(super) fn failing(&self) -> BTreeSet<NodeId> {
         let pairs = lock(&self.pairs);
-        let failing = pairs.iter().filter(|(_, pair)| pair.failures >= FAILING).map(|((_, peer), _)| *peer);
+        let failing =
+            pairs.iter().filter(|(_, pair)| pair.failures >= FAILURES_UNTIL_REPORTED).map(|((_, peer), _)| *peer);
         failing.filter(|peer| self.peers.is_reachable(*peer) && !self.bans.contains(*peer)).collect()
     }
 
@@ -244,7 +246,7 @@ impl<P: Platform> PairSetups<P> {
         if let Some(pair) = lock(&self.pairs).get_mut(&partner) {
             pair.end(setup.ok().filter(|_| !self.bans.contains(peer)), self.cx.boot_ms());
             // The peer may refuse because their last common key is gone.
-            if pair.failures == FAILING {
+            if pair.failures == FAILURES_UNTIL_REPORTED {
                 self.survey_soon();
             }
         }
