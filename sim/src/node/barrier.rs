@@ -80,16 +80,7 @@ impl Node {
         let digest = request.verify(&self.cluster).ok().map(|verified| verified.digest());
         let Some(entry) = digest.and_then(|digest| self.barriers.placed.get(&digest)).copied() else {
             // Applied before the last start: this node cannot tell.
-            let report = Report {
-                index,
-                enforced: Enforced::No,
-                positions: Vec::new(),
-                holders: BTreeSet::new(),
-                staleness_ms: 0,
-                place: None,
-                began: None,
-                endorsements: Vec::new(),
-            };
+            let report = Report::unenforced(index);
             env.reply(ticket, Reply::Ordered { index, outcome, report: Some(Box::new(report)) });
             return Ok(());
         };

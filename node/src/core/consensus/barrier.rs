@@ -1,6 +1,6 @@
 //! Revocation barriers: announcing a withdrawal at once, and replying when it is enforced (`docs/spec/fresh.md`).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -130,17 +130,7 @@ impl<P: Platform> Barriers<P> {
         ordered: Ordered,
     ) -> Result<Ordered, Refusal> {
         let Some(scope) = self.scope(request, &ordered).await.or_stop(&self.cx)? else {
-            let report = Report {
-                index: ordered.index,
-                enforced: Enforced::No,
-                positions: Vec::new(),
-                holders: BTreeSet::new(),
-                staleness_ms: 0,
-                place: None,
-                began: None,
-                endorsements: Vec::new(),
-            };
-            return Ok(Ordered { barrier: Some(report), ..ordered });
+            return Ok(Ordered { barrier: Some(Report::unenforced(ordered.index)), ..ordered });
         };
         let barrier = self.barrier(&scope).or_stop(&self.cx)?;
         let mut enforced = self.collect(&barrier).await.or_stop(&self.cx)?;

@@ -254,6 +254,22 @@ pub struct Checked {
 }
 
 impl Report {
+    /// The report of a node that cannot tell what the entry at `index` withdrew. Not part of the public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn unenforced(index: u64) -> Self {
+        Self {
+            index,
+            enforced: Enforced::No,
+            positions: Vec::new(),
+            holders: BTreeSet::new(),
+            staleness_ms: 0,
+            place: None,
+            began: None,
+            endorsements: Vec::new(),
+        }
+    }
+
     /// Verifies everything except the wait and the list of holders, for which the serving node is trusted.
     ///
     /// # Errors
