@@ -106,10 +106,11 @@ fn check_right(
     tables: &impl Tables,
     cx: &Execution<'_>,
     client: &ClientRecord,
-    (mount, role): (&Name, &Name),
+    mount: &Name,
+    role: &Name,
 ) -> Result<(), Stop> {
     let path = LeaseTerms::path(mount, role);
-    Viewer::of(tables, client, cx.body())?.authorise(tables, ("read secret", &path), cx.cluster.time_ms)
+    Viewer::of(tables, client, cx.body())?.authorise(tables, "read secret", &path, cx.cluster.time_ms)
 }
 
 fn check_owner(tables: &impl Tables, client: &ClientRecord, lease: &Lease) -> Result<(), Stop> {
@@ -215,7 +216,7 @@ impl Handler for LeaseCommand {
         match self {
             Self::Open { id, holder, terms, .. } => {
                 let client = client_behind(tables, cx, holder)?;
-                check_right(tables, cx, &client, (mount, &terms.role))?;
+                check_right(tables, cx, &client, mount, &terms.role)?;
                 check_room(tables, mount, id, terms)?;
                 let session = records::client_of(tables, holder)?.is_none().then_some(*holder);
                 let terms = terms.clone();
@@ -228,7 +229,7 @@ impl Handler for LeaseCommand {
                 let mut lease: Lease = read(tables, &schema::credential_lease(mount, id))?.ok_or_else(ended)?;
                 let client = client_behind(tables, cx, holder)?;
                 check_owner(tables, &client, &lease)?;
-                check_right(tables, cx, &client, (mount, &lease.terms.role))?;
+                check_right(tables, cx, &client, mount, &lease.terms.role)?;
                 if endings.has_ended(tables, &lease)? {
                     return Err(ended().into());
                 }

@@ -11,6 +11,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
+use symbolon_protocol::internal::import::Asked;
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
@@ -258,14 +259,14 @@ impl<P: Platform> Reads<P> {
             Command::Restore(command) => self.backups.restore(command, attachment).await,
             &Command::Import(ImportCommand::Offer(version)) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
-                Ok(encode(&self.imports.offer((key, version, &query.client.key)).await?))
+                Ok(encode(&self.imports.offer(Asked { key, version, client: query.client.key }).await?))
             }
             &Command::Import(ImportCommand::Deliver { version, attachment: digest }) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
                 let client = query.client.key;
                 let imports = Arc::clone(&self.imports);
                 let bytes = attachment.to_vec();
-                let deliver = async move { imports.deliver((key, version, &client), &digest, &bytes).await };
+                let deliver = async move { imports.deliver(Asked { key, version, client }, &digest, &bytes).await };
                 run_to_end::<P>(deliver.map_ok(|()| encode(&()))).await
             }
             Command::Key(KeyCommand::ShowControls) => {

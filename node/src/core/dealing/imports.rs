@@ -35,20 +35,19 @@ impl<P: Platform> Imports<P> {
         Arc::new(Self { cx, replica, shares: Arc::clone(&holder.shares), host: Arc::clone(host), keys: Arc::default() })
     }
 
-    pub(crate) async fn offer(&self, asked: Asked<'_>) -> Result<Offer, Refusal> {
+    pub(crate) async fn offer(&self, asked: Asked) -> Result<Offer, Refusal> {
         let mut keys = self.keys.lock().await;
         keys.offer(&*self.host, asked, &mut self.cx.surroundings.rng()).or_stop(&self.cx)?
     }
 
     /// Verifies and stores a share, and returns once the log has this node's vote for it.
-    pub(crate) async fn deliver(&self, asked: Asked<'_>, digest: &Digest, attachment: &[u8]) -> Result<(), Refusal> {
+    pub(crate) async fn deliver(&self, asked: Asked, digest: &Digest, attachment: &[u8]) -> Result<(), Refusal> {
         if MessageDigest::of(attachment).digest != *digest {
             return Err(Refusal::new(ErrorCode::BadSignature, "the share is not the one that the client signed for"));
         }
         let delivery: Delivery = decode(attachment)?;
-        let (key, version, &client): _ = asked;
         let mut keys = Arc::clone(&self.keys).lock_owned().await;
-        let receive = move |host: &DealingHost<P>| (keys.receive(host, (key, version, &client), &delivery), keys);
+        let receive = move |host: &DealingHost<P>| (keys.receive(host, asked, &delivery), keys);
         let (received, keys) = self.host.on_worker(receive).await?;
         let received = received.or_stop(&self.cx)??;
         if let Some(share) = &received.share {

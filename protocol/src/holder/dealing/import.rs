@@ -46,7 +46,15 @@ impl Offer {
 }
 
 /// A key version, and the client that asks about its import.
-pub type Asked<'a> = (KeyId, KeyVersion, &'a PublicKey);
+#[derive(Debug, Clone, Copy)]
+pub struct Asked {
+    /// The key.
+    pub key: KeyId,
+    /// The version that is imported.
+    pub version: KeyVersion,
+    /// The client's identity.
+    pub client: PublicKey,
+}
 
 /// A share that was verified.
 #[derive(Debug)]
@@ -70,7 +78,7 @@ impl OneTimeKeys {
     pub fn offer(
         &mut self,
         host: &impl Host,
-        asked: Asked<'_>,
+        asked: Asked,
         rng: &mut impl CryptoRngCore,
     ) -> Result<Result<Offer, Refusal>, StoreFault> {
         let is_pending = |key: &KeyId, version| matches!(import::pending(&host.state(), key, version), Ok(Some(_)));
@@ -94,7 +102,7 @@ impl OneTimeKeys {
     pub fn receive(
         &mut self,
         host: &impl Host,
-        asked: Asked<'_>,
+        asked: Asked,
         delivery: &Delivery,
     ) -> Result<Result<Received, Refusal>, StoreFault> {
         split_stop(admit(host, asked).and_then(|(ceremony, _)| {
@@ -144,9 +152,10 @@ fn not_voted(why: VoteRefused) -> Refusal {
 }
 
 /// The import, if it is pending, this node is among its holders, and the client began it.
-fn admit(host: &impl Host, (key, version, client): Asked<'_>) -> Result<(Ceremony, ImportRecord), Stop> {
+fn admit(host: &impl Host, asked: Asked) -> Result<(Ceremony, ImportRecord), Stop> {
+    let Asked { key, version, client } = asked;
     let state = host.state();
-    let record = import::begun_by(&state, client, (Some(key), version))?;
+    let record = import::begun_by(&state, &client, Some(key), version)?;
     import::check_enabled(&state)?;
     match import::pending(&state, &key, version)? {
         Some(ceremony) if ceremony.roster.contains(&host.me()) => Ok((ceremony, record)),

@@ -195,7 +195,8 @@ fn assign_broker(tables: &mut Transaction<'_>, index: u64, role: &Name, client: 
 fn set_secret_id(
     tables: &mut Transaction<'_>,
     index: u64,
-    (role, subject): (&Name, &str),
+    role: &Name,
+    subject: &str,
     hash: Option<Digest>,
 ) -> Result<(), Stop> {
     let mut record = named(tables, role)?;
@@ -245,7 +246,7 @@ impl Handler for LoginCommand {
                 name
             }
             Self::SetSecretId { role, subject, hash } => {
-                set_secret_id(tables, cx.index, (role, subject), *hash).map(|()| role)?
+                set_secret_id(tables, cx.index, role, subject, *hash).map(|()| role)?
             }
             Self::AssignBroker { role, client } => assign_broker(tables, cx.index, role, client).map(|()| role)?,
             Self::AddBroker { name, key } => {

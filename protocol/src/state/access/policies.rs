@@ -211,7 +211,7 @@ pub(crate) fn can_be_approved(
         for (name, groups) in &clients {
             for (approval, left) in &mut missing {
                 if groups.contains(&approval.group)
-                    && may_vote(tables, (name, groups), body)?
+                    && may_vote(tables, name, groups, body)?
                     && (approval.requester_counts || name != requester)
                     && (!approval.second_factor || has_credential(tables, name)?)
                 {

@@ -331,7 +331,7 @@ fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) 
     };
     let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
     let is_in_tenant = Tenant::of_groups(&groups).next().is_some();
-    let counts = !is_in_tenant || may_vote(tables, (&client.name, &groups), Some(&record.request.unverified_body()?))?;
+    let counts = !is_in_tenant || may_vote(tables, &client.name, &groups, Some(&record.request.unverified_body()?))?;
     Ok(if counts { groups } else { BTreeSet::new() })
 }
 

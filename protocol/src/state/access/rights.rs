@@ -111,7 +111,12 @@ pub(crate) fn find_case(
         let roles = principal.grants.roles(&format!("{}*", engine.prefix(path.as_str())), true);
         return Ok(principal.policies.case_with((&principal.asker, &roles), verb, &subject)?);
     }
-    Ok(principal.case(tables, verb, &subject, command.secret().map(|path| (path, secret.as_ref(), time_ms)))?)
+    Ok(principal.case(
+        tables,
+        verb,
+        &subject,
+        command.secret().map(|path| SecretAt { path, record: secret.as_ref(), time_ms }),
+    )?)
 }
 
 /// Every policy case that a request involves. Each must permit it.
@@ -189,8 +194,15 @@ struct Principal {
     policies: Arc<Policies>,
 }
 
-/// The path of a secret, its record if it exists, and the time against which the expiry of its shares is checked.
-type SecretAt<'a> = (&'a SecretPath, Option<&'a SecretRecord>, u64);
+/// A secret at some time.
+#[derive(Clone, Copy)]
+struct SecretAt<'a> {
+    path: &'a SecretPath,
+    /// None if it does not exist.
+    record: Option<&'a SecretRecord>,
+    /// The time against which the expiry of its shares is checked.
+    time_ms: u64,
+}
 
 impl Principal {
     fn of(tables: &impl Tables, client: &ClientRecord) -> Result<Self, StoreFault> {
@@ -209,7 +221,7 @@ impl Principal {
         subject: &Subject,
         secret: Option<SecretAt<'_>>,
     ) -> Result<Case, StoreFault> {
-        let (Some((path, record, time_ms)), Subject::Key(key)) = (secret, subject) else {
+        let (Some(SecretAt { path, record, time_ms }), Subject::Key(key)) = (secret, subject) else {
             return self.case_on_key(verb, subject);
         };
         let current = secrets::key_facts(tables, path, record)?.name;
@@ -246,7 +258,8 @@ fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreF
 /// only on its tenant's keys and secrets.
 pub(super) fn may_vote(
     tables: &impl Tables,
-    (name, groups): (&Name, &BTreeSet<Name>),
+    name: &Name,
+    groups: &BTreeSet<Name>,
     body: Option<&RequestBody<Command>>,
 ) -> Result<bool, StoreFault> {
     if Tenant::of_groups(groups).next().is_none() {

@@ -162,7 +162,8 @@ fn valid(
 fn own_session(
     tables: &impl Tables,
     time_ms: u64,
-    (client, identity): (&ClientRecord, &PublicKey),
+    client: &ClientRecord,
+    identity: &PublicKey,
 ) -> Result<Option<(SessionRecord, Session)>, StoreFault> {
     if client.key == *identity { Ok(None) } else { valid(tables, identity, time_ms) }
 }
@@ -214,8 +215,11 @@ pub(crate) fn admit(
 fn open(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
-    (key, owner, origin): (&SessionKey, Owner, Origin),
-    (ttl_ms, max_ttl_ms): (u64, u64),
+    key: &SessionKey,
+    owner: Owner,
+    origin: Origin,
+    ttl_ms: u64,
+    max_ttl_ms: u64,
 ) -> Result<Change, Stop> {
     key.check()?;
     // A former identity opens nothing that outlives it.
@@ -304,21 +308,21 @@ fn caller(tables: &impl Tables, cx: &Query<'_>) -> Result<Caller, StoreFault> {
         roles: on_keys.chain(on_data).collect(),
         groups: rights.asker.groups,
         // The request was admitted, so its session counts even if it has expired since.
-        session: own_session(tables, 0, (cx.client, &cx.body.client))?.map(|(_, session)| session),
+        session: own_session(tables, 0, cx.client, &cx.body.client)?.map(|(_, session)| session),
     })
 }
 
 impl Handler for SessionCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
-        let own = own_session(tables, cx.cluster.time_ms, (cx.client, &cx.body().client))?;
+        let own = own_session(tables, cx.cluster.time_ms, cx.client, &cx.body().client)?;
         match (self, own) {
             (Self::Open { role, checked, sessions }, _) => {
                 let record = brokered(tables, cx.client, role, checked)?;
                 for NewSession { subject, identity, limit_ms } in sessions {
                     let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
                     let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
-                    let who = (identity, Owner::subject(&record, subject), Origin::Broker(cx.client.key));
-                    open(tables, cx, who, (ttl_ms, max_ttl_ms))?;
+                    let owner = Owner::subject(&record, subject);
+                    open(tables, cx, identity, owner, Origin::Broker(cx.client.key), ttl_ms, max_ttl_ms)?;
                 }
                 Ok(Change::Session)
             }
@@ -327,10 +331,10 @@ impl Handler for SessionCommand {
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((_, parent))) => {
                 let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(*max_ttl_ms);
-                open(tables, cx, (identity, parent.owner, Origin::Parent(parent.identity)), (*ttl_ms, max_ttl_ms))
+                open(tables, cx, identity, parent.owner, Origin::Parent(parent.identity), *ttl_ms, max_ttl_ms)
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, None) => {
-                open(tables, cx, (identity, Owner::client(cx.client), Origin::Owner), (*ttl_ms, *max_ttl_ms))
+                open(tables, cx, identity, Owner::client(cx.client), Origin::Owner, *ttl_ms, *max_ttl_ms)
             }
             (Self::Renew(ttl_ms), Some((record, session))) => {
                 let expires_ms = cx.cluster.time_ms.saturating_add(*ttl_ms).min(session.limit_ms);
@@ -349,7 +353,7 @@ impl Handler for SessionCommand {
             Self::List { role, after } => Ok(encode(&page(tables, role.as_ref(), after.as_ref(), cx.now_ms)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
-                cx.viewer(tables)?.authorise(tables, (action, target), cx.now_ms)?;
+                cx.viewer(tables)?.authorise(tables, action, target, cx.now_ms)?;
                 let owner = principals::owner_of(tables, &cx.client.key)?;
                 Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))
             }

@@ -129,7 +129,7 @@ impl Standing {
         let case = match (to_prove, client) {
             // No policy applies: the importer had the whole key, and could have signed that message itself.
             (Some(version), Some(client)) => {
-                split_stop(import::check_prover(tables, &client.key, (body.key, version)))?.map(|()| None)
+                split_stop(import::check_prover(tables, &client.key, body.key, version))?.map(|()| None)
             }
             (Some(_), None) => Err(unknown_client(request)),
             (None, _) => requester_case(tables, request, client)?,

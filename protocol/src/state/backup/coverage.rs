@@ -41,7 +41,8 @@ impl DealingsRecord {
 }
 
 /// The sets of a version, in the order in which they were last reported.
-pub(super) fn sets(tables: &impl Tables, (key, number): &VersionId) -> Result<Vec<DealingsRecord>, StoreFault> {
+pub(super) fn sets(tables: &impl Tables, version: &VersionId) -> Result<Vec<DealingsRecord>, StoreFault> {
+    let (key, number) = version;
     Ok(read(tables, &schema::dealings(key, *number))?.unwrap_or_default())
 }
 
@@ -49,10 +50,11 @@ pub(super) fn sets(tables: &impl Tables, (key, number): &VersionId) -> Result<Ve
 fn store(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
-    (key, number): &VersionId,
+    version: &VersionId,
     custody: Digest,
     sets: &Vec<DealingsRecord>,
 ) -> Result<(), Stop> {
+    let (key, number) = version;
     tables.put(schema::dealings(key, *number), sets);
     let is_written = sets.iter().rfind(|set| set.custody == custody).is_some_and(DealingsRecord::is_written);
     if is_written && staging::version(tables, key)? == Some(*number) {

@@ -137,11 +137,11 @@ impl Handler for ServiceCommand {
         match self {
             Self::Poll { session, since, root, reported } => {
                 OpenBackup::of(tables, session, cx.body)??;
-                Ok(encode(&changes(tables, (*since, *root), *reported)?))
+                Ok(encode(&changes(tables, *since, *root, *reported)?))
             }
             Self::Offers { session, versions } => {
                 let open = OpenBackup::of(tables, session, cx.body)??;
-                let offers = versions.iter().map(|version| offer(tables, cx, (session, &open), version));
+                let offers = versions.iter().map(|version| offer(tables, cx, session, &open, version));
                 Ok(encode(&offers.collect::<Result<Vec<_>, _>>()?))
             }
             Self::ShowDealings(versions) => {
@@ -213,7 +213,7 @@ fn begin(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
     Ok(journal::start(tables, index)?)
 }
 
-fn changes(tables: &impl Tables, (since, root): (u64, Option<Digest>), reported: u64) -> Result<Changes, StoreFault> {
+fn changes(tables: &impl Tables, since: u64, root: Option<Digest>, reported: u64) -> Result<Changes, StoreFault> {
     let head = journal::head(tables)?;
     // After a rollback, another history reaches the same numbers.
     let is_other_history = root.is_some() && root_at(tables, since)? != root;
@@ -229,9 +229,11 @@ fn changes(tables: &impl Tables, (since, root): (u64, Option<Digest>), reported:
 fn offer<T: Tables>(
     tables: &T,
     cx: &Query<'_>,
-    (session, open): (&Digest, &OpenBackup<'_, T>),
-    (id, number): &VersionId,
+    session: &Digest,
+    open: &OpenBackup<'_, T>,
+    version_id: &VersionId,
 ) -> Result<Offer, Stop> {
+    let (id, number) = version_id;
     let unavailable = |reason: &str| Ok(Offer::Unavailable(reason.to_owned()));
     let cluster = records::cluster(tables)?;
     let Some(version) = read::<VersionRecord>(tables, &schema::version(id, *number))? else {

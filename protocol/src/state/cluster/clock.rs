@@ -183,8 +183,8 @@ impl Advance {
         clock.unconfirmed_ms = clock.unconfirmed_ms.saturating_add(clock.unconfirmed(&before, cluster.time_ms));
         if gap_ms(&before, cluster.time_ms) > 0 {
             let shift = Shift::gap(before.time_ms, cluster.time_ms);
-            for destruction in waiting {
-                rewind::move_destruction(tables, destruction, shift.apply(destruction.0))?;
+            for (at_ms, key, number) in waiting {
+                rewind::move_destruction(tables, &key, number, at_ms, shift.apply(at_ms))?;
             }
             crate::state::backup::backups::retime(tables, shift)?;
             crate::state::keys::deletion::retime(tables, shift)?;

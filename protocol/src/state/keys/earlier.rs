@@ -35,14 +35,15 @@ pub fn is_maintained(
     number: KeyVersion,
     state: KeyState,
 ) -> Result<bool, StoreFault> {
-    Ok(key.purpose().maintains(state) || is_covered(tables, key, (number, state), records::cluster(tables)?.time_ms)?)
+    Ok(key.purpose().maintains(state) || is_covered(tables, key, number, state, records::cluster(tables)?.time_ms)?)
 }
 
 /// Whether the rule covers a version in this state at a time.
 pub(crate) fn is_covered(
     tables: &impl Tables,
     key: &KeyId,
-    (number, state): (KeyVersion, KeyState),
+    number: KeyVersion,
+    state: KeyState,
     time_ms: u64,
 ) -> Result<bool, StoreFault> {
     Ok(state == KeyState::Rotated && of(tables, key)?.covers(number, time_ms))

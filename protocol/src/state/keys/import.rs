@@ -61,9 +61,10 @@ pub(crate) fn version_to_prove(body: &RequestBody<impl AsCommand>) -> Option<Key
 pub(crate) fn check_prover(
     tables: &impl Tables,
     client: &PublicKey,
-    version: (Option<KeyId>, KeyVersion),
+    key: Option<KeyId>,
+    version: KeyVersion,
 ) -> Result<(), Stop> {
-    begun_by(tables, client, version)?;
+    begun_by(tables, client, key, version)?;
     check_enabled(tables)
 }
 
@@ -71,7 +72,8 @@ pub(crate) fn check_prover(
 pub(crate) fn begun_by(
     tables: &impl Tables,
     client: &PublicKey,
-    (key, version): (Option<KeyId>, KeyVersion),
+    key: Option<KeyId>,
+    version: KeyVersion,
 ) -> Result<ImportRecord, Stop> {
     let record = key.map(|key| read::<ImportRecord>(tables, &schema::import(&key, version))).transpose()?.flatten();
     let stranger = || Refusal::new(ErrorCode::PermissionDenied, "this client did not import that key version");
@@ -127,7 +129,8 @@ fn rotate(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     record: &ImportRecord,
-    (plan, expires_ms): (&RosterPlan, Option<u64>),
+    plan: &RosterPlan,
+    expires_ms: Option<u64>,
 ) -> Result<Change, Stop> {
     check_enabled(tables)?;
     let key = key_of(tables, cx.body().key)?;
@@ -161,7 +164,7 @@ fn check_room(tables: &impl Tables) -> Result<(), Stop> {
 /// Cancels the requester's own pending import of a key. Another client's needs a `Cancel`, which policies judge by
 /// that key's class and tags.
 fn supersede(tables: &mut Transaction<'_>, cx: &Execution<'_>, key: &KeyRecord) -> Result<(), Stop> {
-    let is_own = split_stop(begun_by(tables, &cx.client.key, (Some(key.id), key.latest)))?.is_ok();
+    let is_own = split_stop(begun_by(tables, &cx.client.key, Some(key.id), key.latest))?.is_ok();
     if is_own && pending(tables, &key.id, key.latest)?.is_some() {
         cancel(tables, cx.cluster, &key.id, key.latest)?;
     }
@@ -191,7 +194,7 @@ impl Handler for ImportCommand {
         match self {
             Self::Begin { public_key, token, .. } => begin(tables, cx, &record(public_key, *token)),
             Self::Rotate { public_key, token, action: Action::RotateKey { plan, expires_ms } } => {
-                rotate(tables, cx, &record(public_key, *token), (plan, *expires_ms))
+                rotate(tables, cx, &record(public_key, *token), plan, *expires_ms)
             }
             Self::Rotate { .. } => refuse(ErrorCode::Internal, "the request rotates no key"),
             Self::Cancel(version) => {
@@ -205,7 +208,7 @@ impl Handler for ImportCommand {
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
             Self::Show(version) => {
-                let record = split_stop(begun_by(tables, &cx.client.key, (cx.body.key, *version)))?;
+                let record = split_stop(begun_by(tables, &cx.client.key, cx.body.key, *version))?;
                 Ok(encode(&record.ok().map(|record| record.token)))
             }
             Self::Begin { .. } | Self::Rotate { .. } | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => {

@@ -88,7 +88,7 @@ pub(crate) fn grant(
     };
     let epoch = version.core().map(|core| core.epoch);
     let state = version.state_at(cluster.time_ms);
-    let signs = state == KeyState::Active || earlier::is_covered(tables, id, (*number, state), cluster.time_ms)?;
+    let signs = state == KeyState::Active || earlier::is_covered(tables, id, *number, state, cluster.time_ms)?;
     let Some(epoch) = epoch.filter(|_| signs) else {
         return refuse(ErrorCode::WrongState, format!("version {number} of key `{}` does not sign", key.name));
     };

@@ -97,7 +97,8 @@ pub(super) fn start_lifetime(
 pub(super) fn change(
     tables: &mut Transaction<'_>,
     path: &SecretPath,
-    (labels, rules): (&BTreeMap<String, Option<String>>, Option<SecretRules>),
+    labels: &BTreeMap<String, Option<String>>,
+    rules: Option<SecretRules>,
     time_ms: u64,
 ) -> Result<(), Stop> {
     if rules.is_some_and(|rules| rules.lifetime_ms.is_some()) {

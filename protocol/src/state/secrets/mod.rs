@@ -282,7 +282,7 @@ impl Handler for SecretCommand {
                 }
                 Ok(save(tables, &record)?)
             }
-            Self::ChangeMetadata { path, labels, rules } => metadata::change(tables, path, (labels, *rules), time_ms),
+            Self::ChangeMetadata { path, labels, rules } => metadata::change(tables, path, labels, *rules, time_ms),
             Self::Show(_)
             | Self::ShowDetails(_)
             | Self::List { .. }

@@ -27,7 +27,7 @@ fn is_maintained(
     let state = version.pending_state(cluster).unwrap_or_else(|| version.state_at(cluster.time_ms));
     // While time is set back, the stored cluster record still has the old time.
     Ok(key.id.purpose().maintains(state)
-        || earlier::is_covered(tables, &key.id, (version.number, state), cluster.time_ms)?)
+        || earlier::is_covered(tables, &key.id, version.number, state, cluster.time_ms)?)
 }
 
 /// Schedules the next automatic refresh, one policy interval after the last commit. It is due at once if that time has

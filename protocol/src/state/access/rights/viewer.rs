@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Principal, SIGN};
+use super::{Principal, SIGN, SecretAt};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables};
@@ -123,7 +123,8 @@ impl<'a> Viewer<'a> {
     pub(crate) fn authorise(
         mut self,
         tables: &impl Tables,
-        (verb, target): (&str, &str),
+        verb: &str,
+        target: &str,
         time_ms: u64,
     ) -> Result<(), Stop> {
         let time_ms = self.circumstances.time_ms.max(time_ms);
@@ -153,7 +154,8 @@ impl<'a> Viewer<'a> {
                 return Ok(Err(Refusal::new(ErrorCode::InvalidArgument, "the action does not apply to this name")));
             }
         };
-        let secret = path.as_ref().map(|path| (path, record.as_ref(), self.circumstances.time_ms));
+        let secret =
+            path.as_ref().map(|path| SecretAt { path, record: record.as_ref(), time_ms: self.circumstances.time_ms });
         let case = self.principal.case(tables, verb, &Subject::Key(key), secret)?;
         Ok(case.judge_at(&self.circumstances, path.as_ref().map(SecretPath::as_str)))
     }

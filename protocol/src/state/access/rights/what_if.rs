@@ -1,6 +1,6 @@
 //! The decision that a hypothetical request would get.
 
-use super::{Principal, SIGN};
+use super::{Principal, SIGN, SecretAt};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::command::request::{Action, AsCommand, CREATING_ACTIONS, Command, IMPORT, ROTATE, RequestBody};
@@ -64,7 +64,7 @@ fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Resul
     let path = body.context.get(PATH).map(String::as_str);
     let secret = path.filter(|_| is_about_secret(action)).map(SecretPath::new).transpose().map_err(Refusal::from)?;
     let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
-    let secret = secret.as_ref().map(|path| (path, record.as_ref(), circumstances.time_ms));
+    let secret = secret.as_ref().map(|path| SecretAt { path, record: record.as_ref(), time_ms: circumstances.time_ms });
     let principal = Principal::of(tables, &client)?;
     let decide = |verb| principal.case(tables, verb, &subject, secret).map(|case| case.decide_at(&circumstances, path));
     let decision = decide(action)?;

@@ -192,7 +192,7 @@ pub(crate) fn remember(
     }
     if counter(tables, &Expiring::Ended.count())? >= limits::ENDED_SESSIONS {
         for (at_ms, oldest) in Expiring::Ended.earliest(tables, 1)? {
-            expire(tables, Expiring::Ended, (at_ms, &oldest), time_ms)?;
+            expire(tables, Expiring::Ended, at_ms, &oldest, time_ms)?;
         }
     }
     tables.put(schema::ended_session(key), owner);
@@ -208,7 +208,7 @@ pub(crate) fn sweep(tables: &mut Transaction<'_>, time_ms: u64) -> Result<(), St
         // More than an entry can add.
         for (at_ms, key) in kind.earliest(tables, limits::LOGINS_PER_REQUEST + limits::FORGET_PER_ENTRY)? {
             if at_ms <= time_ms {
-                expire(tables, kind, (at_ms, &key), time_ms)?;
+                expire(tables, kind, at_ms, &key, time_ms)?;
             }
         }
     }
@@ -218,7 +218,8 @@ pub(crate) fn sweep(tables: &mut Transaction<'_>, time_ms: u64) -> Result<(), St
 fn expire(
     tables: &mut Transaction<'_>,
     kind: Expiring,
-    (at_ms, key): (u64, &PublicKey),
+    at_ms: u64,
+    key: &PublicKey,
     time_ms: u64,
 ) -> Result<(), StoreFault> {
     match kind {

@@ -29,15 +29,17 @@ pub(super) fn destructions(tables: &impl Tables) -> Result<Vec<Destruction>, Sto
 /// Changes when a destruction begins, unless it was cancelled.
 pub(crate) fn move_destruction(
     tables: &mut Transaction<'_>,
-    (from_ms, key, number): Destruction,
+    key: &KeyId,
+    number: KeyVersion,
+    from_ms: u64,
     to_ms: u64,
 ) -> Result<(), StoreFault> {
-    let Some(mut version) = read::<VersionRecord>(tables, &schema::version(&key, number))? else { return Ok(()) };
+    let Some(mut version) = read::<VersionRecord>(tables, &schema::version(key, number))? else { return Ok(()) };
     if let Some(destruction) = version.destruction.as_mut().filter(|destruction| destruction.at_ms == from_ms) {
         destruction.at_ms = to_ms;
-        tables.remove(schema::destruction(from_ms, &key, number));
-        tables.put(schema::destruction(to_ms, &key, number), &true);
-        tables.put(schema::version(&key, number), &version);
+        tables.remove(schema::destruction(from_ms, key, number));
+        tables.put(schema::destruction(to_ms, key, number), &true);
+        tables.put(schema::version(key, number), &version);
     }
     Ok(())
 }
@@ -46,8 +48,8 @@ pub(crate) fn move_destruction(
 pub(super) fn tables(tables: &mut Transaction<'_>, shift: Shift, cluster: &ClusterRecord) -> Result<(), StoreFault> {
     let now = cluster.time_ms;
     let clamp = |time_ms: &mut u64| *time_ms = now.min(*time_ms);
-    for destruction in destructions(tables)?.into_iter().filter(|(at_ms, ..)| *at_ms > now) {
-        move_destruction(tables, destruction, shift.apply(destruction.0))?;
+    for (at_ms, key, number) in destructions(tables)?.into_iter().filter(|(at_ms, ..)| *at_ms > now) {
+        move_destruction(tables, &key, number, at_ms, shift.apply(at_ms))?;
     }
     backups::retime(tables, shift)?;
     deletion::retime(tables, shift)?;

@@ -44,9 +44,9 @@ impl Handler for DeletionCommand {
         let companion = self.companion().map(|id| companion(tables, &key, selector, id)).transpose()?;
         let versions = match *self {
             Self::Delete { ref confirm, wait_ms, .. } => {
-                delete(tables, cluster, (&key, companion.as_ref()), selector, confirm, wait_ms)?
+                delete(tables, cluster, &key, companion.as_ref(), selector, confirm, wait_ms)?
             }
-            Self::Undelete { .. } => undelete(tables, cluster, (&key, companion.as_ref()), selector)?,
+            Self::Undelete { .. } => undelete(tables, cluster, &key, companion.as_ref(), selector)?,
             Self::SetRules { locked, min_wait_ms, .. } => {
                 for key in companion.iter().chain([&key]) {
                     locked.map_or(Ok(()), |locked| set_lock(tables, cluster, key, locked))?;
@@ -122,7 +122,8 @@ fn companion(tables: &impl Tables, key: &KeyRecord, selector: VersionSelector, i
 fn delete(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
-    (key, companion): (&KeyRecord, Option<&KeyRecord>),
+    key: &KeyRecord,
+    companion: Option<&KeyRecord>,
     selector: VersionSelector,
     confirm: &Name,
     mut wait_ms: u64,
@@ -188,7 +189,8 @@ fn delete_versions(
 fn undelete(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
-    (key, companion): (&KeyRecord, Option<&KeyRecord>),
+    key: &KeyRecord,
+    companion: Option<&KeyRecord>,
     selector: VersionSelector,
 ) -> Result<States, Stop> {
     let is_deleted = selector == VersionSelector::All && DeletionStatus::of(tables, &key.id)?.deleted.is_some();
@@ -256,7 +258,7 @@ fn set_min_wait(tables: &mut Transaction<'_>, cluster: &ClusterRecord, key: &Key
         for version in records::versions(tables, key)? {
             let Some(DestructionRecord { at_ms, .. }) = version.destruction else { continue };
             if at_ms > cluster.time_ms {
-                clock::move_destruction(tables, (at_ms, *key, version.number), at_ms.max(after(wait_ms)))?;
+                clock::move_destruction(tables, key, version.number, at_ms, at_ms.max(after(wait_ms)))?;
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::command::request::{
 use crate::crypto::group::testing::release;
 use crate::format::v1::outcome::Outcome;
 use crate::format::v1::payload::ContentRule;
-use crate::holder::dealing::import::{Offer, OneTimeKeys};
+use crate::holder::dealing::import::{Asked, Offer, OneTimeKeys};
 use crate::holder::dealing::{Effect, Host, ShareId, reconcile};
 use crate::model::kind::KeyKind;
 use crate::model::origin::KeyOrigin;
@@ -160,7 +160,9 @@ impl Cluster {
         let latest = self.latest(&id);
         let (keys, private) = self.nodes.get_mut(&number).unwrap();
         let host = Node { number, identity: identity(number), state: &self.world.tables, private };
-        keys.offer(&host, (id, latest, &identity(by).public()), &mut self.rng).unwrap().map_err(|refusal| refusal.code)
+        keys.offer(&host, Asked { key: id, version: latest, client: identity(by).public() }, &mut self.rng)
+            .unwrap()
+            .map_err(|refusal| refusal.code)
     }
 
     fn delivery(&mut self, number: u16, id: KeyId, key: &WholeKey) -> Delivery {
@@ -176,7 +178,7 @@ impl Cluster {
         let state = &self.world.tables;
         let host = Node { number, identity: identity(number), state, private };
         let received = keys
-            .receive(&host, (id, latest, &identity(by).public()), delivery)
+            .receive(&host, Asked { key: id, version: latest, client: identity(by).public() }, delivery)
             .unwrap()
             .map_err(|refusal| refusal.code)?;
         if let Some(share) = &received.share {
