@@ -347,6 +347,24 @@ pub fn next_destruction(tables: &impl Tables, state_ms: u64) -> Result<Option<u6
     }
 }
 
+/// The versions in a time-ordered index that are due at `now_ms`, the earliest first; at most `limit`.
+pub(crate) fn due_in(
+    tables: &impl Tables,
+    index: &[u8],
+    now_ms: u64,
+    limit: usize,
+) -> Result<Vec<(KeyId, KeyVersion)>, StoreFault> {
+    let mut due = Vec::new();
+    for (row, _) in tables.scan(index, b"", limit)? {
+        let (at_ms, key, version) = decode_time_index(&row)?;
+        if at_ms > now_ms {
+            break;
+        }
+        due.push((key, version));
+    }
+    Ok(due)
+}
+
 /// Decodes the key of a row in a time-ordered index (destructions, refreshes or rotations).
 pub(crate) fn decode_time_index(row: &[u8]) -> Result<(u64, KeyId, KeyVersion), StoreFault> {
     let mut reader = Reader::new(row.get(1..).unwrap_or_default());

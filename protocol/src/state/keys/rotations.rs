@@ -109,13 +109,5 @@ pub(crate) fn start_due_rotation(
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn due_rotations(tables: &impl Tables, now_ms: u64) -> Result<Vec<(KeyId, KeyVersion)>, StoreFault> {
-    let mut due = Vec::new();
-    for (row, _) in tables.scan(schema::ROTATIONS, b"", turns::room_for_rotations(tables)?)? {
-        let (at_ms, key, version) = keys::decode_time_index(&row)?;
-        if at_ms > now_ms {
-            break;
-        }
-        due.push((key, version));
-    }
-    Ok(due)
+    keys::due_in(tables, schema::ROTATIONS, now_ms, turns::room_for_rotations(tables)?)
 }

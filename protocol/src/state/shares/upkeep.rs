@@ -198,13 +198,5 @@ pub(crate) fn version(tables: &impl Tables, key: &KeyId, number: KeyVersion) -> 
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn due_refreshes(tables: &impl Tables, now_ms: u64, limit: usize) -> Result<Vec<(KeyId, KeyVersion)>, StoreFault> {
-    let mut due = Vec::new();
-    for (row, _) in tables.scan(schema::REFRESHES, b"", limit.min(turns::room_for_schedules(tables)?))? {
-        let (at_ms, key, version) = keys::decode_time_index(&row)?;
-        if at_ms > now_ms {
-            break;
-        }
-        due.push((key, version));
-    }
-    Ok(due)
+    keys::due_in(tables, schema::REFRESHES, now_ms, limit.min(turns::room_for_schedules(tables)?))
 }
