@@ -8,17 +8,17 @@ use std::fs;
 use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 use walkdir::{DirEntry, WalkDir};
 
-fn is_punctuation(token: &TokenTree, symbol: char) -> bool {
+pub(crate) fn is_punctuation(token: &TokenTree, symbol: char) -> bool {
     matches!(token, TokenTree::Punct(punctuation) if punctuation.as_char() == symbol)
 }
 
 /// Whether the token is a tuple or an array with a comma.
-fn is_list(token: &TokenTree) -> bool {
+pub(crate) fn is_list(token: &TokenTree) -> bool {
     matches!(token, TokenTree::Group(group) if group.delimiter() != Delimiter::Brace
         && group.stream().into_iter().any(|token| is_punctuation(&token, ',')))
 }
 
-fn ends_statement(token: &TokenTree) -> bool {
+pub(crate) fn ends_statement(token: &TokenTree) -> bool {
     is_punctuation(token, ';') || matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace)
 }
 

@@ -4,3 +4,4 @@
 mod bindings;
 mod client_reference;
 mod layers;
+mod parameters;
