@@ -13,7 +13,7 @@ use crate::base::identity::tagged_hash;
 use crate::base::wire::{Wire as _, joined};
 use crate::crypto::group::Group;
 use crate::crypto::group::polynomial::evaluate;
-use crate::crypto::rsa::{Integer, Modulus};
+use crate::crypto::rsa::{Integer, Modulus, RsaError};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::words::Word;
 use crate::model::origin::KeyOrigin;
@@ -42,13 +42,18 @@ impl WholeKey {
         Some(Self { secret: scalar, public_key })
     }
 
-    /// From an RSA public key and its private exponent, big-endian. None unless they belong together.
-    #[must_use]
-    pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Option<Self> {
-        let modulus = Modulus::new(public_key.as_bytes()).ok()?;
-        let exponent = Integer::from_bytes(exponent).ok()?;
-        let is_valid = public_key.suite() == KeySuite::Rsa && rsa::check_private_exponent(&modulus, &exponent).is_ok();
-        is_valid.then(|| Self { secret: exponent.into(), public_key })
+    /// From an RSA public key and its private exponent, big-endian.
+    ///
+    /// # Errors
+    /// [`RsaError::NotAnRsaKey`]. [`RsaError::IntegerLength`] or [`RsaError::ExponentTooLong`] if the exponent is longer than
+    /// the modulus, and [`RsaError::WrongPrivateExponent`] if it is another key's.
+    pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Result<Self, RsaError> {
+        if public_key.suite() != KeySuite::Rsa {
+            return Err(RsaError::NotAnRsaKey);
+        }
+        let exponent = Integer::from_bytes(exponent)?;
+        rsa::check_private_exponent(&Modulus::new(public_key.as_bytes())?, &exponent)?;
+        Ok(Self { secret: exponent.into(), public_key })
     }
 
     /// Its public key.
@@ -61,7 +66,7 @@ impl WholeKey {
     #[must_use]
     pub fn for_suite(&self, suite: KeySuite) -> Option<Self> {
         let same = match self.secret.integer() {
-            Ok(exponent) => Self::rsa(self.public_key.clone(), &exponent.to_bytes()),
+            Ok(exponent) => Self::rsa(self.public_key.clone(), &exponent.to_bytes()).ok(),
             Err(_) => Self::new(suite, self.secret.expose()),
         };
         same.filter(|_| suite.spec().group == self.public_key.suite().spec().group)

@@ -48,7 +48,7 @@ pub(super) fn from_numbers([n, e, d, p, q]: [&[u8]; 5]) -> Result<PrivateKey, Er
     check_strength(&n, (&p, &q))?;
     let public_key =
         VerifyingKey::from_bytes(KeySuite::Rsa, &n.to_be_bytes_trimmed_vartime()).map_err(|_| mismatch())?;
-    WholeKey::rsa(public_key, d).map(PrivateKey).ok_or_else(mismatch)
+    WholeKey::rsa(public_key, d).map(PrivateKey).map_err(|_| mismatch())
 }
 
 fn check_strength(n: &BoxedUint, (p, q): (&BoxedUint, &BoxedUint)) -> Result<(), Error> {

@@ -71,7 +71,7 @@ impl Client {
         lock(&self.outbox().period)
             .iter_mut()
             .for_each(|period| period.requests = period.requests.max(SINGLE_REQUESTS));
-        Arc::new(Recipient::for_session(session, (self.credentials().0, &self.trust().cluster()), &mut OsRng))
+        Arc::new(Recipient::for_session(session, self.credentials().0, &self.trust().cluster(), &mut OsRng))
     }
 
     /// Sends a request with whichever others are ready, and again by itself if the node defers it.

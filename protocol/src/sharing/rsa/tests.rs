@@ -285,7 +285,10 @@ fn only_the_private_exponent_can_be_imported() {
     let [modulus, mut exponent] = key(0);
     let ceremony = generation::<Ed25519>(nodes(&[1, 2]), 2);
     *exponent.last_mut().unwrap() ^= 2;
-    assert!(WholeKey::rsa(whole(0).public_key().clone(), &exponent).is_none());
+    let import = |key: WholeKey, exponent: &[u8]| WholeKey::rsa(key.public_key().clone(), exponent).err();
+    assert_eq!(import(whole(0), &exponent), Some(RsaError::WrongPrivateExponent));
+    assert_eq!(import(whole(0), &[1; 257]), Some(RsaError::ExponentTooLong));
+    assert_eq!(import(WholeKey::new(KeySuite::Ed25519, &[7; 32]).unwrap(), &exponent), Some(RsaError::NotAnRsaKey));
     let modulus = Modulus::new(&modulus).unwrap();
     let exponent = Integer::from_bytes(&exponent).unwrap();
     assert_eq!(check_private_exponent(&modulus, &exponent), Err(RsaError::WrongPrivateExponent));

@@ -72,8 +72,9 @@ impl User<'_> {
 
     /// Sends a request that went alone again, with an offer of its own reply key.
     pub(super) async fn enclose_after_all(&self, exchange: Exchange<'_>) -> Result<(KeyVersion, Output), Failure> {
-        let client = (&self.client.identity, &self.cluster().genesis.cluster_id());
-        let recipient = Recipient::for_session(&exchange.session, client, &mut self.library.rng.clone());
+        let cluster = self.cluster().genesis.cluster_id();
+        let recipient =
+            Recipient::for_session(&exchange.session, &self.client.identity, &cluster, &mut self.library.rng.clone());
         self.fail_over(async |on| self.ask_enclosed(on, &recipient, std::slice::from_ref(&exchange)).await).await
     }
 

@@ -25,7 +25,7 @@ pub(super) fn rsa_key() -> Result<WholeKey, String> {
     let read = || {
         let (modulus, exponent) = include_str!("rsa-key.txt").trim().split_once(' ')?;
         let public_key = VerifyingKey::from_bytes(KeySuite::Rsa, &hex::decode(modulus).ok()?).ok()?;
-        WholeKey::rsa(public_key, &hex::decode(exponent).ok()?)
+        WholeKey::rsa(public_key, &hex::decode(exponent).ok()?).ok()
     };
     read().ok_or_else(|| "the RSA key is malformed".to_owned())
 }

@@ -68,10 +68,11 @@ impl Recipient {
     /// Offers the reply key of a session whose request is signed already, so that it can go in an envelope after all.
     pub fn for_session(
         session: &Session,
-        client: (&Identity, &ClusterId),
+        client: &Identity,
+        cluster: &ClusterId,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Self {
-        Self::with_x25519(client.0, client.1, session.reply_keys(), rng)
+        Self::with_x25519(client, cluster, session.reply_keys(), rng)
     }
 
     fn with_x25519(

@@ -179,7 +179,7 @@ fn the_x25519_key_alone_opens_no_reply() {
     let reply = &one.replies[0];
     assert!(one.recipient.unseal(reply).is_some());
     // The same X25519 key and offer, with another X-Wing key.
-    let attacker = Recipient::for_session(session, (&identity(ROOT), &id), &mut one.cluster.rng);
+    let attacker = Recipient::for_session(session, &identity(ROOT), &id, &mut one.cluster.rng);
     assert!(attacker.claiming(one.recipient.offer()).unseal(reply).is_none());
 }
 
