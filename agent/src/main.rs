@@ -2,7 +2,7 @@
 //!
 //! It holds client identities and no share, keeps no state, and decides nothing: the key's holders authorise every use.
 //!
-//! The source is arranged in layers. Each uses only those above it in this table, which is also the reading order:
+//! The source is arranged in layers. Each uses only those before it in this table, which is also the reading order:
 //!
 //! | Folder | Contents |
 //! |---|---|

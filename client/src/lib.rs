@@ -52,7 +52,7 @@
 //!
 //! # Layers
 //!
-//! The source is arranged in layers. Each imports only from those above it in this table, which is also the reading order:
+//! The source is arranged in layers. Each imports only from those before it in this table, which is also the reading order:
 //!
 //! | Folder | Contents | Public modules |
 //! |---|---|---|

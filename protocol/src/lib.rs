@@ -4,7 +4,7 @@
 //! state machines and replicated state. It opens no file or socket, reads no clock and draws no randomness: time and random bytes
 //! are parameters, and effects are returned as values.
 //!
-//! The source is arranged in layers. Each uses only those above it in this table, which is also the reading order:
+//! The source is arranged in layers. Each uses only those before it in this table, which is also the reading order:
 //!
 //! | Folder | Contents | Public modules |
 //! |---|---|---|

@@ -1,4 +1,5 @@
-//! Why a call of an engine fails. Where clients are known to match a message, it starts with Vault's words.
+//! Why a call of an engine fails. The Vault API words all errors of the cluster here, those of Transit and KV too. Where clients are
+//! known to match a message, it starts with Vault's words.
 
 use crate::backend::{Failure, describe};
 use crate::base::fields::Malformed;
@@ -12,10 +13,8 @@ pub(crate) enum ErrorKind {
     /// The call is wrong, or does not fit what is stored.
     Invalid,
     Denied,
-    /// What was to be read does not exist. There is no message.
+    /// What was to be read does not exist. Only a missing mount has a message.
     Absent,
-    /// The mount does not exist. The message is its path.
-    NoMount,
     /// The call has left something that only its caller can decide about.
     Conflict,
     Throttled,
@@ -56,6 +55,10 @@ impl Error {
 
     pub(super) fn absent() -> Self {
         Self::new(ErrorKind::Absent, "")
+    }
+
+    pub(crate) fn no_route(path: &str) -> Self {
+        Self::new(ErrorKind::Absent, format!("no handler for route {path:?}"))
     }
 }
 

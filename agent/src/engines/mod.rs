@@ -4,8 +4,8 @@
 //! the agent then acts with an identity of its own. Settings are written with the caller's identity, and read from a majority
 //! of the voters.
 //!
-//! A call is a function of a [`mounted::Mounted`]. Nothing here knows HTTP: the Vault API has the paths, the replies and the
-//! status codes.
+//! A call is a function of a [`mounted::Mounted`]. What has no caller to authorise, such as a public certificate or the sweeper,
+//! takes the [`state::Engines`]. Nothing here knows HTTP: the Vault API has the paths, the replies and the status codes.
 
 pub(crate) mod authority;
 pub(crate) mod catalog;

@@ -9,7 +9,7 @@ use symbolon_protocol::limits::TAG_BYTES;
 
 use super::catalog::Labels;
 use super::database::state::DatabaseState;
-use super::error::{Error, ErrorKind, Result, own};
+use super::error::{Error, Result, own};
 use super::pki::state::PkiState;
 use super::setback::Setback;
 use crate::backend::{Age, Backend, Cache};
@@ -39,7 +39,7 @@ impl Engines {
     }
 
     pub(super) async fn mount(&self, path: &str, age: Age) -> Result<Mount> {
-        let missing = || Error::new(ErrorKind::NoMount, path);
+        let missing = || Error::no_route(path);
         let path = Name::new(path).map_err(|_| missing())?;
         let ask = async {
             let page = self.backend.client().by_majority().mounts(path.as_str()).await?;

@@ -1,4 +1,5 @@
-//! What the listeners take from files: credentials with their identities, the certificate, and host names.
+//! What the listeners take from files: credentials with their identities, the certificate, and host names. The engines are built
+//! with them, so a reload discards their caches and pools.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! [`common`] has what all commands use. Each other folder is a group of `symbolon --help`, with a file or folder for each
 //! command, and its JSON views in `json`. The everyday commands stand with their subject. A folder uses only [`common`] and
-//! those above it:
+//! those before it:
 //!
 //! | Folder | Commands |
 //! |---|---|

@@ -15,7 +15,7 @@
 //! a valid point is settled by whoever verifies with it. The parsers take a whole file, in any encoding
 //! and line ending that editors save; a caller should refuse to load a large one.
 
-// Not public here: `x509` and `ssh_certificate` build certificates, and `private_key` reads keys to import.
+// Not documented here: `x509` and `ssh_certificate` build certificates, and `private_key` reads keys to import.
 
 pub mod any;
 mod error;

@@ -40,7 +40,7 @@ impl Error {
     }
 
     pub(super) fn no_route(path: &str) -> Self {
-        Self::new(404, format!("no handler for route {path:?}"))
+        EngineError::no_route(path).into()
     }
 
     pub(super) fn unsupported_operation() -> Self {
@@ -65,7 +65,6 @@ impl From<EngineError> for Error {
             ErrorKind::Invalid => 400,
             ErrorKind::Denied => 403,
             ErrorKind::Absent => 404,
-            ErrorKind::NoMount => return Self::no_route(&message),
             ErrorKind::Conflict => 409,
             ErrorKind::Throttled => 429,
             ErrorKind::Internal => 500,

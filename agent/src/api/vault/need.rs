@@ -1,4 +1,4 @@
-//! The right that a call takes, for `sys/capabilities-self`.
+//! How each kind of mount tells `sys/capabilities-self` what a call needs.
 
 /// What a call needs.
 pub(super) enum Need {

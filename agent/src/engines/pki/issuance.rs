@@ -1,4 +1,4 @@
-//! The last steps of every certificate: its lifetime, the issuer's limits, the signature and the reply.
+//! The last steps of every certificate: its lifetime, the issuer's limits and the signature.
 
 use std::sync::Arc;
 

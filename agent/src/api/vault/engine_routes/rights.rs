@@ -1,4 +1,6 @@
 //! The right that each call in a PKI, SSH or database mount takes, for `sys/capabilities-self`.
+//!
+//! This enforces nothing. It repeats the checks of [`crate::engines`], and must change with them.
 
 use symbolon_client::mounts::{Engine, Mount};
 
