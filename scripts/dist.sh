@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # The release profile shares its crates with `make build`. If that links a prebuilt RocksDB, the two packages whose build scripts
 # differ get a setting of their own: cargo then keeps both builds of them, instead of replacing one with the other each time.
-if [[ -e .cargo/rocksdb.toml ]]; then
+if [[ -e .cargo/rocksdb.toml || -n ${ROCKSDB_LIB_DIR:-} ]]; then
   export ROCKSDB_COMPILE=1
   set -- "$@" --config=profile.release.package.{librocksdb-sys,symbolon-node}.strip=true
 fi
