@@ -13,6 +13,8 @@ fn main() {
 
     let is = |variable: &str, value: &str| env::var(variable).is_ok_and(|found| found == value);
     if is("CARGO_PKG_NAME", "symbolon-node") && is("PROFILE", "release") && !is("CARGO_FEATURE_JEMALLOC", "1") {
-        println!("cargo::warning=without `--features jemalloc`, which `make build` passes, symbolond signs more slowly");
+        println!(
+            "cargo::warning=without `--features jemalloc`, which `make build` passes, symbolond signs more slowly"
+        );
     }
 }

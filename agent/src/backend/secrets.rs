@@ -17,7 +17,7 @@ impl Backend {
                 return Ok(false);
             }
             after = page.next;
-            seen = seen + page.secrets.len().max(1);
+            seen += page.secrets.len().max(1);
             if after.is_none() {
                 return Ok(true);
             }

@@ -107,8 +107,8 @@ pub fn is_continued(from: (u64, &Digest), to: (u64, &Digest), proof: &[Digest]) 
     // Start at the largest complete subtree at the end of the old tree. If that is the whole old tree, the proof omits
     // it.
     let complete = position.trailing_ones();
-    position = position >> complete;
-    last = last >> complete;
+    position >>= complete;
+    last >>= complete;
     let mut rest = proof.iter();
     let begin = if position == 0 { Some(old) } else { rest.next() };
     let Some(begin) = begin else { return false };

@@ -54,7 +54,7 @@ impl Uses {
         if let Some(rate) = policy.rate.map(u64::from) {
             let (since_ms, total) = self.rates.entry((released.boot, client, key)).or_insert((u64::MAX, 0));
             *since_ms = body.not_before_ms.min(*since_ms);
-            *total = *total + count;
+            *total += count;
             // A full bucket, and what has flowed in since the first of these requests became valid.
             if *total > rate + (now_ms.saturating_sub(*since_ms) * rate).div_ceil(60_000) {
                 let what = format!("node {node} gave one client {total} shares of key {key}, at {rate} a minute");

@@ -333,7 +333,7 @@ fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
     }
     let read = |name: &str| fs::read(sh.path(name)).unwrap();
     let mut clamped: [u8; 32] = read("hash")[..32].try_into().unwrap();
-    clamped[0] = clamped[0] & 248;
+    clamped[0] &= 248;
     clamped[31] = clamped[31] & 127 | 64;
     let reduced = curve25519_dalek::Scalar::from_bytes_mod_order(clamped).to_bytes();
     let mut secrets = vec![read("ec.der")[7..39].to_vec(), read("seed"), clamped.to_vec(), reduced.to_vec()];

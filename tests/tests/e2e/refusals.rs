@@ -136,11 +136,15 @@ fn strangers_and_the_unauthorised(scene: &mut Scene) {
 
 fn times(scene: &mut Scene) {
     let now = now_ms();
-    let expired =
-        scene.sign_changed(b"late", |body| (body.not_before_ms, body.expires_ms) = (now - 120_000, now - 60_000));
+    let expired = scene.sign_changed(b"late", |body| {
+        body.not_before_ms = now - 120_000;
+        body.expires_ms = now - 60_000;
+    });
     assert_eq!(expired, ErrorCode::RequestExpired);
-    let early =
-        scene.sign_changed(b"early", |body| (body.not_before_ms, body.expires_ms) = (now + 60_000, now + 120_000));
+    let early = scene.sign_changed(b"early", |body| {
+        body.not_before_ms = now + 60_000;
+        body.expires_ms = now + 120_000;
+    });
     assert_eq!(early, ErrorCode::RequestNotYetValid);
     let long = scene.sign_changed(b"long", |body| body.expires_ms = now + limits::REQUEST_LIFETIME_MS + 60_000);
     assert_eq!(long, ErrorCode::InvalidArgument);

@@ -22,12 +22,23 @@ pub(crate) fn ends_statement(token: &TokenTree) -> bool {
     is_punctuation(token, ';') || matches!(token, TokenTree::Group(group) if group.delimiter() == Delimiter::Brace)
 }
 
+fn is_assignment(token: &TokenTree) -> bool {
+    matches!(token, TokenTree::Punct(sign) if sign.as_char() == '=' && sign.spacing() == Spacing::Alone)
+}
+
+/// Whether a pattern can follow the token: after `let`, or at the start of a statement, a closure's body or an arm.
+fn precedes_pattern(token: &TokenTree) -> bool {
+    let is_let = matches!(token, TokenTree::Ident(word) if word == "let");
+    is_let || ends_statement(token) || is_punctuation(token, '|') || is_punctuation(token, '>')
+}
+
 /// Whether the tokens after a pattern assign a list to it, with or without a type.
 fn assigns_list(rest: &[TokenTree]) -> bool {
-    let is_assignment = |token: &TokenTree| matches!(token, TokenTree::Punct(sign) if sign.as_char() == '=' && sign.spacing() == Spacing::Alone);
     let has_type = rest.first().is_some_and(|token| is_punctuation(token, ':'));
     let start = if has_type { rest.iter().position(is_assignment).unwrap_or(0) } else { 0 };
-    matches!(&rest[start..], [sign, values, end, ..] if is_assignment(sign) && is_list(values) && is_punctuation(end, ';'))
+    let [sign, values, after @ ..] = &rest[start..] else { return false };
+    let is_whole_value = after.first().is_none_or(|end| is_punctuation(end, ';') || is_punctuation(end, ','));
+    is_assignment(sign) && is_list(values) && is_whole_value
 }
 
 /// The lines of the statements that bind or assign several values at once.
@@ -36,9 +47,7 @@ fn joint_bindings(code: TokenStream) -> Vec<usize> {
     let mut lines = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let TokenTree::Group(group) = token else { continue };
-        let is_target = tokens[..at]
-            .last()
-            .is_none_or(|before| matches!(before, TokenTree::Ident(word) if word == "let") || ends_statement(before));
+        let is_target = tokens[..at].last().is_none_or(precedes_pattern);
         if is_target && is_list(token) && assigns_list(&tokens[at + 1..]) {
             lines.push(group.span().start().line);
         }
@@ -49,8 +58,8 @@ fn joint_bindings(code: TokenStream) -> Vec<usize> {
 
 #[test]
 fn every_value_is_bound_on_a_line_of_its_own() {
-    let is_source =
-        |entry: &DirEntry| entry.depth() == 0 || !["target", ".git"].map(Some).contains(&entry.file_name().to_str());
+    // The fixtures' programs are frozen.
+    let is_source = |entry: &DirEntry| !["target", ".git", "fixtures"].map(Some).contains(&entry.file_name().to_str());
     let mut files = 0;
     let mut found = Vec::new();
     for entry in WalkDir::new("..").into_iter().filter_entry(is_source) {
@@ -73,13 +82,15 @@ fn every_form_of_a_joint_binding_is_found() {
         "let (mut a, (b, c)): (Vec<u8>, (u8, u8)) = (x, f(y));",
         "let [a, b] = [x, y];",
         "f(); (self.a, self.b) = (x, y);",
+        "f(|body| (body.a, body.b) = (x, y))",
+        "match c { 0 => (a, b) = (x, y), _ => {} }",
         "proptest! { fn f() { if a { g() } (a, b) = (x, y); } }",
     ] {
         assert_eq!(lines(code), [1], "{code}");
     }
     for code in [
         "let (a, b) = f(x, y);",
-        "let pair = (x, y);",
+        "let pair: (u8, u8) = (x, y);",
         "let (a, b) = (x, y).into();",
         "let (Some(a), Some(b)) = (x, y) else { return };",
         "if let (Some(a), Some(b)) = (x, y) { f(a, b) };",

@@ -37,8 +37,8 @@ impl Chart {
             let (granted, refused) =
                 counts.entry((time_ms.saturating_sub(period_ms.start) / step_ms).min(BARS - 1)).or_default();
             // Nodes report these numbers, and the geometry must not overflow.
-            *granted = *granted + more_granted.min(u32::MAX.into());
-            *refused = *refused + more_refused.min(u32::MAX.into());
+            *granted += more_granted.min(u32::MAX.into());
+            *refused += more_refused.min(u32::MAX.into());
         }
         let tallest = counts.values().map(|(granted, refused)| granted + refused).max().unwrap_or(0);
         let (granted, refused) = counts.values().fold((0, 0), |sum, bar| (sum.0 + bar.0, sum.1 + bar.1));

@@ -84,7 +84,10 @@ impl Log {
         }
         match self.read(client, node, history).await {
             Ok(page) => self.accept(node, page),
-            Err(error) => (self.has_more, self.failure) = (false, Some((Instant::now(), error))),
+            Err(error) => {
+                self.has_more = false;
+                self.failure = Some((Instant::now(), error));
+            }
         }
     }
 

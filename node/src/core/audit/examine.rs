@@ -132,8 +132,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
                 bytes = removed.bytes;
                 continue;
             };
-            sequence = sequence + 1;
-            read = read + 1;
+            sequence += 1;
+            read += 1;
             let mut report = |what: &str| findings.push(Finding::new(USAGE, format!("record {sequence}"), what));
             let Some(record) = record else {
                 report("cannot be read");

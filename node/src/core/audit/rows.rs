@@ -157,7 +157,7 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         for (index, entry) in entries {
             (at.max(first)..index).for_each(|index| missing.add(&mut findings, index));
             at = index + 1;
-            read = read + 1;
+            read += 1;
             let Some(record) = self.records().get(index).ok().flatten() else { continue };
             let digest = match entry.as_ref().map(|entry| &entry.payload) {
                 Some(EntryPayload::Blank) => Some(LogEntry::Blank.digest()),

@@ -123,7 +123,10 @@ fn what_is_not_supported_is_refused_by_name() {
     assert_eq!(check(&|b| b.cluster = ClusterId::from_bytes([8; 32])), ErrorCode::WrongCluster);
     assert_eq!(check(&|b| b.messages = vec![]), ErrorCode::InvalidArgument);
     assert_eq!(
-        check(&|b| (b.action, b.messages) = (Action::AllowSignatures, vec![])),
+        check(&|b| {
+            b.action = Action::AllowSignatures;
+            b.messages = vec![];
+        }),
         ErrorCode::InvalidArgument,
         "nothing to approve"
     );

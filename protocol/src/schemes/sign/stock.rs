@@ -80,7 +80,7 @@ impl HolderPool {
 
     fn shrink(&mut self) {
         self.next = (self.next / 2).max(FIRST_PAIRS);
-        self.reserve = self.reserve / 2;
+        self.reserve /= 2;
     }
 
     /// How many pairs are recent enough for a demand. They are the last ones.

@@ -139,7 +139,7 @@ fn valid(
         let parent = store::session(tables, &parent)?.filter(|parent| parent.opened_index < root.opened_index);
         let Some(parent) = parent else { return Ok(None) };
         root = parent;
-        depth = depth + 1;
+        depth += 1;
         ends_ms = ends_ms.min(root.expires_ms);
         limit_ms = limit_ms.min(root.limit_ms);
     }

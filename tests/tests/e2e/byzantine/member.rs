@@ -237,8 +237,14 @@ fn changed_requests(scene: &Attacked) {
         round1(SignedRequest::sign(&body, by))
     };
     let now = now_ms();
-    let late = |body: &mut RequestBody| (body.not_before_ms, body.expires_ms) = (now - 120_000, now - 60_000);
-    let early = |body: &mut RequestBody| (body.not_before_ms, body.expires_ms) = (now + 60_000, now + 120_000);
+    let late = |body: &mut RequestBody| {
+        body.not_before_ms = now - 120_000;
+        body.expires_ms = now - 60_000;
+    };
+    let early = |body: &mut RequestBody| {
+        body.not_before_ms = now + 60_000;
+        body.expires_ms = now + 120_000;
+    };
     scene.no_commitments("expired", &signed(&late, &scene.client), ErrorCode::RequestExpired);
     scene.no_commitments("not yet valid", &signed(&early, &scene.client), ErrorCode::RequestNotYetValid);
     scene.no_commitments("unregistered", &signed(&|_| {}, &Identity::generate(&mut OsRng)), ErrorCode::UnknownClient);

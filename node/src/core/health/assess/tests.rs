@@ -103,7 +103,13 @@ fn problem(condition: Condition) -> Problem {
 #[test]
 fn a_healthy_node_has_no_problem() {
     assert!(healthy().problems().is_empty(), "{:?}", healthy().problems());
-    assert!(with_capacity(|capacity| (capacity.usage_log_bytes, capacity.disk_free_bytes) = (799, 4 << 30)).is_empty());
+    assert!(
+        with_capacity(|capacity| {
+            capacity.usage_log_bytes = 799;
+            capacity.disk_free_bytes = 4 << 30;
+        })
+        .is_empty()
+    );
 }
 
 #[test]

@@ -84,7 +84,10 @@ fn the_log_key_is_kept_by_administrators_and_not_taken_away() {
     let made = order(&mut world, 100, create_key(LOG_KEY, plan(2, 3)), for_log);
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
-    let of_key = |body: &mut RequestBody| (body.key, body.version) = (Some(key), VersionSelector::Active);
+    let of_key = |body: &mut RequestBody| {
+        body.key = Some(key);
+        body.version = VersionSelector::Active;
+    };
     let rotate = Action::RotateKey { plan: plan(2, 3), expires_ms: None };
     assert_eq!(order(&mut world, 110, rotate.clone(), of_key), Err(ErrorCode::PermissionDenied));
     for action in [
@@ -173,7 +176,10 @@ fn what_was_revoked_stands_in_the_list_from_its_entry_on() {
     let made = order(&mut world, 100, create_key("release", plan(2, 3)), |_| {});
     let Ok(Outcome::Generating { key, version }) = made else { unreachable!("{made:?}") };
     activate(&mut world, key, version);
-    let of_key = |body: &mut RequestBody| (body.key, body.version) = (Some(key), VersionSelector::All);
+    let of_key = |body: &mut RequestBody| {
+        body.key = Some(key);
+        body.version = VersionSelector::All;
+    };
     let revoke = |reason: &str| Action::RevokeKey { reason: reason.to_owned() };
     let logged = Logged { world, records: Vec::new() };
     let index = logged.size();

@@ -158,7 +158,12 @@ fn a_session_that_a_shorter_lifetime_has_ended_stays_ended() {
         cluster.wait(HOUR_MS / 2);
         cluster.log_in(BROKER, "later", OTHER).unwrap();
         cluster.set_state_version(shortened_at);
-        cluster.ask(replace(|role| (role.ttl_ms, role.max_ttl_ms) = (HOUR_MS / 4, HOUR_MS / 4))).unwrap();
+        cluster
+            .ask(replace(|role| {
+                role.ttl_ms = HOUR_MS / 4;
+                role.max_ttl_ms = HOUR_MS / 4;
+            }))
+            .unwrap();
         assert_eq!([SESSION, CHILD, OTHER].map(|session| cluster.is_valid(session)), [false, false, true]);
 
         cluster.set_state_version(lengthened_at);
@@ -294,7 +299,12 @@ fn a_session_expires_at_the_holder_and_then_leaves_the_tables() {
 fn a_shorter_longest_lifetime_and_a_corrected_clock_end_sessions() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.wait(HOUR_MS / 2);
-    cluster.ask(replace(|role| (role.ttl_ms, role.max_ttl_ms) = (60_000, 60_000))).unwrap();
+    cluster
+        .ask(replace(|role| {
+            role.ttl_ms = 60_000;
+            role.max_ttl_ms = 60_000;
+        }))
+        .unwrap();
     assert!(!cluster.is_valid(SESSION));
 
     cluster.log_in(BROKER, "job", OTHER).unwrap();
@@ -511,7 +521,12 @@ fn revoked_sessions_make_room_for_new_ones() {
 #[test]
 fn a_secret_id_needs_the_right_to_add_to_its_roles_groups() {
     let (mut cluster, _) = Cluster::with_session();
-    cluster.ask(replace(|role| (role.method, role.groups) = (LoginMethod::AppRole, [name("leads")].into()))).unwrap();
+    cluster
+        .ask(replace(|role| {
+            role.method = LoginMethod::AppRole;
+            role.groups = [name("leads")].into();
+        }))
+        .unwrap();
     cluster.policy("closed", r#"forbid (principal, action == Action::"add to group", resource);"#);
     let hash = Some(Digest::from_bytes([1; 32]));
     let add = LoginCommand::SetSecretId { role: name("ci"), subject: "host".to_owned(), hash };

@@ -15,7 +15,7 @@ fn put_version(world: &mut World, key: KeyId, shares: Vec<ShareSet>) {
     version.state = KeyState::Active;
     overlay.put(schema::version(&key, KeyVersion::FIRST), &version);
     overlay.remove(schema::operation(&operation_id(&key, KeyVersion::FIRST)));
-    index_holders(&mut overlay).unwrap();
+    overlay.transact(index_holders).unwrap();
     let writes = overlay.into_writes();
     write_to(&mut world.tables, writes);
 }

@@ -122,7 +122,10 @@ fn deadlines_and_refreshes_move_back_and_expiry_dates_stay() {
     bench.ask(Action::SetKeyPolicy { policy: KeyPolicy { refresh_every_ms: Some(DAY_MS), ..KeyPolicy::default() } });
     bench.tick_at(YEAR_MS);
     assert!(matches!(bench.refresh(), Outcome::Redistributing { .. }));
-    bench.change(|version| (version.committed_ms, version.expires_ms) = (YEAR_MS, Some(30 * DAY_MS)));
+    bench.change(|version| {
+        version.committed_ms = YEAR_MS;
+        version.expires_ms = Some(30 * DAY_MS);
+    });
     assert_eq!(bench.version().state_at(YEAR_MS), KeyState::Expired);
     bench.set_time(5_000);
     assert_eq!(bench.running().unwrap().deadline_ms, 5_000 + limits::REDISTRIBUTE_ATTEMPT_MS);
