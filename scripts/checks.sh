@@ -18,18 +18,18 @@ documentation() {
     --config 'build.rustdocflags=["--cfg", "tokio_unstable", "-D", "warnings"]'
 }
 
-# Where the build scripts of RocksDB put their output, as cargo tells for each kind of call: all must name one place.
-one_rocksdb() {
-  local -a outputs=()
-  local output
-  mapfile -t outputs < <(
-    {
-      cargo clippy "${ALL[@]}" --quiet --message-format=json --all-targets -- -D warnings
-      cargo test "${ALL[@]}" --quiet --message-format=json --no-run
-    } | grep '"reason":"build-script-executed"' | grep 'librocksdb-sys' | sed 's/.*"out_dir":"\([^"]*\)".*/\1/' | sort -u
-  )
-  for output in "${outputs[@]}"; do printf '%s\n' "$output"; done
-  ((${#outputs[@]} == 1)) || { printf 'RocksDB is built %d times: profiles, flags or features differ between the calls\n' "${#outputs[@]}"; return 1; }
+# build_outputs SUBCOMMAND [ARGUMENTS] : where the build scripts of the dependencies put their output, for this kind of cargo call.
+build_outputs() {
+  cargo "$1" "${ALL[@]}" --quiet --message-format=json "${@:2}" |
+    sed -n '/"reason":"build-script-executed","package_id":"registry/s/.*"out_dir":"\([^"]*\)".*/\1/p' | sort -u
+}
+
+# Checking and testing must share RocksDB, Cedar's parser and whatever else build scripts make.
+built_once() {
+  local checked tested
+  checked=$(build_outputs clippy --all-targets -- -D warnings) && tested=$(build_outputs test --no-run) || return
+  [[ $checked == *librocksdb-sys* ]] || { printf 'cargo did not name the output of RocksDB\n'; return 1; }
+  diff <(echo "$checked") <(echo "$tested") || { printf 'these are built twice: profiles, flags or features differ between the calls\n'; return 1; }
 }
 
 # Users of the library must not have to build RocksDB.
@@ -59,5 +59,5 @@ cargo_checks() {
   part doc documentation
   doctests
   part api scripts/api.sh
-  part rocksdb one_rocksdb
+  part once built_once
 }
