@@ -48,7 +48,7 @@ fn measure(criterion: &mut Criterion, backend: Backend, t: u16, n: u16) {
         (package, signed)
     };
     let other = commit(holder);
-    let pair: _ = *other.commitment().encoded();
+    let pair = *other.commitment().encoded();
     let sent: SentPair = other.sent();
 
     let (_, commitments) = all();

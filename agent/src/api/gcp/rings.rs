@@ -64,7 +64,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Value> {
     let (keys, _) = call.backend.list((&call.root, ""), SEARCHED, |_| true).await?;
     let ring_of = |key: &Key| (id_of(call, &Scope::of(key).0).to_owned(), key.view.created_ms);
     let mut rings: BTreeMap<_, _> = keys.iter().rev().map(ring_of).collect();
-    let mut next: _ = Some(String::new());
+    let mut next = Some(String::new());
     while let Some(after) = next {
         let page = call.backend.client().list_catalog(&call.root, &after).await?;
         for entry in page.entries {

@@ -48,7 +48,7 @@ pub fn authorise(
 
 fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
     let permit: &Permit = &context.permit;
-    let request: _ = &context.caller.request;
+    let request = &context.caller.request;
     let suite = permit.key().suite();
     let protocol = Multiparty::in_force(suite, &context.host.tables()).map_err(|fault| context.host.fail(&fault))?;
     let protocol = match (protocol, &call.task) {

@@ -3,6 +3,7 @@
 mod drain;
 mod lost;
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
 mod testing;
 pub(super) mod wait;
 

@@ -132,7 +132,7 @@ impl<S: Store> SnapshotStore<S> {
         written: &mut Written,
     ) -> Result<bool, StoreFault> {
         let mut chunk: Chunk = Vec::new();
-        let mut bytes: _ = 0;
+        let mut bytes = 0;
         let mut rows = paged(|after| view.scan(b"", after.max(&written.last), ROWS));
         while bytes < limits::SNAPSHOT_CHUNK_BYTES / 2
             && let Some((key, value)) = rows.next().transpose()?
