@@ -89,6 +89,7 @@ impl Drop for Database {
 fn the_store_of_state_version_3_opens_and_survives_an_upgrade() {
     let _ports = lock(PORTS);
     let Some(mut store) = Dated::unpack(FIXTURE) else { return };
+    store.thawed.cluster.raise_priority(-10);
 
     // As it was frozen: without node 3.
     store.start(1..NODES);
@@ -159,6 +160,7 @@ struct Restored {
 impl Restored {
     fn from(backup: &str) -> Option<Self> {
         let mut cluster = Cluster::made(NODES);
+        cluster.raise_priority(-10);
         let unpacked = Shell::offline();
         extract(FIXTURE, &unpacked.path(""));
         let files = unpacked.path("files");
