@@ -35,7 +35,9 @@ fn precedes_pattern(token: &TokenTree) -> bool {
 /// Whether the tokens after a pattern assign a list to it, with or without a type.
 fn assigns_list(rest: &[TokenTree]) -> bool {
     let has_type = rest.first().is_some_and(|token| is_punctuation(token, ':'));
-    let start = if has_type { rest.iter().position(is_assignment).unwrap_or(0) } else { 0 };
+    // A closure's parameter has a type too, but its body comes before any assignment.
+    let end_of_type = rest.iter().position(|token| is_assignment(token) || is_punctuation(token, '|'));
+    let start = end_of_type.filter(|_| has_type).unwrap_or(0);
     let [sign, values, after @ ..] = &rest[start..] else { return false };
     let is_whole_value = after.first().is_none_or(|end| is_punctuation(end, ';') || is_punctuation(end, ','));
     is_assignment(sign) && is_list(values) && is_whole_value
@@ -90,6 +92,7 @@ fn every_form_of_a_joint_binding_is_found() {
     }
     for code in [
         "let (a, b) = f(x, y);",
+        "let f = |(a, b): (A, B)| a + b; let pair = (x, y);",
         "let pair: (u8, u8) = (x, y);",
         "let (a, b) = (x, y).into();",
         "let (Some(a), Some(b)) = (x, y) else { return };",

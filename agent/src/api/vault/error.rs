@@ -13,7 +13,7 @@ pub(super) type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone)]
 pub(crate) struct Error {
     pub(super) status: u16,
-    /// Empty for a thing that does not exist.
+    /// Empty if what was to be read does not exist.
     pub(super) message: String,
     is_logged: bool,
 }
