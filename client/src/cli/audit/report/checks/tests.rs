@@ -110,7 +110,10 @@ fn each_flaw_is_found_by_its_check_alone() {
         (|it| it.reachable.retain(|node| node.get() > 1), Resilience, NotMet, "release data"),
         (|it| version(it, 0).state = KeyState::Revoked, Erasure, NotMet, "release"),
         (
-            |it| (version(it, 1).state, version(it, 1).destroy_ms) = (KeyState::Destroying, Some(0)),
+            |it| {
+                version(it, 1).state = KeyState::Destroying;
+                version(it, 1).destroy_ms = Some(0);
+            },
             Erasure,
             NotMet,
             "data",
@@ -119,7 +122,15 @@ fn each_flaw_is_found_by_its_check_alone() {
         (|it| it.without_backup = [name("data")].into(), Escrow, NotMet, "data"),
         (|it| it.without_backup = [name("release")].into(), Escrow, NeedsEvidence, "release"),
         (|it| version(it, 0).threshold = 3, Resilience, NotMet, "release"),
-        (|it| (version(it, 1).state, version(it, 1).threshold) = (KeyState::Rotated, 3), Resilience, NotMet, "data"),
+        (
+            |it| {
+                version(it, 1).state = KeyState::Rotated;
+                version(it, 1).threshold = 3;
+            },
+            Resilience,
+            NotMet,
+            "data",
+        ),
     ];
     assert_eq!(findings(&sound()), []);
     for (number, (flaw, check, status, names)) in flaws.into_iter().enumerate() {
