@@ -272,7 +272,7 @@ mod tests {
         let stale = contributions(&job(&refreshed), &refreshed, &[2]).remove(0).1;
         for (lie, cause) in [
             (listing(&[]), RsaError::PartialCount),
-            // The weight of signer 2 is negative, so its partial is a factor and no divisor.
+            // Signer 2 has a positive exponent, so its partial signature is never inverted.
             (listing(&[[0; 256]]), RsaError::InvalidSignature),
             (listing(&[[1; 256]]), RsaError::InvalidSignature),
             (listing(&[[0xff; 256]]), RsaError::ElementNotReduced),
