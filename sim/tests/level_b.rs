@@ -200,7 +200,7 @@ fn a_lost_cluster_is_restored_from_its_backup_folder() {
 /// ECDSA is played twice, because it takes its randomness from the operating system.
 #[test]
 fn every_multiparty_suite_survives_faults_and_a_cheater() {
-    succeeds(Scenario::Suites, 2);
+    succeeds(Scenario::Suites, 3);
 }
 
 #[test]
