@@ -17,7 +17,7 @@ for file in symbolond symbolon symbolon-agent age-plugin-symbolon libsymbolon_pk
   strip -o "target/dist/$file" "target/dist/release/$file"
 done
 if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
-  printf 'target/dist/symbolond is not self-contained\n' >&2 && exit 1
+  printf 'target/dist/symbolond links a shared RocksDB: run ROCKSDB_COMPILE=1 make dist\n' >&2 && exit 1
 fi
 
 name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux

@@ -91,6 +91,7 @@ case ${1:-} in
     source scripts/parts.sh
     prepare
     part tools scripts/interop.sh --install-long
+    part jemalloc cargo check "${ALL[@]}" --features jemalloc
     queue docker real-time "$DOCKER"
     run_tests "$LONG" long
     ;;
