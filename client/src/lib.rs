@@ -1,4 +1,6 @@
-//! The client of a Symbolon cluster: signs, encrypts, keeps secrets and manages keys, and believes no single node.
+//! The client of a Symbolon cluster: signs, encrypts, keeps secrets and manages keys.
+//!
+//! It verifies signatures, public keys and the membership. A key's state, lists and the status are one node's unverified answer.
 //!
 //! # What an application calls
 //!
