@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Figures of this machine, from clusters on loopback, as one table: signatures, keys, refreshes, changes, proofs, overload, slower
-# networks, failover, worker threads, and the comparison with Vault if that is installed. Takes about ten minutes.
+# networks, failover, worker threads, and the comparison with Vault if that is installed. Takes about twenty minutes.
 #
 #   scripts/bench/all.sh [SECONDS]   per measurement, 5 unless told
 set -euo pipefail
