@@ -404,6 +404,12 @@ guards() {
   symbolon member remove node4 --lost --confirm node4
   shows prf_key_exposed_to key show data
 
+  # A change of access that is too large for one request.
+  printf '// %03000d\nforbid (principal == Client::"app", action == Action::"rotate key", resource);\n' 0 >long.cedar
+  symbolon config show --out cluster.toml
+  printf '[policies.long%s]\nfile = "long.cedar"\n' {1..8} >>cluster.toml
+  symbolon config apply cluster.toml >/dev/null
+
   symbolon group add leads broker
   echo '@approval("1 of leads") forbid (principal, action == Action::"add client", resource);' | symbolon policy put dual -
   fails client add app --public-key app.pub --role auditor --key '*'

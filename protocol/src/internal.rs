@@ -14,7 +14,18 @@ pub use crate::state::rules::is_known_at;
 
 /// Whose access a command widens.
 pub mod widening {
-    pub use crate::state::access::policy::widening::{AccessRules, ClientAccess, Gain, Grantee, Widened};
+    pub use crate::command::request::config::ClientAccess;
+    pub use crate::state::access::policy::widening::{
+        AccessRules, Gain, Grantee, Reach, Widened, only_requires_approvals,
+    };
+}
+
+/// The configuration as a whole, and atomic changes of access.
+pub mod config {
+    pub use crate::command::request::config::{
+        AccessState, AtomicChange, ClientAccess, ClientEntry, ConfigCommand, Delta, Difference, Edit, Line, Mark, Piece,
+    };
+    pub use crate::state::configuration::{Configuration, KeyConfiguration};
 }
 
 /// Earlier versions that keep signing.
@@ -52,7 +63,7 @@ pub mod backup {
     pub use crate::state::backup::journal::Backlog;
     pub use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
     pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer, awaited_approvals};
-    pub use crate::state::keys::staging::{APPROVAL_ADVICE, refusal as staged_refusal};
+    pub use crate::state::keys::staging::{approval_advice, refusal as staged_refusal};
 }
 
 /// The import of existing keys.

@@ -190,6 +190,14 @@ pub const STALENESS_MAX_MS: u32 = 300_000;
 pub const DESTROY_WAIT_MS: u64 = 365 * 24 * 3600 * 1000;
 /// Items on one page of a list.
 pub const PAGE_ITEMS: u32 = 500;
+/// The edits in one request of an atomic change of access, bytes.
+pub const ACCESS_PIECE_BYTES: usize = 20 * 1024;
+/// Pieces that are uploaded for one such change.
+pub const ACCESS_PIECES: usize = 100;
+/// Pieces that a cluster stores, at most half of them from one client.
+pub const STORED_ACCESS_PIECES: usize = 4 * ACCESS_PIECES;
+/// How long a piece is kept at least, milliseconds. One that a waiting proposal needs is kept longer.
+pub const ACCESS_PIECE_MS: u64 = 3_600_000;
 /// Tenants in a cluster.
 pub const TENANTS: usize = 1024;
 /// The name of a tenant, bytes.
@@ -382,6 +390,7 @@ const _: () = assert!(MESSAGES_PER_REQUEST * 36 + 1536 < REQUEST_BODY_BYTES);
 const _: () = assert!(CONTEXT * 2 * (4 + TAG_BYTES) + 256 < 1536 && POLICY_BYTES + 256 < REQUEST_BODY_BYTES);
 const _: () =
     assert!(SECRET_BYTES + 2048 + PATH_BYTES < SECRET_REQUEST_BYTES && SECRET_REQUEST_BYTES + 1024 < ENTRY_BYTES);
+const _: () = assert!(ACCESS_PIECE_BYTES + ACCESS_PIECES * 32 + 2048 < SECRET_REQUEST_BYTES);
 const _: () = assert!(TICK_MS < STATE_BEHIND_MS && CLOCK_WARN_MS < ENTRY_AHEAD_MS);
 const _: () = assert!(TICK_MS + ENTRY_AHEAD_MS < IDLE_LEADER_MS && IDLE_LEADER_MS < STATE_BEHIND_MS);
 const _: () = assert!(APPEND_BYTES + 64 * 1024 < PEER_ITEM_BYTES);

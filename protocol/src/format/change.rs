@@ -31,6 +31,7 @@ impl From<Change> for Outcome {
             Change::Class(class) => Self::AccessChanged { name: Name::constant(class.name()) },
             // The versions of a secret can be under any keys. The name is only a placeholder.
             Change::Secret => Self::AccessChanged { name: Name::constant("secrets") },
+            Change::AllAccess => Self::AccessChanged { name: Name::constant("access") },
             Change::ProposalWaiting { proposal } => Self::Waiting { proposal },
             Change::ProposalDropped { proposal } => Self::Dropped { proposal },
             Change::UseAllowed { key, until_ms } => Self::Allowed { key, until_ms },
@@ -45,6 +46,7 @@ impl From<Change> for Outcome {
             | Change::Settings
             | Change::BansLifted
             | Change::Session
+            | Change::AccessPiece
             | Change::Mount
             | Change::CredentialLease
             | Change::RestoreAdvanced
@@ -63,7 +65,9 @@ mod tests {
 
     #[test]
     fn outcomes_with_constant_names_can_be_decoded() {
-        for outcome in KeyClass::ALL.map(Change::Class).into_iter().chain([Change::Secret]).map(Outcome::from) {
+        for outcome in
+            KeyClass::ALL.map(Change::Class).into_iter().chain([Change::Secret, Change::AllAccess]).map(Outcome::from)
+        {
             assert_eq!(decode(&encode(&outcome)), Ok(outcome));
         }
     }

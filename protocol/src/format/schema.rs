@@ -222,6 +222,8 @@ pub mod replicated {
         FORMER_PRF_HOLDERS = 0x80, former_prf_holders(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// The nodes that were removed as lost.
         LOST_MEMBERS = 0x81, lost_member(node: NodeId => node.get().to_be_bytes());
+        /// An uploaded piece of an atomic change of access, by its digest.
+        ACCESS_PIECES = 0x82, access_piece(digest: &Digest => digest.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

@@ -67,6 +67,10 @@ pub(crate) enum Change {
     Access {
         name: Name,
     },
+    /// Any number of clients, groups, policies, tenants and login roles changed at once.
+    AllAccess,
+    /// A piece of such a change was uploaded.
+    AccessPiece,
     /// A session was opened or renewed.
     Session,
     ProposalWaiting {

@@ -69,7 +69,7 @@ impl Handler for Action {
             | Self::ReadEvents { .. }
             | Self::Audit(_) => cx.not_ordered(),
         }?;
-        policies::check_lockout(tables, cluster)?;
+        policies::check_lockout_after(tables, cx)?;
         if let Change::Membership { version, .. } = &change {
             links::begin_link(tables, *version, signed)?;
         }

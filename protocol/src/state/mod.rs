@@ -10,6 +10,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub mod catalog;
 pub(crate) mod cluster;
+pub(crate) mod configuration;
 mod counters;
 pub(crate) mod handler;
 pub(crate) mod keys;
@@ -292,7 +293,7 @@ fn apply_request(
     // Every release refuses an oversized body as too large, before it decodes it.
     let rules = Rules::of(cluster.state_version)?;
     let decoded = request
-        .check_size_with(rules.request_bytes, rules.has_import)
+        .check_size_with(rules.large_requests())
         .and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
     if let Err(refusal) = decoded {
         return Ok(Outcome::Refused(refusal));

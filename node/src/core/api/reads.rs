@@ -280,6 +280,7 @@ impl<P: Platform> Reads<P> {
             Command::Secret(SecretCommand::List { .. })
             | Command::Catalog(CatalogCommand::List { .. })
             | Command::Client(ClientCommand::ListUsers(_))
+            | Command::Config(_)
             | Command::Lease(LeaseCommand::List { .. })
             | Command::Login(LoginCommand::ListRoles { .. })
             | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,

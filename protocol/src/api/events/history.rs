@@ -9,6 +9,7 @@ use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
+use crate::command::request::config::ConfigCommand;
 use crate::command::request::{Action, AsCommand as _, Command, Planned, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::event_place::Place;
@@ -91,7 +92,10 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
         let client = crate::state::principals::label_of(tables, &body.client)?;
         says = format!("{says} by {client}");
         let description = done.describe();
-        let detail = description.detail();
+        let detail = match &done.action {
+            Command::Config(ConfigCommand::Apply(change)) => change.outline(),
+            _ => description.detail().to_owned(),
+        };
         if !detail.is_empty() {
             says = format!("{says}: {detail}");
         }

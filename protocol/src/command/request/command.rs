@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::config::ConfigCommand;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
@@ -66,6 +67,9 @@ pub enum Command {
     Import(ImportCommand),
     /// Credential leases.
     Lease(LeaseCommand),
+    /// The configuration as a whole, and atomic changes of access. Any release may change its Rust type.
+    #[doc(hidden)]
+    Config(ConfigCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -136,6 +140,7 @@ areas! {
     138 => Signing,
     139 => Import,
     140 => Lease,
+    141 => Config,
 }
 
 impl Command {
@@ -254,7 +259,8 @@ from_areas!(
     Client(ClientCommand),
     Signing(SigningCommand),
     Import(ImportCommand),
-    Lease(LeaseCommand)
+    Lease(LeaseCommand),
+    Config(ConfigCommand)
 );
 
 mod sealed {

@@ -1,5 +1,6 @@
 //! Request validation, which every request passes: encoding, limits, cluster id, supported features and signatures.
 
+use super::config::ConfigCommand;
 use super::{
     AsCommand, CatalogCommand, Command, RequestBody, RequestSignature, RestoreCommand, SecretCommand, SignatureRole,
     SignedRequest, VerifiedRequest, check,
@@ -10,6 +11,17 @@ use crate::base::identity::{Domain, Signature, preimage, verify_batch};
 use crate::base::limits;
 use crate::base::wire::{WireError, decode};
 use crate::model::suite::KeySuite;
+
+/// The requests that may exceed the usual size limit, under some state version.
+#[derive(Clone, Copy)]
+pub(crate) struct LargeRequests {
+    /// Their limit.
+    pub(crate) bytes: usize,
+    /// Whether the restore of an RSA version is one.
+    pub(crate) has_rsa: bool,
+    /// Whether an atomic change of access is one.
+    pub(crate) has_atomic_changes: bool,
+}
 
 /// A decoded request whose signatures are not yet verified.
 struct Unverified<'a, A> {
@@ -82,24 +94,26 @@ impl SignedRequest {
             .collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret or labels, or restores an RSA version, may exceed the
-    /// usual limit, up to `secret_bytes`.
+    /// Checks the size of the body. Only one that stores a secret or labels, restores an RSA version, or edits access,
+    /// may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
     /// `too_large`.
     pub fn check_size(&self, secret_bytes: usize) -> Result<(), Refusal> {
-        self.check_size_with(secret_bytes, true)
+        self.check_size_with(LargeRequests { bytes: secret_bytes, has_rsa: true, has_atomic_changes: true })
     }
 
-    /// Like [`SignedRequest::check_size`], for a state version that may lack RSA.
-    pub(crate) fn check_size_with(&self, secret_bytes: usize, has_rsa: bool) -> Result<(), Refusal> {
+    /// Like [`SignedRequest::check_size`], for any state version.
+    pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
+        let LargeRequests { bytes, has_rsa, has_atomic_changes } = large;
         let size = self.body.0.len();
         let stores = |body: RequestBody<Command>| match body.action {
             Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
             Command::Restore(RestoreCommand::Activate { core, .. }) => has_rsa && core.key.suite() == KeySuite::Rsa,
+            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => has_atomic_changes,
             _ => false,
         };
-        if size <= limits::REQUEST_BODY_BYTES || (size <= secret_bytes && self.unverified_body().is_ok_and(stores)) {
+        if size <= limits::REQUEST_BODY_BYTES || (size <= bytes && self.unverified_body().is_ok_and(stores)) {
             return Ok(());
         }
         let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);

@@ -107,7 +107,8 @@ impl KeyPolicy {
     }
 
     /// Refuses rules that a key of this kind would not enforce.
-    pub(crate) fn check_for(&self, kind: KeyKind) -> Result<(), Refusal> {
+    #[doc(hidden)] // shared with the command line
+    pub fn check_for(&self, kind: KeyKind) -> Result<(), Refusal> {
         kind.suite().check_signs(self.content.name())?;
         if self.rotate_every_ms.is_some() && !kind.suite().is_generated() {
             let message =

@@ -90,6 +90,11 @@ impl LoginRole {
     }
 
     fn describe(&self) -> String {
+        self.facts().join(", ")
+    }
+
+    /// All that defines it, each in a few words.
+    pub(super) fn facts(&self) -> Vec<String> {
         let mut parts = vec![format!("login role `{}` for {}", self.name, self.method.name())];
         if let Some(rule) = self.method.token_rule() {
             let issuer = &rule.issuer;
@@ -103,7 +108,7 @@ impl LoginRole {
         parts.extend(self.groups.iter().map(|group| format!("group `{group}`")));
         parts.extend(self.tenant.iter().map(|tenant| format!("tenant `{tenant}`")));
         parts.push(format!("for {} s, at most {} s", self.ttl_ms / 1_000, self.max_ttl_ms / 1_000));
-        parts.join(", ")
+        parts
     }
 }
 

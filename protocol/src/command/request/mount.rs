@@ -49,7 +49,8 @@ impl MountCommand {
 }
 
 impl Mount {
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    #[doc(hidden)] // shared with the command line
+    pub fn check(&self) -> Result<(), Refusal> {
         let path = self.path.as_str();
         let labels = self.labels.iter().map(|(name, value)| name.len() + value.len() + 8);
         let problem = if path.len() > limits::MOUNT_PATH_BYTES {

@@ -176,7 +176,7 @@ impl Handler for ClientCommand {
             }
             Self::ListUsers(_) | Self::ShowOverlap(_) => return cx.not_ordered(),
         };
-        policies::check_lockout(tables, cx.cluster)?;
+        policies::check_lockout_after(tables, cx)?;
         Ok(Change::Access { name: name.clone() })
     }
 

@@ -1,5 +1,6 @@
 //! Who may do what: clients, roles, policies and approvals.
 
+pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod consents;
 pub mod data_grants;

@@ -14,6 +14,7 @@ use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::state::handler::Execution;
 use crate::state::records::{ClientRecord, ClusterRecord, name_behind};
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
@@ -165,6 +166,11 @@ pub(crate) fn check_lockout(tables: &Transaction<'_>, cluster: &ClusterRecord) -
         return Ok(());
     }
     check_administrators(tables, cluster)
+}
+
+/// [`check_lockout`] after a command, unless that is a part of an atomic change, which is checked once as a whole.
+pub(crate) fn check_lockout_after(tables: &Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
+    if matches!(cx.body().action, Command::Config(_)) { Ok(()) } else { check_lockout(tables, cx.cluster) }
 }
 
 /// Checks that some administrator can change policies.

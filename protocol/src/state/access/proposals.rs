@@ -231,6 +231,12 @@ fn expire_matching(
     Ok(())
 }
 
+/// The commands of the proposals that wait.
+pub(super) fn waiting_commands(tables: &impl Tables, time_ms: u64) -> Result<Vec<Command>, StoreFault> {
+    let waiting = all(tables)?.into_iter().filter(|(_, record)| record.state_at(time_ms) == ProposalState::Waiting);
+    waiting.map(|(_, record)| Ok(record.request.unverified_body()?.action)).collect()
+}
+
 fn all(tables: &impl Tables) -> Result<Vec<(Vec<u8>, ProposalRecord)>, StoreFault> {
     let rows = tables.scan(schema::PROPOSALS, b"", limits::PROPOSALS)?;
     rows.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()

@@ -14,12 +14,13 @@ pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
 use super::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject, is_about_secret, verb};
 use super::principals::Rights;
-use super::{evaluation, login_roles, proposals, sessions};
+use super::{changes, evaluation, login_roles, proposals, sessions};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::encode;
 use crate::command::query::Question;
+use crate::command::request::config::ConfigCommand;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
     Action, AsCommand, ClientCommand, Command, CreateKey, ImportCommand, KeyPolicy, LoginCommand, LoginRole, Path,
@@ -126,6 +127,17 @@ fn find_cases(
     body: &RequestBody<Command>,
     time_ms: u64,
 ) -> Result<Vec<Case>, Stop> {
+    if let Some(parts) = changes::parts_of(tables, &body.action)? {
+        let mut verbs = BTreeSet::new();
+        for part in &parts {
+            verbs.insert(verb(tables, part)?);
+            verbs.extend(implied_verbs(tables, part)?);
+        }
+        if verbs.is_empty() {
+            return refuse(ErrorCode::InvalidArgument, "the edits change nothing");
+        }
+        return verbs.into_iter().map(|verb| find_case(tables, client, body, verb, time_ms)).collect();
+    }
     let verb = verb(tables, &body.action)?;
     let mut cases = vec![find_case(tables, client, body, verb, time_ms)?];
     if matches!(body.action, Command::Import(ImportCommand::Begin { .. })) {
@@ -140,16 +152,8 @@ fn find_cases(
     if matches!(body.action, Command::Secret(SecretCommand::FetchWithDetails(_))) {
         cases.push(find_case(tables, client, body, "show secret", time_ms)?);
     }
-    if adds_to_group(tables, &body.action)? {
-        cases.push(find_case(tables, client, body, "add to group", time_ms)?);
-    }
-    // Whoever chooses a client's identity can become that client, with its roles and groups.
-    if let Command::Client(ClientCommand::SetIdentity { name, .. }) = &body.action {
-        let is_steward = read::<ClientRecord>(tables, &schema::client(name))?.is_some_and(|target| target.is_steward());
-        let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
-        for verb in ["add client", "add to group"].into_iter().chain(of_steward) {
-            cases.push(find_case(tables, client, body, verb, time_ms)?);
-        }
+    for verb in implied_verbs(tables, &body.action)? {
+        cases.push(find_case(tables, client, body, verb, time_ms)?);
     }
     if let Command::Deletion(command) = &body.action {
         let principal = Principal::of(tables, client)?;
@@ -239,6 +243,23 @@ impl Principal {
             && Tenant::owning(key.name.as_str()) != Tenant::owning(path.as_str());
         Ok(if is_foreign_choice { case.outside_tenant() } else { case })
     }
+}
+
+/// The actions on the cluster that a command needs beside its own.
+fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static str>, StoreFault> {
+    Ok(match command {
+        // Whoever chooses a client's identity can become that client, with its roles and groups.
+        Command::Client(ClientCommand::SetIdentity { name, .. }) => {
+            let target: Option<ClientRecord> = read(tables, &schema::client(name))?;
+            let is_steward = target.is_some_and(|target| target.is_steward());
+            let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
+            ["add client", "add to group"].into_iter().chain(of_steward).collect()
+        }
+        Command::Config(ConfigCommand::Show | ConfigCommand::ShowKeys { .. }) => {
+            vec!["list groups", "list policies", "list keys", "list classes", "show backups", "status"]
+        }
+        _ => Vec::from_iter(adds_to_group(tables, command)?.then_some("add to group")),
+    })
 }
 
 /// Whether a command that admits somebody also gives them a group.
@@ -373,6 +394,10 @@ fn check_policies(
     }
     for case in find_cases(tables, client, body, circumstances.time_ms)? {
         approvals.append(&mut case.judge_at(circumstances, command.policy_path())?);
+    }
+    // An upload changes no right. The change that uses it waits for the approvals.
+    if let Command::Config(ConfigCommand::Upload(_)) = command {
+        return Ok(BTreeSet::new());
     }
     approvals.append(&mut backups::approvals(tables, client, body, circumstances)?);
     approvals.append(&mut alias_approvals(tables, client, command, circumstances)?);

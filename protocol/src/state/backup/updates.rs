@@ -7,6 +7,7 @@ use super::snapshot::{SavedKey, SavedVersion, Snapshot, is_kept};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
+use crate::command::request::config::{ConfigCommand, Piece};
 use crate::command::request::{Action, Command, GrantCommand, RequestBody};
 use crate::format::v1::key::Purpose;
 use crate::format::v1::outcome::Outcome;
@@ -25,6 +26,8 @@ pub struct Updater<'a> {
     /// Whether the cluster is known to have reached state version 3, where a `RemoveClient` may only move a seat. A backup
     /// file does not record its state version, so in doubt the client is removed.
     pub(crate) has_movable_seats: bool,
+    /// The uploaded pieces of atomic changes of access, by digest.
+    pub(crate) pieces: BTreeMap<Digest, Piece>,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -39,6 +42,7 @@ impl<'a> Updater<'a> {
             supplement: None,
             has_secret_rules: false,
             has_movable_seats: false,
+            pieces: BTreeMap::new(),
             changes: Vec::new(),
             reported: BTreeSet::new(),
             lost_names: BTreeSet::new(),
@@ -101,8 +105,8 @@ impl<'a> Updater<'a> {
         }
     }
 
-    /// Applies the verified records after entry `after`, in order. Earlier records only supply the proposals that later
-    /// approvals refer to.
+    /// Applies the verified records after entry `after`, in order. Earlier records only supply the proposals and
+    /// uploads that later ones refer to.
     pub fn replay<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>, after: u64) {
         let mut requests: BTreeMap<Digest, RequestBody<Command>> = BTreeMap::new();
         // A request that is committed again repeats its outcome, but not its effect.
@@ -116,6 +120,9 @@ impl<'a> Updater<'a> {
                     continue;
                 }
                 body = request.unverified_body().ok();
+                if let Some(Command::Config(ConfigCommand::Upload(piece))) = body.as_ref().map(|body| &body.action) {
+                    self.pieces.insert(piece.digest(), piece.clone());
+                }
                 if let (Outcome::Waiting { proposal }, Some(body)) = (&record.outcome, &body)
                     && *proposal == request.digest()
                 {
@@ -142,10 +149,15 @@ impl<'a> Updater<'a> {
             }
             self.follow_versions(&record.outcome, time_ms, done.map(|body| &body.action));
             if let Some(body) = done {
-                self.report_losses(body, &record.outcome);
-                Executed { body, time_ms, outcome: &record.outcome }.replay(self);
+                self.follow_command(&Executed { body, time_ms, outcome: &record.outcome });
             }
         }
+    }
+
+    /// Carries a command over to the snapshot, or reports that it is lost.
+    pub(crate) fn follow_command(&mut self, executed: &Executed<'_>) {
+        self.report_losses(executed.body, executed.outcome);
+        executed.replay(self);
     }
 
     /// Reports what was added after the snapshot, since a restore does not bring that back.

@@ -12,6 +12,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::settings::Setting;
+use crate::state::access::proposals::AwaitedApproval;
 use crate::state::backup::backups::{self, by_key};
 use crate::state::cluster::settings;
 use crate::state::records::{ClusterRecord, KeyRecord, VersionRecord};
@@ -20,8 +21,17 @@ use crate::state::{Stop, key_of};
 
 /// What to do about a backup that waits for an approval. The group of the built-in rule is easily taken for the holders of
 /// backups.
-pub const APPROVAL_ADVICE: &str = "a client of that group runs `symbolon approval approve DIGEST`; the group `custodians` holds \
-     approvers, not the custodians of backups, and `symbolon group add custodians CLIENT` adds one";
+#[must_use]
+pub fn approval_advice(awaited: &AwaitedApproval) -> String {
+    let approve = format!("a client of that group runs `symbolon approval approve {}`", awaited.proposal);
+    if awaited.missing.keys().all(|group| group.as_str() != "custodians") {
+        return approve;
+    }
+    format!(
+        "{approve}; the group `custodians` holds approvers, not the custodians of backups, and \
+         `symbolon group add custodians CLIENT` adds one"
+    )
+}
 
 /// The staged version of a key, if it has one.
 pub(crate) fn version(tables: &impl Tables, key: &KeyId) -> Result<Option<KeyVersion>, StoreFault> {

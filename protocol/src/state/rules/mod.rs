@@ -18,7 +18,9 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Tags, Wire, decode, decode_within};
 use crate::command::membership::MembershipRules;
-use crate::command::request::{Action, AsCommand as _, Command, RequestBody, SignedRequest, VersionSelector};
+use crate::command::request::{
+    Action, AsCommand as _, Command, LargeRequests, RequestBody, SignedRequest, VersionSelector,
+};
 use crate::format::STATE_VERSION;
 
 /// The rules of the newest version that this release supports.
@@ -104,6 +106,8 @@ pub(crate) struct Rules {
     pub(crate) tracks_prf_holders: bool,
     /// Whether the key of a PKI or SSH mount can be excluded from backups without ever being included.
     pub(crate) excludes_authorities: bool,
+    /// Whether one command can change clients, groups, policies, tenants and login roles together.
+    pub(crate) has_atomic_changes: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -167,6 +171,14 @@ impl Rules {
     /// The rules of the version in the tables.
     pub(crate) fn in_force(tables: &impl Tables) -> Result<&'static Self, StoreFault> {
         Self::of(records::cluster(tables)?.state_version)
+    }
+
+    pub(crate) const fn large_requests(&self) -> LargeRequests {
+        LargeRequests {
+            bytes: self.request_bytes,
+            has_rsa: self.has_import,
+            has_atomic_changes: self.has_atomic_changes,
+        }
     }
 
     /// Decodes like a release that supports no later state version: a later tag makes the input malformed.

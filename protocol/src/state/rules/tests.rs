@@ -162,7 +162,8 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         SecretCommand, GrantCommand, DataRole, CatalogCommand, Availability, KeySuite, KeyState, DeletionCommand,
         ServiceCommand, Setting, SettingsCommand, crate::command::request::ClientCommand,
         crate::command::request::SigningCommand, crate::command::request::ImportCommand,
-        crate::command::request::LoginCommand,
+        crate::command::request::LoginCommand, crate::command::request::config::ConfigCommand,
+        crate::command::request::config::Edit,
     }
 }
 

@@ -50,6 +50,7 @@ pub(super) const RULES: Rules = Rules {
     keeps_session_limits: false,
     tracks_prf_holders: false,
     excludes_authorities: false,
+    has_atomic_changes: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

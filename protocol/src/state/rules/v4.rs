@@ -14,7 +14,15 @@ pub(super) const RULES: Rules = Rules {
     keeps_session_limits: true,
     tracks_prf_holders: true,
     excludes_authorities: true,
+    has_atomic_changes: true,
     ..v3::RULES
 };
 
-const TAGS: Tags = &[("KeyCommand", &[9..=9]), ("LoginCommand", &[9..=9]), ("ServiceCommand", &[13..=13])];
+const TAGS: Tags = &[
+    ("Action", &[141..=141]),
+    ("ConfigCommand", &[1..=5]),
+    ("Edit", &[1..=5]),
+    ("KeyCommand", &[9..=9]),
+    ("LoginCommand", &[9..=9]),
+    ("ServiceCommand", &[13..=13]),
+];

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::{try_join, try_join_all};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation};
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::internal::config::{AtomicChange, ConfigCommand, Configuration};
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
     Action, Command, DataGrant, DataRole, KeyCommand, KeyPolicy, LoginCommand, LoginMethod, LoginRole, NewSession,
@@ -74,19 +75,51 @@ pub(super) async fn play(seed: u64, clocks: Clocks) -> Result<String, String> {
     accesses.push(logins.access("a session's expiry", &brief, End::At(cluster.now_ms() + BRIEF_MS)));
     cluster.settle().await?;
 
-    let majority = cluster.others(&minority);
-    cluster.network.part(&minority, &majority);
-    try_join_all(accesses.iter().map(|access| besiege(&world, access, &minority, &majority))).await?;
+    withdraw_apart_from(&world, &minority, &accesses).await?;
+
+    // It names the state that it replaces, so no other change can run beside it.
+    let configured = world.add_client("configured", &[DataRole::Decrypter], LOGINS_KEY).await?;
+    let change = End::By(atomic_withdrawal(&world, "configured").await?);
+    withdraw_apart_from(&world, &minority, &[logins.access("an atomic change of access", &configured, change)]).await?;
+    world.report(None).await
+}
+
+async fn withdraw_apart_from(world: &DataWorld, minority: &[NodeId], accesses: &[Access<'_>]) -> Result<(), String> {
+    let cluster = &world.cluster;
+    let majority = cluster.others(minority);
+    cluster.network.part(minority, &majority);
+    try_join_all(accesses.iter().map(|access| besiege(world, access, minority, &majority))).await?;
     cluster.network.heal();
     cluster.recover().await?;
-    for access in &accesses {
+    for access in accesses {
         for on in cluster.members() {
-            if opens(&world, access, on).await? {
+            if opens(world, access, on).await? {
                 return Err(format!("{WITHDRAWN}: node {on} knows of {}, and opened the data", access.what));
             }
         }
     }
-    world.report(None).await
+    Ok(())
+}
+
+/// Uploads a change that takes a client's roles for data in its first piece. Returns the request that makes it.
+async fn atomic_withdrawal(world: &DataWorld, client: &str) -> Result<SignedRequest, String> {
+    world.cluster.settle().await?;
+    let Configuration { access: before, .. } = world.query(world.any_member()?, ConfigCommand::Show, &[]).await?;
+    let mut after = before.clone();
+    after.clients.get_mut(&name(client)?).ok_or("the client is not shown")?.access.data_grants.clear();
+    let filler = format!("// {}\nforbid (principal == Client::\"nobody\", action, resource);", "x".repeat(3_000));
+    for number in 0..8 {
+        after.policies.insert(name(&format!("filler{number}"))?, filler.clone());
+    }
+    let (change, pieces) = AtomicChange::between(&before, &after).map_err(|refusal| refusal.to_string())?;
+    if pieces.is_empty() {
+        return Err("the change fits in one request, so no upload is tested".to_owned());
+    }
+    for piece in pieces {
+        world.order(ConfigCommand::Upload(piece), None).await?;
+    }
+    world.cluster.settle().await?;
+    Ok(world.client.command(ConfigCommand::Apply(change).into()))
 }
 
 async fn create_key(world: &DataWorld, key: &str) -> Result<KeyId, String> {

@@ -17,7 +17,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 20] = [
+const AREAS: [(u8, &str); 21] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -38,6 +38,7 @@ const AREAS: [(u8, &str); 20] = [
     (138, "SigningCommand"),
     (139, "ImportCommand"),
     (140, "LeaseCommand"),
+    (141, "ConfigCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -78,7 +79,7 @@ const VERSION_3: Tags = &[
 ];
 
 /// The ordered commands that state version 4 adds.
-const VERSION_4: Tags = &[("LoginCommand", &[9..=9])];
+const VERSION_4: Tags = &[("LoginCommand", &[9..=9]), ("ConfigCommand", &[1..=2])];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()

@@ -145,6 +145,12 @@ impl Statement {
         self.waiver.as_ref()?.as_ref().ok()?.approval.as_ref()
     }
 
+    /// The name of its policy, if it is a `permit` in a stored one.
+    pub(super) fn permitting_policy(&self) -> Option<String> {
+        let is_permit = self.policy.effect() == Effect::Permit;
+        Some(owner(self.policy.id())).filter(|policy| is_permit && !policy.starts_with(super::BUILT_IN))
+    }
+
     fn covers_action(&self, scope: &Scope) -> bool {
         let within = |group: &EntityUid| scope.action == *group || scope.entities.is_ancestor_of(group, &scope.action);
         match &self.action {

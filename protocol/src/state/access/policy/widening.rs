@@ -7,28 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::cedar::{Membership, StatementEffect};
-use super::{Asker, compile_stored, confinement};
+use super::{Asker, Policies, compile_stored, confinement};
 use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables};
-use crate::command::request::{Action, ClientCommand, Command, DataGrant, DataRole, Grant, LoginCommand, LoginRole};
+use crate::command::request::config::{AccessState, ClientAccess};
+use crate::command::request::{Action, ClientCommand, Command, DataGrant, DataRole, LoginCommand, LoginRole};
 use crate::model::login::LoginMethod;
 use crate::model::tenant::Tenant;
-use crate::state::access::policies;
 use crate::state::access::principals::Rights;
-use crate::state::rules::{NEWEST, Rules};
-
-/// What a client has.
-#[derive(Debug, Clone, Default)]
-pub struct ClientAccess {
-    /// Its groups, among them that of its tenant.
-    pub groups: BTreeSet<Name>,
-    /// Its roles on keys.
-    pub grants: BTreeSet<Grant>,
-    /// Its roles for encryption, derivation and secrets.
-    pub data_grants: BTreeSet<DataGrant>,
-    /// The subjects that it logs in as.
-    pub subjects: BTreeSet<String>,
-}
+use crate::state::rules::NEWEST;
 
 /// The rules that say who may do what.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +26,13 @@ pub struct AccessRules {
     pub login_roles: BTreeMap<Name, LoginRole>,
     /// The texts of the stored policies, by name.
     pub policies: BTreeMap<Name, String>,
+}
+
+impl From<&AccessState> for AccessRules {
+    fn from(state: &AccessState) -> Self {
+        let clients = state.clients.iter().map(|(name, client)| (name.clone(), client.access.clone())).collect();
+        Self { clients, login_roles: state.login_roles.clone(), policies: state.policies.clone() }
+    }
 }
 
 /// Somebody who has rights.
@@ -106,6 +100,15 @@ impl fmt::Display for Gain {
 /// Each gain, with those who have it.
 pub type Widened = BTreeMap<Gain, BTreeSet<Grantee>>;
 
+/// Whom a policy may apply to.
+#[derive(Debug, Clone, Default)]
+pub struct Reach {
+    /// Those within the scope of one of its `permit`s.
+    pub permits: BTreeSet<Grantee>,
+    /// Those within the scope of one of its `forbid`s.
+    pub forbids: BTreeSet<Grantee>,
+}
+
 /// A grantee as policies see it.
 struct Principal {
     asker: Asker,
@@ -145,6 +148,8 @@ struct PolicyChange<'a> {
     name: &'a Name,
     before: Vec<StatementEffect>,
     after: Vec<StatementEffect>,
+    /// Whether its text differs.
+    is_changed: bool,
 }
 
 impl PolicyChange<'_> {
@@ -176,7 +181,31 @@ impl AccessRules {
     /// # Errors
     /// [`StoreFault`] when a policy is invalid.
     pub fn widened_by(&self, command: &Command) -> Result<Widened, StoreFault> {
-        self.after(command).map_or(Ok(Widened::new()), |after| self.widened_in(&after))
+        self.after(command).map_or(Ok(Widened::new()), |after| self.compare(&after, self.policies.keys().collect()))
+    }
+
+    /// Whose access is wider in `after`, of the grantees that exist in both.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when a policy is invalid.
+    pub fn widened_in(&self, after: &Self) -> Result<Widened, StoreFault> {
+        self.compare(after, self.policies.keys().chain(after.policies.keys()).collect())
+    }
+
+    /// The grantees that are within the scope of a stored policy. Its conditions are not evaluated.
+    ///
+    /// # Errors
+    /// [`StoreFault`] when the policy is invalid.
+    pub fn reach_of(&self, policy: &Name) -> Result<Reach, StoreFault> {
+        let statements = self.statements(policy)?;
+        let mut reach = Reach::default();
+        for (grantee, principal) in self.principals() {
+            for statement in principal.within(&statements) {
+                let grantees = if statement.is_forbid() { &mut reach.forbids } else { &mut reach.permits };
+                grantees.insert(grantee.clone());
+            }
+        }
+        Ok(reach)
     }
 
     fn after(&self, command: &Command) -> Option<Self> {
@@ -209,11 +238,14 @@ impl AccessRules {
         Some(after)
     }
 
-    /// Compares the grantees and policies that exist here with what becomes of them.
-    fn widened_in(&self, after: &Self) -> Result<Widened, StoreFault> {
+    /// Compares the grantees that exist here with what becomes of them, under the named policies.
+    fn compare(&self, after: &Self, named: BTreeSet<&Name>) -> Result<Widened, StoreFault> {
         let mut policies = Vec::new();
-        for name in self.policies.keys() {
-            policies.push(PolicyChange { name, before: self.statements(name)?, after: after.statements(name)? });
+        for name in named {
+            let before = self.statements(name)?;
+            let is_changed = self.policies.get(name) != after.policies.get(name);
+            let after = if is_changed { after.statements(name)? } else { before.clone() };
+            policies.push(PolicyChange { name, before, after, is_changed });
         }
         let mut widened = Widened::new();
         let mut note = |grantee: &Grantee, gain| {
@@ -225,7 +257,9 @@ impl AccessRules {
             let tenants = BTreeSet::from_iter(confinement::tenants_of(&new.asker));
             let left = confinement::tenants_of(&old.asker).filter(|tenant| !tenants.contains(tenant));
             let roles = new.roles.difference(&old.roles).cloned().map(|(role, pattern)| Gain::Role { role, pattern });
-            let by_policy = policies.iter().flat_map(|policy| policy.gains(old, new));
+            let is_changed = old.roles != new.roles || old.asker.groups != new.asker.groups;
+            let relevant = policies.iter().filter(|policy| is_changed || policy.is_changed);
+            let by_policy = relevant.flat_map(|policy| policy.gains(old, new));
             left.map(Gain::LeavesTenant).chain(roles).chain(by_policy).for_each(|gain| note(grantee, gain));
         }
         for (name, old) in &self.clients {
@@ -263,24 +297,30 @@ impl AccessRules {
     }
 
     fn statements(&self, policy: &Name) -> Result<Vec<StatementEffect>, StoreFault> {
-        self.policies.get(policy).map_or(Ok(Vec::new()), |text| effects(NEWEST, policy, text))
+        let Some(text) = self.policies.get(policy) else { return Ok(Vec::new()) };
+        let statements = compile_stored(NEWEST, policy.as_str(), text)?;
+        let statements = statements.map_err(|fault| StoreFault(format!("policy `{policy}` is invalid: {fault}")))?;
+        statements.into_iter().map(StatementEffect::of).collect()
     }
 }
 
-fn effects(rules: &'static Rules, policy: &Name, text: &str) -> Result<Vec<StatementEffect>, StoreFault> {
-    let statements = compile_stored(rules, policy.as_str(), text)?;
-    let statements = statements.map_err(|fault| StoreFault(format!("policy `{policy}` is invalid: {fault}")))?;
-    statements.into_iter().map(StatementEffect::of).collect()
+/// Whether every statement of a policy is a `forbid` that an approval lifts.
+#[must_use]
+pub fn only_requires_approvals(text: &str) -> bool {
+    let compiled = compile_stored(NEWEST, "policy", text);
+    matches!(compiled, Ok(Ok(statements)) if statements.iter().all(|statement| statement.approval().is_some()))
 }
 
 /// The first stored policy with a `permit` whose scope includes a principal. This decides entries, so its answers are part of
 /// the state version.
-pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result<Option<Name>, StoreFault> {
-    let rules = Rules::in_force(tables)?;
+pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result<Option<String>, StoreFault> {
     let principal = Principal::new(rights.asker.clone(), &rights.data_grants);
-    for policy in policies::all(tables)? {
-        if principal.within(&effects(rules, &policy.name, &policy.text)?).iter().any(|effect| !effect.is_forbid()) {
-            return Ok(Some(policy.name));
+    // The compiled set is cached, which matters when many clients leave a tenant in one change.
+    for statement in &Policies::of(tables)?.statements {
+        if let Some(policy) = statement.permitting_policy()
+            && !principal.within(&[StatementEffect::of(statement.clone())?]).is_empty()
+        {
+            return Ok(Some(policy));
         }
     }
     Ok(None)

@@ -50,6 +50,8 @@ fn tenancy() -> Vec<Command> {
         TenantCommand::Add(tenant.clone()).into(),
         TenantCommand::Remove(tenant.clone()).into(),
         TenantCommand::List.into(),
+        config::ConfigCommand::Show.into(),
+        config::ConfigCommand::ShowPieces(digest).into(),
         ClientCommand::SetIdentity { name: name("app"), key, overlap_ms: 0 }.into(),
         ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants: [].into() }.into(),
         ClientCommand::ListUsers(name(KEY)).into(),

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::command::request::Planned;
+use crate::command::request::config::{AtomicChange, ConfigCommand};
+use crate::state::access::changes::access_state;
 use crate::state::backup::updates::Updater;
 
 impl Cluster {
@@ -179,4 +181,29 @@ fn a_lost_post_quantum_version_is_not_replaced_by_a_classical_one() {
     let mut updater = Updater::new(&mut snapshot).with_supplement(&mut supplement, false);
     updater.replay(&old.history, archive.signed.manifest.origin.index);
     assert!(supplement.keys[&key].is_post_quantum);
+}
+
+#[test]
+fn an_atomic_change_withdraws_after_a_restore_what_its_parts_would() {
+    let (mut old, _) = Cluster::with_data();
+    let archive = old.backup();
+    let before = access_state(&old.world.tables).unwrap();
+    let mut after = before.clone();
+    after.clients.remove(&name("app"));
+    let text = format!("// {}\nforbid (principal == Client::\"eve\", action, resource);", "x".repeat(3_000));
+    after.policies.extend((0..8).map(|number| (name(&format!("p{number}")), text.clone())));
+    let (change, pieces) = AtomicChange::between(&before, &after).unwrap();
+    assert_eq!(pieces.len(), 1, "the removal is in an uploaded piece");
+    pieces.into_iter().for_each(|piece| _ = old.ask(ConfigCommand::Upload(piece)).unwrap());
+    old.ask(ConfigCommand::Apply(change)).unwrap();
+
+    let (new, changes) = old.replayed(&archive);
+    assert!(changes.contains(&"client `app` was removed".to_owned()), "{changes:?}");
+    assert!(new.rows(schema::SECRET_SHARES).is_empty());
+    assert_eq!(access_state(&new.world.tables).unwrap().policies, after.policies);
+
+    old.history.drain(..old.history.len() - 1);
+    let (new, changes) = old.replayed(&archive);
+    assert!(changes.iter().any(|change| change.contains("the export does not show")), "{changes:?}");
+    assert_eq!(access_state(&new.world.tables).unwrap().policies, before.policies, "half of a change was restored");
 }

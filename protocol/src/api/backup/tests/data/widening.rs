@@ -2,11 +2,12 @@
 
 use super::sessions::{BROKER, OTHER, SESSION, role};
 use super::*;
+use crate::command::request::config::ClientAccess;
 use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginMethod, LoginRole, Role, TenantCommand};
 use crate::model::payload::Pattern;
 use crate::model::tenant::Tenant;
 use crate::state::access::data_grants::DataGrants;
-use crate::state::access::policy::widening::{AccessRules, ClientAccess, Gain, Grantee};
+use crate::state::access::policy::widening::{AccessRules, Gain, Grantee};
 use crate::state::access::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject};
 use crate::state::records::ClientRecord;
 use crate::state::{login_roles, policies, principals, sessions, view};

@@ -32,6 +32,7 @@ impl Membership {
 }
 
 /// A statement, prepared for comparing it with another, or one principal's memberships with others.
+#[derive(Clone)]
 pub(crate) struct Effect {
     statement: Statement,
     /// Its syntax tree, without annotations.

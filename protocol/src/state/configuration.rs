@@ -1,0 +1,172 @@
+//! All of a cluster that a configuration file states, as `symbolon config` reads it (`docs/spec/config.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::access::changes::access_state;
+use super::access::policy::KeyFacts;
+use super::backup::custody::{self, CustodyRecord};
+use super::backup::{backups, inclusions, journal, restore};
+use super::cluster::settings;
+use super::handler::Query;
+use super::keys::deletion::DeletionStatus;
+use super::keys::{classes, earlier, post_quantum};
+use super::records::{self, KeyRecord, VersionRecord};
+use super::{Stop, key_of, mounts, refuse};
+use crate::base::error::ErrorCode;
+use crate::base::id::{KeyId, Name, Threshold};
+use crate::base::table::{StoreFault, Tables, paged, read};
+use crate::base::wire::decode;
+use crate::command::request::config::AccessState;
+use crate::command::request::{ClassRules, KeyPolicy};
+use crate::format::schema::replicated as schema;
+use crate::model::class::KeyClass;
+use crate::model::deletion::DeletionRules;
+use crate::model::earlier::EarlierSigning;
+use crate::model::lifecycle::KeyState;
+use crate::model::mount::Mount;
+use crate::model::settings::Setting;
+use crate::sharing::escrow::custodian::Custodian;
+
+/// Keys on one page.
+const PAGE: usize = 1_000;
+
+/// A cluster's rules, apart from those of its keys. It has nothing that changes with use, so that nodes agree on it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Configuration {
+    /// Who may do what.
+    pub access: AccessState,
+    /// The enabled settings.
+    pub settings: BTreeSet<Setting>,
+    /// The custodians in force, and any pending change.
+    pub custody: Option<CustodyRecord>,
+    /// The public keys of all those custodians.
+    pub custodians: Vec<Custodian>,
+    /// The classes for which the cluster has rules.
+    pub classes: BTreeMap<KeyClass, ClassRules>,
+    /// The recorded mounts.
+    pub mounts: Vec<Mount>,
+    /// Whether a backup service has ever reported that it wrote the state.
+    pub has_backup_service: bool,
+    /// Whether a restore into this cluster has begun, and is not finished.
+    pub is_restoring: bool,
+}
+crate::wire_struct!(Configuration {
+    access,
+    settings,
+    custody,
+    custodians,
+    classes,
+    mounts,
+    has_backup_service,
+    is_restoring,
+});
+
+/// A key's kind and rules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyConfiguration {
+    /// Its id, which also gives its purpose and suite.
+    pub id: KeyId,
+    /// Its name.
+    pub name: Name,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// The threshold of its current version.
+    pub threshold: Threshold,
+    /// The number of that version's holders, including those that await a share.
+    pub holders: u32,
+    /// Its policy.
+    pub policy: KeyPolicy,
+    /// Its deletion rules.
+    pub deletion: DeletionRules,
+    /// Its rule for earlier versions.
+    pub earlier: Option<EarlierSigning>,
+    /// Whether it is included in backups, now or after a delay, or excluded. `None` if nobody has chosen.
+    pub backup: Option<bool>,
+    /// Whether its new versions are post-quantum.
+    pub is_post_quantum: bool,
+    /// Whether it is destroyed, or pending deletion.
+    pub is_deleted: bool,
+    /// Whether an agent made it to succeed or accompany another key.
+    pub has_parent: bool,
+}
+crate::wire_struct!(KeyConfiguration {
+    id,
+    name,
+    tags,
+    threshold,
+    holders,
+    policy,
+    deletion,
+    earlier,
+    backup,
+    is_post_quantum,
+    is_deleted,
+    has_parent,
+});
+
+pub(super) fn of(tables: &impl Tables) -> Result<Configuration, StoreFault> {
+    let custody = custody::at(tables, records::cluster(tables)?.time_ms)?;
+    let mut custodians = Vec::new();
+    if let Some(CustodyRecord { current, next, .. }) = &custody {
+        for set in next.iter().map(|(_, next)| next).chain([current]) {
+            custodians.extend(custody::custodians(tables, set)?);
+        }
+    }
+    Ok(Configuration {
+        access: access_state(tables)?,
+        settings: settings::enabled(tables)?,
+        custody,
+        custodians,
+        classes: classes::all(tables)?,
+        mounts: mounts::all(tables)?,
+        has_backup_service: journal::head(tables)?.is_some_and(|head| head.written > 0),
+        is_restoring: restore::is_open(tables)?,
+    })
+}
+
+/// The keys after a name. It refuses a client that may not see one of them, whose plan would take that key for missing.
+pub(super) fn key_page(
+    tables: &impl Tables,
+    cx: &Query<'_>,
+    after: Option<&Name>,
+) -> Result<Vec<KeyConfiguration>, Stop> {
+    let viewer = cx.viewer(tables)?;
+    let sees_all = viewer.sees_all()?;
+    let start = after.map(schema::key_name).unwrap_or_default();
+    let mut page = Vec::new();
+    for row in paged(|last| tables.scan(schema::KEY_NAMES, last.max(start.as_slice()), PAGE)) {
+        let key = key_of(tables, Some(decode(&row?.1).map_err(StoreFault::from)?))?;
+        if !sees_all && !viewer.sees(KeyFacts::of(tables, key.clone())?)? {
+            let message = format!("client `{}` may not see every key, and so not the configuration", cx.client.name);
+            return refuse(ErrorCode::PermissionDenied, message);
+        }
+        page.extend(describe(tables, key)?);
+        if page.len() == PAGE {
+            break;
+        }
+    }
+    Ok(page)
+}
+
+/// `None` for a key whose generation has failed, so that its name is free.
+fn describe(tables: &impl Tables, key: KeyRecord) -> Result<Option<KeyConfiguration>, StoreFault> {
+    let KeyRecord { id, name, tags, policy, parent, current, latest, .. } = key;
+    let version: Option<VersionRecord> = read(tables, &schema::version(&id, current.unwrap_or(latest)))?;
+    let Some(version) = version.filter(|version| version.state != KeyState::Failed) else { return Ok(None) };
+    let deletion = DeletionStatus::of(tables, &id)?;
+    let is_included = backups::inclusion(tables, &id)?.from_ms.is_some();
+    Ok(Some(KeyConfiguration {
+        id,
+        name,
+        tags,
+        threshold: version.threshold,
+        holders: u32::try_from(version.intended_holders()).unwrap_or(u32::MAX),
+        policy,
+        deletion: deletion.rules,
+        earlier: earlier::of(tables, &id)?.rule,
+        backup: (is_included || inclusions::is_excluded(tables, &id)?).then_some(is_included),
+        is_post_quantum: post_quantum::is_required(tables, &id)?,
+        is_deleted: deletion.deleted.is_some() || matches!(version.state, KeyState::Destroying | KeyState::Destroyed),
+        has_parent: parent.is_some(),
+    }))
+}
