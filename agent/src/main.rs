@@ -67,7 +67,7 @@ fn run() -> Result<(), Error> {
             .map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")));
     }
     if let Some(directory) = &args.init {
-        return init::write(directory, &args.hosts);
+        return init::run(directory, &args);
     }
     let connection = args.connection.resolve(&matches)?;
     // Identities stay in memory for long: keep them from core dumps and debuggers, as ssh-agent does.

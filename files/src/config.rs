@@ -13,8 +13,15 @@ use crate::input::{CONFIG_BYTES, read_text};
 /// # Errors
 /// As [`read_text`], and [`io::ErrorKind::InvalidData`] naming line and key. The line is not repeated: it may hold a secret.
 pub fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
-    let text = read_text(path, CONFIG_BYTES)?;
-    toml::from_str(&text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, describe(&text, &error)))
+    parse_toml(&read_text(path, CONFIG_BYTES)?)
+}
+
+/// Parses the text of a TOML file.
+///
+/// # Errors
+/// As [`read_toml`].
+pub fn parse_toml<T: DeserializeOwned>(text: &str) -> io::Result<T> {
+    toml::from_str(text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, describe(text, &error)))
 }
 
 fn describe(text: &str, error: &toml::de::Error) -> String {

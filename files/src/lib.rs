@@ -4,7 +4,10 @@
 //! - [`config`], [`identity`] and [`public_key`] read the formats that several programs take.
 //! - [`output`] writes files atomically, and never over an input or a private key.
 //! - [`escape`] makes untrusted text safe to print, and [`secret`] keeps secrets out of messages.
+//! - `account` lets a setup command under `sudo` write as a service's user.
 
+#[cfg(feature = "account")]
+pub mod account;
 pub mod config;
 pub mod escape;
 pub mod identity;

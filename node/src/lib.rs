@@ -9,7 +9,8 @@
 //!   node that does not run.
 #![recursion_limit = "256"]
 
-pub mod account;
+pub use symbolon_files::account;
+
 pub mod config;
 pub mod core;
 pub mod harden;

@@ -7,6 +7,7 @@
 //! - [`connect`]: name resolution, and the channel for clients and peers.
 //! - [`stream`]: many requests for signatures in one call, as a server takes them.
 //! - [`dispatch`]: calls that run on another runtime than their connection.
+//! - [`bootstrap`]: how a caller without the genesis file shows that it knows the cluster id.
 //! - [`http`]: metrics and webhooks.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
@@ -28,6 +29,7 @@ pub mod v1 {
 }
 
 pub mod anonymous;
+pub mod bootstrap;
 mod codec;
 pub mod connect;
 pub mod convert;

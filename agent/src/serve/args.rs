@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Parser};
 use symbolon_client::Name;
+use symbolon_client::bootstrap::{self, RequestedRole};
 use symbolon_client::connection::ConnectionArgs;
 use symbolon_files::secret::SecretFile;
+use symbolon_protocol::id::ClusterId;
 
 use super::init;
 
@@ -17,6 +19,9 @@ use super::init;
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
 #[command(group = ArgGroup::new("task").required(true).multiple(true))]
 #[command(group = ArgGroup::new("certified").args(["tls", "pkcs11"]))]
+// clap waives `requires = "init"` beside an option that conflicts with --init.
+#[command(group = ArgGroup::new("setup").multiple(true).args(["connect", "cluster", "name", "roles", "owner"])
+    .conflicts_with_all(["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls", "parameters"]))]
 pub(crate) struct Args {
     /// Serve the SSH agent protocol on this Unix socket, created with mode 0600
     #[arg(long, value_name = "SOCKET", group = "task")]
@@ -78,6 +83,21 @@ pub(crate) struct Args {
     /// A further name or address for the certificate of --init
     #[arg(long = "host", value_name = "NAME", requires = "init", value_delimiter = ',', value_parser = init::host)]
     pub(crate) hosts: Vec<String>,
+    /// With --init: also fetch the genesis file from this node, create an identity, and print the lines that register it
+    #[arg(long, value_name = "HOST[:PORT]", requires_all = ["init", "cluster"], value_parser = bootstrap::parse_host)]
+    pub(super) connect: Option<String>,
+    /// For --connect, the whole cluster id, from somebody you trust: it alone authenticates the cluster
+    #[arg(long, value_name = "ID", requires = "connect", value_parser = bootstrap::parse_cluster_id)]
+    pub(super) cluster: Option<ClusterId>,
+    /// For --connect, the client name to ask for
+    #[arg(long, requires = "connect", default_value = "agent", value_parser = |text: &str| Name::new(text.trim()))]
+    pub(super) name: Name,
+    /// For --connect, the roles to ask for, separated by commas, such as 'encrypter=app-*,decrypter=app-*'
+    #[arg(long = "role", value_name = "ROLE[=PATTERN]", requires = "connect", value_delimiter = ',')]
+    pub(super) roles: Vec<RequestedRole>,
+    /// User who will own the directory of --init and run the agent; needs root [default: the current user]
+    #[arg(long, value_name = "USER", requires = "init")]
+    pub(super) owner: Option<String>,
     /// Print as JSON which parameters of Vault, AWS and Google Cloud KMS each endpoint applies, refuses or ignores, and exit
     #[arg(long, group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls", "init"])]
     pub(crate) parameters: bool,

@@ -1,19 +1,30 @@
-//! `--init`: credentials, a self-signed certificate, and a configuration that names them.
+//! `--init`: credentials, a self-signed certificate, and a configuration that names them. With `--connect`, also the genesis file
+//! and an identity.
 
 use std::fs::DirBuilder;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 use symbolon_client::Error;
+use symbolon_client::bootstrap::{Bootstrap, ENVIRONMENT_FILE, Registration};
+use symbolon_files::account::in_private_directory;
 use symbolon_files::output::{PRIVATE, PUBLIC, create_new};
 use symbolon_files::secret::show_path;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::ClusterId;
+use tokio::runtime::Builder;
 use zeroize::Zeroizing;
 
+use super::args::Args;
 use crate::base::error::misconfigured;
 use crate::base::files::read_secret;
 use crate::base::random::random;
+
+/// The wait for the node of `--connect`.
+const DEADLINE: Duration = Duration::from_secs(30);
 
 const CONFIG: &str = r#"[tls]
 certificate = "tls.crt"
@@ -33,7 +44,41 @@ pub(crate) fn host(text: &str) -> Result<String, &'static str> {
 }
 
 /// Files that exist stay as they are, so it can run at every start.
-pub(crate) fn write(directory: &Path, hosts: &[String]) -> Result<(), Error> {
+pub(crate) fn run(directory: &Path, args: &Args) -> Result<(), Error> {
+    // First, so that a wrong address or id leaves nothing behind.
+    let bootstrap = args.connect.as_deref().zip(args.cluster).map(|(host, id)| fetch(host, id)).transpose()?;
+    if bootstrap.is_none() && args.owner.is_none() {
+        return write(directory, &args.hosts);
+    }
+    let written = in_private_directory(directory, args.owner.as_deref(), || {
+        let saved = bootstrap.map(|bootstrap| bootstrap.save_in(directory)).transpose()?;
+        write(directory, &args.hosts).map(|()| saved)
+    });
+    let Some(saved) = written.map_err(|message| Error::new(ErrorCode::LocalFile, message))?? else { return Ok(()) };
+    tracing::info!("verified {}", show_path(&saved.genesis));
+    tracing::info!("{} {}", if saved.is_new { "wrote" } else { "kept" }, show_path(&saved.identity));
+    tracing::info!("wrote {}", show_path(&directory.join(ENVIRONMENT_FILE)));
+    print(&Registration::new(args.name.clone(), saved.public_key, args.roles.clone()))
+}
+
+fn fetch(host: &str, cluster: ClusterId) -> Result<Bootstrap, Error> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime =
+        runtime.map_err(|error| Error::new(ErrorCode::Internal, format!("cannot start the runtime: {error}")))?;
+    runtime.block_on(Bootstrap::fetch(host, cluster, DEADLINE))
+}
+
+fn print(registration: &Registration) -> Result<(), Error> {
+    tracing::info!("send an administrator these lines for the cluster's configuration file:");
+    writeln!(io::stdout(), "{}", registration.config())
+        .map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")))?;
+    for command in registration.commands() {
+        tracing::info!("without such a file, the administrator runs: {command}");
+    }
+    Ok(())
+}
+
+fn write(directory: &Path, hosts: &[String]) -> Result<(), Error> {
     let invalid =
         |error: rcgen::Error| misconfigured(format!("cannot make a certificate: {error}"), "check --host and tls.key");
     let names = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).into_iter().chain(hosts.iter().cloned());

@@ -52,8 +52,9 @@ use symbolon_protocol::events::Place;
 use symbolon_protocol::events::question::{EventPage, Filter};
 use symbolon_protocol::events::webhook::{self, Secret};
 use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::{ClusterId, NodeId};
-use symbolon_protocol::identity::Signature;
+use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::envelope::{Enclosed, Envelope};
 use symbolon_protocol::membership::Followed;
 use symbolon_protocol::outcome::Outcome;
@@ -137,6 +138,16 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// The node's name.
     pub fn own_name(&self) -> String {
         self.0.consensus.members.name_of(self.me())
+    }
+
+    /// The node's identity.
+    pub(crate) fn public_key(&self) -> PublicKey {
+        self.0.cx.identity.public()
+    }
+
+    /// The cluster's founding document.
+    pub(crate) fn genesis(&self) -> &Genesis {
+        &self.0.cx.genesis
     }
 
     /// The cluster's id.

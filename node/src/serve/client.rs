@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use subtle::ConstantTimeEq as _;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::KeyId;
@@ -21,15 +22,16 @@ use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, Wire, encode};
 use symbolon_rpc::anonymous::Account;
+use symbolon_rpc::bootstrap::genesis_proof;
 use symbolon_rpc::convert::to_status;
 use symbolon_rpc::dispatch::run_on;
 use symbolon_rpc::serve::PeerInfo;
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
-    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, HelloReply, HelloRequest, KeyReply,
-    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
-    QueryCall, QueryReply, SignCall, SignReply, StatusReply,
+    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, GenesisReply, GenesisRequest, HelloReply,
+    HelloRequest, KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall,
+    OrderReply, PoliciesReply, QueryCall, QueryReply, SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, negotiate};
 use tokio::runtime::Handle;
@@ -299,6 +301,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
             release: env!("CARGO_PKG_VERSION").to_owned(),
             state_version: records::cluster(&self.core.state_tables()).map_or(0, |cluster| cluster.state_version),
         }))
+    }
+
+    async fn show_genesis(&self, request: Request<GenesisRequest>) -> Result<Response<GenesisReply>, Status> {
+        let _place = self.enter()?;
+        let expected = genesis_proof(&self.core.cluster(), &self.core.public_key());
+        if !bool::from(expected.as_bytes().as_slice().ct_eq(&request.get_ref().proof)) {
+            return Err(to_status(&Refusal::new(ErrorCode::WrongCluster, "this node belongs to another cluster")));
+        }
+        Ok(Response::new(GenesisReply { genesis: bytes_of(self.core.genesis()) }))
     }
 
     async fn order(&self, request: Request<Call>) -> Result<Response<OrderReply>, Status> {

@@ -77,7 +77,7 @@ impl Context {
     /// A client with this deadline, unless the user set one.
     pub(crate) async fn client(&self, deadline: Duration) -> Done<Client> {
         let mut config = self.connection()?.load()?;
-        config.deadline = self.global.timeout.unwrap_or(deadline);
+        config.deadline = self.deadline(deadline);
         config.context = self.attributes();
         let out = Arc::clone(&self.out);
         let told = Mutex::new(std::collections::BTreeSet::new());
@@ -173,6 +173,16 @@ impl Context {
     /// The connection that flags, variables and the profile name.
     pub(crate) fn connection(&self) -> Done<&Connection> {
         self.connection.as_ref().map_err(|error| error.clone().into())
+    }
+
+    /// What flags and variables say of the connection, without any profile.
+    pub(crate) const fn given_connection(&self) -> &Connection {
+        &self.global.connection.given
+    }
+
+    /// This deadline, unless the user set one.
+    pub(crate) fn deadline(&self, default: Duration) -> Duration {
+        self.global.timeout.unwrap_or(default)
     }
 
     /// The file of the client's identity.

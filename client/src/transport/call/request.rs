@@ -3,6 +3,7 @@
 use prost::bytes::Bytes;
 use rand_core::{OsRng, RngCore as _};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, RequestId};
+use symbolon_protocol::internal::config::ConfigCommand;
 use symbolon_protocol::request::{
     Action, AsCommand as _, BackupCommand, Command, MessageDigest, Path, Purpose, RequestBody, SignedRequest,
     VersionSelector,
@@ -160,7 +161,10 @@ impl Client {
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
         let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
-        let is_upload = matches!(body.action, Command::Backup(BackupCommand::Register(_)));
+        let is_upload = matches!(
+            body.action,
+            Command::Backup(BackupCommand::Register(_)) | Command::Config(ConfigCommand::Upload(_))
+        );
         Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal, is_upload })
     }
 }

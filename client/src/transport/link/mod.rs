@@ -33,7 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HUNG_BACKOFF: Duration = Duration::from_secs(10);
 /// Longest reply, bytes: a page of keys with many versions, each with its certificate.
 const REPLY_BYTES: usize = 32 << 20;
-const HELLO: HelloRequest = HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
+pub(crate) const HELLO: HelloRequest =
+    HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
 
 /// An endpoint of the cluster.
 #[derive(Debug)]
@@ -283,6 +284,11 @@ impl Link {
                 self.probe();
             }
         }
+    }
+
+    /// The identity in the last TLS handshake.
+    pub(crate) fn proved_identity(&self) -> Option<PublicKey> {
+        self.responder().key
     }
 
     /// Whether an accepted identity has ever completed a TLS handshake here.

@@ -189,4 +189,14 @@ fn a_store_check_finds_the_cluster_after_all_known_members_have_left() {
     cluster.kill_all();
     let report = stranger(&cluster, "late").endpoints(&endpoint).json(&["audit", "verify", "--cluster"]);
     assert_eq!(nodes_in(&report), ["node4"]);
+
+    // The genesis file names only nodes that have left.
+    let sh = Shell::new(&stranger(&cluster, "later"));
+    sh.ok(&format!(
+        "symbolon connect {} --cluster {} --name a --save-as p",
+        endpoint[0],
+        cluster.genesis().cluster_id()
+    ));
+    let listed = sh.ok("symbolon --profile p member list -o json").json();
+    assert_eq!(listed["members"][0]["name"], "node4", "{listed}");
 }

@@ -18,9 +18,9 @@ use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::tls;
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
-    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, HelloReply, HelloRequest, KeyReply,
-    ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply, PoliciesReply,
-    SignCall, SignReply, StatusReply,
+    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, GenesisReply, GenesisRequest, HelloReply,
+    HelloRequest, KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall,
+    OrderReply, PoliciesReply, SignCall, SignReply, StatusReply,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tonic::codegen::http::{HeaderMap, HeaderValue};
@@ -126,6 +126,9 @@ impl Symbolon for Node {
             release: String::new(),
             state_version: 0,
         }))
+    }
+    async fn show_genesis(&self, _: Request<GenesisRequest>) -> Answer<GenesisReply> {
+        Err(Status::unimplemented(""))
     }
     async fn query(&self, _: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
         Err(Status::unimplemented(""))

@@ -1,11 +1,14 @@
 //! Acting as the service user while a setup command runs under `sudo`.
 
 use std::ffi::CString;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
 use nix::unistd::{Gid, Uid, User, getegid, geteuid, initgroups, setegid, seteuid, setgroups};
-use symbolon_files::escape;
+
+use crate::escape;
+use crate::secret::show_path;
 
 /// Creates a directory for a user. A directory that has files keeps its owner.
 ///
@@ -23,6 +26,23 @@ pub fn create_directory(directory: &Path, user: &str) -> Result<(), String> {
         return Err(failed(std::io::Error::other("it belongs to another user and is not empty")));
     }
     chown(directory, Some(user.uid.as_raw()), Some(user.gid.as_raw())).map_err(failed)
+}
+
+/// Runs `work` [as the owner](as_owner) of a directory. A missing one is created with mode 0700, for `user` if there is one.
+///
+/// # Errors
+/// As [`create_directory`] and [`as_owner`].
+pub fn in_private_directory<T>(directory: &Path, user: Option<&str>, work: impl FnOnce() -> T) -> Result<T, String> {
+    let failed = |error: std::io::Error| format!("cannot create {}: {error}", show_path(directory));
+    let is_new = !directory.exists();
+    match user {
+        Some(user) => create_directory(directory, user)?,
+        None => std::fs::create_dir_all(directory).map_err(failed)?,
+    }
+    if is_new {
+        std::fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(failed)?;
+    }
+    as_owner(directory, || Ok(work()))
 }
 
 /// Runs `work` as the owner of a directory, if this process is root. New files then belong to that user, and paths that the user

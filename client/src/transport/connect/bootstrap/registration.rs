@@ -1,0 +1,156 @@
+//! What an administrator needs to register a new client.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use symbolon_files::escape::shell;
+use symbolon_protocol::id::Name;
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::request::{DataGrant, DataRole, Grant, Role};
+
+/// The roles of `client add` that stand for something other than one grant.
+const COMPOSITE_ROLES: [&str; 2] = ["backup", "broker"];
+
+/// A role as the cluster's configuration file has it: `operator`, or `signer=release/*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestedRole {
+    name: String,
+    /// None for a role on the whole cluster.
+    pattern: Option<String>,
+}
+
+impl RequestedRole {
+    /// The name of the role.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The keys or secrets that it covers.
+    #[must_use]
+    pub fn pattern(&self) -> &str {
+        self.pattern.as_deref().unwrap_or("*")
+    }
+
+    /// The option of `client add` for its pattern, after a blank.
+    fn pattern_option(&self) -> String {
+        let flag = if self.name.parse().is_ok_and(DataRole::is_for_secrets) { "--secret" } else { "--key" };
+        self.pattern.as_ref().map(|pattern| format!(" {flag} {}", shell(pattern))).unwrap_or_default()
+    }
+}
+
+impl FromStr for RequestedRole {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut parts = text.trim().splitn(2, '=');
+        let name = parts.next().unwrap_or_default();
+        let pattern = parts.next().map(str::to_owned);
+        let plain = Role::ALL.into_iter().find(|role| role.name() == name);
+        let needed = || pattern.clone().ok_or_else(|| format!("say what this role covers, as in '{name}=app-*'"));
+        if COMPOSITE_ROLES.contains(&name) || plain.is_some_and(Role::is_steward) {
+            if pattern.is_some() {
+                return Err(format!("role `{name}` is for the whole cluster, and takes no pattern"));
+            }
+        } else if let Some(role) = plain {
+            Grant { role, keys: needed()? }.check().map_err(|refusal| refusal.message)?;
+        } else if let Ok(role) = name.parse::<DataRole>() {
+            DataGrant { role, pattern: needed()? }.check().map_err(|refusal| refusal.message)?;
+        } else {
+            let plain = Role::ALL.map(|role| role.name()).join(", ");
+            let data = DataRole::ALL.map(DataRole::name).join(", ");
+            return Err(format!("the roles are {plain}, {}, {data}", COMPOSITE_ROLES.join(", ")));
+        }
+        Ok(Self { name: name.to_owned(), pattern })
+    }
+}
+
+impl fmt::Display for RequestedRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.pattern.as_ref().map_or(Ok(()), |pattern| write!(f, "={pattern}"))
+    }
+}
+
+/// A client that asks to be registered. It grants nothing.
+#[derive(Debug, Clone)]
+pub struct Registration {
+    name: Name,
+    public_key: PublicKey,
+    roles: Vec<RequestedRole>,
+}
+
+impl Registration {
+    /// Without roles, the administrator fills them in.
+    #[must_use]
+    pub const fn new(name: Name, public_key: PublicKey, roles: Vec<RequestedRole>) -> Self {
+        Self { name, public_key, roles }
+    }
+
+    /// The roles, as the configuration file has them.
+    #[must_use]
+    pub fn roles(&self) -> Vec<String> {
+        self.roles.iter().map(ToString::to_string).collect()
+    }
+
+    /// The client's table in the cluster's configuration file, without a final line break.
+    #[must_use]
+    pub fn config(&self) -> String {
+        let name = self.name.as_str();
+        // These are the only characters of a name that a bare key of TOML cannot have.
+        let key = if name.contains(['.', '/']) { format!("\"{name}\"") } else { name.to_owned() };
+        format!("[clients.{key}]\npublic_key = \"{}\"\nroles = {}", self.public_key, toml::Value::from(self.roles()))
+    }
+
+    /// The commands that have the same effect: one for each pattern, because `client add` gives every role on every pattern.
+    #[must_use]
+    pub fn commands(&self) -> Vec<String> {
+        let mut by_pattern = BTreeMap::<String, Vec<&str>>::new();
+        for role in &self.roles {
+            by_pattern.entry(role.pattern_option()).or_default().push(&role.name);
+        }
+        if by_pattern.is_empty() {
+            by_pattern.insert(String::new(), vec!["ROLE"]);
+        }
+        let add = format!("symbolon client add {} --public-key {}", self.name, self.public_key);
+        by_pattern.iter().map(|(option, roles)| format!("{add} --role {}{option}", roles.join(","))).collect()
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use symbolon_protocol::identity::Identity;
+
+    use super::*;
+
+    #[test]
+    fn roles_keep_their_own_patterns() {
+        let key = Identity::from_seed(&[1; 32]).public();
+        let roles = ["encrypter=app-*", "operator", "secret-reader=app/db", "decrypter=app-*"];
+        let registration =
+            Registration::new(Name::new("app.prod").unwrap(), key, roles.map(|role| role.parse().unwrap()).into());
+        assert_eq!(registration.config(), format!("[clients.\"app.prod\"]\npublic_key = \"{key}\"\nroles = {roles:?}"));
+        let options = ["operator", "encrypter,decrypter --key 'app-*'", "secret-reader --secret app/db"];
+        let commands =
+            options.map(|options| format!("symbolon client add app.prod --public-key {key} --role {options}"));
+        assert_eq!(registration.commands(), commands);
+    }
+
+    #[test]
+    fn a_role_that_cannot_be_granted_is_refused() {
+        for (text, cause) in [
+            ("boss", "the roles are admin, "),
+            ("signer", "'signer=app-*'"),
+            ("secret-reader", "what this role covers"),
+            ("signer=", "no key name or pattern"),
+            ("encrypter=a b", "no key name or pattern"),
+            ("backup=app-*", "whole cluster"),
+            ("admin=app-*", "whole cluster"),
+        ] {
+            let error = text.parse::<RequestedRole>().unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+}

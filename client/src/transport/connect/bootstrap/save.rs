@@ -1,0 +1,150 @@
+//! Stores a genesis file beside an identity, as a profile or in a service's directory.
+//!
+//! Conflicts are found before the first write, each file appears whole, and those that exist are kept. So repeating a call
+//! completes an interrupted one.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use rand_core::OsRng;
+use symbolon_files::escape::shell;
+use symbolon_files::output::{Output, PUBLIC, create_new};
+use symbolon_files::secret::{SecretFile, show_path};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::{Identity, PublicKey};
+
+use super::Bootstrap;
+use crate::base::directories::config_file;
+use crate::base::error::Error;
+use crate::base::keyfile;
+use crate::transport::connect::config::load_genesis;
+use crate::transport::connect::connection::Connection;
+use crate::transport::connect::profiles::Profiles;
+
+/// In a service's directory: the connection as variables, for systemd or a shell.
+pub const ENVIRONMENT_FILE: &str = "connection.env";
+
+/// The files of a connection.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Saved {
+    /// The genesis file.
+    pub genesis: PathBuf,
+    /// The identity's file.
+    pub identity: PathBuf,
+    /// The identity.
+    pub public_key: PublicKey,
+    /// Whether this call created the identity.
+    pub is_new: bool,
+}
+
+impl Bootstrap {
+    /// Saves a profile with the identity and second factor of `given`. Without such an identity it has the default one, which is
+    /// created if it is missing.
+    ///
+    /// # Errors
+    /// `already_exists` if the profile has another cluster or identity, and `local_file`.
+    pub fn save_profile(&self, name: &str, given: &Connection) -> Result<Saved, Error> {
+        let second_factor = named_file("--second-factor", given.second_factor.as_deref())?;
+        let identity = named_file("--identity", given.identity.as_deref())?;
+        let identity = identity.map_or_else(|| config_file("identity"), Ok)?;
+        let genesis = match self.genesis_of_profile(&Profiles::load()?, name, &identity)? {
+            Some(genesis) => genesis,
+            // Clusters may share a name, as a restored one does with its original.
+            None => config_file(&format!("{:.16}.genesis", self.genesis.cluster_id().to_string()))?,
+        };
+        let saved = self.save_files(genesis, identity)?;
+        Profiles::update(|all| {
+            self.genesis_of_profile(all, name, &saved.identity)?;
+            // A default profile would hide the cluster of the default genesis file.
+            if all.profiles.is_empty() && !config_file("genesis")?.exists() {
+                all.default = Some(name.to_owned());
+            }
+            let profile = all.profiles.entry(name.to_owned()).or_insert_with(|| Connection {
+                genesis: Some(saved.genesis.clone()),
+                identity: Some(saved.identity.clone()),
+                ..Connection::default()
+            });
+            profile.second_factor = second_factor.or(profile.second_factor.take());
+            for endpoint in &self.endpoints {
+                if !profile.endpoints.contains(endpoint) {
+                    profile.endpoints.push(endpoint.clone());
+                }
+            }
+            Ok(())
+        })?;
+        Ok(saved)
+    }
+
+    /// Saves `genesis`, `identity` and the [`ENVIRONMENT_FILE`] in a directory.
+    ///
+    /// # Errors
+    /// `already_exists` if the directory has the genesis file of another cluster, and `local_file`.
+    pub fn save_in(&self, directory: &Path) -> Result<Saved, Error> {
+        let directory = absolute(directory)?;
+        let saved = self.save_files(directory.join("genesis"), directory.join("identity"))?;
+        let mut text =
+            format!("SYMBOLON_GENESIS={}\nSYMBOLON_IDENTITY={}\n", shell(&saved.genesis), shell(&saved.identity));
+        if !self.endpoints.is_empty() {
+            text += &format!("SYMBOLON_ENDPOINTS={}\n", shell(self.endpoints.join(",")));
+        }
+        let path = directory.join(ENVIRONMENT_FILE);
+        let written = Output::new(&path).and_then(|file| file.write(text.as_bytes()));
+        written.map_err(|error| Error::file("write", &path, &error))?;
+        Ok(saved)
+    }
+
+    /// The genesis file of a profile that exists. The profile must be for this cluster and this identity.
+    fn genesis_of_profile(&self, all: &Profiles, name: &str, identity: &Path) -> Result<Option<PathBuf>, Error> {
+        if !all.profiles.contains_key(name) {
+            return Ok(None);
+        }
+        let profile = all.connection(Some(name))?;
+        let genesis = profile.genesis_path()?;
+        let conflict = if !load_genesis(&genesis).is_ok_and(|found| found == self.genesis) {
+            "is not for this cluster"
+        } else if profile.identity_path()? != identity {
+            "has another identity"
+        } else {
+            return Ok(Some(genesis));
+        };
+        let error = Error::new(ErrorCode::AlreadyExists, format!("profile `{name}` exists, and {conflict}"));
+        Err(error.with_hint("choose another name with --save-as"))
+    }
+
+    fn save_files(&self, genesis: PathBuf, identity: PathBuf) -> Result<Saved, Error> {
+        let has_genesis = genesis.symlink_metadata().is_ok();
+        if has_genesis && load_genesis(&genesis)? != self.genesis {
+            let message = format!("{} is the genesis file of another cluster", show_path(&genesis));
+            let hint = "choose another directory, or move that file away if its cluster is gone";
+            return Err(Error::new(ErrorCode::AlreadyExists, message).with_hint(hint));
+        }
+        let is_new = identity.symlink_metadata().is_err();
+        let public_key = if is_new {
+            let new = Identity::generate(&mut OsRng);
+            let hint = "check that you may write there, and remove a .pub file whose identity is gone";
+            keyfile::create(&identity, &new).map_err(|error| error.with_hint(hint))?;
+            new.public()
+        } else {
+            keyfile::load(&identity)?.public()
+        };
+        if !has_genesis {
+            let directory = DirBuilder::new().recursive(true).mode(0o700).create(genesis.with_file_name(""));
+            let written = directory.and_then(|()| create_new(&genesis, PUBLIC, self.genesis.to_file().as_bytes()));
+            written.map_err(|error| Error::file("create", &genesis, &error))?;
+        }
+        Ok(Saved { genesis, identity, public_key, is_new })
+    }
+}
+
+/// The absolute path of the existing file that an option names. An empty variable names none.
+fn named_file(option: &str, path: Option<&Path>) -> Result<Option<PathBuf>, Error> {
+    let Some(path) = path.filter(|path| !path.as_os_str().is_empty()) else { return Ok(None) };
+    let file = SecretFile::new(option, absolute(path)?);
+    Ok(Some(file.existing()?.to_owned()))
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Error> {
+    std::path::absolute(path).map_err(|error| Error::file("find", path, &error))
+}
