@@ -9,14 +9,14 @@ async function refresh() {
   // Not location.href: that may hold credentials, which fetch refuses.
   const response = await fetch(location.origin + location.pathname + location.search, { redirect: "manual", signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (response.type === "opaqueredirect") return "The session has ended. Reload the page to sign in again.";
-  const fresh = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main");
+  const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById("live");
   if (!response.ok || !fresh) throw new Error(`status ${response.status}`);
-  const main = document.querySelector("main");
+  const shown = document.getElementById("live");
   const selection = getSelection();
-  const isSelected = !selection.isCollapsed && main.contains(selection.anchorNode);
+  const isSelected = !selection.isCollapsed && shown.contains(selection.anchorNode);
   if (isSelected) return "Updates are paused while text is selected.";
-  const scrolled = [...main.querySelectorAll("section")].map((section) => section.scrollLeft);
-  main.replaceWith(fresh);
+  const scrolled = [...shown.querySelectorAll("section")].map((section) => section.scrollLeft);
+  shown.replaceWith(fresh);
   fresh.querySelectorAll("section").forEach((section, at) => (section.scrollLeft = scrolled[at] ?? 0));
   return "";
 }

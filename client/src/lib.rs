@@ -69,6 +69,7 @@
 //! | `data` | Encryption, secrets and derivation | [`encryption`], [`datakey`], [`file`](mod@file), [`wrapped`], [`rewrap`], [`secrets`], [`derivation`], [`agreement`] |
 //! | `audit` | What was done, and proofs of it | [`audit`] |
 //! | `backup` | Custodians, backups and restores | [`backup`] |
+//! | `describe` | Requests, rules and times in words, for the command line and the console | |
 
 mod base;
 pub mod format;
@@ -87,6 +88,9 @@ mod cluster;
 
 pub mod audit;
 pub mod backup;
+
+#[doc(hidden)] // shared with the command line and the agent
+pub mod describe;
 
 pub use self::access::{leases, logins, mounts, tenants};
 pub use self::base::{error, keyfile};
@@ -136,11 +140,15 @@ pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingK
 #[doc(hidden)]
 pub use self::access::oidc;
 #[doc(hidden)]
+pub use self::access::registry::Registered;
+#[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]
 pub use self::base::names;
 #[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
+#[doc(hidden)]
+pub use self::transport::connect::bootstrap;
 
 /// Compiles the code of the library guide.
 #[cfg(doctest)]

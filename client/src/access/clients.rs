@@ -6,6 +6,7 @@ use std::time::Duration;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant};
 use symbolon_protocol::state::KeyUsers;
 use symbolon_protocol::state::records::ClientRecord;
@@ -61,6 +62,19 @@ impl Client {
             Ok(ClientPage { clients, next: page_end(after, reply.next)?, index: reply.index })
         };
         self.query(ListClients, prepared, check).await
+    }
+
+    /// Every page of [`Client::list_clients`].
+    #[doc(hidden)]
+    pub async fn all_clients(&self) -> Result<Vec<ClientRecord>, Error> {
+        let mut clients = Vec::new();
+        let mut after = Some(String::new());
+        while let Some(name) = after {
+            let page = self.list_clients(&name, PAGE_ITEMS).await?;
+            clients.extend(page.clients);
+            after = page.next;
+        }
+        Ok(clients)
     }
 
     /// Gives a client a new identity. It keeps its name, roles, groups, schedules and shared secrets; its sessions end.

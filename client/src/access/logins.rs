@@ -58,14 +58,19 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn login_roles(&self) -> Result<Vec<LoginRoleRecord>, Error> {
+        self.login_roles_after(String::new(), usize::MAX).await
+    }
+
+    /// Like [`Client::login_roles`], but it begins after a name and stops once it has more than `limit`.
+    #[doc(hidden)]
+    pub async fn login_roles_after(&self, mut after: String, limit: usize) -> Result<Vec<LoginRoleRecord>, Error> {
         let mut all = Vec::new();
-        let mut after = String::new();
         loop {
             let request = self.prepare(LoginCommand::ListRoles { after: after.clone() })?;
             let page: Vec<LoginRoleRecord> = self.query_any("list of login roles", request).await?;
             let next = page_end(&after, page.last().map(|last| last.role.name.to_string()).unwrap_or_default())?;
             all.extend(page);
-            let Some(next) = next else { return Ok(all) };
+            let Some(next) = next.filter(|_| all.len() <= limit) else { return Ok(all) };
             after = next;
         }
     }
@@ -179,17 +184,29 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn sessions(&self, role: Option<&Name>) -> Result<Vec<Session>, Error> {
+        self.sessions_after(role, None, usize::MAX).await
+    }
+
+    /// Like [`Client::sessions`], but it begins after an id and stops once it has more than `limit`.
+    #[doc(hidden)]
+    pub async fn sessions_after(
+        &self,
+        role: Option<&Name>,
+        after: Option<PublicKey>,
+        limit: usize,
+    ) -> Result<Vec<Session>, Error> {
         let mut all: Vec<Session> = Vec::new();
-        loop {
-            let after = all.last().map(|last| last.identity);
+        while all.len() <= limit {
+            let after = all.last().map(|last| last.identity).or(after);
             let request = self.prepare(SessionCommand::List { role: role.cloned(), after })?;
             let page: Vec<Session> = self.query_any("list of sessions", request).await?;
             let text = |identity: Option<PublicKey>| identity.map(|identity| identity.to_string()).unwrap_or_default();
             if page_end(&text(after), text(page.last().map(|last| last.identity)))?.is_none() {
-                return Ok(all);
+                break;
             }
             all.extend(page);
         }
+        Ok(all)
     }
 
     /// Who this client or session is, according to one node.

@@ -1,6 +1,8 @@
 //! Who may do what.
 //!
 //! - `clients`, `data_grants`, `policies` and `tenants`: identities, their roles, and the rules over them.
+//! - `registry` joins what those say about each client.
+//! - `configuration` reads all rules at once, and changes access atomically.
 //! - `logins` and `oidc`: sessions for those who have no identity of their own.
 //! - `approvals`: requests that wait for others.
 //! - `mounts` and `leases`: what agents keep in the cluster.
@@ -13,8 +15,10 @@ pub mod logins;
 
 pub(crate) mod approvals;
 pub(crate) mod clients;
+mod configuration;
 pub(crate) mod data_grants;
 pub(crate) mod policies;
+pub(crate) mod registry;
 pub mod tenants;
 
 pub mod mounts;

@@ -40,6 +40,8 @@ pub use self::handovers::HandoverFile;
 pub use self::import::{Imported, Missing};
 pub use self::restore::Confirmation;
 pub use self::rewrap_guard::BackupReach;
+#[doc(hidden)] // shared with the command line and the agent
+pub use self::status::{STATUS_KEYS, keys_without_backup};
 use crate::base::error::Error;
 use crate::transport::client::Client;
 

@@ -66,6 +66,16 @@ impl Client {
     }
 }
 
+/// The keys that `symbolon status` and the console examine.
+#[doc(hidden)]
+pub const STATUS_KEYS: usize = 1_024;
+
+/// The keys with a version that is neither written by the backup service nor in a good backup file.
+#[doc(hidden)]
+pub fn keys_without_backup(status: &BackupStatus) -> Vec<&Name> {
+    status.exposures.iter().filter(|(_, key)| !key.unwritten.is_empty()).map(|(name, _)| name).collect()
+}
+
 /// Joins pages until they have about `limit` keys.
 async fn pages<F: Future<Output = Result<BackupStatus, Error>>>(
     limit: usize,

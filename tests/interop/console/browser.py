@@ -5,7 +5,7 @@ import os
 import signal
 import socket
 import subprocess
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import count
 from urllib.parse import urlsplit
 
@@ -86,6 +86,14 @@ class Browser:
         while len(self.reported("Page.loadEventFired")) == loads:
             self._receive()
 
+    @contextmanager
+    def screen(self, width, height):
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+        try:
+            yield
+        finally:
+            self.call("Emulation.clearDeviceMetricsOverride")
+
     def log_in(self, url, token):
         """Opens the overview. Chromium remembers the password for the origin."""
         self._origin = url
@@ -103,7 +111,8 @@ class Browser:
 
     def search(self, **fields):
         """Submits the form with these fields, and the others empty."""
-        fill = f"for (const input of document.querySelectorAll('input')) input.value = {json.dumps(fields)}[input.name]"
+        inputs = "document.querySelectorAll('input:not([type=hidden]), select')"
+        fill = f"for (const input of {inputs}) input.value = {json.dumps(fields)}[input.name]"
         self._load(lambda: self.evaluate(f"{fill} ?? ''; document.querySelector('button').click()"))
 
     def texts(self, selector):
@@ -120,6 +129,10 @@ class Browser:
             return [...section.querySelectorAll('tr')].map(row => [...row.cells].map(cell => cell.textContent));
         }})({json.dumps(heading)})""")
         return [dict(zip(table[0], row, strict=True)) for row in table[1:]]
+
+    def facts(self):
+        """The labelled values of the page."""
+        return dict(zip(self.texts("dt"), self.texts("dd"), strict=True))
 
     def column(self, name, heading=None):
         return [row[name] for row in self.rows(heading)]

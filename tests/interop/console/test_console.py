@@ -5,15 +5,19 @@ import re
 import secrets
 import shlex
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlencode
 
 import pytest
 import requests
 
 from browser import Browser
-from harness import BIN, PATIENCE_SECONDS, Agent, Cluster, run, wait_for
+from harness import BIN, PATIENCE_SECONDS, Agent, Cluster, Process, run, wait_for
 
 CONSOLE = ["--console", "127.0.0.1:0"]
 PAGES = ["/", "/keys", "/key?name=release", "/backups", "/events", "/audit", "/audit?node=node1"]
+ACCESS_PAGES = ["/clients", "/client?name=admin", "/policies", "/sessions"]
+PAGES += [*ACCESS_PAGES, "/approvals", "/settings"]
+DENIED = "You lack the right to see this"
 MARKUP = "\"'><img src=x onerror=alert(1)></td><b>&amp;"
 OVERRIDE = "\u202e"
 
@@ -69,6 +73,28 @@ def margin(browser, key):
     return next(row["Margin"] for row in browser.rows() if row["Key"] == key)
 
 
+def fits(browser):
+    """Whether nothing has to be scrolled sideways."""
+    boxes = "[...document.querySelectorAll('html, section')]"
+    return browser.evaluate(f"{boxes}.every(box => box.scrollWidth <= box.clientWidth)")
+
+
+def put_policy(cluster, name, text):
+    file = cluster.directory / f"{name}.cedar"
+    file.write_text(text)
+    return run(BIN / "symbolon", "policy", "put", name, file, env=cluster.env(), check=False)
+
+
+def pages(browser, column, **fields):
+    """The column on each page of a search."""
+    browser.search(**fields)
+    found = [browser.column(column)]
+    while "Next page" in browser.texts("a"):
+        browser.click("Next page")
+        found.append(browser.column(column))
+    return found
+
+
 def test_every_page_needs_a_token(console):
     token = console.token
     wrong = [None, "Bearer wrong", "Bearer", f"Bearer {token[:-1]}", "Basic !", token, basic("viewer", "wrong")]
@@ -103,10 +129,14 @@ def test_pages_have_a_strict_policy_and_name_no_other_origin(console):
 def test_pages_load_without_complaints_and_only_from_the_agent(browser, console):
     for path in PAGES:
         browser.open(path)
-        assert "Not available" not in browser.text()
+        assert "Not available" not in browser.text() and DENIED not in browser.text(), path
         assert browser.evaluate("document.styleSheets[0].cssRules.length")
+        with browser.screen(360, 740):
+            assert fits(browser), path
     assert not browser.reported("Log.entryAdded")
     urls = [sent["request"]["url"] for sent in browser.reported("Network.requestWillBeSent")]
+    # Chromium draws the icon of a date field from a data URL.
+    urls = [url for url in urls if not url.startswith("data:image/")]
     assert {re.sub(r"//[^/]*@", "//", url).startswith(f"{console.url}/") for url in urls} == {True}
 
 
@@ -122,10 +152,10 @@ def test_markup_and_bidirectional_characters_stay_text(browser, cluster, name):
         assert_harmless()
     assert MARKUP in browser.column("Tags", "Rules")[0] and MARKUP in browser.column("State", "Versions")[0]
 
-    for path in ("/keys", "/events", "/audit"):
+    for path in ("/keys?", "/events?", "/audit?", "/clients?", "/client?name=admin&", "/sessions?"):
         browser.open(path)
-        for field in browser.evaluate("[...document.querySelectorAll('input')].map(input => input.name)"):
-            browser.search(**{field: OVERRIDE + MARKUP})
+        for field in browser.evaluate("[...document.querySelectorAll('label > *')].map(input => input.name)"):
+            browser.open(path + urlencode({field: OVERRIDE + MARKUP}))
             assert browser.evaluate(f"document.getElementsByName('{field}')[0].value") == OVERRIDE + MARKUP
             assert not browser.texts("img, b") and OVERRIDE not in browser.text(), (path, field)
 
@@ -168,10 +198,96 @@ def test_the_command_of_a_pending_approval_approves_it(browser, cluster, name):
     browser.open("/")
     [row] = browser.rows("Pending approvals")
     assert (row["Action"], row["Key"], row["Still needs"]) == ("allow signatures", name, "1 of custodians")
-    program, *words = shlex.split(row["Command"])
+    browser.click("allow signatures")
+    program, *words = shlex.split(browser.facts()["Approve"])
+    assert browser.texts("pre") == [cluster.cli("approval", "show", words[-1], identity=approver)]
     run(BIN / program, *words, env=cluster.env(approver))
     assert sign(cluster, name)
     browser.reload_until("/", "Nothing waits for approval")
+    browser.click("Approvals")
+    [row] = browser.rows("Recently closed")
+    assert (row["State"], row["Approved by"]) == ("executed", "approver")
+    browser.click("allow signatures")
+    assert "approved by approver" in browser.text() and not browser.facts()
+    browser.open(f"/approval?digest={words[-1][:32]}")
+    assert "is not a digest" in browser.text()
+
+
+def test_a_client_shows_its_roles_its_policies_and_what_the_cluster_would_decide(browser, cluster, name):
+    other, group = f"{name}-other", f"{name}-group"
+    cluster.cli("key", "create", name)
+    cluster.identity(name, ("signer", name), ("secret-reader", "shop/*"))
+    cluster.identity(other, ("signer", name))
+    cluster.cli("group", "add", group, name)
+    policy = f'// {MARKUP}\n@approval("1 of reviewers")\nforbid (principal in Group::"{group}",\n'
+    policy += '  action == Action::"sign", resource);\n'
+    assert put_policy(cluster, name, policy).returncode == 0
+
+    browser.click("Clients")
+    assert pages(browser, "Client", name=name) == [[name, other]]
+    assert pages(browser, "Client", name=name, role="secret-reader") == [[name]]
+    assert pages(browser, "Roles", group=group) == [[f"signer on {name}\nsecret-reader on shop/*"]]
+    browser.click(name)
+    assert browser.column("Allows", "Roles") == ["Sign with these keys", "Read these secrets"]
+    assert browser.rows("Policies") == [{"Policy": name, "Effect": "may restrict"}]
+    browser.search(action="sign", key=name)
+    assert browser.facts()["Allowed"] == "Only with approval by 1 of reviewers"
+
+    browser.click(name)
+    assert browser.texts("pre") == [policy] and not browser.texts("img, b")
+    assert browser.column("Client", "Clients in its scope") == [name]
+    browser.open(f"/client?name={other}")
+    assert browser.rows("Policies") == []
+    for key, answer in ((name, "Yes"), ("release", "No")):
+        browser.search(action="sign", key=key)
+        assert browser.facts()["Allowed"] == answer
+    browser.open("/client?name=nobody")
+    assert "there is no client nobody" in browser.text()
+
+
+def test_sessions_are_listed_until_they_are_revoked(browser, cluster, start_agent, name, tmp_path):
+    agent = start_agent(cluster, cluster.identity(name, ("broker", None)), ["--broker"])
+    cluster.cli("login-role", "add", name, "--method", "approle", "--broker", name, "--grant", f"signer={name}")
+    cluster.cli("login-role", "secret-id", name, "web1", "--out", tmp_path / "id")
+    login = {"role_id": name, "secret_id": (tmp_path / "id").read_text().strip()}
+    requests.post(f"{agent.vault}/v1/auth/approle/login", json=login, timeout=PATIENCE_SECONDS).raise_for_status()
+
+    browser.reload_until(f"/sessions?role={name}", "web1")
+    [session], [role] = browser.rows("Valid sessions"), browser.rows("Login roles")
+    assert (session["Subject"], session["Login role"]) == ("web1", name)
+    assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", session["Ends"])
+    assert (role["Accepts"], role["Roles"], role["Brokers"]) == ("approle", f"signer on {name}", name)
+    cluster.cli("session", "revoke", session["Id"])
+    browser.open(f"/sessions?role={name}")
+    assert browser.rows("Valid sessions") == []
+
+
+@pytest.mark.long
+def test_clients_sessions_and_login_roles_come_in_pages(browser, own_cluster, start_agent):
+    agent = start_agent(own_cluster, args=CONSOLE)
+    names = [f"app{number:03}" for number in range(101)]
+
+    def add(name):
+        own_cluster.identity(name, ("signer", name))
+        headers = {"X-Vault-Token": agent.token}
+        url = f"{agent.vault}/v1/auth/token/create"
+        requests.post(url, headers=headers, json={}, timeout=PATIENCE_SECONDS).raise_for_status()
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(add, names))
+    for name in names[:31]:
+        own_cluster.cli("login-role", "add", name, "--method", "approle", "--broker", name, "--grant", "signer=x")
+
+    browser.log_in(agent.address("console"), agent.token)
+    browser.click("Clients")
+    assert pages(browser, "Client", role="signer") == [names[:100], names[100:]]
+    browser.click("Sessions")
+    first, second = pages(browser, "Id")
+    assert len(first) == 100
+    assert first + second == sorted(one["id"] for one in own_cluster.json("session", "list")["sessions"])
+    assert browser.column("Login role", "Login roles") == names[:30]
+    browser.click("More login roles")
+    assert browser.column("Login role", "Login roles") == names[30:31]
 
 
 def test_events_can_be_searched(browser, cluster, name):
@@ -186,7 +302,7 @@ def test_events_can_be_searched(browser, cluster, name):
     assert browser.rows() == everything[:1]
     browser.search(key=name, severity="warning")
     assert browser.rows() == [row for row in everything if row["Severity"] != "info"]
-    browser.search(severity="loud")
+    browser.open("/events?severity=loud")
     assert "loud is not info, warning or critical" in browser.text()
 
 
@@ -199,12 +315,12 @@ def test_changes_and_uses_can_be_searched(browser, cluster, name):
     for nothing in ({"client": "builder"}, {"until": "2020-01-01"}, {"since": "2999-01-01"}, {"refused": "yes"}):
         browser.search(key=name, **nothing)
         assert not browser.rows() and "Nothing here matches" in browser.text(), nothing
-    browser.search(since="yesterday")
+    browser.open("/audit?since=yesterday")
     assert "yesterday is not a date" in browser.text()
 
     browser.reload_until(f"/audit?key={name}&node=node2", "granted")
     assert [(row["Client"], row["Action"], row["Key"]) for row in browser.rows("Uses")] == [("builder", "sign", name)]
-    browser.search(node="node9")
+    browser.open("/audit?node=node9")
     assert "Not available" in browser.text()
     cluster.cli("key", "revoke", name, "--reason", "retired")
     cluster.cli("key", "destroy", name, "--confirm", name)
@@ -216,12 +332,15 @@ def test_an_earlier_version_that_signs_is_named(browser, cluster, name):
     cluster.cli("key", "rotate", name)
     browser.reload_until(f"/key?name={name}", "version 1 signs until")
     assert "version 2 signs" not in browser.text()
+    for page in ("audit", "events"):
+        browser.open(f"/{page}?key={name}")
+        assert "for 30d after their rotation" in browser.text(), page
 
 
 def test_a_signers_token_sees_no_other_key(chromium, cluster, start_agent, name, tmp_path):
     cluster.cli("key", "create", name)
     assert sign(cluster, name)
-    identity, token = cluster.identity("limited", ("signer", "release")), secrets.token_hex(32)
+    identity, token = (cluster.identity("limited", ("signer", "release")), secrets.token_hex(32))
     (tmp_path / "token").touch(0o600)
     (tmp_path / "token").write_text(token)
     (tmp_path / "agent.toml").write_text(f'[[client]]\nidentity = "{identity}"\ntoken_file = "token"\n')
@@ -231,6 +350,9 @@ def test_a_signers_token_sees_no_other_key(chromium, cluster, start_agent, name,
     for path in [*PAGES, "/audit?node=node2", "/audit?node=node3", f"/keys?from={name}"]:
         chromium.open(path)
         assert name not in chromium.text(), path
+    for path in ACCESS_PAGES:
+        chromium.open(path)
+        assert DENIED in chromium.text() and "approver" not in chromium.text(), path
     chromium.open("/keys")
     assert chromium.column("Key") == ["release"]
     chromium.open(f"/key?name={name}")
@@ -259,27 +381,19 @@ def test_keys_come_in_pages_without_loss_or_repeats(browser, cluster):
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda key: cluster.cli("key", "create", key, "--tag", f"paged={key != names[7]}"), names))
 
-    def pages(**fields):
-        browser.search(**fields)
-        found = [browser.column("Key")]
-        while "Next page" in browser.texts("a"):
-            browser.click("Next page")
-            found.append(browser.column("Key"))
-        return found
-
     browser.click("Keys")
-    first, second = pages()
+    first, second = pages(browser, "Key")
     assert len(first) == 50 and first + second == sorted({*first, *second, *names})
-    assert pages(tag="paged=True") == [names[:7] + names[8:51], names[51:]]
-    assert pages(tag="paged=False") == [[names[7]]]
-    assert pages(**{"from": "page/50", "tag": "paged=True"}) == [names[50:]]
-    assert pages(**{"from": "page/"})[0] == names[:50]
-    assert pages(tag="paged=never") == [[]] and "No key matches" in browser.text()
+    assert pages(browser, "Key", tag="paged=True") == [names[:7] + names[8:51], names[51:]]
+    assert pages(browser, "Key", tag="paged=False") == [[names[7]]]
+    assert pages(browser, "Key", **{"from": "page/50", "tag": "paged=True"}) == [names[50:]]
+    assert pages(browser, "Key", **{"from": "page/"})[0] == names[:50]
+    assert pages(browser, "Key", tag="paged=never") == [[]] and "No key matches" in browser.text()
 
 
-def test_a_backup_is_good_once_it_has_its_receipts(browser, own_cluster, start_agent, tmp_path, monkeypatch):
+def test_backups_and_proposals_read_as_on_the_command_line(browser, own_cluster, start_agent, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    agent, cli, custodians = start_agent(own_cluster, args=CONSOLE), own_cluster.cli, ("legal", "security")
+    agent, cli, custodians = (start_agent(own_cluster, args=CONSOLE), own_cluster.cli, ("legal", "security"))
     browser.log_in(agent.address("console"), agent.token)
     browser.click("Backups")
     assert "There are no custodians" in browser.text()
@@ -292,15 +406,54 @@ def test_a_backup_is_good_once_it_has_its_receipts(browser, own_cluster, start_a
     cli("backup", "create", "--out", "keys.backup")
     for custodian, awaited in zip(custodians, ("legal, security", "security"), strict=True):
         browser.open("/backups")
-        assert [(row["State"], row["Awaits receipts of"]) for row in browser.rows()] == [("not verified", awaited)]
+        [file] = browser.rows("Backup files")
+        assert (file["State"], file["Awaits receipts of"]) == ("not verified", awaited)
         assert "saved" in browser.column("Key", "Keys without a good backup")
         cli("backup", "verify", "keys.backup", "--key", f"{custodian}.key", "--out", f"{custodian}.receipt")
         cli("backup", "confirm", f"{custodian}.receipt")
 
     browser.open("/backups")
-    assert browser.column("State") == ["good"] and "2 of legal, security" in browser.text()
+    assert browser.column("State", "Backup files") == ["good"] and "2 of legal, security" in browser.text()
     steps = {row["Key"]: row["Next step"] for row in browser.rows("Keys without a good backup")}
     assert steps == {"unsaved": "symbolon backup include unsaved"}
+
+    def settings():
+        browser.click("Settings")
+        return {row["Setting"]: row["State"] for row in browser.rows("Cluster settings")}
+
+    assert settings()["backup-require"] == "off (recommended: on)"
+    cli("cluster", "settings", "--recommended")
+    assert (settings()["backup-require"], settings()["key-import"]) == ("on", "off")
+
+    command = [BIN / "symbolon", "backup", "run", "--dir", "backups"]
+    with Process(command, tmp_path / "service.log", own_cluster.env(own_cluster.identity("job", ("backup", None)))):
+        cli("key", "create", "orders", "--purpose", "encrypt")
+        command = [BIN / "symbolon", "key", "create", "root", "--class", "master", "--backup"]
+        assert run(*command, env=own_cluster.env(), check=False).returncode == 5
+        browser.reload_until("/backups", "Its backup waits for approval")
+        lacking = own_cluster.json("status")["backup"]["keys_without_backup"]
+        assert browser.column("Key", "Keys without a good backup") == lacking == ["root", "unsaved"]
+        assert "orders" in browser.column("Key", "Written, but not yet verified")
+        assert browser.facts()["Last wrote"].startswith("2")
+    browser.click("Overview")
+    assert "No good backup: root, unsaved" in browser.texts(".verdict p")
+    assert browser.column("Key", "Keys that wait for their backup") == ["root"]
+    browser.click("Its backup waits for approval")
+    assert "key `root` to the custodians" in browser.text()
+
+    own_cluster.identity("approver", ("auditor", "*"))
+    cli("group", "add", "custodians", "approver")
+    guard = '@approval("1 of custodians")\nforbid (principal, action == Action::"put policy", resource);\n'
+    assert put_policy(own_cluster, "guard", guard).returncode == 0
+    assert put_policy(own_cluster, "guard", f"// {MARKUP}\n{guard.replace('put', 'remove')}").returncode == 5
+    browser.click("Approvals")
+    browser.click("put policy")
+    shown = run(BIN / "symbolon", "approval", "show", browser.facts()["Approve"].split()[-1], env=own_cluster.env())
+    assert browser.texts("pre") == [shown.stdout] and f"\n    // {MARKUP}\n" in shown.stdout
+    [warning] = browser.texts("section .warning")
+    assert "policy guard may forbid less" in warning and not browser.texts("img, b")
+    with browser.screen(360, 740):
+        assert fits(browser)
 
 
 def test_the_verdict_and_margins_follow_the_nodes(browser, cluster):

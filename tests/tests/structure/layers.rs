@@ -39,6 +39,7 @@ const CLIENT: Stack = Stack {
         "data",
         "audit",
         "backup",
+        "describe",
     ],
     top: &["bin", "cli", "lib.rs", "main.rs"],
 };
@@ -57,6 +58,7 @@ const COMMAND_LINE: Stack = Stack {
         "certificates",
         "data",
         "cluster",
+        "config",
         "help",
     ],
     top: &["mod.rs", "tests.rs"],

@@ -1,71 +1,20 @@
-//! The pages of backups, events and the audit log.
+//! The pages of events and the audit log.
 
-use symbolon_client::backup::BackupStatus;
+use std::collections::BTreeSet;
+
 use symbolon_client::{Client, Error};
 use symbolon_protocol::audit::event::{Event as Entry, Filter};
 use symbolon_protocol::audit::question::{LogLine, Page as Cursor, UsageLine};
-use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::events::question::Filter as EventFilter;
-use symbolon_protocol::events::{Event, Severity};
+use symbolon_protocol::events::{Event, KINDS, Severity};
 
-use super::page::{Cell, Page, Query, Section, Tone, code, date, key_link, list, optional, text, version_ranges};
+use super::cell::{Cell, Tone, code, date, key_link, optional, text};
+use super::form::{COMMON_ACTIONS, Field};
+use super::page::{Page, Section};
+use super::query::Query;
+use super::time::with_readable_spans;
 
 const ROWS: u32 = 100;
-const KEYS_EXAMINED: usize = 1_024;
-
-pub(super) async fn backups(client: &Client) -> Page {
-    let sections = match client.backup_status(KEYS_EXAMINED).await {
-        Ok(status) => vec![recent_backups(&status), unsaved_keys(&status)],
-        Err(error) => vec![Section::of("Backups", Err(error), |_, section| section)],
-    };
-    Page::new(client, "Backups", sections)
-}
-
-fn recent_backups(BackupStatus { overview, backlog, .. }: &BackupStatus) -> Section {
-    let rows = overview.backups.iter().rev().map(|backup| {
-        let state =
-            if backup.is_good() { text("good").toned(Tone::Good) } else { text("not verified").toned(Tone::Warning) };
-        let awaited = backup.custody.numbered().filter(|(number, ..)| !backup.receipts.contains_key(number));
-        [date(backup.begun_ms), state, list(awaited.map(|(_, name, _)| name)), code(backup.id)]
-    });
-    let custody = overview.custody.as_ref().map_or_else(
-        || text("There are no custodians: `symbolon custodian set` is the first step.").toned(Tone::Warning),
-        |custody| {
-            let names: Vec<&str> = custody.current.custodians.iter().map(|(name, _)| name.as_str()).collect();
-            text(format!("Custodians: any {} of {}.", custody.current.threshold.get(), names.join(", ")))
-        },
-    );
-    let service = backlog.and_then(|backlog| {
-        let line = format!("The backup service last wrote at {}.", rfc3339(backlog.written_ms?));
-        Some(match backlog.changes {
-            0 => text(line),
-            changes => text(format!("{line} Changes since then: {changes}.")).toned(Tone::Warning),
-        })
-    });
-    let restoring =
-        overview.is_restoring.then(|| text("A restore is unfinished: `symbolon restore status`.").toned(Tone::Warning));
-    Section::table("Recent backups", &["Begun", "State", "Awaits receipts of", "Id"], rows, "None has been made.")
-        .with([custody])
-        .with(service)
-        .with(restoring)
-}
-
-fn unsaved_keys(BackupStatus { overview, exposures, .. }: &BackupStatus) -> Section {
-    let unsaved: Vec<_> = overview.keys.iter().filter(|key| !key.unsaved.is_empty()).collect();
-    let rows = unsaved.iter().take(ROWS as usize).map(|key| {
-        let step = match exposures.get(&key.name) {
-            Some(exposure) if exposure.unwritten.is_empty() => "symbolon backup verify DIR --key KEY".to_owned(),
-            _ if key.inclusion.from_ms.is_some() => "symbolon backup run --dir DIR".to_owned(),
-            _ => format!("symbolon backup include {}", key.name),
-        };
-        [key_link(&key.name), text(version_ranges(key.unsaved.iter().copied())), code(step)]
-    });
-    let is_partial = overview.next.is_some() || unsaved.len() > ROWS as usize;
-    let empty =
-        if is_partial { "None among the first keys." } else { "Every key that you may see is in a good backup." };
-    Section::table("Keys without a good backup", &["Key", "Versions", "Next step"], rows, empty)
-        .with(is_partial.then(|| text("`symbolon backup status` lists all keys.")))
-}
 
 pub(super) async fn events(client: &Client, query: &Query) -> Page {
     let read = async {
@@ -85,9 +34,11 @@ pub(super) async fn events(client: &Client, query: &Query) -> Page {
             Severity::Warning => Tone::Warning,
             Severity::Critical => Tone::Bad,
         };
-        [date(event.time_ms), text(event.severity().name()).toned(tone), text(event.kind.name()), text(event.text())]
+        // A reason is somebody's own text, and has no quotes around it.
+        let what = if event.details.contains_key("reason") { event.text() } else { with_readable_spans(&event.text()) };
+        [date(event.time_ms), text(event.severity().name()).toned(tone), text(event.kind.name()), text(what)]
     };
-    let section = Section::of("Newest events", read.await, |heading, page| {
+    let section = Section::of("The newest 100", read.await, |heading, page| {
         Section::table(
             heading,
             &["Time", "Severity", "Kind", "What"],
@@ -95,22 +46,35 @@ pub(super) async fn events(client: &Client, query: &Query) -> Page {
             "No event matches.",
         )
     });
-    Page::new(client, "Events", vec![section])
-        .with_form(query, &[("key", "Key"), ("kind", "Kind (such as key.*)"), ("severity", "Least severity")])
+    let families = KINDS.iter().filter_map(|kind| Some(format!("{}.*", kind.name().split_once('.')?.0)));
+    let kinds = BTreeSet::from_iter(families.chain(KINDS.iter().map(|kind| kind.name().to_owned())));
+    let form = vec![
+        Field::text(query, "key", "Key"),
+        Field::one_of(query, "kind", "Kind", kinds),
+        Field::select(
+            query,
+            "severity",
+            "Severity",
+            [("", "Any"), ("warning", "Warning or critical"), ("critical", "Critical")],
+        ),
+    ];
+    Page::new(client, "Events", vec![section]).with_form("Search", form)
 }
 
 pub(super) async fn audit(client: &Client, query: &Query) -> Page {
-    let fields = [
-        ("key", "Key"),
-        ("client", "Client"),
-        ("action", "Action"),
-        ("since", "Since (2027-01-31)"),
-        ("until", "Before"),
-        ("refused", "Only refused (yes)"),
-        ("node", "Uses, as logged by node"),
-    ];
     let section = Section::of("Records", search(client, query).await, |_, section| section);
-    Page::new(client, "Audit", vec![section]).with_form(query, &fields)
+    let membership = client.members();
+    let uses = membership.members.values().map(|node| (node.name.to_string(), format!("Uses, on {}", node.name)));
+    let form = vec![
+        Field::select(query, "node", "Log", [(String::new(), "Changes".to_owned())].into_iter().chain(uses)),
+        Field::text(query, "key", "Key"),
+        Field::text(query, "client", "Client"),
+        Field::text(query, "action", "Action").suggesting(COMMON_ACTIONS),
+        Field::date(query, "since", "Since"),
+        Field::date(query, "until", "Before"),
+        Field::select(query, "refused", "Outcome", [("", "Any"), ("yes", "Refused")]),
+    ];
+    Page::new(client, "Audit", vec![section]).with_form("Search", form)
 }
 
 async fn search(client: &Client, query: &Query) -> Result<Section, Error> {
@@ -149,7 +113,9 @@ fn change_row(line: &LogLine) -> [Cell; 7] {
     let who = line.client.as_ref().map(ToString::to_string).or(entry.client.map(|key| key.to_string()));
     let on = if line.key.is_some() { key_link(line.key.as_ref()) } else { optional(entry.named.as_ref()) };
     let outcome = text(entry.outcome()).toned(if entry.refused.is_some() { Tone::Bad } else { Tone::Plain });
-    [text(line.record.index), date(entry.time_ms), optional(who), text(entry.action), on, text(&entry.detail), outcome]
+    // The detail of a revocation is somebody's own text.
+    let detail = if entry.action == "revoke key" { entry.detail } else { with_readable_spans(&entry.detail) };
+    [text(line.record.index), date(entry.time_ms), optional(who), text(entry.action), on, text(detail), outcome]
 }
 
 fn use_row(UsageLine { sequence, view, key }: &UsageLine) -> [Cell; 7] {

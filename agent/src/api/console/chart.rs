@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 
-use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::readiness::span;
+
+use super::time::utc;
 
 const BARS: u64 = 24;
 /// In the units of the template's `viewBox`.
@@ -50,14 +51,14 @@ impl Chart {
             refused: height(refused),
             label: format!(
                 "{}: {granted} granted, {refused} refused",
-                rfc3339(period_ms.start.saturating_add(number * step_ms))
+                utc(period_ms.start.saturating_add(number * step_ms))
             ),
         };
         let summary = format!("{granted} granted, {refused} refused");
         Self {
             bars: counts.into_iter().map(bar).collect(),
-            from: rfc3339(period_ms.start),
-            until: rfc3339(period_ms.end),
+            from: utc(period_ms.start),
+            until: utc(period_ms.end),
             summary,
             scale: format!("{tallest} requests in {}", span(step_ms)),
         }

@@ -2,13 +2,16 @@
 
 use symbolon_client::{Client, VerifiedKey, now_ms};
 use symbolon_protocol::audit::event::Filter;
-use symbolon_protocol::date::{DAY_MS, rfc3339};
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::{ClientUses, UsageSummary, UseCounts};
 use symbolon_protocol::state::KeyUser;
 
+use super::approvals;
+use super::cell::{Cell, Tone, list, moment, text, version_ranges};
 use super::chart::Chart;
-use super::page::{Cell, Section, Tone, date, list, text, version_ranges};
+use super::page::Section;
+use super::time::utc;
 
 const HOUR_MS: u64 = DAY_MS / 24;
 const CLIENTS_SHOWN: usize = 50;
@@ -40,7 +43,8 @@ pub(super) async fn permitted(client: &Client, key: &VerifiedKey) -> Section {
     })
 }
 
-fn conditions(decision: &Decision) -> String {
+/// What a permitted request still needs.
+pub(super) fn conditions(decision: &Decision) -> String {
     let approvals = decision
         .approvals
         .iter()
@@ -65,7 +69,7 @@ pub(super) async fn usage(client: &Client, key: &VerifiedKey, has_counts: bool) 
         let rows = clients
             .iter()
             .take(CLIENTS_SHOWN)
-            .map(|(name, uses)| [text(name), cell(&uses.day), cell(&uses.month), date(uses.last_ms)]);
+            .map(|(name, uses)| [text(name), cell(&uses.day), cell(&uses.month), moment(uses.last_ms)]);
         let is_cut = summary.is_truncated || clients.len() > CLIENTS_SHOWN;
         let is_young = summary.since_ms > key.view.created_ms.max(now_ms().saturating_sub(UsageSummary::DAYS * DAY_MS));
         let mut section = Section::table(
@@ -75,7 +79,7 @@ pub(super) async fn usage(client: &Client, key: &VerifiedKey, has_counts: bool) 
             "No request in 30 days.",
         )
         .with(is_cut.then(|| text("More clients have used it.")))
-        .with(is_young.then(|| text(format!("Counted since {}.", rfc3339(summary.since_ms)))))
+        .with(is_young.then(|| text(format!("Counted since {}.", utc(summary.since_ms)))))
         .with(unread.iter().map(not_counted));
         let end_ms = (now_ms() / HOUR_MS + 1) * HOUR_MS;
         let hours = summary.hours.range((end_ms - DAY_MS) / HOUR_MS..).map(|(hour, counts)| {
@@ -115,6 +119,7 @@ pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
         let written = version_ranges(exposure.written);
         let unwritten = version_ranges(exposure.unwritten.into_keys());
         let is_included = status.overview.keys.iter().any(|key| key.inclusion.from_ms.is_some());
+        let proposal = awaited.as_ref().map(|awaited| approvals::link("Read the proposal", awaited.proposal));
         let missing = (!unwritten.is_empty()).then(|| match (exposure.is_excluded, is_included) {
             (true, _) => text("Excluded from backups: it would be lost with the cluster."),
             (_, true) => {
@@ -133,6 +138,7 @@ pub(super) async fn backup(client: &Client, key: &VerifiedKey) -> Section {
         Section::new(heading)
             .with((!written.is_empty()).then(|| text(format!("Versions with a backup: {written}.")).toned(Tone::Good)))
             .with(missing.or(nothing))
+            .with(proposal)
             .with(
                 exposure
                     .has_newer_secrets

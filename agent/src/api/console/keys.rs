@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::{Client, Error, Health, KeyOrigin, Name, VerifiedKey};
-use symbolon_protocol::date::rfc3339;
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::readiness::{Impact, span};
 use symbolon_protocol::state::view::VersionView;
 
+use super::cell::{self, Cell, Tone, code, key_link, moment, nodes, optional, text};
+use super::form::Field;
 use super::key_access;
-use super::page::{self, Cell, Page, Query, Section, Tone, code, date, key_link, nodes, optional, text};
+use super::page::{Page, Section};
+use super::query::Query;
+use super::time::utc;
 
 const KEYS_SHOWN: u32 = 50;
 const VERSIONS_SHOWN: usize = 100;
@@ -48,7 +50,8 @@ pub(super) async fn list(client: &Client, query: &Query, health: impl Future<Out
         Section::table(heading, columns, rows, empty)
             .with(page.next.map(|after| query.link("Next page", "/keys", ("after", &after))))
     })];
-    Page::new(client, "Keys", sections).with_form(query, &[("from", "From name"), ("tag", "Tag (name=value)")])
+    let form = vec![Field::text(query, "from", "From name"), Field::text(query, "tag", "Tag (name=value)")];
+    Page::new(client, "Keys", sections).with_form("Search", form)
 }
 
 /// The text after which a list begins with this name, or with the first after it.
@@ -73,7 +76,7 @@ fn row(key: &VerifiedKey, in_use: Option<&[KeyVersion]>, health: Option<&Health>
         optional(shown.map(|version| version.state)),
         optional(shown.map(|version| version.number)),
         optional(view.policy.class),
-        date(shown.and_then(|version| version.expires_ms)),
+        moment(shown.and_then(|version| version.expires_ms)),
         aliases_of(key, aliases),
         tags(key),
     ]
@@ -84,7 +87,7 @@ fn kind(key: &VerifiedKey) -> &'static str {
 }
 
 fn tags(key: &VerifiedKey) -> Cell {
-    page::list(key.view.tags.iter().map(|(name, value)| format!("{name}={value}")))
+    cell::list(key.view.tags.iter().map(|(name, value)| format!("{name}={value}")))
 }
 
 fn usable(version: &VersionView, Health { status, problems, .. }: &Health) -> usize {
@@ -100,23 +103,20 @@ fn margin(version: &VersionView, health: Option<&Health>) -> Cell {
     let has_shares = version.shares.is_some() && !matches!(version.state, KeyState::Destroying | KeyState::Destroyed);
     health
         .filter(|_| has_shares)
-        .map_or_else(|| text("-"), |health| page::margin(usable(version, health), version.threshold.get()))
+        .map_or_else(|| text("-"), |health| cell::margin(usable(version, health), version.threshold.get()))
 }
 
 pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Output = Result<Health, Error>>) -> Page {
-    let name = match query
-        .name("name")
-        .and_then(|name| name.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no key is named")))
-    {
+    let name = match query.subject("key") {
         Ok(name) => name,
-        Err(error) => return Page::new(client, "Key", vec![Section::of("Key", Err(error), |_, section| section)]),
+        Err(error) => return Page::failed(client, "Key", &error),
     };
     let (key, health) = tokio::join!(client.peek_key(&name), health);
     let title = format!("Key {name}");
     let health = health.ok();
     let key = match key {
         Ok(key) => key,
-        Err(error) => return Page::new(client, &title, vec![Section::of("Rules", Err(error), |_, section| section)]),
+        Err(error) => return Page::failed(client, &title, &error),
     };
     let has_counts = health.as_ref().is_none_or(|health| health.status.state_version >= 3);
     let (earlier, aliases, permitted, usage, backup) = tokio::join!(
@@ -127,7 +127,7 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
         key_access::backup(client, &key)
     );
     let still_signs = |(number, until_ms)| {
-        text(format!("While the key is active, version {number} signs until {}.", rfc3339(until_ms)))
+        text(format!("While the key is active, version {number} signs until {} UTC.", utc(until_ms)))
     };
     let earlier = match earlier {
         Ok(earlier) => earlier.into_iter().map(still_signs).collect(),
@@ -156,7 +156,7 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
     let schedules = view
         .schedules
         .iter()
-        .map(|one| text(format!("Scheduled: {} at {}", one.planned.name(), rfc3339(one.at_ms))).toned(Tone::Warning));
+        .map(|one| text(format!("Scheduled: {} at {} UTC", one.planned.name(), utc(one.at_ms))).toned(Tone::Warning));
     let imported = (view.id.origin() == KeyOrigin::Imported)
         .then(|| text("Imported: the private key of version 1 was once whole.").toned(Tone::Warning));
     let public_key =
@@ -186,15 +186,15 @@ fn versions(client: &Client, key: &VerifiedKey, health: Option<&Health>) -> Sect
         let first = run.first()?;
         let reason = first.reason.as_ref().map(|reason| format!(": {reason}"));
         Some([
-            text(page::version_ranges(run.iter().map(|version| version.number))),
+            text(cell::version_ranges(run.iter().map(|version| version.number))),
             text(format!("{}{}", first.state, reason.unwrap_or_default())),
             margin(first, health),
             text(first.threshold.get()),
             nodes(client, &first.roster),
             nodes(client, &stale(first)),
-            date(first.created_ms),
-            date(run.iter().filter_map(|version| Some(version.shares.as_ref()?.committed_ms)).min()),
-            date(run.iter().filter_map(|version| version.expires_ms).min()),
+            moment(first.created_ms),
+            moment(run.iter().filter_map(|version| Some(version.shares.as_ref()?.committed_ms)).min()),
+            moment(run.iter().filter_map(|version| version.expires_ms).min()),
         ])
     };
     let columns =
@@ -227,7 +227,7 @@ async fn aliases(client: &Client, keys: &[VerifiedKey]) -> Aliases {
 }
 
 fn aliases_of(key: &VerifiedKey, aliases: &Aliases) -> Cell {
-    page::list(aliases.get(&key.view.name).into_iter().flatten())
+    cell::list(aliases.get(&key.view.name).into_iter().flatten())
 }
 
 #[cfg(test)]

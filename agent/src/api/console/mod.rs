@@ -1,13 +1,23 @@
 //! A read-only web console (`docs/operating/console.md`). Each page is read from the cluster with the identity of the viewer's token or session.
 
 mod activity;
+mod approvals;
+mod backups;
+mod cell;
 mod chart;
+mod clients;
+mod form;
 mod key_access;
 mod keys;
 mod overview;
 mod page;
+mod policies;
+mod query;
 mod response;
+mod sessions;
+mod settings;
 mod sign_in;
+mod time;
 
 use std::time::Duration;
 
@@ -19,7 +29,8 @@ use symbolon_client::{Client, Error, Health};
 use symbolon_files::escape;
 use zeroize::Zeroizing;
 
-use self::page::{Page, Query};
+use self::page::Page;
+use self::query::Query;
 use self::response::{Failure, secure};
 use crate::auth::credentials::{Bearer, Credentials};
 use crate::auth::sessions::Purpose;
@@ -82,17 +93,26 @@ async fn page(
     client: &Client,
     path: &str,
     query: &Query,
-    health: impl Future<Output = Result<Health, Error>>,
+    health: impl Future<Output = Result<Health, Error>> + Send,
 ) -> Option<Page> {
-    Some(match path {
-        "/" => overview::page(client, health).await,
-        "/keys" => keys::list(client, query, health).await,
-        "/key" => keys::one(client, query, health).await,
-        "/backups" => activity::backups(client).await,
-        "/events" => activity::events(client, query).await,
-        "/audit" => activity::audit(client, query).await,
+    let page = match path {
+        "/" => overview::page(client, health).boxed(),
+        "/approvals" => approvals::list(client).boxed(),
+        "/approval" => approvals::one(client, query).boxed(),
+        "/keys" => keys::list(client, query, health).boxed(),
+        "/key" => keys::one(client, query, health).boxed(),
+        "/clients" => clients::list(client, query).boxed(),
+        "/client" => clients::one(client, query).boxed(),
+        "/policies" => policies::list(client).boxed(),
+        "/policy" => policies::one(client, query).boxed(),
+        "/sessions" => sessions::page(client, query).boxed(),
+        "/backups" => backups::page(client).boxed(),
+        "/events" => activity::events(client, query).boxed(),
+        "/audit" => activity::audit(client, query).boxed(),
+        "/settings" => settings::page(client, health).boxed(),
         _ => return None,
-    })
+    };
+    Some(page.await)
 }
 
 fn asset(path: &str) -> Option<(&'static str, &'static str)> {

@@ -1,38 +1,49 @@
-//! The first page: the verdict, margins, nodes, running operations and pending approvals.
+//! The first page: the verdict, margins, nodes, and whatever waits or runs.
 
-use symbolon_client::{Client, Error, Health, Proposal};
+use symbolon_client::backup::STATUS_KEYS;
+use symbolon_client::{Client, Error, Health};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::Command;
-use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::{KeyStatus, NodeView, OperationView, StatusView};
 
-use super::page::{Cell, Page, Section, Tone, code, date, key_link, list, margin, nodes, optional, text};
+use super::cell::{Cell, Tone, key_link, margin, moment, nodes, optional, text};
+use super::page::{Page, Section};
+use super::{approvals, backups};
 
 const KEYS_SHOWN: usize = 12;
 const OPERATIONS_SHOWN: u32 = 50;
 
 pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Page {
-    let (health, operations, proposals) =
-        tokio::join!(health(client, first), client.list_operations(&[], OPERATIONS_SHOWN), client.all_proposals());
-    let verdict = match &health {
+    let (health, operations, proposals, backup_status) = tokio::join!(
+        health(client, first),
+        client.list_operations(&[], OPERATIONS_SHOWN),
+        client.all_proposals(),
+        client.backup_status(STATUS_KEYS)
+    );
+    let backup_status = backup_status.ok();
+    let (headline, mut reasons) = match &health {
         Ok(health) => verdict(health),
         Err(error) => (
             text(if error.is_retryable() { "No node answers" } else { "The status cannot be read" }).toned(Tone::Bad),
             vec![text(error.message())],
         ),
     };
+    reasons.extend(backup_status.as_ref().and_then(backups::summary));
+    let staged = backup_status.and_then(|status| backups::staged(&status, proposals.as_deref().unwrap_or_default()));
     let status = health.map(|health| health.status);
-    let sections = vec![
-        Section::of("Margins", status.as_ref().map_err(Error::clone), margins),
+    let mut sections = vec![Section::of("Margins", status.as_ref().map_err(Error::clone), margins)];
+    sections.extend(staged);
+    sections.extend([
         Section::of("Nodes", status, |heading, status| members(heading, client, &status)),
-        Section::of("Pending approvals", proposals, approvals),
+        Section::of("Pending approvals", proposals, |heading, proposals| {
+            approvals::pending(heading, client, &proposals)
+        }),
         Section::of("Running operations", operations, |heading, page| {
             let more = page.next.map(|_| text("More are running."));
             self::operations(heading, client, &page.operations).with(more)
         }),
-    ];
+    ]);
     let mut page = Page::new(client, "Overview", sections);
-    page.verdict = Some(verdict);
+    page.verdict = Some((headline, reasons));
     page
 }
 
@@ -88,7 +99,7 @@ fn margins(heading: &'static str, status: &StatusView) -> Section {
             text(key.threshold.get()),
             text(key.state),
             text(key.version),
-            date(key.epoch.map(|(_, made_ms)| made_ms)),
+            moment(key.epoch.map(|(_, made_ms)| made_ms)),
         ]
     };
     let columns = &["Key", "Margin", "Usable holders", "Needed", "State", "Version", "Shares made"];
@@ -128,33 +139,10 @@ fn members(heading: &'static str, client: &Client, status: &StatusView) -> Secti
         .with([text(format!("As {} sees them.", client.node_name(status.asked)))])
 }
 
-fn approvals(heading: &'static str, proposals: Vec<Proposal<Command>>) -> Section {
-    let row = |Proposal { digest, body, view }: &Proposal<Command>| {
-        [
-            text(body.action.name()),
-            key_link(view.key.as_ref()),
-            optional(view.client.as_ref()),
-            list(view.missing.iter().map(|(group, count)| format!("{count} of {group}"))),
-            date(view.expires_ms),
-            code(format!("symbolon approval approve {digest}")),
-        ]
-    };
-    let waiting: Vec<_> =
-        proposals.iter().filter(|proposal| proposal.view.state == ProposalState::Waiting).map(row).collect();
-    let advice = (!waiting.is_empty()).then(|| text("First read the change with `symbolon approval show` and the same digest: that checks it, and this page cannot."));
-    Section::table(
-        heading,
-        &["Action", "Key", "Asked by", "Still needs", "Until", "Command"],
-        waiting,
-        "Nothing waits for approval.",
-    )
-    .with(advice)
-}
-
 fn operations(heading: &'static str, client: &Client, operations: &[OperationView]) -> Section {
     let row = |operation: &OperationView| {
         let OperationView { key, version, phase, attempt, begun_ms, waiting, .. } = operation;
-        [key_link(key), text(version), text(phase.name()), text(attempt), date(*begun_ms), nodes(client, waiting)]
+        [key_link(key), text(version), text(phase.name()), text(attempt), moment(*begun_ms), nodes(client, waiting)]
     };
     let columns = &["Key", "Version", "Phase", "Attempt", "Begun", "Waiting for"];
     Section::table(heading, columns, operations.iter().map(row), "No key is being generated, refreshed or reshared.")

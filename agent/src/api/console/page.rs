@@ -1,19 +1,30 @@
 //! What a page is made of. Every text passes through the template's escaping; no module here builds HTML.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
-
 use askama::Template;
-use symbolon_client::{Client, Error, Name, now_ms};
+use symbolon_client::{Client, Error, now_ms};
 use symbolon_files::escape;
-use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{KeyVersion, NodeId};
 
+use super::cell::{Cell, Tone, text};
 use super::chart::Chart;
+use super::form::Field;
+use super::time::utc;
 
-const NAVIGATION: [(&str, &str); 5] =
-    [("/", "Overview"), ("/keys", "Keys"), ("/backups", "Backups"), ("/events", "Events"), ("/audit", "Audit")];
+const NAVIGATION: [(&str, &str); 10] = [
+    ("/", "Overview"),
+    ("/approvals", "Approvals"),
+    ("/keys", "Keys"),
+    ("/clients", "Clients"),
+    ("/policies", "Policies"),
+    ("/sessions", "Sessions"),
+    ("/backups", "Backups"),
+    ("/events", "Events"),
+    ("/audit", "Audit"),
+    ("/settings", "Settings"),
+];
+
+/// The rows of a table that has pages, or a limit.
+pub(super) const ROWS: usize = 100;
 
 #[derive(Template)]
 #[template(path = "console.html")]
@@ -26,39 +37,54 @@ pub(super) struct Page {
     pub(super) notice: Option<&'static str>,
     /// Who has signed in.
     pub(super) viewer: Option<String>,
-    /// The names, labels and values of a search form's fields.
-    form: Vec<(&'static str, &'static str, String)>,
+    form: Vec<Field>,
+    button: &'static str,
     sections: Vec<Section>,
 }
 
 impl Page {
     pub(super) fn new(client: &Client, title: &str, sections: Vec<Section>) -> Self {
-        let cluster = client.trust().genesis().name.to_string();
-        let time = rfc3339(now_ms());
         Self {
             title: escape::line(title),
-            cluster,
-            time,
+            cluster: client.trust().genesis().name.to_string(),
+            time: utc(now_ms()),
             verdict: None,
             notice: None,
             viewer: None,
             form: Vec::new(),
+            button: "",
             sections,
         }
     }
 
-    pub(super) fn with_form(self, query: &Query, fields: &[(&'static str, &'static str)]) -> Self {
-        let field = |&(name, label): &(_, _)| (name, label, query.get(name).unwrap_or_default().to_owned());
-        Self { form: fields.iter().map(field).collect(), ..self }
+    /// A page that only says why it has nothing to show.
+    pub(super) fn failed(client: &Client, title: &str, error: &Error) -> Self {
+        Self::new(client, title, vec![Section::default().with([failure(error)])])
     }
+
+    pub(super) fn with_form(self, button: &'static str, form: Vec<Field>) -> Self {
+        Self { form, button, ..self }
+    }
+}
+
+/// Why something is not shown.
+pub(super) fn failure(error: &Error) -> Cell {
+    let is_denied = error.code() == ErrorCode::PermissionDenied;
+    let lead = if is_denied { "You lack the right to see this" } else { "Not available" };
+    text(format!("{lead}: {}", error.message())).toned(Tone::Warning)
 }
 
 #[derive(Default)]
 pub(super) struct Section {
     heading: &'static str,
     pub(super) chart: Option<Chart>,
+    /// Lines of preformatted text.
+    listing: Vec<String>,
+    /// Values with their labels.
+    facts: Vec<(&'static str, Cell)>,
     columns: &'static [&'static str],
-    rows: Vec<Vec<Cell>>,
+    /// Each cell has its column, which a narrow screen shows beside it.
+    rows: Vec<Vec<(&'static str, Cell)>>,
     notes: Vec<Cell>,
 }
 
@@ -74,9 +100,19 @@ impl Section {
         rows: impl IntoIterator<Item = [Cell; N]>,
         empty: &str,
     ) -> Self {
-        let section = Self { columns, rows: rows.into_iter().map(Vec::from).collect(), ..Self::new(heading) };
+        let rows = rows.into_iter().map(|row| columns.iter().copied().zip(row).collect()).collect();
+        let section = Self { columns, rows, ..Self::new(heading) };
         let note = section.rows.is_empty().then(|| text(empty));
         section.with(note)
+    }
+
+    pub(super) fn facts(heading: &'static str, facts: impl IntoIterator<Item = (&'static str, Cell)>) -> Self {
+        Self { facts: facts.into_iter().collect(), ..Self::new(heading) }
+    }
+
+    /// Text that keeps its line breaks and indentation.
+    pub(super) fn listing(heading: &'static str, text: &str) -> Self {
+        Self { listing: escape::block(text).lines().map(|line| format!("{line}\n")).collect(), ..Self::new(heading) }
     }
 
     /// The section for what was read, or one that says why nothing was.
@@ -87,9 +123,7 @@ impl Section {
     ) -> Self {
         match read {
             Ok(value) => show(heading, value),
-            Err(error) => {
-                Self::new(heading).with([text(format!("Not available: {}", error.message())).toned(Tone::Warning)])
-            }
+            Err(error) => Self::new(heading).with([failure(&error)]),
         }
     }
 
@@ -97,130 +131,9 @@ impl Section {
         self.notes.extend(notes);
         self
     }
-}
 
-/// Worst last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tone {
-    Plain,
-    Code,
-    Good,
-    Warning,
-    Bad,
-}
-
-impl Tone {
-    const fn class(self) -> &'static str {
-        match self {
-            Self::Plain => "plain",
-            Self::Code => "code",
-            Self::Good => "good",
-            Self::Warning => "warning",
-            Self::Bad => "bad",
-        }
-    }
-}
-
-pub(super) struct Cell {
-    text: String,
-    pub(super) tone: Tone,
-    link: Option<String>,
-}
-
-impl Cell {
-    pub(super) fn toned(self, tone: Tone) -> Self {
-        Self { tone, ..self }
-    }
-
-    pub(super) fn linked<'a>(self, path: &'static str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
-        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
-        Self { link: Some(if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }), ..self }
-    }
-}
-
-/// Control and bidirectional characters are made visible.
-pub(super) fn text(text: impl Display) -> Cell {
-    Cell { text: escape::line(&text.to_string()), tone: Tone::Plain, link: None }
-}
-
-pub(super) fn code(code: impl Display) -> Cell {
-    text(code).toned(Tone::Code)
-}
-
-pub(super) fn optional(value: Option<impl Display>) -> Cell {
-    value.map_or_else(|| text("-"), text)
-}
-
-pub(super) fn date(ms: impl Into<Option<u64>>) -> Cell {
-    optional(ms.into().map(rfc3339))
-}
-
-pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> Cell {
-    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    optional((!items.is_empty()).then(|| items.join(", ")))
-}
-
-/// Ascending versions, with consecutive ones as a range.
-pub(super) fn version_ranges(versions: impl IntoIterator<Item = KeyVersion>) -> String {
-    let numbers = Vec::from_iter(versions.into_iter().map(KeyVersion::get));
-    let ranges = numbers.chunk_by(|before, after| before.checked_add(1) == Some(*after)).map(|run| match run {
-        [first, .., last] => format!("{first}–{last}"),
-        _ => run.iter().map(u32::to_string).collect(),
-    });
-    Vec::from_iter(ranges).join(", ")
-}
-
-pub(super) fn nodes(client: &Client, nodes: &[NodeId]) -> Cell {
-    list(nodes.iter().map(|node| client.node_name(*node)))
-}
-
-pub(super) fn key_link<'a>(name: impl Into<Option<&'a Name>>) -> Cell {
-    name.into().map_or_else(|| text("-"), |name| text(name).linked("/key", [("name", name.as_str())]))
-}
-
-/// How many more holders a key can lose.
-pub(super) fn margin(usable: usize, threshold: usize) -> Cell {
-    match usable.checked_sub(threshold) {
-        Some(0) => text("0").toned(Tone::Warning),
-        Some(spare) => text(format!("+{spare}")).toned(Tone::Good),
-        None => text(format!("-{}", threshold - usable)).toned(Tone::Bad),
-    }
-}
-
-/// The parameters of a URL that are not empty.
-pub(super) struct Query(BTreeMap<String, String>);
-
-impl Query {
-    pub(super) fn parse(query: &str) -> Self {
-        let pairs =
-            form_urlencoded::parse(query.as_bytes()).map(|(name, value)| (name.into_owned(), value.trim().to_owned()));
-        Self(pairs.filter(|(_, value)| !value.is_empty()).collect())
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
-    /// A parameter that must be `what`, if it is given.
-    pub(super) fn parsed<T>(
-        &self,
-        name: &str,
-        what: &str,
-        parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, Error> {
-        let invalid =
-            |value| Error::new(ErrorCode::InvalidArgument, format!("`{}` is not {what}", escape::excerpt(value)));
-        self.get(name).map(|value| parse(value).ok_or_else(|| invalid(value))).transpose()
-    }
-
-    pub(super) fn name(&self, parameter: &str) -> Result<Option<Name>, Error> {
-        self.parsed(parameter, "a name", |value| Name::new(value).ok())
-    }
-
-    /// A link to the same search, with one parameter changed.
-    pub(super) fn link(&self, label: &str, path: &'static str, (name, value): (&str, &str)) -> Cell {
-        let others =
-            self.0.iter().map(|(name, value)| (name.as_str(), value.as_str())).filter(|(other, _)| *other != name);
-        text(label).linked(path, others.chain([(name, value)]))
+    /// Says so if the table has only the first [`ROWS`] of `count` items. `command` lists them all.
+    pub(super) fn limited(self, count: usize, command: &str) -> Self {
+        self.with((count > ROWS).then(|| text(format!("These are the first {ROWS} of {count}. `{command}` has all."))))
     }
 }

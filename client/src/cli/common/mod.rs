@@ -16,8 +16,8 @@ pub(super) mod names;
 pub(super) mod out;
 pub(super) mod outputs;
 pub(super) mod parse;
-pub(super) mod payload;
 pub(super) mod post_quantum;
-pub(super) mod rules;
 pub(super) mod runtime;
 pub(super) mod transfer;
+
+pub(super) use symbolon_client::describe::{payload, rules};

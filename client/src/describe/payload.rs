@@ -6,12 +6,12 @@ use symbolon_protocol::payload::{
     Checkpoint, ContentRule, Dsse, Jws, Pattern, Patterns, SshCertificate, SshUserauth, Sshsig, X509,
 };
 
-use super::parse;
+use super::time::span;
 
 /// The type of payloads, `type`, and its constraints. In lists of names `*` stands for any run of characters.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-pub(crate) enum Payload {
+pub enum Payload {
     Raw,
     SshUserauth {
         users: Vec<String>,
@@ -102,7 +102,7 @@ impl From<&ContentRule> for Payload {
 }
 
 /// A rule in words.
-pub(crate) fn signs(rule: &ContentRule) -> String {
+pub fn signs(rule: &ContentRule) -> String {
     let document = serde_json::to_value(Payload::from(rule)).unwrap_or_default();
     let constraints: Vec<String> =
         document.as_object().into_iter().flatten().filter(|(name, _)| *name != "type").map(constraint).collect();
@@ -121,7 +121,7 @@ fn constraint((name, value): (&String, &Value)) -> String {
             list.iter().filter_map(Value::as_str).map(|text| format!("{text:?}")).collect::<Vec<_>>().join(", ")
         }
         Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
-        Value::Number(ms) => parse::span(ms.as_u64().unwrap_or(u64::MAX)),
+        Value::Number(ms) => span(ms.as_u64().unwrap_or(u64::MAX)),
         other => other.as_str().unwrap_or_default().to_owned(),
     };
     format!("{} {told}", name.trim_end_matches("_ms").replace('_', " "))

@@ -1,11 +1,13 @@
 //! The rules of a key or class in words.
 
-use symbolon_client::{KeyPolicy, KeyPurpose};
+use symbolon_protocol::purpose::KeyPurpose;
+use symbolon_protocol::request::KeyPolicy;
 
-use super::{parse, payload};
+use super::payload;
+use super::time::span;
 
 /// What a key is used for, in words.
-pub(crate) fn serves(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
+pub fn serves(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
     match purpose {
         KeyPurpose::Sign => payload::signs(&policy.content),
         KeyPurpose::Encrypt => "encrypts and decrypts files, data keys and secrets".to_owned(),
@@ -16,27 +18,27 @@ pub(crate) fn serves(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
 }
 
 /// What the use limit of a key counts.
-pub(crate) const fn counted(purpose: KeyPurpose) -> &'static str {
+pub const fn counted(purpose: KeyPurpose) -> &'static str {
     if purpose.protects_data() { "encryptions" } else { "signatures" }
 }
 
 /// A policy in words.
-pub(crate) fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
+pub fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
     let signs = !purpose.protects_data();
     let (go_on, calls) = if signs { ("keep signing", "signatures") } else { ("keep serving it", "uses") };
     let refreshed = match policy.refresh_every_ms {
-        Some(every) => format!("shares are renewed every {}", parse::span(every)),
+        Some(every) => format!("shares are renewed every {}", span(every)),
         None => "shares are never renewed by schedule".to_owned(),
     };
     let rounds = if signs && policy.takes_two_rounds() { ", in two rounds" } else { "" };
-    let rotated = policy.rotate_every_ms.map(|every| format!(", a new version every {}", parse::span(every)));
-    let aged = policy.max_age_ms.map(|age| format!(", a version expires after {}", parse::span(age)));
+    let rotated = policy.rotate_every_ms.map(|every| format!(", a new version every {}", span(every)));
+    let aged = policy.max_age_ms.map(|age| format!(", a version expires after {}", span(age)));
     let uses = policy.uses.map(|uses| format!(", a version makes {uses} {}", counted(purpose)));
     let rate = policy.rate.map(|rate| format!(", {rate} {calls} a minute for a client"));
     let grace = policy.grace_ms.filter(|_| signs);
-    let grace = grace.map(|grace| format!(", signatures of one that was rotated out count for {}", parse::span(grace)));
+    let grace = grace.map(|grace| format!(", signatures of one that was rotated out count for {}", span(grace)));
     let more: String = [rotated, aged, grace, uses, rate].into_iter().flatten().collect();
     let class = policy.class.map(|class| format!("class {class}: ")).unwrap_or_default();
-    let staleness = parse::span(policy.max_staleness_ms.into());
+    let staleness = span(policy.max_staleness_ms.into());
     format!("{class}{refreshed}, holders {go_on} for {staleness} without a majority{rounds}{more}")
 }

@@ -1,0 +1,277 @@
+//! `symbolon approval`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use symbolon_client::describe::names::names;
+use symbolon_client::describe::proposal::{key_told, needed, requester, side_effects, standing, what};
+use symbolon_client::{Client, Error, Said};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Name;
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::MessageDigest;
+use symbolon_protocol::state::proposals::ProposalState;
+
+use super::json;
+use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
+use crate::cli::common::out::{Done, usage};
+use crate::cli::common::{self, parse};
+use crate::cli::signing::sign;
+
+pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List pending approval requests that concern this client
+    List {
+        /// Include closed requests
+        #[arg(long)]
+        all: bool,
+    },
+    /// Show exactly what a change will do and who has approved it
+    Show(Show),
+    /// Approve a change; the final approval applies it
+    Approve(Target),
+    /// Reject a change; it is dropped once it has as many rejections as it needs approvals
+    Reject(Target),
+    /// Withdraw a change that this client requested
+    Withdraw(Target),
+}
+
+/// Whoever asks can make two proposals whose digests begin alike, and have the one approved for the other: not with so many digits.
+const SAFE_DIGITS: usize = 32;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Target {
+    /// Digest of the change, which approvers sign. A unique prefix of 8 digits is enough, but approving requires 32
+    #[arg(value_parser = parse::digest_start)]
+    digest: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    target: Target,
+    /// Check that the request signs exactly these files; may be repeated. Exit 6 if a file is not in the request or the
+    /// request includes anything else
+    #[arg(long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Namespace of the SSH signatures, such as file or git [default: file]
+    #[arg(long, value_name = "NS", requires = "files")]
+    namespace: Option<String>,
+}
+
+/// What is said about a proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Word {
+    Approve,
+    Reject,
+    Withdraw,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::List { all } => list(context, all).await,
+        Command::Show(args) => show(context, args).await,
+        Command::Approve(Target { digest }) => speak(context, &digest, Word::Approve).await,
+        Command::Reject(Target { digest }) => speak(context, &digest, Word::Reject).await,
+        Command::Withdraw(Target { digest }) => speak(context, &digest, Word::Withdraw).await,
+    }
+}
+
+/// Approves a change, whatever it is.
+pub(crate) async fn approve(context: &Context, digest: &str) -> Done {
+    speak(context, digest, Word::Approve).await
+}
+
+/// Who has to approve it after this client.
+fn lacks(missing: &BTreeMap<Name, u8>) -> String {
+    let groups: Vec<String> = missing.iter().map(|(group, more)| format!("{more} more of {group}")).collect();
+    match missing.values().map(|more| u32::from(*more)).sum::<u32>() {
+        // Participants of a ceremony are in no group.
+        0 => "`symbolon approval show` tells who else has".to_owned(),
+        1 => format!("{} is needed", groups.concat()),
+        _ => format!("{} are needed", groups.join(" and ")),
+    }
+}
+
+async fn list(context: &Context, ended_too: bool) -> Done {
+    let mut proposals = context.client(DEADLINE).await?.all_proposals().await?;
+    proposals.retain(|proposal| ended_too || proposal.view.state == ProposalState::Waiting);
+    if context.out.is_json() {
+        let document = |proposal: &Proposal| json::Proposal::new(proposal, None);
+        return context.out.json(&json::Proposals { proposals: proposals.iter().map(document).collect() });
+    }
+    let rows = proposals.iter().map(|proposal| {
+        let view = &proposal.view;
+        vec![
+            proposal.digest.to_string(),
+            proposal.body.action.name().to_owned(),
+            key_told(proposal),
+            requester(proposal),
+            view.state.name().to_owned(),
+            needed(&view.approvals),
+            names(&view.approved),
+            parse::rfc3339(view.expires_ms),
+            json::Proposal::detail(&proposal.body),
+        ]
+    });
+    let headings = ["DIGEST", "ACTION", "KEY", "ASKED BY", "STATE", "NEEDS", "APPROVED BY", "UNTIL", "DETAIL"];
+    context.out.table(&headings, rows.collect())
+}
+
+/// Checks that these files are what is to be signed, and all of it.
+fn compare(messages: &[MessageDigest], files: &[PathBuf], namespace: &str) -> Done {
+    let differs = |message: String, hint: &str| -> Done {
+        Err(Error::new(ErrorCode::VerificationFailed, message).with_hint(hint).into())
+    };
+    let mut left = messages.to_vec();
+    for file in files {
+        let found = sign::digests(file, namespace)?;
+        if !messages.iter().any(|message| found.contains(message)) {
+            let hint =
+                "the file has changed or is signed in another format; for SSH signatures, --namespace must also match";
+            return differs(format!("{} is not among the files to be signed", file.display()), hint);
+        }
+        left.retain(|message| !found.contains(message));
+    }
+    let Some(first) = left.first() else { return Ok(()) };
+    let message = format!("{} more to be signed than these files; the first has digest {}", left.len(), first.digest);
+    differs(message, "get all the files from the requester and pass each with --file")
+}
+
+async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal) {
+    side_effects(client, proposal).await.iter().for_each(|warning| context.out.warn(warning));
+}
+
+async fn show(context: &Context, args: Show) -> Done {
+    let Show { target: Target { digest }, files, namespace } = args;
+    let client = context.client(DEADLINE).await?;
+    let proposal = client.any_proposal(&digest).await?;
+    let is_to_sign = !proposal.body.key.is_some_and(|key| key.purpose().protects_data());
+    if !files.is_empty() && !is_to_sign {
+        return usage("--file checks what is to be signed, and this request signs nothing", "leave it out");
+    }
+    if !files.is_empty() {
+        compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
+    }
+    let body = &proposal.body;
+    let digest = proposal.digest;
+    let what = what(&client, &proposal).await?;
+    warn_of_side_effects(context, &client, &proposal).await;
+    if context.out.is_json() {
+        return context.out.json(&json::Proposal::new(&proposal, Some(what)));
+    }
+    let out = &context.out;
+    out.block(&what)?;
+    standing(&proposal).iter().try_for_each(|line| out.line(line))?;
+    if !files.is_empty() {
+        let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+        return out.line(&format!("this and nothing else is to be signed: {}", files.join(", ")));
+    }
+    if is_to_sign && !body.messages.is_empty() {
+        out.note(&format!("compare your files with this request using `symbolon approval show {digest} --file FILE`"));
+    }
+    Ok(())
+}
+
+/// What the last approval did.
+fn done(outcome: &Outcome, requester: &str) -> String {
+    match outcome {
+        Outcome::Allowed { key, until_ms, .. } => {
+            let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };
+            format!("`{requester}` can {what} now, until {}", parse::rfc3339(*until_ms))
+        }
+        Outcome::Generating { key, version } if key.origin_of(*version) == symbolon_client::KeyOrigin::Imported => {
+            format!("`{requester}` can repeat the import now, within a day")
+        }
+        Outcome::Generating { .. } | Outcome::Redistributing { .. } => {
+            "it has begun, and `symbolon key show` tells how far it is".to_owned()
+        }
+        _ => "it is done".to_owned(),
+    }
+}
+
+async fn speak(context: &Context, digest: &str, word: Word) -> Done {
+    if word == Word::Approve && digest.len() < SAFE_DIGITS {
+        let message = format!("an approval requires at least {SAFE_DIGITS} digits of the digest");
+        return usage(message, "`symbolon approval show` prints the full digest");
+    }
+    // The last approval may take a right away.
+    let client = context.client(if word == Word::Approve { BARRIER_DEADLINE } else { DEADLINE }).await?;
+    let proposal = client.any_proposal(digest).await?;
+    if word == Word::Approve && !context.out.is_json() {
+        context.out.block(&what(&client, &proposal).await?)?;
+    }
+    if word == Word::Approve {
+        warn_of_side_effects(context, &client, &proposal).await;
+    }
+    let (request, said) = match word {
+        Word::Approve => client.approve(&proposal).await?,
+        Word::Reject => client.reject(&proposal).await?,
+        Word::Withdraw => client.withdraw(&proposal).await?,
+    };
+    let (state, enforcement) = match &said {
+        Said::Waits => (ProposalState::Waiting, None),
+        Said::Dropped if word == Word::Withdraw => (ProposalState::Withdrawn, None),
+        Said::Dropped => (ProposalState::Rejected, None),
+        Said::Done { enforcement, .. } => (ProposalState::Executed, enforcement.as_ref()),
+    };
+    let digest = proposal.digest.to_string();
+    let missing = match said {
+        // It was said all the same when this fails.
+        Said::Waits => client.any_proposal(&digest).await.map(|proposal| proposal.view.missing).unwrap_or_default(),
+        _ => BTreeMap::new(),
+    };
+    if context.out.is_json() {
+        context.out.json(&json::Spoken {
+            digest,
+            state: state.name(),
+            still_needs: json::still_needs(&missing),
+            request_id: request.to_string(),
+            enforcement: common::json::Enforcement::new(&client, enforcement),
+        })?;
+    } else {
+        context.out.line(&match &said {
+            Said::Waits if word == Word::Approve => format!("approved; {}", lacks(&missing)),
+            Said::Waits | Said::Dropped => format!("{} is {}", proposal.body.action.name(), state.name()),
+            Said::Done { outcome, .. } => format!("approved: {}", done(outcome, &requester(&proposal))),
+        })?;
+    }
+    enforced(&context.out, &client, enforcement)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_approvals_are_counted_by_group() {
+        let lacks = |groups: &[(&str, u8)]| {
+            lacks(&groups.iter().map(|(group, more)| (Name::new(group).unwrap(), *more)).collect())
+        };
+        assert_eq!(lacks(&[("custodians", 1)]), "1 more of custodians is needed");
+        assert_eq!(lacks(&[("custodians", 1), ("others", 2)]), "1 more of custodians and 2 more of others are needed");
+    }
+
+    #[test]
+    fn one_file_of_many_is_not_what_is_to_be_signed() {
+        let directory = tempfile::tempdir().unwrap();
+        let [one, two, other] = ["one", "two", "other"].map(|text| {
+            let path = directory.path().join(text);
+            std::fs::write(&path, text).unwrap();
+            path
+        });
+        let messages = ["one", "two"].map(|text| MessageDigest::of(text.as_bytes()));
+        let same = |files: &[&PathBuf]| {
+            let files: Vec<PathBuf> = files.iter().map(|file| (*file).clone()).collect();
+            compare(&messages, &files, sign::NAMESPACE).is_ok()
+        };
+        assert!(same(&[&one, &two]) && same(&[&two, &one, &two]));
+        assert!(!same(&[&one]) && !same(&[&two, &two]), "there is more");
+        assert!(!same(&[&one, &two, &other]), "that is not signed");
+    }
+}

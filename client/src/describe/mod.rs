@@ -1,0 +1,14 @@
+//! Requests, rules and times in words, so that the command line and the console say the same. Any release may change this module.
+//!
+//! `proposal` is what an approver reads. It is made of `request` and `data`, which say what a command does, and `side_effects`.
+
+mod data;
+pub mod names;
+pub mod payload;
+pub mod proposal;
+mod request;
+pub mod rules;
+pub mod side_effects;
+pub mod time;
+
+pub use self::request::credential;

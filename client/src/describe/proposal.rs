@@ -1,0 +1,93 @@
+//! A proposal as approvers read it, in `symbolon approval show` and in the console.
+
+use std::collections::BTreeSet;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::policy::Approval;
+use symbolon_protocol::request::{AsCommand, Command};
+use symbolon_protocol::state::proposals::ProposalState;
+
+use super::names::names;
+use super::request::describe_request;
+use super::time::rfc3339;
+use crate::access::approvals::Proposal;
+use crate::base::error::Error;
+use crate::transport::client::Client;
+
+/// What exactly will happen, in one or more lines.
+pub async fn what(client: &Client, proposal: &Proposal<Command>) -> Result<String, Error> {
+    let id = proposal.body.key.map(|id| id.to_string()).unwrap_or_default();
+    let key = match client.key_of(proposal).await {
+        Ok(Some(name)) => format!("key `{name}`"),
+        // Also where the node keeps the name to itself.
+        Ok(None) => format!("key {id}"),
+        // Who approves need not have a role on the key.
+        Err(error) if matches!(error.code(), ErrorCode::PermissionDenied | ErrorCode::WrongState) => {
+            format!("key {id} (`{}` by the word of one node)", key_told(proposal))
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(describe_request(client, &proposal.body, &key))
+}
+
+/// The first line of [`what`], for lists. It asks no node, so the key's name is not checked.
+pub fn headline(client: &Client, proposal: &Proposal<Command>) -> String {
+    let text = describe_request(client, &proposal.body, &format!("key `{}`", key_told(proposal)));
+    text.lines().next().unwrap_or_default().trim_end_matches(':').to_owned()
+}
+
+/// The lines that follow [`what`]: who asked, what it takes, who has voted, and its digest.
+pub fn standing(proposal: &Proposal<Command>) -> [String; 4] {
+    let Proposal { digest, body, view } = proposal;
+    // A ceremony has participants, and may need no approvals.
+    let takes = if view.approvals.is_empty() { String::new() } else { format!("; takes {}", needed(&view.approvals)) };
+    [
+        format!("asked by {} ({}) at {}", requester(proposal), body.client, rfc3339(view.proposed_ms)),
+        format!("{} until {}{takes}", view.state.name(), rfc3339(view.expires_ms)),
+        format!("approved by {}, rejected by {}", names(&view.approved), names(&view.rejected)),
+        format!("digest {digest}"),
+    ]
+}
+
+/// Warnings about what it would do beyond what it names. There are none once it is closed.
+pub async fn side_effects(client: &Client, proposal: &Proposal<Command>) -> Vec<String> {
+    if proposal.view.state != ProposalState::Waiting {
+        return Vec::new();
+    }
+    super::side_effects::of(client, &proposal.body.action).await
+}
+
+/// The client that asked: its name, or its public key after it was removed.
+pub fn requester(proposal: &Proposal<impl AsCommand>) -> String {
+    proposal.view.client.as_ref().map_or_else(|| proposal.body.client.to_string(), ToString::to_string)
+}
+
+/// The key of a proposal by the word of the asked node; [`what`] checks it.
+pub fn key_told(proposal: &Proposal<Command>) -> String {
+    proposal.view.key.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// What it takes, without the rules that another one covers.
+pub fn needed(approvals: &BTreeSet<Approval>) -> String {
+    let mut most: Vec<&Approval> = Vec::new();
+    for approval in approvals {
+        if !most.iter().any(|other| other.covers(approval)) {
+            most.retain(|other| !approval.covers(other));
+            most.push(approval);
+        }
+    }
+    most.iter().map(ToString::to_string).collect::<Vec<_>>().join("; and ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_needed_is_told_once() {
+        let needed = |rules: &[&str]| needed(&rules.iter().filter_map(|rule| Approval::parse(rule)).collect());
+        assert_eq!(needed(&["1 of custodians", "2 of custodians"]), "2 of custodians");
+        assert_eq!(needed(&["2 of custodians", "2 of custodians, within 1h"]), "2 of custodians");
+        assert_eq!(needed(&["2 of custodians", "1 of others"]), "2 of custodians; and 1 of others");
+    }
+}
