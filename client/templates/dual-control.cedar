@@ -2,6 +2,13 @@
 @approval("1 of approvers")
 forbid (principal, action in [
   Action::"destroy key", Action::"revoke key", Action::"reshare key", Action::"rotate key", Action::"set key policy",
-  Action::"rules", Action::"members", Action::"appoint", Action::"dismiss", Action::"add client", Action::"add credential",
-  Action::"set custodians", Action::"trim usage log"
+  Action::"rules", Action::"members", Action::"appoint", Action::"dismiss", Action::"add client", Action::"add credential"
 ], resource);
+
+// From state version 2: nobody alone redirects or stops a key's backups, or discards usage records.
+@approval("1 of approvers")
+forbid (principal, action in [Action::"set custodians", Action::"exclude from backups", Action::"trim usage log"], resource);
+
+// From state version 3: nobody alone changes a cluster setting, or puts a version to use without its backup.
+@approval("1 of approvers")
+forbid (principal, action in [Action::"change settings", Action::"promote staged version"], resource);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -182,6 +183,9 @@ struct InitArgs {
     /// address]
     #[arg(long, value_name = "ADDRESS:PORT")]
     client_bind: Option<String>,
+    /// Address to serve Prometheus metrics on, without TLS or authentication, such as 127.0.0.1:7402 [default: none]
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    metrics: Option<SocketAddr>,
     /// Failure domain such as a rack or a site
     #[arg(long, default_value = "")]
     zone: String,
@@ -323,7 +327,7 @@ fn load_and_warn(path: &Path) -> Result<Config, String> {
 }
 
 fn init(args: InitArgs) -> Result<String, String> {
-    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, zone, seal } = args;
+    let InitArgs { dir, owner, name, peer, client, peer_bind, client_bind, metrics, zone, seal } = args;
     let init = setup::Init {
         directory: &dir,
         name,
@@ -331,6 +335,7 @@ fn init(args: InitArgs) -> Result<String, String> {
         client_bind: client_bind.unwrap_or_else(|| setup::default_bind(&client)),
         peer,
         client,
+        metrics,
         zone,
         seal: seal.seal(warn)?.unwrap_or(Seal::KeyFile),
     };

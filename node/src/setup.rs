@@ -87,6 +87,8 @@ pub struct Init<'a> {
     pub peer_bind: String,
     /// Where it listens for clients.
     pub client_bind: String,
+    /// Where it serves metrics, if it does.
+    pub metrics: Option<SocketAddr>,
     /// Failure domain.
     pub zone: String,
     /// How it is sealed. Paths in it are absolute.
@@ -105,11 +107,14 @@ impl Init<'_> {
             if address(advertised).map_err(|why| format!("{flag}: {why}"))? != *advertised {
                 return Err(format!("{flag}: host:port is expected, without blanks"));
             }
-            if bind.parse::<SocketAddr>().is_err() {
+            let Ok(bind) = bind.parse::<SocketAddr>() else {
                 return Err(format!(
                     "{flag}-bind: `{}` is not an IP address and port, such as 0.0.0.0:7400",
                     escape::excerpt(bind)
                 ));
+            };
+            if self.metrics.is_some_and(|metrics| overlap(metrics, bind)) {
+                return Err(format!("--metrics: port {} is that of {flag}; choose another", bind.port()));
             }
         }
         if self.peer_bind == self.client_bind || self.peer == self.client {
@@ -120,6 +125,11 @@ impl Init<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a listener on one address keeps another from the other.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    one.port() == other.port() && (one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified())
 }
 
 /// Makes a node's directory: identity, seal, configuration. Gives its enrolment line.
@@ -164,7 +174,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         log_filter: "info".to_owned(),
         signing: SigningConfig::default(),
         audit: AuditConfig::default(),
-        metrics: MetricsConfig::default(),
+        metrics: MetricsConfig { listen: init.metrics.map(|address| address.to_string()), ..MetricsConfig::default() },
         peer_addresses: BTreeMap::new(),
         webhook: Vec::new(),
     };
@@ -353,6 +363,7 @@ pub fn dev_init(dev: &Dev) -> Result<(), String> {
             client,
             peer_bind,
             client_bind,
+            metrics: None,
             zone,
             seal: Seal::KeyFile,
         })?);
@@ -457,6 +468,7 @@ mod tests {
             client: "127.0.0.1:7401".to_owned(),
             peer_bind: "127.0.0.1:7400".to_owned(),
             client_bind: "127.0.0.1:7401".to_owned(),
+            metrics: None,
             zone: String::new(),
             seal: Seal::KeyFile,
         });

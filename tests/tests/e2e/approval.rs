@@ -25,8 +25,8 @@ fn a_key_is_revoked_when_two_custodians_agree() {
     let warned = cli.ok(&put);
     assert!(warned.stderr.contains("group `custodians` has 1 of the 2 clients"), "{warned}");
     cli.ok(&["group", "add", "custodians", "bob"]);
-    let enough = cli.ok(&put);
-    assert!(!enough.stderr.contains("custodians"), "{enough}");
+    let enough = cli.ok(&put).says("group `custodians` has no spare approver");
+    assert!(!enough.stderr.contains("of the 2 clients"), "{enough}");
 
     let asked = cli.refused(5, "approval_needed", &["key", "revoke", "release", "--reason", "leaked"]).error();
     let digest = asked["details"]["proposal"].as_str().unwrap();

@@ -1,7 +1,7 @@
 //! `symbolon report` on a real cluster, and what a status shows to whom.
 
 use serde_json::{Value, json};
-use symbolon_tests::{Cluster, Shell};
+use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 
 fn with_status(report: &Value, status: &str) -> Vec<String> {
     let controls = report["controls"].as_array().unwrap().iter().filter(|control| control["status"] == status);
@@ -54,8 +54,13 @@ fn a_sealed_cluster_passes_and_short_retention_fails() {
     admin.ok("symbolon audit init
               symbolon identity new --file other; symbolon client add other --public-key other.pub --role auditor --key '*'
               symbolon group add approvers other admin
-              symbolon report compliance --print-policy | symbolon policy put dual-control -
-              symbolon report compliance --standard gdpr");
+              symbolon report compliance --print-policy | sed '/state version 3/,$d' | symbolon policy put dual-control -");
+    admin.run("symbolon report compliance --standard gdpr").exits(5).prints("admin may `change settings` alone");
+    let waits = admin.run("symbolon report compliance --print-policy | symbolon policy put dual-control - -o json");
+    let proposal = waits.exits(5).error()["details"]["proposal"].clone();
+    admin.ok(&format!("symbolon --identity other approval approve {}", proposal.as_str().unwrap()));
+    wait_until("dual control", PATIENCE, || admin.run("symbolon report compliance --standard gdpr").code == 0);
+    admin.fails(5, "waits for approvals", "symbolon cluster settings --enable key-import");
     admin.run("symbolon report compliance --standard gdpr --strict").exits(5);
 
     let config = std::fs::read_to_string(cluster.config(2)).unwrap();

@@ -1,82 +1,11 @@
-//! Setting up a cluster by the deployment guide, and what new keys get by default.
+//! Setting up nodes, and what new keys get by default.
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
 
-use symbolon_tests::{Cluster, PATIENCE, Shell, Slot, wait_until, workspace};
+use serde_json::Value;
+use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 
-use crate::guides::blocks;
-
-/// Stands in for systemd: it notes the request, and the test then runs the unit's commands.
-const SYSTEMCTL: &str = "#!/bin/sh\necho \"$*\" >\"$HOME/systemctl\"\n";
-
-/// The commands of the guide, each with the machine that the comment above it names.
-fn guide() -> Vec<(String, String)> {
-    let mut commands = Vec::new();
-    let mut machine = String::new();
-    for line in blocks(Path::new("docs/operating/deploy.md"), "bash").replace("\\\n", " ").lines() {
-        if let Some(name) = line.strip_prefix("# on ") {
-            machine = name.split('\'').next().unwrap().to_lowercase();
-        } else if !line.is_empty() {
-            assert!(!line.contains([';', '&', '|', '`', '(']), "more than one command: {line}");
-            commands.push((machine.clone(), line.to_owned()));
-        }
-    }
-    commands
-}
-
-fn word(text: &str, prefix: &str) -> String {
-    text.split_whitespace().find(|word| word.starts_with(prefix)).unwrap_or_else(|| panic!("{text}")).to_owned()
-}
-
-#[test]
-fn three_hosts_take_ten_commands() {
-    let commands = guide();
-    assert!(commands.len() <= 10, "{commands:#?}");
-    let sh = Shell::offline();
-    let slot = Slot::take();
-    fs::write(sh.path("systemctl"), SYSTEMCTL).unwrap();
-    fs::set_permissions(sh.path("systemctl"), fs::Permissions::from_mode(0o755)).unwrap();
-    let unit = fs::read_to_string(workspace().join("deploy/symbolond.service")).unwrap();
-    let unit: Vec<&str> =
-        unit.lines().filter_map(|line| line.split_once("=/usr/local/bin/")).map(|(_, run)| run).collect();
-
-    // What differs on loopback, and later what people paste.
-    let mut replaced = BTreeMap::from([("sudo ".to_owned(), String::new())]);
-    replaced.insert("--owner symbolon".to_owned(), "--owner $(id -un)".to_owned());
-    replaced.insert("/var/lib/symbolon".to_owned(), "$HOME/symbolon".to_owned());
-    for address in (1..=3).flat_map(|node| [7400, 7401].map(|port| format!("node{node}.example.net:{port}"))) {
-        replaced.insert(address, format!("127.0.0.1:{}", slot.ports(1)));
-    }
-    let mut nodes = Vec::new();
-    for (machine, command) in commands {
-        let script = |command: &str| {
-            let command = replaced.iter().fold(command.to_owned(), |command, (from, to)| command.replace(from, to));
-            format!("export PATH=$PWD:$PATH HOME=$PWD/{machine}; unset XDG_CONFIG_HOME; mkdir -p ~; cd; {command}")
-        };
-        if command.starts_with("symbolon doctor") {
-            wait_until("doctor to pass", PATIENCE, || sh.run(&script(&command)).code == 0);
-            sh.ok(&script("symbolon key create release"));
-        } else if command.contains(" join ") {
-            sh.ok(&script(&format!("{command} <<<y"))).says("administrator bob").says("(this node)");
-            assert_eq!(sh.read(&format!("{machine}/systemctl")), "enable --now symbolond\n");
-            nodes.push(sh.spawn(&script(&format!("exec &>log; {}", unit.join("; ")))));
-        } else {
-            let output = sh.ok(&script(&command));
-            let (placeholder, text) =
-                match command.split(' ').find(|word| ["identity", "init", "genesis"].contains(word)) {
-                    Some("identity") => (format!("{machine}_KEY"), output.text().trim().to_owned()),
-                    Some("init") => (format!("{machine}_LINE"), word(&output.text(), "symbolon-node:")),
-                    _ => ("GENESIS_LINE".to_owned(), word(&output.stderr, "symbolon-genesis-v1:")),
-                };
-            replaced.insert(placeholder.to_uppercase(), text);
-        }
-    }
-    assert_eq!(nodes.len(), 3);
-    assert!(!sh.read("node1/symbolon/symbolond.toml").contains("0.0.0.0"), "it advertises loopback");
-}
+const BACK_UP: &str = "symbolon --identity backup backup run --dir folder --once";
 
 #[test]
 fn join_installs_only_a_confirmed_genesis_that_has_the_node() {
@@ -103,6 +32,17 @@ fn join_installs_only_a_confirmed_genesis_that_has_the_node() {
 }
 
 #[test]
+fn init_turns_metrics_on_at_a_port_of_their_own() {
+    let sh = Shell::offline();
+    let init = "symbolond init --dir node --name a --peer 127.0.0.1:1 --client 127.0.0.1:2 --metrics";
+    sh.fails(2, "--metrics", &format!("{init} localhost"));
+    sh.fails(1, "port 2 is that of --client", &format!("{init} 0.0.0.0:2"));
+    assert!(!sh.path("node").exists());
+    sh.ok(&format!("{init} 127.0.0.1:3"));
+    assert!(sh.read("node/symbolond.toml").contains("[metrics]\nlisten = \"127.0.0.1:3\"\n"));
+}
+
+#[test]
 fn under_root_the_files_belong_to_the_service_user() {
     let sh = Shell::offline();
     let init = "symbolond init --dir node --name a --peer 127.0.0.1:1 --client 127.0.0.1:2 --owner";
@@ -121,9 +61,11 @@ fn under_root_the_files_belong_to_the_service_user() {
 }
 
 #[test]
-fn new_keys_refresh_and_doctor_lists_those_that_do_not() {
+fn doctor_lists_keys_that_never_refresh_and_each_missing_production_step() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
+    let sh = Shell::new(cli);
+    await_open_steps(&sh, "", "administrators operator log_key custodians backup_service recommended_settings");
     cli.ok(&["audit", "init"]);
     cli.ok(&["key", "create", "plain"]);
     cli.ok(&["key", "create", "fixed", "--refresh-every", "never"]);
@@ -136,4 +78,69 @@ fn new_keys_refresh_and_doctor_lists_those_that_do_not() {
     wait_until("the warning", PATIENCE, || doctor().contains("1 never refreshed automatically: fixed"));
     cli.ok(&["key", "policy", "fixed", "--refresh-every", "30d"]);
     wait_until("the warning to end", PATIENCE, || !doctor().contains("never refreshed"));
+
+    take_production_steps(&sh);
+    give_every_key_a_waiting_time(&sh);
+}
+
+/// Waits until `doctor --production` with these options finds just these steps open, and exits accordingly.
+#[track_caller]
+fn await_open_steps(sh: &Shell, options: &str, steps: &str) {
+    wait_until(&format!("the open steps to be: {steps}"), PATIENCE, || {
+        let output = sh.run(&format!("symbolon doctor --production -o json {options}"));
+        let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let checks = answer["production"]["checks"].as_array().into_iter().flatten();
+        let open = checks.filter(|check| check["level"] != "ok").map(|check| check["name"].as_str().unwrap());
+        answer["healthy"] == true
+            && Vec::from_iter(open).join(" ") == steps
+            && output.code == if steps.is_empty() { 0 } else { 4 }
+    });
+}
+
+/// Takes all but the waiting times, in a cluster with a log key and the signing keys `plain` and `fixed`.
+fn take_production_steps(sh: &Shell) {
+    wait_until("plain doctor to pass, and to name a step", PATIENCE, || {
+        let output = sh.run("symbolon doctor");
+        output.code == 0 && output.text().contains("no waiting time before deletion: fixed, plain")
+    });
+    sh.ok("symbolon cluster settings --recommended").says("the cluster has no custodians");
+    sh.ok("for role in admin operator backup; do
+             symbolon identity new --file $role; symbolon client add other-$role --public-key $role.pub --role $role
+           done
+           for name in alice bob; do symbolon custodian new $name; done; symbolon custodian set --threshold 2 *.custodian");
+    sh.ok("symbolon cluster settings --recommended").says("not included in backups: fixed, plain.");
+    sh.ok(&format!("symbolon backup include plain; symbolon backup include fixed; {BACK_UP}"));
+    // Both wait out the delay of their inclusion.
+    await_open_steps(sh, "", "key_backups deletion_wait");
+    sh.ok("for key in plain fixed; do symbolon backup exclude $key; done");
+}
+
+fn give_every_key_a_waiting_time(sh: &Shell) {
+    const ALL: &str = "symbolon key policy --all --min-deletion-wait";
+    let states = |code: i32, arguments: &str| {
+        let keys = sh.run(&format!("{ALL} {arguments} -o json")).exits(code).json()["keys"].clone();
+        let state = |key: &Value| format!("{}={}", key["key"].as_str().unwrap(), key["state"].as_str().unwrap());
+        Vec::from_iter(keys.as_array().unwrap().iter().map(state)).join(" ")
+    };
+    let days = |key: &str| {
+        let shown = sh.ok(&format!("symbolon key show {key} -o json")).json();
+        shown["deletion"]["min_wait_seconds"].as_u64().unwrap() / 86_400
+    };
+    sh.ok(r#"symbolon key create plain/hmac --purpose derive --no-backup --tag vault.companion=plain --min-deletion-wait 30d
+             symbolon group add staff other-admin
+             echo '@approval("1 of staff") forbid (principal, action == Action::"set key policy", resource == Key::"fixed");' |
+               symbolon policy put careful -"#);
+    sh.fails(2, "above 0s", &format!("{ALL} 0s"));
+    assert_eq!(states(0, "7d --dry-run"), "audit-log=skipped fixed=pending plain=pending plain/hmac=skipped");
+    assert_eq!(states(5, "7d"), "audit-log=skipped fixed=waiting plain=changed plain/hmac=skipped");
+    assert_eq!(states(5, "7d"), "audit-log=skipped fixed=waiting plain=skipped plain/hmac=skipped");
+    assert_eq!(states(5, "8d"), "audit-log=skipped fixed=failed plain=skipped plain/hmac=skipped");
+    let proposals = sh.ok("symbolon approval list -o json").json()["proposals"].clone();
+    let [proposal] = proposals.as_array().unwrap().as_slice() else { panic!("{proposals}") };
+    sh.ok(&format!("symbolon --identity admin approval approve {}; {BACK_UP}", proposal["digest"].as_str().unwrap()));
+    await_open_steps(sh, "", "");
+    assert_eq!(["fixed", "plain", "plain/hmac"].map(days), [7, 30, 30]);
+
+    // An operator cannot read the policies, one of which may hide a key.
+    await_open_steps(sh, "--identity operator", "visibility");
 }

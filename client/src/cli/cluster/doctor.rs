@@ -1,5 +1,7 @@
 //! `symbolon doctor`.
 
+mod production;
+
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::Level;
 
@@ -7,7 +9,22 @@ use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop};
 
-pub(crate) async fn run(context: &Context, all: bool) -> Done {
+/// The keys that are examined without `--production`, so that a health check stays quick.
+const QUICK_KEYS: usize = 256;
+const NOT_CHECKED: &str =
+    "seals, zones, dual control and the verification of backups are not checked: see `symbolon report compliance`";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Include passing checks
+    #[arg(long)]
+    all: bool,
+    /// Also exit with 4 if a production step is missing, or if you may not see enough to tell
+    #[arg(long)]
+    production: bool,
+}
+
+pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
     client.refresh_members().await;
     let examined = client.doctor().await?;
@@ -16,25 +33,44 @@ pub(crate) async fn run(context: &Context, all: bool) -> Done {
     if let Some(error) = refused.filter(|_| examined.iter().all(|node| node.result.is_err())) {
         return Err(error.clone().into());
     }
-    let document = json::Doctor::new(&examined);
+    let mut document = json::Doctor::new(&examined);
+    // In an outage these questions would only delay and bury its cause.
+    if args.production || document.is_healthy() {
+        let key_limit = if args.production { usize::MAX } else { QUICK_KEYS };
+        document.production = Some(json::Production::new(&production::checks(&client, key_limit).await));
+    }
     let out = &context.out;
     if out.is_json() {
         out.json(&document)?;
     } else {
-        out.table(&["NODE", "CHECK", "LEVEL", "FOUND"], rows(document.nodes(), all))?;
+        out.table(&["NODE", "CHECK", "LEVEL", "FOUND"], rows(&document, args.all))?;
         out.line(&document.summary())?;
+        document.production.iter().try_for_each(|production| out.line(&production.summary()))?;
     }
-    if document.is_healthy() { Ok(()) } else { Err(Stop::Told(ErrorCode::Unreachable.row().exit)) }
+    if args.production {
+        out.note(NOT_CHECKED);
+    }
+    let is_complete = document.production.as_ref().is_some_and(|production| production.complete);
+    if document.is_healthy() && (is_complete || !args.production) {
+        Ok(())
+    } else {
+        Err(Stop::Told(ErrorCode::Unreachable.row().exit))
+    }
 }
 
 /// What is worst first: a row for each check, and one more where something is to be done. What is well has one row for
-/// each node, unless all of it is wanted.
-fn rows(nodes: &[json::NodeExamined], all: bool) -> Vec<Vec<String>> {
+/// each node, unless all of it is wanted. The production steps stand as one more node, `(cluster)`.
+fn rows(document: &json::Doctor, all: bool) -> Vec<Vec<String>> {
+    let cluster = document.production.as_ref().map(|production| json::NodeExamined {
+        node: "(cluster)".to_owned(),
+        error: None,
+        checks: production.checks.clone(),
+    });
     let mut rows = Vec::new();
     // What a node says must not look like another row.
     let mut add = |cells: [&str; 4]| rows.push(cells.map(|cell| cell.replace('\n', " ")).to_vec());
     for level in [Level::Failure, Level::Warning, Level::Ok] {
-        for node in nodes {
+        for node in document.nodes().iter().chain(&cluster) {
             if let Some(error) = node.error.as_ref().filter(|_| level == Level::Failure) {
                 add([&node.node, "answer", level.name(), &format!("{}: {}", error.code, error.message)]);
                 add([
@@ -78,7 +114,7 @@ mod tests {
         });
         let examined = view.map(|view| Examination { node: "node1".to_owned(), result: Ok(view) });
         let document = json::Doctor::new(examined.as_slice());
-        let [short, long] = [false, true].map(|all| rows(document.nodes(), all));
+        let [short, long] = [false, true].map(|all| rows(&document, all));
         let wrong = [["node1", "clock", "warning", "late keys  ok  well"], ["", "", "", "-> do this"]];
         assert_eq!(short, [&wrong[..], &[["node1", "1 checks", "ok", "--all shows them"]]].concat());
         assert_eq!(long, [&wrong[..], &[["node1", "peers", "ok", "two"]]].concat());

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_client::backup::BackupStatus;
 use symbolon_client::settings::Setting;
+use symbolon_client::{Client, Name};
 
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
-use crate::cli::common::out::Done;
+use crate::cli::common::out::{Done, first_of};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -38,11 +40,16 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let enabled = &(&before | &enable) - &disable;
     let [requires_backups, is_strict, is_post_quantum] =
         [Setting::BackupRequire, Setting::StrictMounts, Setting::PostQuantum].map(|one| enable.contains(&one));
+    let includes_keys =
+        enabled.contains(&Setting::BackupDataKeys) && (args.recommended || enable.contains(&Setting::BackupDataKeys));
     if !enable.is_empty() || !disable.is_empty() {
         context.patiently(client.change_settings(enable, disable)).await?;
     }
     if requires_backups && client.backup_status(0).await.is_ok_and(|status| status.backlog.is_none()) {
         context.out.warn("new versions of included keys now wait for `symbolon backup run`, which has not run yet");
+    }
+    if includes_keys {
+        warn_of_keys_left_out(context, &client).await;
     }
     if is_strict {
         context.out.note("Vault clients now reach only `secret`, `transit` and mounts that `vault secrets list` shows");
@@ -63,4 +70,31 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         [setting.name, state, setting.effect].map(str::to_owned).into()
     });
     context.out.table(&["SETTING", "STATE", "EFFECT"], rows.collect())
+}
+
+/// Says which keys `backup-data-keys` has not included. The change stands even if that cannot be read.
+async fn warn_of_keys_left_out(context: &Context, client: &Client) {
+    let warning = match client.backup_status(usize::MAX).await {
+        Err(error) => format!("cannot tell which keys are included in backups: {error}"),
+        Ok(status) if status.overview.custody.is_none() => {
+            "no key is backed up, because the cluster has no custodians: appoint them with `symbolon custodian set`"
+                .to_owned()
+        }
+        Ok(status) => match not_included(&status).as_slice() {
+            [] => return,
+            keys => format!(
+                "not included in backups: {}. `backup-data-keys` skips signing keys, and keys that you may not include \
+                 alone: run `symbolon backup include KEY` for each; `symbolon backup status` lists them",
+                first_of(keys.iter())
+            ),
+        },
+    };
+    context.out.warn(&warning);
+}
+
+/// The keys that nobody has included in backups or excluded.
+pub(super) fn not_included(status: &BackupStatus) -> Vec<&Name> {
+    let is_excluded = |name: &Name| status.exposures.get(name).is_some_and(|exposure| exposure.is_excluded);
+    let keys = status.overview.keys.iter().filter(|key| key.inclusion.from_ms.is_none() && !is_excluded(&key.name));
+    keys.map(|key| &key.name).collect()
 }

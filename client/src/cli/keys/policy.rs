@@ -9,7 +9,7 @@ use super::delete::{DeletionOptions, Summary};
 use super::earlier::{self, EarlierOptions};
 use super::payload::PayloadOptions;
 use super::rules::{self, PolicyOptions, warn_if_inexact};
-use super::{change, json};
+use super::{change, deletion_wait, json};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, enforcement, parse};
@@ -20,8 +20,14 @@ const CUSTODIANS: &str = "custodians";
 #[derive(Debug, clap::Args)]
 pub(crate) struct Policy {
     /// Name of the key
-    #[arg(value_parser = parse::name)]
-    key: Name,
+    #[arg(value_parser = parse::name, required_unless_present = "all", conflicts_with_all = ["all", "dry_run"])]
+    key: Option<Name>,
+    /// Raise every key's --min-deletion-wait to the given time; longer ones stay. Safe to repeat
+    #[arg(long, requires = "min_deletion_wait", conflicts_with_all = ["deletion_lock", "min_version"])]
+    all: bool,
+    /// With --all: list the keys without changing any
+    #[arg(long, requires = "all")]
+    dry_run: bool,
     /// Refuse to decrypt or derive with earlier versions. Nothing is lost: the minimum can be lowered again
     #[arg(long, value_name = "VERSION", value_parser = parse::version)]
     min_version: Option<KeyVersion>,
@@ -58,8 +64,12 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
     if !args.earlier.is_empty() && (is_change || args.min_version.is_some() || !args.deletion.is_empty()) {
         return usage("--earlier-versions-sign cannot be combined with other changes", "run two commands");
     }
+    if args.all {
+        return deletion_wait::raise_all(context, args.deletion.rules().min_wait_ms, args.dry_run).await;
+    }
+    let Some(name) = &args.key else { return usage("no key was given", "name a key, or use --all") };
     let client = context.client(enforcement::BARRIER_DEADLINE).await?;
-    let key = client.peek_key(&args.key).await?;
+    let key = client.peek_key(name).await?;
     let purpose = key.purpose();
     let before_ms = key.view.policy.max_staleness_ms;
     let class_rules = args.change.class_rules(&client).await?;
@@ -76,10 +86,10 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             Some(set_minimum(context, &client, &key, minimum, shut).await?)
         }
         None if is_change => {
-            let changed = client.set_key_policy(&args.key, policy.clone()).await?;
+            let changed = client.set_key_policy(name, policy.clone()).await?;
             Some((changed.request_id, changed.enforcement))
         }
-        None if !args.deletion.is_empty() => Some((args.deletion.apply(&client, &args.key).await?.request_id, None)),
+        None if !args.deletion.is_empty() => Some((args.deletion.apply(&client, name).await?.request_id, None)),
         None if !args.earlier.is_empty() => {
             let changed = args.earlier.apply(context, &client, &key).await?;
             Some((changed.request_id, changed.enforcement))
@@ -108,7 +118,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
             enforcement: common::json::Enforcement::new(&client, enforcement),
         })?;
     } else {
-        context.out.line(&format!("key {}: {}", args.key, common::rules::kept(&policy, purpose)))?;
+        context.out.line(&format!("key {name}: {}", common::rules::kept(&policy, purpose)))?;
         context.out.line(&common::rules::serves(&policy, purpose))?;
         min_version.iter().try_for_each(|version| context.out.line(&format!("minimum version {version}")))?;
         deletion.iter().flat_map(Summary::lines).try_for_each(|line| context.out.line(&line))?;

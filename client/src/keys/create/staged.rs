@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{KeyId, KeyVersion, Name};
-use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, KeyBackups, staged_refusal};
+use symbolon_protocol::internal::backup::{KeyBackups, approval_advice, staged_refusal};
 use symbolon_protocol::request::{ServiceCommand, VersionSelector};
 use symbolon_protocol::state::proposals::AwaitedApproval;
 use tokio::time::{sleep, timeout};
@@ -121,7 +121,7 @@ fn needs_approval(name: &Name, version: KeyVersion, awaited: &AwaitedApproval) -
     let message = format!(
         "version {version} of key `{name}` is generated, and is staged until it is backed up; its backup waits for {awaited}"
     );
-    let advice = APPROVAL_ADVICE.replace("DIGEST", &awaited.proposal.to_string());
+    let advice = approval_advice(awaited);
     Error::from(waits(awaited.proposal))
         .with_message(message)
         .with_hint(format!("{advice}. The version then becomes active by itself: do not repeat this command"))

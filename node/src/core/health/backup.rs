@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::id::Name;
-use symbolon_protocol::internal::backup::{APPROVAL_ADVICE, Backlog, awaited_approvals};
+use symbolon_protocol::internal::backup::{Backlog, approval_advice, awaited_approvals};
 use symbolon_protocol::internal::enabled_settings;
 use symbolon_protocol::request::Setting;
 use symbolon_protocol::state::proposals::AwaitedApproval;
@@ -86,7 +86,7 @@ impl BackupHealth {
             let condition =
                 if self.overdue_staged.contains(key) { Condition::VersionStaged } else { Condition::NoBackup };
             let problem = Problem {
-                advice: APPROVAL_ADVICE.replace("DIGEST", &awaited.proposal.to_string()),
+                advice: approval_advice(awaited),
                 subject: awaited.proposal.to_string(),
                 ..Problem::new(condition, format!("its backup waits for {awaited}"))
             };

@@ -27,14 +27,14 @@ const KEY_STATES: [KeyState; 9] = [
 
 /// A comparison that no request satisfies.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Impossible {
-    pub(super) message: String,
+pub(crate) struct Impossible {
+    pub(crate) message: String,
     /// Whether the policy allows more than it would if the comparison could hold.
-    pub(super) drops_restriction: bool,
+    pub(crate) drops_restriction: bool,
 }
 
 /// `text` has passed validation.
-pub(super) fn impossible(text: &str) -> Vec<Impossible> {
+pub(crate) fn impossible(text: &str) -> Vec<Impossible> {
     let mut found = Vec::new();
     let statements: PolicySet = text.parse().unwrap_or_default();
     for statement in statements.policies().filter_map(|statement| statement.to_json().ok()) {

@@ -1,9 +1,10 @@
 //! `symbolon policy`.
 
-mod comparisons;
+pub(crate) mod comparisons;
 mod file;
 mod paths;
 mod question;
+pub(crate) mod spare;
 mod test;
 
 use std::path::PathBuf;
@@ -90,6 +91,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let command = Action::PutPolicy { name: name.clone(), text: text.clone() };
             let change = side_effects::reported(context, &client, command, client.put_policy(&name, &text)).await?;
             approvers::warn_of_small_groups(context, &client, &approvals, "this policy").await;
+            spare::warn_if_no_spare(context, &client, &approvals).await;
             warn_of_strangers(context, &client, &text).await;
             changed(context, &client, &name, &change, &format!("policy {name} is stored"))
         }

@@ -2,12 +2,11 @@
 
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::policy::{Asker, Policies};
 use symbolon_protocol::request::Role;
 use symbolon_protocol::state::records::ClientRecord;
 
-pub(super) struct Access {
+pub(crate) struct Access {
     /// The clients that may be able to manage keys: by their role or, if a policy permits anything, all.
     pub(super) managers: Vec<Name>,
     /// The policies with an approval that may depend on the time or on request attributes.
@@ -20,17 +19,17 @@ pub(super) struct Access {
 
 impl Access {
     /// Why a report may be incomplete.
-    pub(super) fn caveats(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn caveats(&self) -> impl Iterator<Item = &'static str> {
         let hidden = self.may_hide_keys.then_some("a policy may hide keys from this client");
         hidden
             .into_iter()
             .chain((!self.is_current).then_some("the node that answers is not ready, so its state may be out of date"))
     }
 
-    pub(super) async fn read(client: &Client) -> Result<Self, Error> {
+    pub(crate) async fn read(client: &Client) -> Result<Self, Error> {
         let policies = client.policies().await?;
         let groups = client.groups().await?;
-        let clients = clients(client).await?;
+        let clients = client.all_clients().await?;
         let may_hide_keys = |own: &ClientRecord| {
             let groups =
                 groups.into_iter().filter(|(_, members)| members.contains(&own.name)).map(|(group, _)| group).collect();
@@ -55,15 +54,4 @@ impl Access {
                 .map_err(|fault| Error::new(ErrorCode::Unsupported, format!("the policies cannot be read: {fault}")))?,
         })
     }
-}
-
-async fn clients(client: &Client) -> Result<Vec<ClientRecord>, Error> {
-    let mut clients = Vec::new();
-    let mut after = Some(String::new());
-    while let Some(name) = after {
-        let page = client.list_clients(&name, PAGE_ITEMS).await?;
-        clients.extend(page.clients);
-        after = page.next;
-    }
-    Ok(clients)
 }

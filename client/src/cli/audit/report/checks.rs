@@ -92,9 +92,10 @@ impl Check {
             Self::Cryptoperiod => {
                 ("cryptoperiod", "Every active key version expires or is rotated within the cryptoperiod.")
             }
-            Self::DualControl => {
-                ("dual-control", "No client alone can destroy, revoke, reshare or rotate a key, or change the rules.")
-            }
+            Self::DualControl => (
+                "dual-control",
+                "No client alone can destroy, revoke, reshare or rotate a key, stop its backups, or change the rules or settings.",
+            ),
             Self::SplitKnowledge => {
                 ("split-knowledge", "No node or zone holds enough shares for a key, and shares are refreshed.")
             }
@@ -190,7 +191,7 @@ fn dual_control(evidence: &Evidence) -> Vec<Option<Finding>> {
         evidence.keys_to_fix(|key| found.keys.contains_key(&key.name), &reason, FIX)
     });
     let cluster = found.cluster.as_ref().map(|(client, action)| {
-        Finding::new(Status::NotMet, format!("{client} may `{action}` alone, and so could undo dual control.")).fix(FIX)
+        Finding::new(Status::NotMet, format!("{client} may `{action}` alone, which affects every key.")).fix(FIX)
     });
     let reason = "There are too many keys and clients to evaluate the policies for these keys.";
     let unexamined =

@@ -1,9 +1,13 @@
 //! `symbolon report compliance`.
 
+use std::time::Duration;
+
 use serde::Serialize;
+use symbolon_protocol::state::records::STATE_VERSION;
 
 use super::checks::{Check, Finding, PROCEDURE, Periods, Status};
 use super::document::Document;
+use super::dual_control;
 use super::evidence::Evidence;
 use super::reporter::{Html, Reporter};
 use super::standards::Standard;
@@ -12,7 +16,8 @@ use crate::cli::common::out::Done;
 
 const NOTICE: &str = "This report is evidence for an assessment, not a certification. Symbolon is not FIPS validated. It covers the \
                       cluster alone, as its nodes describe it.";
-const DUAL_CONTROL: &str = include_str!("../../../../templates/dual-control.cedar");
+/// How long `--print-policy`, which also works offline, waits for the cluster's state version.
+const VERSION_DEADLINE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -24,7 +29,7 @@ pub(crate) struct Args {
     /// Also exit 5 if a control needs external evidence, unless that evidence is only a written procedure
     #[arg(long)]
     strict: bool,
-    /// Print a policy that establishes dual control, and exit
+    /// Print a policy that establishes dual control at the cluster's state version, and exit
     #[arg(long, conflicts_with_all = ["standard", "html"])]
     print_policy: bool,
     #[command(flatten)]
@@ -51,7 +56,7 @@ struct Control {
 }
 
 pub(super) async fn run(context: &Context, args: Args) -> Done {
-    let Some(standard) = args.standard else { return context.out.raw(DUAL_CONTROL.as_bytes()) };
+    let Some(standard) = args.standard else { return print_policy(context).await };
     let reporter = Reporter::new(context, &mut context.outputs(), &args.html).await?;
     let evidence = Evidence::gather(&reporter.client, &reporter.access).await?;
     let judge = |&(clause, title, check): &(_, _, Check)| {
@@ -72,6 +77,17 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let is_checked = |control: &&Control| control.check != PROCEDURE;
     let passed = !report.controls.iter().filter(is_checked).flat_map(|control| &control.findings).any(fails);
     reporter.publish(report.document(), report, passed)
+}
+
+async fn print_policy(context: &Context) -> Done {
+    let asked = async { Done::Ok(context.client(VERSION_DEADLINE).await?.node_status().await?.state_version) };
+    let state_version = asked.await.unwrap_or_else(|_| {
+        context
+            .out
+            .note(&format!("cannot read the cluster's state version: this policy is for version {STATE_VERSION}"));
+        STATE_VERSION
+    });
+    context.out.raw(dual_control::policy(state_version).as_bytes())
 }
 
 impl Report {

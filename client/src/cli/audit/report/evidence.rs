@@ -9,28 +9,10 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::state::view::Safeguards;
 
 use super::access::Access;
+use super::dual_control::{cluster_actions, key_actions};
 use super::inventory::{self, Key};
 use crate::cli::common::out::Done;
 
-/// What nobody may do alone to a key, and to the cluster, where it would undo the rest.
-const KEY_ACTIONS: [&str; 5] = ["destroy key", "revoke key", "reshare key", "rotate key", "set key policy"];
-const CLUSTER_ACTIONS: [&str; 13] = [
-    "put policy",
-    "remove policy",
-    "add to group",
-    "remove from group",
-    "set class",
-    "add client",
-    "appoint",
-    "dismiss",
-    "add credential",
-    "add member",
-    "remove member",
-    "replace member",
-    "move member",
-];
-/// The same from state version 2 on.
-const LATER_ACTIONS: [&str; 2] = ["set custodians", "trim usage log"];
 /// The most policy decisions that a report asks for.
 const QUESTIONS: usize = 20_000;
 const CONCURRENCY: usize = 16;
@@ -103,17 +85,17 @@ impl Evidence {
 impl DualControl {
     async fn ask(client: &Client, access: &Access, keys: &[Key], state_version: u32) -> Done<Self> {
         let managers = &access.managers;
-        let later = if state_version > 1 { &LATER_ACTIONS[..] } else { &[] };
+        let key_actions = key_actions(state_version);
         let keys: Vec<&Name> =
             keys.iter().filter(|key| key.is_in_use() && !key.is_log_key()).map(|key| &key.name).collect();
-        let affordable = QUESTIONS / (managers.len().max(1) * KEY_ACTIONS.len());
+        let affordable = QUESTIONS / (managers.len() * key_actions.len()).max(1);
         let (examined, unexamined) = keys.split_at(keys.len().min(affordable));
         let ask = async |key: &&Name| {
-            Done::Ok(acts_alone(client, managers, &KEY_ACTIONS, Some(key)).await?.map(|found| ((*key).clone(), found)))
+            Done::Ok(acts_alone(client, managers, &key_actions, Some(key)).await?.map(|found| ((*key).clone(), found)))
         };
         let found: Vec<_> = stream::iter(examined).map(ask).buffered(CONCURRENCY).try_collect().await?;
         Ok(Self {
-            cluster: acts_alone(client, managers, &[&CLUSTER_ACTIONS, later].concat(), None).await?,
+            cluster: acts_alone(client, managers, &cluster_actions(state_version), None).await?,
             conditional: access.conditional.clone(),
             keys: found.into_iter().flatten().collect(),
             unexamined: unexamined.iter().copied().cloned().collect(),

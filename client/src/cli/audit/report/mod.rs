@@ -1,12 +1,13 @@
 //! `symbolon report`: documents about the live cluster (`docs/operating/reports.md`).
 
-mod access;
+pub(crate) mod access;
 mod algorithms;
 mod cbom;
 mod checks;
 mod compliance;
 mod cost;
 mod document;
+mod dual_control;
 mod evidence;
 mod exposure;
 mod inventory;

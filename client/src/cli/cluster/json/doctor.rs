@@ -13,9 +13,21 @@ pub(crate) struct Doctor {
     healthy: bool,
     /// Nodes that do not answer, and checks that failed.
     failures: usize,
+    /// Of the nodes' checks; missing production steps do not count.
     warnings: usize,
     /// Every endpoint, also those that do not answer.
     nodes: Vec<NodeExamined>,
+    /// Absent if something failed, unless `--production` is given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) production: Option<Production>,
+}
+
+/// The steps that a production cluster needs.
+#[derive(Debug, Serialize)]
+pub(crate) struct Production {
+    /// Whether every check is `ok`.
+    pub(crate) complete: bool,
+    pub(crate) checks: Vec<Finding>,
 }
 
 /// What one node says of itself.
@@ -27,8 +39,8 @@ pub(crate) struct NodeExamined {
     pub(crate) checks: Vec<Finding>,
 }
 
-/// One thing that a node looked at.
-#[derive(Debug, Serialize)]
+/// One thing that was looked at.
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct Finding {
     pub(crate) name: String,
     /// `ok`, `warning` or `failure`.
@@ -48,6 +60,7 @@ impl Doctor {
             failures,
             warnings: count(Level::Warning),
             nodes: examined.iter().map(NodeExamined::new).collect(),
+            production: None,
         }
     }
     pub(crate) fn is_healthy(&self) -> bool {
@@ -60,6 +73,23 @@ impl Doctor {
     pub(crate) fn summary(&self) -> String {
         let Self { failures, warnings, nodes, .. } = self;
         format!("{} nodes asked: {failures} failures, {warnings} warnings", nodes.len())
+    }
+}
+
+impl Production {
+    pub(crate) fn new(checks: &[Check]) -> Self {
+        Self {
+            complete: checks.iter().all(|check| check.level == Level::Ok),
+            checks: checks.iter().map(Finding::from).collect(),
+        }
+    }
+    /// All of it in one line.
+    pub(crate) fn summary(&self) -> String {
+        let open = self.checks.iter().filter(|check| check.level != Level::Ok.name());
+        match Vec::from_iter(open.map(|check| check.name.as_str())).as_slice() {
+            [] => "every production step is done".to_owned(),
+            names => format!("production steps still open: {}", names.join(", ")),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ mod settings;
 mod status;
 
 pub(crate) use self::blame::{Blames, Proof};
-pub(crate) use self::doctor::{Doctor, NodeExamined};
+pub(crate) use self::doctor::{Doctor, NodeExamined, Production};
 pub(crate) use self::member::{MemberChanged, Members, Unbanned};
 pub(crate) use self::settings::{Authorities, Settings, Upgraded};
 pub(crate) use self::status::Status;

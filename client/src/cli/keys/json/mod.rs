@@ -4,6 +4,7 @@ mod attest;
 mod catalog;
 mod ceremony;
 mod class;
+mod deletion_wait;
 mod key;
 mod policy;
 mod schedule;
@@ -13,6 +14,7 @@ pub(crate) use self::attest::Attested;
 pub(crate) use self::catalog::{Entry, Listing, Removed};
 pub(crate) use self::ceremony::{CeremonyPlanned, CeremonyProved, CeremonyRun, CeremonyShown, NodeShows};
 pub(crate) use self::class::{Class, Classes};
+pub(crate) use self::deletion_wait::{DeletionWait, DeletionWaits};
 pub(crate) use self::key::{
     CancelledImport, Changed, Exported, Imported, Key, Keys, Made, Planned, Rotations, VersionState,
 };
