@@ -35,4 +35,5 @@ for unit in {symbolond,symbolon-agent,symbolon-backup}.service; do
 done
 put lib/sysusers.d/symbolon.conf <deploy/symbolon.sysusers.conf
 install -D -m 644 -t "$root/share/doc/symbolon" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT
+install -D -m 644 -t "$root/share/doc/symbolon/config" deploy/config/*.toml
 install -D -m 644 -t "$root/share/doc/symbolon/monitoring" deploy/monitoring/{alerts.yml,dashboard.json}

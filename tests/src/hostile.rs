@@ -17,6 +17,7 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::{Head, Leaf};
 use symbolon_protocol::id::{BootId, ClusterId, Digest, NodeId};
 use symbolon_protocol::identity::{Domain, Identity};
+use symbolon_protocol::internal::config::Configuration;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
@@ -28,9 +29,9 @@ use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
 use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
 use symbolon_rpc::v1::{
-    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, Frame, HelloReply, HelloRequest, Item,
-    KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply, NumberedCall, OrderReply,
-    PeerHello, PoliciesReply, SignCall, SignReply, StatusReply,
+    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, Frame, GenesisReply, GenesisRequest,
+    HelloReply, HelloRequest, Item, KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply,
+    NumberedCall, OrderReply, PeerHello, PoliciesReply, SignCall, SignReply, StatusReply,
 };
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, serve, tls};
 use tokio::net::TcpListener;
@@ -61,8 +62,12 @@ pub struct Lies {
     pub sign: Option<SignLie>,
     /// In its status.
     pub status: Option<fn(&mut StatusView)>,
+    /// In the cluster's configuration.
+    pub configuration: Option<fn(&mut Configuration)>,
     /// Refuses to list the members.
     pub withholds_members: bool,
+    /// Its answer to whoever asks for the genesis file.
+    pub genesis: Option<Result<Genesis, Status>>,
 }
 
 struct Telling {
@@ -158,6 +163,13 @@ impl Symbolon for Proxy {
     async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
         Ok(Response::new(self.honest().hello(request.into_inner()).await?.into_inner()))
     }
+    async fn show_genesis(&self, request: Request<GenesisRequest>) -> Answer<GenesisReply> {
+        let lie = self.telling.lies.lock().expect("a sound lie").genesis.clone();
+        match lie {
+            Some(genesis) => Ok(Response::new(GenesisReply { genesis: encode(&genesis?).into() })),
+            None => Ok(Response::new(self.honest().show_genesis(request.into_inner()).await?.into_inner())),
+        }
+    }
     async fn order(&self, request: Request<Call>) -> Answer<OrderReply> {
         let mut reply = self.honest().order(request.into_inner()).await?.into_inner();
         if let Some(shown) = &mut reply.key {
@@ -227,7 +239,15 @@ impl Symbolon for Proxy {
         Ok(Response::new(self.honest().show_blame(request.into_inner()).await?.into_inner()))
     }
     async fn query(&self, request: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
-        Ok(Response::new(self.honest().query(request.into_inner()).await?.into_inner()))
+        let mut reply = self.honest().query(request.into_inner()).await?.into_inner();
+        if let Some(lie) = self.telling.lies.lock().expect("a sound lie").configuration
+            && let Ok(mut configuration) = decode(&reply.answer)
+        {
+            lie(&mut configuration);
+            reply.answer = encode(&configuration).into();
+            self.telling.told.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(Response::new(reply))
     }
     async fn read_events(&self, request: Request<Call>) -> Answer<EventsReply> {
         Ok(Response::new(self.honest().read_events(request.into_inner()).await?.into_inner()))

@@ -121,7 +121,7 @@ impl Client {
     pub async fn any_proposal(&self, digest: &str) -> Result<Proposal<Command>, Error> {
         let mut found = self.all_proposals().await?;
         found.retain(|proposal| proposal.digest.to_string().starts_with(digest));
-        only(found, digest)
+        self.with_uploaded_edits(only(found, digest)?).await
     }
 
     /// The name of the key that a proposal is about, by the key's own certificate; none where it is about no key that exists.

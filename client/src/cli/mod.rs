@@ -7,7 +7,7 @@
 //! | Folder | Commands |
 //! |---|---|
 //! | [`signing`] | `sign`, `verify` |
-//! | [`access`] | `identity`, `profile`, `client`, `group`, `policy`, `approval` |
+//! | [`access`] | `connect`, `identity`, `profile`, `client`, `group`, `policy`, `approval` |
 //! | [`login`] | `login`, `login-role`, `session`, `tenant` |
 //! | [`audit`] | `audit`, `events`, `monitor`, `report`, `request`, `revocations` |
 //! | [`backup`] | `custodian`, `backup`, `restore` |
@@ -15,6 +15,7 @@
 //! | [`certificates`] | `ssh-cert`, `x509`, `jwt`, `attest` |
 //! | [`data`] | `encrypt`, `decrypt`, `secret`, `datakey`, `rewrap`, `age`, `derive`, `mac` |
 //! | [`cluster`] | `status`, `doctor`, `member`, `cluster`, `blame`, `bench` |
+//! | [`config`] | `config` |
 //! | [`help`] | `help`, `completions`, `man` |
 
 mod access;
@@ -23,6 +24,7 @@ mod backup;
 mod certificates;
 mod cluster;
 mod common;
+mod config;
 mod data;
 mod help;
 mod keys;
@@ -61,6 +63,8 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Connect this host to a cluster, given its address and id
+    Connect(access::connect::Args),
     /// Create or show this client's identity
     #[command(subcommand)]
     Identity(access::identity::Command),
@@ -90,6 +94,9 @@ enum Command {
     /// Manage the client groups used in policies
     #[command(subcommand)]
     Group(access::group::Command),
+    /// Show, plan and apply the cluster's rules as one file
+    #[command(subcommand)]
+    Config(config::Command),
     /// Add, remove, replace and list the nodes of the cluster
     #[command(subcommand)]
     Member(cluster::member::Command),
@@ -101,14 +108,11 @@ enum Command {
     /// Show and verify evidence of node misbehaviour
     #[command(subcommand)]
     Blame(cluster::blame::Command),
-    /// Run health checks on every node
+    /// Check every node, and list what is missing for production
     ///
-    /// Exits with 0 if no check fails, and with 4 otherwise.
-    Doctor {
-        /// Include passing checks
-        #[arg(long)]
-        all: bool,
-    },
+    /// Exits with 0 if no check fails, and with 4 otherwise. A missing production step is a warning, unless you pass
+    /// --production.
+    Doctor(cluster::doctor::Args),
     /// Create, show and manage keys
     #[command(subcommand)]
     Key(keys::Command),
@@ -274,6 +278,8 @@ fn wants_json(args: impl Iterator<Item = String>) -> bool {
 
 fn run(context: &Context, command: Command) -> Done {
     match command {
+        Command::Connect(args) => block_on(access::connect::run(context, args)),
+        Command::Config(command) => block_on(config::run(context, command)),
         Command::Identity(command) => access::identity::run(context, command),
         Command::Client(command) => block_on(access::client::run(context, command)),
         Command::Login(args) => block_on(login::run(context, args)),
@@ -299,7 +305,7 @@ fn run(context: &Context, command: Command) -> Done {
         Command::Cluster(command) => block_on(cluster::run(context, command)),
         Command::Status => block_on(cluster::status::run(context)),
         Command::Blame(command) => block_on(cluster::blame::run(context, command)),
-        Command::Doctor { all } => block_on(cluster::doctor::run(context, all)),
+        Command::Doctor(args) => block_on(cluster::doctor::run(context, args)),
         Command::Key(command) => block_on(keys::run(context, command)),
         Command::Class(command) => block_on(keys::class::run(context, command)),
         Command::Ceremony(command) => block_on(keys::ceremony::run(context, command)),

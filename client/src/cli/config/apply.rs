@@ -1,0 +1,176 @@
+//! Takes the steps of a plan, and stops at the first that must wait.
+
+use std::time::Duration;
+
+use symbolon_client::deletion::DeletionRules;
+use symbolon_client::{Client, Error, PlanOptions, Proposal};
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::config::ConfigCommand;
+use symbolon_protocol::membership::SEAT_ONLY;
+use symbolon_protocol::request::{Action, AsCommand as _, BackupCommand, Command, KeyCommand, RequestBody};
+use symbolon_protocol::state::log_key::LOG_KEY;
+use symbolon_protocol::state::proposals::ProposalState;
+
+use super::plan::{NewKey, Plan, Step, Work};
+use crate::cli::access::approvers;
+use crate::cli::common::context::Context;
+use crate::cli::common::enforcement::enforced;
+use crate::cli::common::holders::warn_if_fragile;
+use crate::cli::common::out::{Done, Stop, first_of};
+use crate::cli::common::parse::rfc3339;
+
+pub(super) async fn run(context: &Context, client: &Client, plan: &Plan) -> Done {
+    let mut waiting = client.all_proposals().await?;
+    waiting.retain(|one| one.view.state == ProposalState::Waiting && one.body.client == client.identity());
+    for outdated in waiting.iter().filter(|proposal| is_outdated(&proposal.body, plan)) {
+        client.withdraw(outdated).await?;
+        context.out.note(&format!("withdrew proposal {}, which this file replaces", outdated.digest));
+    }
+    for step in &plan.steps {
+        take(context, client, &step.work, &waiting).await.map_err(|stop| explain(stop, step))?;
+        if !step.changes.is_empty() {
+            context.out.note(&format!("done: {}", headings(step)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether approving this request would put another version of the file in force.
+fn is_outdated(body: &RequestBody<Command>, plan: &Plan) -> bool {
+    let is_rival = |work: &Work| matches!(work, Work::CreateKey(key) if created(body) == Some(key.name.as_str()));
+    let works = || plan.steps.iter().map(|step| &step.work);
+    (matches!(body.action, Command::Config(_)) || works().any(is_rival)) && !works().any(|work| work.is_asked_in(body))
+}
+
+/// The name of the key that a request creates.
+fn created(body: &RequestBody<Command>) -> Option<&str> {
+    match body.action.as_action() {
+        Some(Action::CreateKey { name, .. }) => Some(name.as_str()),
+        _ => None,
+    }
+}
+
+fn headings(step: &Step) -> String {
+    first_of(step.changes.iter().map(|change| change.difference.heading()))
+}
+
+/// Says where `apply` has stopped, and that it continues from there.
+fn explain(stop: Stop, step: &Step) -> Stop {
+    let Stop::Error(error) = &stop else { return stop };
+    let hint = match step.changes.is_empty() {
+        true => format!("{}; then run this command again, and it continues", error.hint()),
+        false => format!("{}. Stopped at: {}; run this command again, and it continues", error.hint(), headings(step)),
+    };
+    stop.with_hint(&hint)
+}
+
+impl Work {
+    /// Whether an earlier run has asked for this with that request.
+    fn is_asked_in(&self, body: &RequestBody<Command>) -> bool {
+        match (self, &body.action) {
+            (Self::Order { command, key }, asked) => command == asked && *key == body.key,
+            (Self::Access { change, .. }, Command::Config(ConfigCommand::Apply(asked))) => change == asked,
+            (Self::SetCustodians { custody, .. }, Command::Backup(BackupCommand::SetCustodians(asked))) => {
+                custody == asked
+            }
+            (
+                Self::MoveSeats(client),
+                Command::Action(Action::AddClient { name, .. } | Action::RemoveClient { name }),
+            ) => *name == client.name && body.context.contains_key(SEAT_ONLY),
+            (Self::CreateLogKey, _) => created(body) == Some(LOG_KEY),
+            (Self::CreateKey(key), asked) => key.is_created_by(asked),
+            _ => false,
+        }
+    }
+}
+
+impl NewKey {
+    fn is_created_by(&self, asked: &Command) -> bool {
+        let Some(Action::CreateKey { name, plan, tags, policy, .. }) = asked.as_action() else { return false };
+        let options = match *asked {
+            Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, .. }) => (rules, post_quantum),
+            _ => (DeletionRules::default(), false),
+        };
+        (name, tags, policy, asked.new_kind()) == (&self.name, &self.tags, &self.policy, self.kind)
+            && options == (self.options.deletion, self.options.post_quantum)
+            && self.holders.threshold.is_none_or(|threshold| threshold == plan.threshold.get())
+    }
+}
+
+async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Proposal<Command>]) -> Done {
+    if let Some(proposal) = waiting.iter().find(|proposal| work.is_asked_in(&proposal.body)) {
+        return Err(approvers::waiting_as(proposal.digest).into());
+    }
+    match work {
+        Work::Order { command, key } => match client.order_planned(command.clone(), *key).await {
+            // The setting `backup-data-keys` may have included the key in an earlier step.
+            Err(error)
+                if error.code() == ErrorCode::AlreadyExists
+                    && matches!(command, Command::Backup(BackupCommand::Include { .. })) =>
+            {
+                Ok(())
+            }
+            enforcement => enforced(&context.out, client, enforcement?.as_ref()),
+        },
+        Work::Access { change, pieces } => {
+            for piece in pieces {
+                client.order_planned(ConfigCommand::Upload(piece.clone()).into(), None).await?;
+            }
+            let enforcement =
+                context.patiently(client.order_planned(ConfigCommand::Apply(change.clone()).into(), None));
+            enforced(&context.out, client, enforcement.await?.as_ref())
+        }
+        Work::MoveSeats(record) => Ok(client.move_seats(record).await?),
+        Work::SetCustodians { custody, custodians } => {
+            let delay = Duration::from_millis(custody.delay_ms);
+            Ok(client.set_custodians(custody.threshold.get(), custodians, delay).await?)
+        }
+        Work::AwaitCustodians(custody) => await_custodians(client, custody).await,
+        Work::AwaitService if client.configuration().await?.has_backup_service => Ok(()),
+        Work::AwaitService => {
+            let message =
+                "the keys wait for a backup service, because the setting `backup-require` is on and none has run";
+            let hint = "give a client the role `backup` in the file, and start `symbolon backup run` as that client";
+            Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
+        }
+        Work::CreateLogKey => Ok(client.create_log_key(&PlanOptions::default()).await.map(drop)?),
+        Work::CreateKey(key) => create(context, client, key).await,
+    }
+}
+
+async fn await_custodians(client: &Client, custody: &Custody) -> Done {
+    let message = match client.configuration().await?.custody {
+        Some(record) => match record.next {
+            None if record.current == *custody => return Ok(()),
+            Some((from_ms, next)) if next == *custody => {
+                format!("the keys wait for the new custodians, who are in force from {}", rfc3339(from_ms))
+            }
+            _ => "somebody else has changed the custodians meanwhile".to_owned(),
+        },
+        None => "the cluster has no custodians".to_owned(),
+    };
+    Err(Error::new(ErrorCode::WrongState, message).with_hint("`symbolon custodian list` shows them").into())
+}
+
+async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
+    let NewKey { name, kind, holders, tags, policy, options, custody, earlier } = key;
+    let mut backed_up = None;
+    if let Some(custody) = custody {
+        // The request names its custodians, and those are taken from one node.
+        let (handle, record) = client.with_backup_recipients().await?;
+        if record.current != *custody || record.next.is_some() {
+            return Err(Error::new(ErrorCode::WrongState, "a node shows other custodians than the plan has").into());
+        }
+        backed_up = Some(handle);
+    }
+    let plan = client.plan(name, holders).await?;
+    warn_if_fragile(context, &plan);
+    let new =
+        symbolon_client::NewKey { tags: tags.clone(), policy: policy.clone(), ..symbolon_client::NewKey::new(plan) };
+    backed_up.as_ref().unwrap_or(client).create_key_with(name, *kind, new, *options).await?;
+    if earlier.is_some() {
+        client.set_earlier_signing(name, *earlier).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! A cluster as the voters report it, and the file that states it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_client::mounts::{Engine, Mount};
+use symbolon_client::settings::Setting;
+use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name};
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
+use symbolon_protocol::membership::Membership;
+use symbolon_protocol::request::Role;
+use symbolon_protocol::state::log_key::LOG_KEY;
+
+use super::access;
+use super::file::{self, Defaults, EDITION, File, Rules};
+use super::payload::Payload;
+use super::rules::interval;
+use crate::cli::common::out::Done;
+use crate::cli::common::parse::span;
+
+/// All that a plan compares a file with.
+pub(super) struct Cluster {
+    pub(super) id: ClusterId,
+    pub(super) configuration: Configuration,
+    pub(super) keys: BTreeMap<Name, KeyConfiguration>,
+    pub(super) membership: Membership,
+    /// The identity of the client that asks.
+    pub(super) caller: PublicKey,
+}
+
+impl Cluster {
+    pub(super) async fn read(client: &Client) -> Done<Self> {
+        client.list_members().await?;
+        let configuration = client.configuration().await?;
+        if configuration.is_restoring {
+            let open = Error::new(ErrorCode::WrongState, "a restore into this cluster is open");
+            return Err(open.with_hint("finish it first: `symbolon restore status` shows what is left").into());
+        }
+        let keys = client.key_configurations().await?.into_iter().map(|key| (key.name.clone(), key)).collect();
+        let membership = Membership::clone(&client.members());
+        Ok(Self { id: client.trust().cluster(), configuration, keys, membership, caller: client.identity() })
+    }
+
+    /// Whether it has no key but the log key, and so gets the defaults of a new cluster.
+    pub(super) fn is_new(&self) -> bool {
+        self.keys.keys().all(|name| name.as_str() == LOG_KEY)
+    }
+
+    pub(super) fn has_key(&self, name: &str) -> bool {
+        Name::new(name).is_ok_and(|name| self.keys.contains_key(&name))
+    }
+
+    /// The custodians that were set last. They may not be in force yet.
+    pub(super) fn latest_custody(&self) -> Option<&Custody> {
+        let record = self.configuration.custody.as_ref()?;
+        Some(record.next.as_ref().map_or(&record.current, |(_, next)| next))
+    }
+
+    /// The administrators and operators whose change of identity has not reached the membership.
+    pub(super) fn unseated(&self) -> BTreeSet<&Name> {
+        let Membership { administrators, operators, .. } = &self.membership;
+        let clients = self.configuration.access.clients.iter().filter(|(name, client)| {
+            let seat = |role: Role| if role == Role::Admin { administrators } else { operators }.get(*name);
+            client.access.steward_grants().iter().any(|grant| seat(grant.role) != Some(&client.key))
+        });
+        clients.map(|(name, _)| name).collect()
+    }
+
+    /// The file whose plan is empty.
+    pub(super) fn to_file(&self) -> File {
+        let Configuration { access, settings, classes, mounts, .. } = &self.configuration;
+        let is_shown = |key: &&KeyConfiguration| !key.is_deleted && !key.has_parent && key.name.as_str() != LOG_KEY;
+        let no_defaults =
+            Defaults { log_key: Some(self.has_key(LOG_KEY)), secrets_key: Some(false), ..Defaults::default() };
+        File {
+            edition: EDITION,
+            cluster: self.id.to_string(),
+            defaults: self.is_new().then_some(no_defaults),
+            settings: Setting::ALL.iter().map(|setting| (setting.to_string(), settings.contains(setting))).collect(),
+            custodians: self.latest_custody().map(custodians_section),
+            classes: classes.iter().map(|(class, rules)| (class.to_string(), class_section(rules))).collect(),
+            mounts: mounts.iter().map(|mount| (mount.path.to_string(), mount_section(mount))).collect(),
+            keys: self.keys.values().filter(is_shown).map(|key| (key.name.to_string(), key_section(key))).collect(),
+            ..access::to_file(access)
+        }
+    }
+}
+
+pub(super) fn custodians_section(custody: &Custody) -> file::Custodians {
+    let members = custody.custodians.iter().map(|(name, fingerprint)| {
+        (name.to_string(), file::Custodian { file: None, fingerprint: Some(fingerprint.to_string()) })
+    });
+    file::Custodians {
+        threshold: custody.threshold.get(),
+        delay: Some(span(custody.delay_ms)),
+        members: members.collect(),
+    }
+}
+
+pub(super) fn class_section(rules: &ClassRules) -> file::Class {
+    file::Class { quorum: Some(rules.quorum.to_string()), rules: Some(Rules::of(&rules.policy, true)) }
+}
+
+pub(super) fn mount_section(mount: &Mount) -> file::Mount {
+    let is_kv = mount.engine == Engine::Kv;
+    file::Mount {
+        engine: mount.engine.to_string(),
+        max_versions: mount.rules.max_versions,
+        check_and_set: is_kv.then_some(mount.rules.requires_check_and_set),
+        expire_after: is_kv.then(|| interval(mount.rules.lifetime_ms)),
+        key: mount.authority.as_ref().map(Name::to_string),
+    }
+}
+
+/// The fields of a key that its policy decides.
+pub(super) fn policy_section(policy: &KeyPolicy, purpose: KeyPurpose) -> file::Key {
+    let signs = !purpose.protects_data();
+    file::Key {
+        class: policy.class.map(|class| class.to_string()),
+        rules: Some(Rules::of(policy, signs)),
+        payload: signs.then(|| Payload::of(&policy.content)),
+        ..file::Key::default()
+    }
+}
+
+fn key_section(key: &KeyConfiguration) -> file::Key {
+    let purpose = key.id.purpose();
+    let signs = !purpose.protects_data();
+    file::Key {
+        id: Some(key.id.to_string()),
+        purpose: Some(purpose.to_string()),
+        suite: signs.then(|| key.id.suite().to_string()),
+        threshold: Some(key.threshold.get()),
+        // A rotation can turn it on.
+        post_quantum: key.is_post_quantum.then_some(true),
+        backup: key.backup,
+        deletion_lock: Some(key.deletion.locked),
+        min_deletion_wait: Some(span(key.deletion.min_wait_ms)),
+        earlier_versions_sign: signs.then(|| interval(key.earlier.map(|rule| rule.duration_ms))),
+        only_crls: key.earlier.map(|rule| rule.only_crls),
+        tags: Some(key.tags.clone()).filter(|tags| !tags.is_empty()),
+        ..policy_section(&key.policy, purpose)
+    }
+}

@@ -1,0 +1,228 @@
+//! `symbolon config`: the cluster's rules as one file (`docs/operating/config.md`).
+//!
+//! [`source`] reads a [`mod@file`], [`cluster`] reads the cluster, [`plan`] compares the two, and [`apply`] takes the steps.
+//! [`access`], [`rules`] and [`payload`] translate sections of the file, in both directions.
+
+mod access;
+mod apply;
+mod cluster;
+mod file;
+mod json;
+mod payload;
+mod plan;
+mod rules;
+mod source;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use symbolon_client::describe::side_effects;
+use symbolon_client::tenants::Tenant;
+use symbolon_client::{Client, Error};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Digest;
+use symbolon_protocol::internal::config::{ClientAccess, Delta, Edit};
+use symbolon_protocol::request::{Action, Command as Request, TenantCommand};
+
+use self::cluster::Cluster;
+use self::plan::{Change, Plan, Work};
+use self::source::Source;
+use crate::cli::access::tenancy;
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::enforcement::BARRIER_DEADLINE;
+use crate::cli::common::out::{Done, Stop, first_of, usage};
+use crate::cli::common::parse;
+use crate::cli::keys::rules::warn_of_pitfalls;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Print the cluster's rules as a file
+    ///
+    /// Applying it changes nothing. It holds no secret.
+    Show {
+        /// Write to this file, which must not exist [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+    /// Show how the cluster differs from a file
+    ///
+    /// Exits with 0 if the cluster is as the file states, and with 5 if it is not. It changes nothing.
+    Plan(Options),
+    /// Make the cluster match a file
+    ///
+    /// Clients, groups, policies, tenants and login roles change at once, or not at all. No key is ever deleted or
+    /// rotated. Where a step must wait, the command says for what and exits with 5; run it again to continue.
+    Apply {
+        #[command(flatten)]
+        options: Options,
+        /// Refuse unless the plan still has this digest, which `config plan` prints
+        #[arg(long, value_name = "DIGEST", value_parser = parse::digest)]
+        plan: Option<Digest>,
+    },
+    /// Print the file's JSON Schema, for editors
+    Schema,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// The configuration file, or - for standard input
+    file: PathBuf,
+    /// Remove the clients, roles, group members, policies, login roles and tenants that the file lacks
+    #[arg(long)]
+    prune: bool,
+    /// Allow changes that remove or weaken a restriction, such as a policy or a key's rule
+    #[arg(long)]
+    loosen: bool,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Done {
+    match command {
+        Command::Show { out } => show(context, out.as_deref()).await,
+        Command::Plan(options) => plan(context, &options).await,
+        Command::Apply { options, plan } => apply(context, &options, plan).await,
+        Command::Schema => context.out.block(&serde_json::to_string_pretty(&file::schema()).map_err(internal)?),
+    }
+}
+
+fn internal(error: impl ToString) -> Error {
+    Error::new(ErrorCode::Internal, error.to_string())
+}
+
+async fn show(context: &Context, out: Option<&Path>) -> Done {
+    let out = context.outputs().optional(out)?.filter(|out| !out.is_stdout() || !context.out.is_json());
+    let file = Cluster::read(&context.client(BARRIER_DEADLINE).await?).await?.to_file();
+    let text = toml::to_string(&file).map_err(internal)?;
+    match out {
+        Some(out) if out.is_stdout() => return out.write(text.as_bytes()),
+        // A file that people have written and commented is never replaced.
+        Some(out) => out.create(text.as_bytes())?,
+        None if !context.out.is_json() => return context.out.raw(text.as_bytes()),
+        None => {}
+    }
+    if context.out.is_json() { context.out.json(&toml::Table::try_from(&file).map_err(internal)?) } else { Ok(()) }
+}
+
+/// A plan, and the client that has read the cluster for it.
+struct Planned {
+    client: Client,
+    plan: Plan,
+    digest: Digest,
+}
+
+async fn planned(context: &Context, options: &Options) -> Done<Planned> {
+    let source = Source::read(&options.file)?;
+    let stated = source.parse()?;
+    let client = context.client(KEY_DEADLINE).await?;
+    let cluster = Cluster::read(&client).await?;
+    let plan = Plan::new(&stated, &cluster, options.prune).map_err(|problem| source.locate(problem))?;
+    if !context.out.is_json() {
+        print(context, &plan)?;
+    }
+    plan.warnings.iter().for_each(|warning| context.out.warn(warning));
+    for step in &plan.steps {
+        warn_of(context, &client, &step.work).await;
+    }
+    Ok(Planned { digest: plan.digest(&cluster), client, plan })
+}
+
+fn print(context: &Context, plan: &Plan) -> Done {
+    let mut lines = Vec::new();
+    for Change { difference, widens, loosens } in plan.changes() {
+        lines.push(difference.to_string());
+        lines.extend(widens.iter().map(|how| format!("!     widens access: {how}")));
+        lines.extend(loosens.then(|| "!     removes or changes a restriction: takes --loosen".to_owned()));
+    }
+    if !plan.drift.is_empty() {
+        lines.push("\nDrift: the cluster has this, and the file does not. It stays unless you add --prune.".to_owned());
+        lines.extend(plan.drift.iter().map(ToString::to_string));
+        lines.extend(plan.conflicts.iter().map(|conflict| format!("! without --prune, {conflict}")));
+    }
+    if plan.is_empty() {
+        lines.push("the cluster is as the file states".to_owned());
+    }
+    context.out.block(lines.join("\n").trim_start())
+}
+
+/// Warns of what the command for the same change would.
+async fn warn_of(context: &Context, client: &Client, work: &Work) {
+    let (change, pieces) = match work {
+        Work::Access { change, pieces } => (change, pieces),
+        Work::CreateKey(key) => return warn_of_pitfalls(context, &key.policy, key.kind.purpose()),
+        Work::Order { command: Request::Action(Action::SetKeyPolicy { policy }), key: Some(key) } => {
+            return warn_of_pitfalls(context, policy, key.purpose());
+        }
+        _ => return,
+    };
+    for edit in pieces.iter().chain([&change.last]).flat_map(|piece| &piece.edits) {
+        match edit {
+            Edit::AddTenant(tenant) => {
+                let taken_over = side_effects::of(client, &TenantCommand::Add(tenant.clone()).into()).await;
+                taken_over.iter().for_each(|warning| context.out.warn(warning));
+            }
+            Edit::Client(Delta { after: Some(client), .. }) => {
+                let ClientAccess { groups, grants, data_grants, .. } = &client.access;
+                let patterns =
+                    grants.iter().map(|grant| &grant.keys).chain(data_grants.iter().map(|grant| &grant.pattern));
+                if let Some(tenant) = Tenant::of_groups(groups).next() {
+                    patterns.for_each(|pattern| tenancy::warn_if_outside(context, &tenant, pattern));
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+async fn plan(context: &Context, options: &Options) -> Done {
+    let Planned { plan, digest, .. } = planned(context, options).await?;
+    if context.out.is_json() {
+        context.out.json(&json::Plan::new(&plan, digest, false))?;
+    } else if !plan.steps.is_empty() {
+        context.out.block(&format!("\n{}; plan {digest}", counted(&plan)))?;
+    }
+    if plan.is_empty() { Ok(()) } else { Err(Stop::Told(ErrorCode::WrongState.row().exit)) }
+}
+
+fn counted(plan: &Plan) -> String {
+    match plan.changes().count() {
+        1 => "1 change".to_owned(),
+        count => format!("{count} changes"),
+    }
+}
+
+/// Refuses a plan that does more than the options allow.
+fn check_allowed(plan: &Plan, options: &Options) -> Done {
+    if !plan.conflicts.is_empty() {
+        let hint = "nothing was changed; add --prune, or state in the file what is to stay";
+        return usage(format!("without --prune, {}", first_of(plan.conflicts.iter())), hint);
+    }
+    let loosening = plan.changes().filter(|change| change.loosens).map(|change| change.difference.heading());
+    match Vec::from_iter(loosening) {
+        named if named.is_empty() || options.loosen => Ok(()),
+        named => usage(
+            format!("this removes or changes a restriction: {}", first_of(named.iter())),
+            "nothing was changed; if that is meant, add --loosen",
+        ),
+    }
+}
+
+async fn apply(context: &Context, options: &Options, expected: Option<Digest>) -> Done {
+    let Planned { client, plan, digest } = planned(context, options).await?;
+    if expected.is_some_and(|expected| expected != digest) {
+        let stale = Error::new(ErrorCode::WrongState, "the cluster or the file has changed since that plan");
+        return Err(stale.with_hint("nothing was changed; review `symbolon config plan` again").into());
+    }
+    check_allowed(&plan, options)?;
+    apply::run(context, &client, &plan).await?;
+    if !plan.drift.is_empty() {
+        let kept = first_of(plan.drift.iter().map(|drift| format!("{} {}", drift.kind, drift.name)));
+        context.out.warn(&format!("access that the file lacks still works; --prune removes it: {kept}"));
+    }
+    match context.out.is_json() {
+        true => context.out.json(&json::Plan::new(&plan, digest, true)),
+        false if plan.steps.is_empty() => Ok(()),
+        false => context.out.line(&format!("applied {}", counted(&plan))),
+    }
+}

@@ -1,0 +1,363 @@
+//! The steps for keys. None deletes, destroys, rotates or re-creates one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_client::deletion::DeletionRules;
+use symbolon_client::names::{COMPANION_TAG, companion_name};
+use symbolon_client::settings::Setting;
+use symbolon_client::{
+    ClassRules, CreateOptions, EarlierSigning, KeyClass, KeyPolicy, KeyPurpose, KeySuite, Name, PlanOptions,
+};
+use symbolon_protocol::backup::custodian::Custody;
+use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::id::{KeyId, Threshold};
+use symbolon_protocol::internal::config::{Difference, KeyConfiguration};
+use symbolon_protocol::kind::KeyKind;
+use symbolon_protocol::limits::{DEFAULT_ROSTER_NODES, DESTROY_WAIT_MS};
+use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SigningCommand};
+use symbolon_protocol::state::log_key::LOG_KEY;
+use symbolon_protocol::state::secrets::DEFAULT_KEY;
+
+use super::strictness::{self, Direction};
+use super::{Change, NewKey, Step, Work};
+use crate::cli::common::parse::{self, span};
+use crate::cli::config::cluster::{Cluster, policy_section};
+use crate::cli::config::file::{self, Defaults, File, facts};
+use crate::cli::config::payload::Payload;
+use crate::cli::config::rules::{duration_ms, interval, interval_ms};
+use crate::cli::config::source::{Checked, Place};
+use crate::cli::keys::rules::PolicyOptions;
+
+/// The waiting time of a new key in edition 1.
+const DELETION_WAIT_MS: u64 = 7 * DAY_MS;
+
+#[derive(Default)]
+pub(super) struct KeySteps {
+    /// Those that go before the change of access: stricter rules, and exclusions from backups.
+    pub(super) early: Vec<Step>,
+    pub(super) late: Vec<Step>,
+    /// A key with a change that is safe neither before new access nor after it.
+    pub(super) mixed: Option<Place>,
+}
+
+/// What the other sections of the file decide for keys.
+struct Planner<'a> {
+    cluster: &'a Cluster,
+    defaults: Defaults,
+    settings: &'a BTreeSet<Setting>,
+    custody: Option<&'a Custody>,
+    classes: &'a BTreeMap<KeyClass, ClassRules>,
+    steps: KeySteps,
+    /// The steps that give a key to the custodians, or create one.
+    last: Vec<Step>,
+}
+
+pub(super) fn steps(
+    file: &File,
+    cluster: &Cluster,
+    settings: &BTreeSet<Setting>,
+    custody: Option<&Custody>,
+    classes: &BTreeMap<KeyClass, ClassRules>,
+) -> Checked<KeySteps> {
+    let defaults = file.defaults.clone().unwrap_or_default();
+    let is_wanted = |stated: Option<bool>, name| stated.unwrap_or(cluster.is_new()) && !cluster.has_key(name);
+    let creates_log_key = is_wanted(defaults.log_key, LOG_KEY);
+    let creates_secrets = is_wanted(defaults.secrets_key, DEFAULT_KEY);
+    let mut planner =
+        Planner { cluster, defaults, settings, custody, classes, steps: KeySteps::default(), last: Vec::new() };
+    if creates_log_key {
+        let difference = Difference::of_facts("key", &LOG_KEY, None, Some(vec!["signs the audit log".to_owned()]));
+        planner.steps.late.push(Step::new(Work::CreateLogKey, Change::new(difference, false)));
+    }
+    // It comes first, because the next run no longer takes the cluster for new once it has any key.
+    let implied = file::Key::default();
+    let secrets = file.keys.get(DEFAULT_KEY).or(creates_secrets.then_some(&implied)).map(|key| (DEFAULT_KEY, key));
+    let others = file.keys.iter().map(|(name, key)| (name.as_str(), key)).filter(|(name, _)| *name != DEFAULT_KEY);
+    for (name, stated) in secrets.into_iter().chain(others) {
+        let place = Place::of("keys").at(name);
+        if name == LOG_KEY {
+            return place.refuse("the log key has no rules to state: set `log_key` under [defaults]");
+        }
+        let name = place.check(Name::new(name))?;
+        match cluster.keys.get(&name) {
+            Some(key) => planner.change(key, stated, &place)?,
+            None => planner.create(name, stated, &place)?,
+        }
+    }
+    Ok(planner.finish())
+}
+
+impl Planner<'_> {
+    fn finish(mut self) -> KeySteps {
+        let configuration = &self.cluster.configuration;
+        let creates = self.last.iter().any(|step| matches!(&step.work, Work::CreateKey(key) if key.custody.is_some()));
+        let includes = self.last.iter().any(|step| matches!(step.work, Work::Order { .. }));
+        let is_in_force = |custody: &&Custody| {
+            configuration.custody.as_ref().is_some_and(|record| record.current == **custody && record.next.is_none())
+        };
+        if let Some(custody) = self.custody.filter(|custody| (creates || includes) && !is_in_force(custody)) {
+            self.steps.late.push(Step::wait(Work::AwaitCustodians(custody.clone())));
+        }
+        if creates && self.settings.contains(&Setting::BackupRequire) && !configuration.has_backup_service {
+            self.steps.late.push(Step::wait(Work::AwaitService));
+        }
+        self.steps.late.append(&mut self.last);
+        self.steps
+    }
+
+    /// The stated policy. A class that the key does not have yet brings its values, as `--class` does.
+    fn policy(
+        &self,
+        stated: &file::Key,
+        place: &Place,
+        kind: KeyKind,
+        present: Option<&KeyPolicy>,
+    ) -> Checked<KeyPolicy> {
+        let mut policy = present.cloned().unwrap_or_else(KeyPolicy::for_new_key);
+        let class = place.parse("class", stated.class.as_ref(), parse::class)?;
+        if let Some(class) = class.filter(|class| policy.class != Some(*class)) {
+            policy = PolicyOptions::default().or_class(class).over(policy, self.classes.get(&class));
+            policy.uses = policy.uses.filter(|_| !matches!(kind, KeyKind::Derive | KeyKind::Agree));
+        }
+        let rules = stated.rules.clone().unwrap_or_default();
+        if kind.purpose().protects_data() && (rules.rounds.is_some() || rules.grace.is_some()) {
+            return place.at("rules").refuse("`rounds` and `grace` are for signing keys");
+        }
+        policy = rules.over(&place.at("rules"), policy)?;
+        if let Some(payload) = stated.payload.as_ref().filter(|payload| **payload != Payload::of(&policy.content)) {
+            policy.content = payload.rule(&place.at("payload"))?;
+        }
+        if present != Some(&policy) {
+            place.admit(policy.check().and_then(|()| policy.check_for(kind)))?;
+            place.admit(self.class_of(&policy).map_or(Ok(()), |rules| rules.admit(&policy)))?;
+        }
+        Ok(policy)
+    }
+
+    fn class_of(&self, policy: &KeyPolicy) -> Option<&ClassRules> {
+        self.classes.get(&policy.class?)
+    }
+
+    fn custodians(&self, place: &Place) -> Checked<Custody> {
+        self.custody.cloned().ok_or_else(|| {
+            place.problem(
+                "this key is to be backed up, and there are no custodians: add [custodians], or set `backup = false` for \
+                 the key or under [defaults]",
+            )
+        })
+    }
+
+    fn create(&mut self, name: Name, stated: &file::Key, place: &Place) -> Checked<()> {
+        if stated.id.is_some() {
+            return place.at("id").refuse("the cluster lacks this key; one with the same name would be another key");
+        }
+        let kind = kind(&name, stated, place)?;
+        let purpose = kind.purpose();
+        let policy = self.policy(stated, place, kind, None)?;
+        let holders = self.holders(stated, place, &policy)?;
+        let is_default = purpose.can_be_post_quantum() && self.settings.contains(&Setting::PostQuantum);
+        let is_post_quantum = stated.post_quantum.unwrap_or(is_default);
+        if is_post_quantum && !purpose.can_be_post_quantum() {
+            return place.at("post_quantum").refuse("this is for the purposes `encrypt` and `derive`");
+        }
+        if is_default && !is_post_quantum {
+            return place.at("post_quantum").refuse("the setting `post-quantum` makes every such key post-quantum");
+        }
+        let default_wait =
+            Place::of("defaults").parse("min_deletion_wait", self.defaults.min_deletion_wait.as_ref(), wait_ms)?;
+        let by_default = DeletionRules::default().with_min_wait_ms(default_wait.unwrap_or(DELETION_WAIT_MS));
+        let backup = stated.backup.or(self.defaults.backup).unwrap_or(true);
+        let mut options = CreateOptions::default();
+        options.deletion = deletion(stated, place, by_default)?;
+        options.no_backup = !backup;
+        options.post_quantum = is_post_quantum;
+        let custody = backup.then(|| self.custodians(place)).transpose()?;
+        let earlier = earlier(stated, place, purpose, None)?;
+
+        let section = file::Key {
+            purpose: Some(purpose.to_string()),
+            suite: (!purpose.protects_data()).then(|| kind.suite().to_string()),
+            threshold: stated.threshold,
+            holders: stated.holders,
+            post_quantum: is_post_quantum.then_some(true),
+            backup: Some(backup),
+            tags: stated.tags.clone(),
+            ..policy_section(&policy, purpose)
+        };
+        let earlier_facts = earlier.map(|rule| earlier_facts(Some(rule))).unwrap_or_default();
+        let all = [facts(&section), deletion_facts(options.deletion), earlier_facts].concat();
+        let change = Change::new(Difference::of_facts("key", &name, None, Some(all)), false);
+        let tags = stated.tags.clone().unwrap_or_default();
+        let key = NewKey { name, kind, holders, tags, policy, options, custody, earlier };
+        self.last.push(Step::new(Work::CreateKey(Box::new(key)), change));
+        Ok(())
+    }
+
+    fn holders(&self, stated: &file::Key, place: &Place, policy: &KeyPolicy) -> Checked<PlanOptions> {
+        let nodes = self.cluster.membership.members.len();
+        let count = stated.holders.unwrap_or(nodes.min(DEFAULT_ROSTER_NODES));
+        if count > nodes {
+            return place.at("holders").refuse(format!("the cluster has {nodes} nodes"));
+        }
+        if let Some(threshold) = stated.threshold {
+            let place = place.at("threshold");
+            let unfit = || place.problem(format!("it is at least 2, and at most the number of holders ({count})"));
+            let threshold = Threshold::new(threshold, count).ok_or_else(unfit)?;
+            place.admit(self.class_of(policy).map_or(Ok(()), |rules| rules.admit_threshold(threshold, count)))?;
+        }
+        let quorum = self.class_of(policy).map(|rules| rules.quorum).or(policy.class.map(KeyClass::quorum));
+        Ok(PlanOptions { threshold: stated.threshold, roster: Vec::new(), holders: stated.holders, quorum })
+    }
+
+    fn change(&mut self, key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {
+        check_fixed(key, stated, place)?;
+        let purpose = key.id.purpose();
+        let policy = self.policy(stated, place, key.id.kind(), Some(&key.policy))?;
+        let deletion = deletion(stated, place, key.deletion)?;
+        let earlier = earlier(stated, place, purpose, key.earlier)?;
+        let companion = self.companion(&key.name);
+        let step = |command: Command, before, after, loosens| {
+            let difference = Difference::of_facts("key", &key.name, Some(before), Some(after));
+            Step::order(command, Some(key.id), Change::new(difference, loosens))
+        };
+        let mut schedule = |direction, step| match direction {
+            Direction::Stricter => self.steps.early.push(step),
+            Direction::Laxer => self.steps.late.push(step),
+            Direction::Mixed => {
+                self.steps.mixed = Some(place.clone());
+                self.steps.late.push(step);
+            }
+        };
+        if policy != key.policy {
+            let [before, after] = [&key.policy, &policy].map(|policy| facts(&policy_section(policy, purpose)));
+            let direction = Direction::of(&key.policy, &policy, strictness::of_policy);
+            let loosens = direction != Direction::Stricter || strictness::may_end_version(&key.policy, &policy);
+            schedule(direction, step(Action::SetKeyPolicy { policy }.into(), before, after, loosens));
+        }
+        // One step for each, since one may become stricter and the other laxer.
+        for rules in [key.deletion.with_lock(deletion.locked), key.deletion.with_min_wait_ms(deletion.min_wait_ms)] {
+            let command = DeletionCommand::SetRules {
+                locked: Some(rules.locked).filter(|locked| *locked != key.deletion.locked),
+                min_wait_ms: Some(rules.min_wait_ms).filter(|ms| *ms != key.deletion.min_wait_ms),
+                companion,
+            };
+            if rules != key.deletion {
+                let direction = Direction::of(&key.deletion, &rules, strictness::of_deletion);
+                let [before, after] = [key.deletion, rules].map(deletion_facts);
+                schedule(direction, step(command.into(), before, after, direction != Direction::Stricter));
+            }
+        }
+        if earlier != key.earlier {
+            // A laxer rule signs more, and a stricter one silences versions for good.
+            let change = step(
+                SigningCommand::SetEarlier(earlier).into(),
+                earlier_facts(key.earlier),
+                earlier_facts(earlier),
+                true,
+            );
+            schedule(Direction::of(&key.earlier, &earlier, strictness::of_earlier), change);
+        }
+
+        let backup_facts = |backup: Option<bool>| Vec::from_iter(backup.map(|backup| format!("backup = {backup}")));
+        let before = backup_facts(key.backup);
+        let after = backup_facts(stated.backup);
+        match (stated.backup, key.backup) {
+            (Some(true), None | Some(false)) => {
+                let custody = self.custodians(place)?;
+                let mut include =
+                    step(BackupCommand::Include { custody: custody.digest() }.into(), before, after, false);
+                include.changes.iter_mut().for_each(|change| change.widens.push(format!("{custody} can restore it")));
+                self.last.push(include);
+            }
+            (Some(false), Some(true)) => {
+                self.steps.early.push(step(BackupCommand::Exclude.into(), before, after, true))
+            }
+            // A signing key is left out anyway.
+            (Some(false), None) if purpose.protects_data() => {
+                self.steps.early.push(step(BackupCommand::Exclude.into(), before, after, false));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The key that computes the MACs of a Transit key, and shares its deletion rules.
+    fn companion(&self, name: &Name) -> Option<KeyId> {
+        let key = self.cluster.keys.get(&companion_name(name).ok()?)?;
+        (key.id.kind() == KeyKind::Derive && key.tags.contains_key(COMPANION_TAG) && !key.is_deleted).then_some(key.id)
+    }
+}
+
+fn kind(name: &Name, stated: &file::Key, place: &Place) -> Checked<KeyKind> {
+    let usual = if name.as_str() == DEFAULT_KEY { KeyPurpose::Encrypt } else { KeyPurpose::Sign };
+    let purpose = place.parse("purpose", stated.purpose.as_ref(), parse::purpose)?.unwrap_or(usual);
+    match place.parse("suite", stated.suite.as_ref(), parse::suite)? {
+        Some(_) if purpose.protects_data() => place.at("suite").refuse("only a signing key has a suite"),
+        _ if purpose.protects_data() => Ok(purpose.into()),
+        suite => Ok(suite.unwrap_or(KeySuite::Ed25519).into()),
+    }
+}
+
+/// Refuses a key that differs in what `apply` never changes.
+fn check_fixed(key: &KeyConfiguration, stated: &file::Key, place: &Place) -> Checked<()> {
+    const NEVER: &str = "that never changes";
+    const RESHARE: &str = "`symbolon key reshare` changes that";
+    if key.is_deleted {
+        return place.refuse("the key is deleted: remove it from the file, or run `symbolon key undelete`");
+    }
+    let same = |field: &str, stated: Option<String>, actual: String, remedy: &str| match stated {
+        Some(stated) if stated != actual => place.at(field).refuse(format!("the key has {actual}; {remedy}")),
+        _ => Ok(()),
+    };
+    let purpose = place.parse("purpose", stated.purpose.as_ref(), parse::purpose)?;
+    let suite = place.parse("suite", stated.suite.as_ref(), parse::any_suite)?;
+    let tags = |tags: &BTreeMap<String, String>| format!("{tags:?}");
+    same("id", stated.id.as_deref().map(str::to_ascii_lowercase), key.id.to_string(), "it is another key")?;
+    same("purpose", purpose.map(|purpose| purpose.to_string()), key.id.purpose().to_string(), NEVER)?;
+    same("suite", suite.map(|suite| suite.to_string()), key.id.suite().to_string(), NEVER)?;
+    same("tags", stated.tags.as_ref().map(tags), tags(&key.tags), NEVER)?;
+    same("threshold", stated.threshold.map(|count| count.to_string()), key.threshold.to_string(), RESHARE)?;
+    same("holders", stated.holders.map(|count| count.to_string()), key.holders.to_string(), RESHARE)?;
+    let remedy = if key.is_post_quantum { NEVER } else { "`symbolon key rotate --post-quantum` changes that" };
+    same("post_quantum", stated.post_quantum.map(|is| is.to_string()), key.is_post_quantum.to_string(), remedy)
+}
+
+fn wait_ms(text: &str) -> Result<u64, String> {
+    duration_ms(text).and_then(|ms| if ms <= DESTROY_WAIT_MS { Ok(ms) } else { Err("it is at most 365d".to_owned()) })
+}
+
+fn deletion(stated: &file::Key, place: &Place, before: DeletionRules) -> Checked<DeletionRules> {
+    let wait_ms = place.parse("min_deletion_wait", stated.min_deletion_wait.as_ref(), wait_ms)?;
+    Ok(before
+        .with_lock(stated.deletion_lock.unwrap_or(before.locked))
+        .with_min_wait_ms(wait_ms.unwrap_or(before.min_wait_ms)))
+}
+
+fn deletion_facts(rules: DeletionRules) -> Vec<String> {
+    vec![format!("deletion_lock = {}", rules.locked), format!("min_deletion_wait = {:?}", span(rules.min_wait_ms))]
+}
+
+fn earlier(
+    stated: &file::Key,
+    place: &Place,
+    purpose: KeyPurpose,
+    before: Option<EarlierSigning>,
+) -> Checked<Option<EarlierSigning>> {
+    let duration_ms = place.parse("earlier_versions_sign", stated.earlier_versions_sign.as_ref(), interval_ms)?;
+    let only_crls = stated.only_crls.or(before.map(|rule| rule.only_crls)).unwrap_or(false);
+    let place = place.at("earlier_versions_sign");
+    match duration_ms.unwrap_or(before.map(|rule| rule.duration_ms)) {
+        None if stated.only_crls == Some(true) => place.refuse("`only_crls` needs a time here"),
+        None => Ok(None),
+        Some(_) if purpose.protects_data() => place.refuse("this is for signing keys"),
+        Some(ms) if !(1..=EarlierSigning::MAX_DURATION_MS).contains(&ms) => {
+            place.refuse("it is above 0, and at most 50y")
+        }
+        Some(ms) => Ok(Some(if only_crls { EarlierSigning::crls(ms) } else { EarlierSigning::anything(ms) })),
+    }
+}
+
+fn earlier_facts(rule: Option<EarlierSigning>) -> Vec<String> {
+    let duration = format!("earlier_versions_sign = {:?}", interval(rule.map(|rule| rule.duration_ms)));
+    std::iter::once(duration).chain(rule.map(|rule| format!("only_crls = {}", rule.only_crls))).collect()
+}

@@ -1,0 +1,76 @@
+//! Checks the policies that a file adds or changes. A misspelt name in one would forbid nothing.
+
+use std::collections::BTreeSet;
+
+use symbolon_client::Name;
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::internal::config::AccessState;
+use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
+use symbolon_protocol::limits::POLICY_BYTES;
+use symbolon_protocol::policy::{self, Approval};
+
+use crate::cli::access::policy::comparisons;
+use crate::cli::common::parse;
+use crate::cli::config::access::undefined;
+use crate::cli::config::cluster::Cluster;
+use crate::cli::config::file::File;
+use crate::cli::config::source::{Checked, Place};
+
+/// Refuses what is certainly wrong, and returns warnings about what may be.
+pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Checked<Vec<String>> {
+    let groups = defined_groups(file, stated);
+    let stored = &cluster.configuration.access.policies;
+    let mut warnings = Vec::new();
+    for (name, text) in stated.policies.iter().filter(|(name, text)| stored.get(*name) != Some(*text)) {
+        let place = Place::of("policies").at(name);
+        let mut warn = |warning: String| warnings.push(format!("policy `{name}`: {warning}"));
+        let approvals = compile(text, &place)?;
+        for comparison in comparisons::impossible(text) {
+            if comparison.drops_restriction {
+                return place.refuse(comparison.message);
+            }
+            warn(comparison.message);
+        }
+        let approvers = approvals.iter().map(|approval| ("Group".to_owned(), approval.group.to_string()));
+        for (kind, entity) in policy::named(text).into_iter().chain(approvers) {
+            match kind.as_str() {
+                "Client" if !file.clients.contains_key(&entity) => return place.refuse(undefined("client", &entity)),
+                "Group" if !groups.contains(&entity) => return place.refuse(undefined("group", &entity)),
+                "Role" => _ = place.check(parse::any_role(&entity))?,
+                "Key" if !file.keys.contains_key(&entity) && !cluster.has_key(&entity) => {
+                    warn(format!("there is no key `{entity}`"));
+                }
+                _ => {}
+            }
+        }
+        for Approval { group, needed, .. } in &approvals {
+            let found = stated.clients.values().filter(|client| client.access.groups.contains(group)).count();
+            if found <= usize::from(*needed) {
+                warn(format!("it needs {needed} of group `{group}`, which has {found} clients: none can be lost"));
+            }
+        }
+    }
+    warnings.dedup();
+    Ok(warnings)
+}
+
+fn compile(text: &str, place: &Place) -> Checked<BTreeSet<Approval>> {
+    if text.len() > POLICY_BYTES {
+        return place.refuse(format!("a policy has at most {POLICY_BYTES} bytes: split it"));
+    }
+    place.check(policy::check(text))?.map_err(|fault| {
+        place.problem(format!("line {}, column {} of its text: {}", fault.line, fault.column, excerpt(&fault.reason)))
+    })
+}
+
+/// The groups that the file names, also without members, and those that its tenants and login roles imply.
+fn defined_groups(file: &File, stated: &AccessState) -> BTreeSet<String> {
+    let of_clients = stated.clients.values().flat_map(|client| &client.access.groups);
+    let of_roles = stated.login_roles.values().flat_map(|role| &role.groups);
+    (of_clients.chain(of_roles).map(Name::to_string))
+        .chain(file.groups.keys().cloned())
+        .chain(stated.tenants.iter().map(|tenant| tenant.group().to_string()))
+        .chain(stated.login_roles.keys().map(|role| format!("{LOGIN_GROUP_PREFIX}{role}")))
+        .chain([SESSIONS_GROUP.to_owned()])
+        .collect()
+}

@@ -1,0 +1,201 @@
+//! `symbolon config` on real processes. The plans themselves are tested in `client/src/cli/config/tests`.
+
+use std::fs;
+
+use symbolon_protocol::id::Name;
+use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until, workspace};
+
+const APPLY: &str = "symbolon config apply cluster.toml";
+const PLAN: &str = "symbolon config plan cluster.toml";
+
+/// Replaces a passage of the file.
+#[track_caller]
+fn edit(sh: &Shell, from: &str, to: &str) {
+    let text = sh.read("cluster.toml");
+    assert!(text.contains(from), "{from} is not in\n{text}");
+    fs::write(sh.path("cluster.toml"), text.replacen(from, to, 1)).unwrap();
+}
+
+fn append(sh: &Shell, text: &str) {
+    fs::write(sh.path("cluster.toml"), format!("{}\n{text}\n", sh.read("cluster.toml"))).unwrap();
+}
+
+fn public_key(sh: &Shell, identity: &str) -> String {
+    sh.ok(&format!("symbolon identity new --file {identity}")).text().trim().to_owned()
+}
+
+fn waiting_proposals(sh: &Shell) -> Vec<String> {
+    let listed = sh.ok("symbolon approval list -o json").json();
+    let waiting = listed["proposals"].as_array().unwrap().iter().filter(|one| one["state"] == "waiting");
+    waiting.map(|one| one["digest"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn a_cluster_that_was_set_up_by_hand_is_taken_over_and_loses_nothing() {
+    let mut cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon key create release --payload sshsig --namespace git --rate 60 --deletion-lock on --tag team=a
+           symbolon key create secrets --purpose encrypt; echo value | symbolon secret put db
+           symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key release
+           symbolon config show --out cluster.toml; echo text >file");
+    sh.ok(PLAN).prints("as the file states");
+    sh.fails(1, "exists", "symbolon config show --out cluster.toml");
+    // As Notepad saves it, and through a pipe.
+    sh.ok(r"{ printf '\xef\xbb\xbf'; sed 's/$/\r/' cluster.toml; } | symbolon config plan -");
+    let original = sh.read("cluster.toml");
+
+    key_rules_loosen_only_on_request(&sh);
+    drift_goes_only_on_request(&sh);
+    a_stale_plan_and_a_lockout_are_refused(&sh);
+    an_operator_gets_a_new_identity(&sh);
+
+    fs::write(sh.path("cluster.toml"), original.split("[keys.").next().unwrap()).unwrap();
+    sh.ok(&format!("{APPLY} --prune --loosen; {PLAN}; symbolon key show release"));
+    assert_eq!(sh.ok("symbolon secret get db").text(), "value");
+
+    sh.ok(r#"symbolon client add app --public-key app.pub --role auditor --key '*'; symbolon --identity app config show
+             echo 'forbid (principal == Client::"app", action, resource == Key::"release");' | symbolon policy put hide -"#);
+    sh.fails(3, "may not see every key", "symbolon --identity app config show");
+    sh.ok("rm cluster.toml; symbolon config show --out cluster.toml");
+    a_lying_node_is_outvoted(&mut cluster, &sh);
+}
+
+fn key_rules_loosen_only_on_request(sh: &Shell) {
+    edit(sh, "rate = 60", "rate = 30");
+    sh.run(PLAN).exits(5).prints("~ key release").prints("rules.rate = 30");
+    sh.ok(&format!("{APPLY}; {PLAN}"));
+    edit(sh, "deletion_lock = true", "deletion_lock = false");
+    edit(sh, "\"git\"", "\"git\", \"file\"");
+    sh.fails(2, "--loosen", APPLY);
+    sh.fails(5, "deletion lock", "symbolon key delete release --confirm release");
+    sh.ok(&format!("{APPLY} --loosen; {PLAN}; symbolon sign release file --format sshsig --namespace file"));
+
+    let good = sh.read("cluster.toml");
+    for (from, to, cause) in [
+        ("threshold = 2", "threshold = 3", "key reshare"),
+        ("team = \"a\"", "team = \"b\"", "never changes"),
+        ("[keys.secrets]", "[keys.lost]\nid = '00'\n[keys.secrets]", "would be another key"),
+    ] {
+        edit(sh, from, to);
+        sh.fails(2, cause, &format!("{APPLY} --prune --loosen")).says("cluster.toml, line");
+        fs::write(sh.path("cluster.toml"), &good).unwrap();
+    }
+}
+
+fn drift_goes_only_on_request(sh: &Shell) {
+    sh.ok(
+        "symbolon identity new --file extra; symbolon client add extra --public-key extra.pub --role auditor --key '*'
+           symbolon key create made-by-an-application",
+    );
+    let plan = sh.run(&format!("{PLAN} -o json")).exits(5).json();
+    assert_eq!(plan["drift"].as_array().unwrap().len(), 1, "{plan}");
+    assert_eq!(plan["drift"][0]["name"], "extra");
+    sh.ok(&format!("{APPLY}; symbolon --identity extra key list")).says("--prune removes it: client extra");
+    sh.ok(&format!("{APPLY} --prune; {PLAN}; symbolon key show made-by-an-application"));
+    sh.run("symbolon --identity extra key list").exits(3);
+}
+
+fn a_stale_plan_and_a_lockout_are_refused(sh: &Shell) {
+    append(sh, &format!("[clients.late]\npublic_key = '{}'\nroles = ['auditor=*']", public_key(sh, "late")));
+    let digest = || sh.run(&format!("{PLAN} -o json")).json()["digest"].as_str().unwrap().to_owned();
+    let reviewed = digest();
+    sh.ok("symbolon group add meanwhile app");
+    sh.fails(5, "has changed since that plan", &format!("{APPLY} --plan {reviewed}"));
+
+    let good = sh.read("cluster.toml");
+    append(
+        sh,
+        r#"[policies.lock]
+        text = 'forbid (principal, action, resource);'"#,
+    );
+    sh.fails(5, "last_administrator", &format!("{APPLY} -o json"));
+    sh.run("symbolon --identity late key list").exits(3);
+    fs::write(sh.path("cluster.toml"), good).unwrap();
+    sh.ok(&format!("{APPLY} --plan {}; symbolon --identity late key list", digest()));
+}
+
+fn an_operator_gets_a_new_identity(sh: &Shell) {
+    let [first, second] = ["olga", "olga2"].map(|identity| public_key(sh, identity));
+    append(sh, &format!("[clients.olga]\npublic_key = '{first}'\nroles = ['operator']"));
+    sh.ok(APPLY);
+    edit(sh, &first, &second);
+    sh.ok(&format!("{APPLY} --prune; {PLAN}; symbolon --identity olga2 member list"));
+    sh.run("symbolon --identity olga member list").exits(3);
+}
+
+fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
+    sh.ok("symbolon client add extra --public-key extra.pub --role signer --key '*'");
+    cluster.stop(3);
+    let liar = Liar::start(cluster.genesis(), &cluster.identity(3), &cluster.endpoint(1));
+    liar.tell(Lies {
+        configuration: Some(|shown| _ = shown.access.clients.remove(&Name::new("extra").unwrap())),
+        ..Lies::default()
+    });
+    let endpoints = [3, 1, 2].map(|node| cluster.endpoint(node)).join(",");
+    wait_until("the liar to be asked", PATIENCE, || {
+        let plan = sh.run(&format!("SYMBOLON_ENDPOINTS={endpoints} {PLAN}"));
+        assert_ne!(plan.code, 0, "{plan}");
+        liar.told() > 0 && plan.text().contains("- client extra")
+    });
+}
+
+#[test]
+fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    fs::copy(workspace().join("deploy/config/several-teams.toml"), sh.path("cluster.toml")).unwrap();
+    sh.ok("for name in carol dave erin; do symbolon custodian new $name; done");
+    sh.fails(2, "line 4, `cluster`", PLAN);
+    edit(&sh, "CLUSTER_ID", &cluster.genesis().cluster_id().to_string());
+    for client in ["alice", "bob", "olga", "backup", "billing", "agent"] {
+        edit(&sh, &format!("{}_KEY", client.to_uppercase()), &public_key(&sh, client));
+    }
+
+    sh.fails(5, "wait for a backup service", APPLY);
+    sh.fails(5, "not_found", "symbolon key show shop/orders -o json");
+    let _service = sh.spawn("exec symbolon --identity backup backup run --dir folder 2>service.log");
+    wait_until("the keys to be created", PATIENCE, || {
+        let applied = sh.run(APPLY);
+        assert!(applied.code == 0 || applied.stderr.contains("wait for a backup service"), "{applied}");
+        applied.code == 0
+    });
+    wait_until("nothing to be missing", PATIENCE, || sh.run("symbolon doctor --production").code == 0);
+    sh.ok("echo card | symbolon --identity billing encrypt payments/cards >sealed; symbolon config show | symbolon config plan -");
+    sh.run("echo card | symbolon --identity billing encrypt shop/orders").exits(3);
+
+    // More than one request holds.
+    let client = |number| format!("[clients.host{number}]\npublic_key = '{}'\n", host_key(number));
+    append(
+        &sh,
+        &String::from_iter((1..=200).map(|number| client(number) + &format!("roles = ['signer={:060}']\n", 0))),
+    );
+    sh.fails(5, "waits for approvals", APPLY);
+    let outdated = waiting_proposals(&sh);
+    sh.fails(5, &outdated[0], APPLY);
+    assert_eq!(waiting_proposals(&sh), outdated);
+
+    let proposed = sh.read("cluster.toml");
+    fs::write(sh.path("cluster.toml"), proposed.split("[clients.host").next().unwrap()).unwrap();
+    sh.ok(APPLY).says("withdrew proposal");
+    assert_eq!(waiting_proposals(&sh), [""; 0]);
+    fs::write(sh.path("cluster.toml"), proposed).unwrap();
+    sh.fails(5, "waits for approvals", APPLY);
+
+    append(&sh, &client(201));
+    let plan = sh.run(PLAN).exits(5).text();
+    sh.fails(5, "withdrew proposal", APPLY);
+    let [proposal] = &waiting_proposals(&sh)[..] else { panic!("not one proposal") };
+    let shown = sh.ok(&format!("symbolon --identity olga approval show {proposal}")).text();
+    let planned = plan.lines().take_while(|line| !line.is_empty()).filter(|line| !line.starts_with('!'));
+    let mut shown_lines = shown.lines();
+    for line in planned {
+        assert!(shown_lines.any(|shown| shown.ends_with(line)), "{line} is missing from\n{shown}");
+    }
+    sh.ok(&format!("symbolon --identity olga approval approve {proposal}; {APPLY}")).prints("Drift");
+    sh.ok("symbolon client list").prints("host1 ").prints("host201 ");
+}
+
+fn host_key(number: u8) -> String {
+    symbolon_protocol::identity::Identity::from_seed(&[number; 32]).public().to_string()
+}
