@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::CommandFactory as _;
+use symbolon_client::DataRole;
+use symbolon_protocol::request::Role;
 
 use super::*;
 
@@ -156,6 +158,7 @@ fn the_shapes_that_scripts_rely_on() {
         "man",
         "man --dir pages",
         "help errors",
+        "help options",
         "help key create",
         "help",
         "-o json --genesis g --identity i --endpoints a:1,b:2 status",
@@ -291,9 +294,19 @@ fn the_help_of_a_policy_says_what_either_choice_costs() {
     command.build();
     let policy = command.find_subcommand("key").and_then(|key| key.find_subcommand("policy"));
     let staleness = policy.and_then(|policy| policy.get_arguments().find(|arg| arg.get_id() == "max_staleness"));
-    let help = staleness.and_then(|arg| arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    let help = staleness.and_then(|arg| arg.get_long_help()).map(ToString::to_string).unwrap_or_default();
     for said in ["longer without a majority", "enforces a revocation sooner", "only after the old interval"] {
         assert!(help.contains(said), "{help}");
+    }
+}
+
+#[test]
+fn the_help_of_a_new_client_names_every_role() {
+    let help = with_help().try_get_matches_from(["symbolon", "client", "add", "--help"]).err();
+    let help = help.map(|help| help.to_string()).unwrap_or_default();
+    let words: Vec<&str> = help.split([' ', ',', '\n']).collect();
+    for role in Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name)) {
+        assert!(words.contains(&role), "{role}: {help}");
     }
 }
 

@@ -66,6 +66,8 @@ pub(crate) fn restore(new: &Cluster, custodians: &str, options: &str) -> String 
 fn a_restore_from_the_folder_has_all_that_was_acknowledged_and_names_the_rest() {
     let old = Cluster::start(3);
     let sh = prepared(&old);
+    sh.ok("symbolon client list").prints("  backup on *");
+    sh.ok("symbolon custodian list").prints("`backup include`: 10s");
     let service = serve(&sh);
     sh.ok("symbolon audit init; symbolon cluster settings --recommended
            symbolon key create loose --purpose encrypt --no-backup; echo lost | symbolon secret put withheld --key loose

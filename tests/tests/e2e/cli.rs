@@ -202,6 +202,8 @@ fn errors(cluster: &Cluster) {
         assert!(table.contains(row.name), "`help errors` does not name {}", row.name);
     }
     assert!(cli.ok(&["--help"]).text().contains("sign"));
+    cli.ok(&["help", "options"]).prints("--second-factor <FILE>");
+    cli.ok(&["help", "key", "create"]).prints("Usage: symbolon key create").prints("rendezvous hash");
     assert!(cli.ok(&["--version"]).text().contains(env!("CARGO_PKG_VERSION")));
     for shell in ["bash", "zsh", "fish"] {
         assert!(cli.ok(&["completions", shell]).text().contains("symbolon"), "{shell}");

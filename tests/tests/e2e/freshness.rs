@@ -196,7 +196,7 @@ fn what_takes_a_right_away_says_how_far_it_is_gone() {
     assert_eq!((&suspended["enforced"], &suspended["missing"]), (&json!("byzantine"), &json!([])), "{suspended}");
     let resumed = cli.json(&["key", "resume", "release"]);
     assert_eq!((&resumed["enforced"], &resumed["missing"]), (&Value::Null, &json!([])), "{resumed}");
-    assert!(cli.ok(&["key", "suspend", "release"]).text().ends_with("enforced: byzantine"));
+    assert!(cli.ok(&["key", "suspend", "release"]).text().ends_with("enforced: yes, even if one node is malicious"));
     let (bob, _) = cluster.new_client("bob", "signer", "release");
     let removed = cli.json(&["client", "remove", "bob"]);
     assert_eq!(removed["enforced"], "byzantine", "{removed}");

@@ -290,7 +290,7 @@ fn destruction(cluster: &mut Cluster, cli: &Cli) {
         erasure(cli, "ending", last) == Some((4, Vec::new()))
     });
     let text = cli.ok(&["key", "show", "ending"]).text();
-    assert!(text.contains("epoch 1 is closed") && text.contains("owed by node5"), "{text}");
+    assert!(text.contains("epoch 1 is closed") && text.contains("not yet by node5"), "{text}");
     cluster.start_node(5);
     wait_until("who was away to erase the first epoch", PATIENCE, || erasure(cli, "ending", 1).is_none());
     let erased = version(cli, "ending")["erased"].clone();

@@ -1,4 +1,4 @@
-//! The access commands: `identity`, `profile`, `client`, `group`, `policy` and `approval`.
+//! The access commands: `connect`, `identity`, `profile`, `client`, `group`, `policy` and `approval`.
 //!
 //! The other files serve every command that changes access or waits for approvals, in later groups too.
 
@@ -6,6 +6,7 @@ pub(super) mod approval;
 pub(super) mod approvers;
 pub(super) mod change;
 pub(super) mod client;
+pub(super) mod connect;
 pub(super) mod exact;
 pub(super) mod group;
 pub(super) mod identity;

@@ -123,7 +123,10 @@ async fn printed(context: &Context, client: &Client, log: &VerifierKey) -> Done 
     if context.out.is_json() {
         return context.out.json(&keys);
     }
-    // The first line alone is what `--log-key` takes.
+    // A note, because standard output is saved as the file that `--log-key` takes.
+    context
+        .out
+        .note("first the log key, which auditors pass to --log-key; then each node's key for cosigning checkpoints");
     context.out.line(&keys.log)?;
     keys.members.iter().try_for_each(|member| context.out.line(member))
 }

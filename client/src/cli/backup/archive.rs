@@ -22,7 +22,7 @@ pub(super) fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
 }
 
 /// Reads a file of one kind. Text kinds may have passed through an editor or a mail client.
-pub(super) fn load<F: File>(path: &Path) -> Done<F> {
+pub(crate) fn load<F: File>(path: &Path) -> Done<F> {
     let invalid = |cause: String| {
         let error = Error::new(ErrorCode::VerificationFailed, format!("{} {cause}", path.display()));
         error.with_hint("check the path, or use another copy of the file")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_client::backup::{BackupStatus, Overview};
+use symbolon_client::backup::{Overview, STATUS_KEYS, keys_without_backup};
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
@@ -10,9 +10,6 @@ use symbolon_protocol::id::KeyVersion;
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, first_of};
-
-/// Keys that `symbolon status` examines.
-const STATUS_KEYS: usize = 1_024;
 
 /// Adds the option that skips the check of backups to the hint of its refusal.
 pub(crate) fn suggest_override(error: Error) -> Error {
@@ -50,14 +47,13 @@ pub(crate) async fn of_key(client: &Client, name: &Name) -> Option<json::Key> {
 
 /// For `symbolon status`; none if the cluster cannot tell.
 pub(crate) async fn summary(client: &Client) -> Option<json::Summary> {
-    let BackupStatus { overview, exposures, .. } = client.backup_status(STATUS_KEYS).await.ok()?;
-    let Overview { custody, next, is_restoring, .. } = overview;
-    let keys = exposures.iter().filter(|(_, key)| !key.unwritten.is_empty()).map(|(name, _)| name.to_string());
+    let status = client.backup_status(STATUS_KEYS).await.ok()?;
+    let Overview { custody, next, is_restoring, .. } = &status.overview;
     Some(json::Summary {
         has_custodians: custody.is_some(),
-        keys_without_backup: keys.collect(),
+        keys_without_backup: keys_without_backup(&status).into_iter().map(Name::to_string).collect(),
         all_examined: next.is_none(),
-        restore_unfinished: is_restoring,
+        restore_unfinished: *is_restoring,
     })
 }
 

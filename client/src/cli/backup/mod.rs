@@ -3,7 +3,7 @@
 //! `symbolon backup` is defined here, and its longer subcommands have a file each. [`archive`] reads a backup file, and [`folder`]
 //! the folder of a backup service.
 
-mod archive;
+pub(super) mod archive;
 mod confirm;
 pub(super) mod coverage;
 mod create;
@@ -13,7 +13,7 @@ mod inspect;
 pub(super) mod json;
 pub(super) mod restore;
 mod run;
-mod status;
+pub(super) mod status;
 mod verify;
 
 use std::path::PathBuf;

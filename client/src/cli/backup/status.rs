@@ -9,7 +9,7 @@ use crate::cli::common::out::{Done, first_of};
 use crate::cli::common::parse::rfc3339;
 
 /// How far the backup service may be behind before `--check` fails, in milliseconds.
-const BEHIND_MS: u64 = 60_000;
+pub(crate) const BEHIND_MS: u64 = 60_000;
 
 pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Done {
     let status = context.client(DEADLINE).await?.backup_status(usize::MAX).await?;

@@ -14,8 +14,8 @@ use crate::cli::common::out::{Done, Out, Stop};
 use crate::cli::common::{holders, parse};
 use crate::cli::keys::operation;
 
-const KEY_HEADINGS: [&str; 11] =
-    ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "EPOCH", "AGE", "STALE", "OPEN EPOCHS"];
+const KEY_HEADINGS: [&str; 10] =
+    ["KEY", "VERSION", "STATE", "NEEDED", "HOLDERS", "USABLE", "MARGIN", "SHARE AGE", "WITHOUT A SHARE", "OLD SHARES"];
 
 /// How long the cluster may be unready before `status` fails: long enough for an election.
 const GRACE: Duration = Duration::from_secs(3);
@@ -53,10 +53,12 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
     out.line(&format!("cluster {cluster} {cluster_id}"))?;
     out.line(&format!("{leader}, state version {state_version}, asked {asked}, index {applied_index}"))?;
     if let Some(is_fresh) = lease.fresh {
-        let age = lease.age_milliseconds.map_or_else(|| "none".to_owned(), |age| format!("{age} ms old"));
-        let counted = lease.counted.join(", ");
-        let fresh = if is_fresh { "fresh" } else { "not fresh" };
-        out.line(&format!("{asked} is {fresh}: lease {age}, confirmed by {counted}; {} needed", lease.needed))?;
+        let state = if is_fresh { "is up to date" } else { "may be out of date" };
+        let majority = lease.age_milliseconds.map_or_else(
+            || "no majority has confirmed its state".to_owned(),
+            |age| format!("a majority confirmed its state {age} ms ago"),
+        );
+        out.line(&format!("{asked} {state}: {majority} ({}; {} needed)", list(&lease.counted), lease.needed))?;
     }
     out.line("")?;
     let dash = || "-".to_owned();
@@ -85,10 +87,9 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
                 of(key.holders),
                 of(key.usable),
                 format!("{:+}", key.margin),
-                key.epoch.map_or_else(dash, |epoch| epoch.to_string()),
                 key.shares_age_seconds.map_or_else(dash, |seconds| parse::age(seconds.saturating_mul(1000))),
                 list(&key.stale_names),
-                list(&key.open_epochs),
+                if key.open_epochs.is_empty() { dash() } else { "not yet erased".to_owned() },
             ]
         });
         out.table(&KEY_HEADINGS, keys.collect())?;
@@ -132,8 +133,7 @@ fn not_shown(shown: usize, count: u64, all_counted: bool) -> Option<String> {
         .then(|| format!("the {shown} with the smallest margin {of} {count} keys; `symbolon key list` shows them all"))
 }
 
-fn list<T: ToString>(items: &[T]) -> String {
-    let items: Vec<String> = items.iter().map(ToString::to_string).collect();
+fn list(items: &[String]) -> String {
     if items.is_empty() { "-".to_owned() } else { items.join(", ") }
 }
 

@@ -4,7 +4,6 @@ use symbolon_client::format::parse_public;
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::limits;
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::files;
@@ -12,16 +11,7 @@ use super::out::Done;
 
 /// All clients, by name.
 pub(crate) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
-    let mut clients = Vec::new();
-    let mut after = String::new();
-    loop {
-        let page = client.list_clients(&after, limits::PAGE_ITEMS).await?;
-        clients.extend(page.clients);
-        match page.next {
-            Some(next) => after = next,
-            None => return Ok(clients),
-        }
-    }
+    Ok(client.all_clients().await?)
 }
 
 /// A public key that was given as text or in a file.

@@ -17,13 +17,19 @@ pub(crate) const BARRIER_DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) fn enforced(out: &Out, client: &Client, enforcement: Option<&Enforcement>) -> Done {
     let Some(Enforcement { enforced, missing, .. }) = enforcement else { return Ok(()) };
     let names = node_names(client, missing).join(", ");
-    let without = if names.is_empty() { String::new() } else { format!(", without {names}") };
     if !out.is_json() {
-        out.line(&format!("enforced: {}{without}", enforced.name()))?;
+        let guarantee = match enforced {
+            Enforced::Byzantine => "yes, even if one node is malicious",
+            Enforced::Crash => "yes, unless a node is malicious",
+            Enforced::No => "no",
+        };
+        let unconfirmed = if names.is_empty() { String::new() } else { format!("; not confirmed by {names}") };
+        out.line(&format!("enforced: {guarantee}{unconfirmed}"))?;
     }
     if *enforced != Enforced::No {
         return Ok(());
     }
+    let without = if names.is_empty() { String::new() } else { format!(", without {names}") };
     let message = format!("the change is committed, but nodes that have not received it may still act{without}");
     let hint = "bring the named nodes back or increase --timeout; enforcing any later change also enforces this one";
     let refusal = Refusal::new(ErrorCode::NoQuorum, message).with("missing", Detail::List(node_names(client, missing)));

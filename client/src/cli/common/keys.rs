@@ -2,25 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use sha2::{Digest as _, Sha256};
-use ssh_key::HashAlg;
-use symbolon_client::format::any::{to_spki_der, to_ssh};
+pub(crate) use symbolon_client::describe::names::fingerprints;
 use symbolon_client::{Client, Error, KeyClass, Name, VerifiedKey};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
-use symbolon_protocol::suite::VerifyingKey;
 
 use super::out::Done;
 
 /// The `kid` of a version in JWKs and tokens, and its comment as an SSH key.
 pub(crate) fn key_id(name: &Name, version: KeyVersion) -> String {
     format!("{name}/{version}")
-}
-
-/// The SHA-256 of the SubjectPublicKeyInfo, or else of the raw key, and the fingerprint that SSH shows.
-pub(crate) fn fingerprints(key: &VerifyingKey) -> (String, Option<String>) {
-    let encoded = to_spki_der(key).unwrap_or_else(|_| key.as_bytes().to_vec());
-    (hex::encode(Sha256::digest(encoded)), to_ssh(key).ok().map(|key| key.fingerprint(HashAlg::Sha256).to_string()))
 }
 
 /// Keys on one page: their certificates are what makes it long.

@@ -10,14 +10,12 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use symbolon_client::Error;
+pub(crate) use symbolon_client::describe::names::{NAMED, first_of};
 use symbolon_files::escape;
 use symbolon_files::secret::{Missing, redact};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::json;
-
-/// Items of a list that one message names.
-pub(crate) const NAMED: usize = 8;
 
 /// Form of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -214,13 +212,6 @@ impl Out {
             }
         }
     }
-}
-
-/// Formats the first items of a list, and counts the rest.
-pub(crate) fn first_of(items: impl ExactSizeIterator<Item = impl ToString>) -> String {
-    let more = items.len().saturating_sub(NAMED);
-    let shown = Vec::from_iter(items.take(NAMED).map(|item| item.to_string())).join(", ");
-    if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
 /// Whether a person looks at standard output.

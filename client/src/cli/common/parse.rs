@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::SignedDuration;
-use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
+use symbolon_client::describe::time::{EPOCH, UNITS};
+pub(crate) use symbolon_client::describe::time::{age, exact, rfc3339, span};
 use symbolon_client::{DataRole, KeyPurpose, Name, millis};
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
@@ -15,9 +15,6 @@ use super::out::{Done, usage};
 
 /// Longest deadline, seconds: a request lives at most five minutes.
 const LONGEST_TIMEOUT: f64 = 240.0;
-
-/// Times are computed from civil dates, because jiff's timestamps end a day before the year 9999 does.
-const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Characters of a date without a time.
 const DATE: usize = 10;
@@ -235,17 +232,6 @@ pub(crate) fn most<N: FromStr>(text: &str) -> Result<Most<N>, String> {
     }
 }
 
-/// Units of time spans, milliseconds, the longest first.
-const UNITS: [(&str, u64); 7] = [
-    ("y", 365 * 24 * 3_600_000),
-    ("w", 7 * 24 * 3_600_000),
-    ("d", 24 * 3_600_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-];
-
 /// A time span: numbers, each with its unit (ms, s, m, h, d, w, y of 365 days), such as `7d` or `1d12h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let wrong = || "a time span is written like 300ms, 30m, 12h, 7d, 2w or 1y".to_owned();
@@ -261,41 +247,6 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         rest = tail;
     }
     if text.is_empty() { Err(wrong()) } else { Ok(Duration::from_millis(total)) }
-}
-
-/// A time span as [`duration`] reads it.
-pub(crate) fn span(ms: u64) -> String {
-    in_units(ms, UNITS.len())
-}
-
-/// How old something is: its two largest units, and no less than a second.
-pub(crate) fn age(ms: u64) -> String {
-    in_units(ms - ms % 1000, 2)
-}
-
-fn in_units(ms: u64, most: usize) -> String {
-    let mut rest = ms;
-    let mut parts = Vec::new();
-    // Years and weeks are for people to write: days are easier to compare.
-    for (unit, size) in UNITS.iter().filter(|(unit, _)| !["y", "w"].contains(unit)) {
-        if rest >= *size {
-            parts.push(format!("{}{unit}", rest / size));
-            rest %= size;
-        }
-    }
-    parts.truncate(most);
-    if parts.is_empty() { "0s".to_owned() } else { parts.concat() }
-}
-
-/// A time as it is printed: RFC 3339, UTC, whole seconds.
-pub(crate) fn rfc3339(ms: u64) -> String {
-    exact(ms - ms % 1000)
-}
-
-/// A time to the millisecond, as [`date`] reads it.
-pub(crate) fn exact(ms: u64) -> String {
-    let stamp = i64::try_from(ms).ok().and_then(|ms| EPOCH.checked_add(SignedDuration::from_millis(ms)).ok());
-    stamp.map_or_else(|| format!("{ms} ms"), |stamp| format!("{stamp}Z"))
 }
 
 pub(crate) fn tag_map(tags: Vec<(String, String)>) -> Done<BTreeMap<String, String>> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Command;
 use symbolon_client::Error;
 
+use super::layout;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;
 
@@ -16,6 +17,7 @@ pub(crate) struct Man {
 }
 
 pub(crate) fn run(context: &Context, command: Command, args: &Man) -> Done {
+    let command = layout::with_common_options(command);
     let Some(directory) = &args.dir else {
         let mut page = Vec::new();
         let rendered = clap_mangen::Man::new(command).render(&mut page);
@@ -62,5 +64,6 @@ mod tests {
         let page = std::fs::read_to_string(directory.join("symbolon-key-rotate.1")).unwrap();
         assert!(page.contains("expires") && page.contains("not inherited"), "{page}");
         assert!(page.contains("\n  symbolon key rotate orders\n"), "{page}");
+        assert!(page.contains("Genesis file of the cluster") && page.contains("SYMBOLON_PROFILE"), "{page}");
     }
 }

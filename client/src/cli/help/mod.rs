@@ -1,6 +1,7 @@
-//! The help commands: `help` here, and [`man`] and [`completions`]. [`layout`] groups the commands and adds their examples.
+//! The help commands: `help` here, and [`man`] and [`completions`]. [`layout`] groups the commands and adds their [`examples`].
 
 pub(super) mod completions;
+mod examples;
 pub(super) mod layout;
 pub(super) mod man;
 
@@ -13,24 +14,24 @@ use crate::cli::common::out::{Done, usage};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Help {
-    /// A command such as `key create`, or `errors` for all error codes
+    /// A command such as `key create`, `options` for the common options, or `errors` for all error codes
     topic: Vec<String>,
 }
 
 pub(crate) fn run(context: &Context, mut command: Command, args: &Help) -> Done {
-    if args.topic.first().is_some_and(|topic| topic == "errors") {
-        return errors(context);
-    }
-    command.build();
-    let mut found = &mut command;
-    for name in &args.topic {
-        found = match found.find_subcommand_mut(name) {
-            Some(inner) => inner,
-            None => return usage(format!("there is no help on `{}`", args.topic.join(" ")), "see `symbolon help`"),
-        };
-    }
-    let text = Command::render_long_help(found).to_string();
-    context.out.block(text.trim_end())
+    let text = match args.topic.first().map(String::as_str) {
+        None => command.render_help(),
+        Some("errors") => return errors(context),
+        Some("options") => layout::common_options_help(&command),
+        Some(_) => {
+            command.build();
+            let Some(found) = args.topic.iter().try_fold(&command, |outer, name| outer.find_subcommand(name)) else {
+                return usage(format!("there is no help on `{}`", args.topic.join(" ")), "see `symbolon help`");
+            };
+            layout::full_help(found.clone())
+        }
+    };
+    context.out.block(text.to_string().trim_end())
 }
 
 /// The whole error table.

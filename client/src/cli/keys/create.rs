@@ -33,10 +33,14 @@ pub(crate) struct Holders {
     /// Holders required to use the key [default: more than half of the roster]
     #[arg(long, value_name = "T")]
     threshold: Option<usize>,
-    /// Ordered list of holders, with no spares [default: all nodes, at most seven, by rendezvous hash]
+    /// Nodes that hold the key's shares [default: all nodes, at most seven]
+    ///
+    /// The list is ordered, and has no spares. The default is chosen by rendezvous hash.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     roster: Vec<Name>,
-    /// Number of holders, spread over zones by rendezvous hash; places a key on a subset of a large cluster
+    /// Number of holders, to place a key on a subset of a large cluster
+    ///
+    /// They are spread over zones by rendezvous hash.
     #[arg(long, value_name = "N", conflicts_with = "roster")]
     holders: Option<usize>,
 }
@@ -213,6 +217,6 @@ pub(super) fn print_created(context: &Context, client: &Client, created: &Create
     made.public_key.iter().try_for_each(|public_key| context.out.line(&format!("public key {public_key}")))?;
     let verb = if signs { "signs" } else { "works" };
     context.out.line(&format!("{verb} with any {threshold} of {}", holders.join(", ")))?;
-    context.out.note(&format!("certified by its holders in {milliseconds:.0} ms"));
+    context.out.note(&format!("done in {milliseconds:.0} ms"));
     Ok(())
 }

@@ -11,6 +11,7 @@ pub(super) mod class;
 mod controls;
 pub(super) mod create;
 mod delete;
+pub(super) mod deletion_wait;
 mod destroy;
 pub(super) mod earlier;
 mod export_public;
@@ -24,7 +25,7 @@ mod policy;
 mod reshare;
 mod revoke;
 mod rotate;
-mod rules;
+pub(super) mod rules;
 mod schedule;
 mod show;
 mod suspend;
@@ -52,7 +53,7 @@ pub(crate) enum Command {
         /// Algorithm of a signing key: ed25519, ecdsa-p256, ecdsa-secp256k1, bip340 or ed25519-mldsa65. ECDSA is a preview
         #[arg(long, default_value = "ed25519", value_parser = parse::suite)]
         suite: KeySuite,
-        /// Exclude the key from backups, whatever the cluster's settings; no alarm reports it
+        /// Exclude the key from backups despite any setting; no alarm reports it
         #[arg(long, conflicts_with = "backup")]
         no_backup: bool,
         /// Make every version resist a quantum computer; for the purposes encrypt and derive

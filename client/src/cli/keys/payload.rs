@@ -130,7 +130,7 @@ fn set(list: &mut Vec<Pattern>) -> Patterns {
 
 impl PayloadOptions {
     /// The rule; none where nothing is said about it.
-    pub(super) fn rule(mut self) -> Done<Option<ContentRule>> {
+    pub(crate) fn rule(mut self) -> Done<Option<ContentRule>> {
         let Some(name) = self.payload.take() else {
             if self == Self::default() {
                 return Ok(None);

@@ -189,7 +189,7 @@ async fn finish(
         context.out.line(&format!("without a share: {}", node_names(client, &shares.stale).join(", ")))?;
     }
     let what = if begun.key_id.purpose().protects_data() { "key" } else { "public key" };
-    context.out.note(&format!("certified by its holders in {milliseconds:.0} ms; the {what} stays"));
+    context.out.note(&format!("done in {milliseconds:.0} ms; the {what} stays"));
     Ok(document)
 }
 

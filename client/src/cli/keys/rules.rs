@@ -19,35 +19,44 @@ pub(crate) struct RuleOptions {
     /// that of the class]
     #[arg(long, value_name = "TIME", value_parser = parse::every, help_heading = HEADING)]
     refresh_every: Option<Every>,
-    /// How long a holder keeps using the key after losing contact with a majority of the voters: 300ms to 5m, 1s by default.
+    /// How long a holder keeps using the key after losing contact with a majority of the voters: 300ms to 5m, 1s by default
+    ///
     /// A higher value keeps the key available for longer without a majority. A lower value enforces a revocation sooner
-    /// on a partitioned node. A reduction takes full effect only after the old interval has passed
+    /// on a partitioned node. A reduction takes full effect only after the old interval has passed.
     #[arg(long, value_name = "TIME", value_parser = parse::duration, help_heading = HEADING)]
     max_staleness: Option<Duration>,
-    /// Signing rounds: 1 uses precomputed nonces that holders keep for seconds; 2 generates nonces per request and adds
-    /// a round trip [default for new keys: 1]
+    /// Signing rounds [default for new keys: 1]
+    ///
+    /// 1 uses precomputed nonces that holders keep for seconds. 2 generates nonces per request, and adds a round trip.
     #[arg(long, value_name = "1|2", value_parser = clap::value_parser!(u8).range(1..=2), help_heading = HEADING)]
     rounds: Option<u8>,
-    /// Interval between automatic rotations, such as 90d, or never. The new version inherits the holders and
-    /// expiry. The previous version still verifies or decrypts, but no longer signs or encrypts
+    /// Interval between automatic rotations, such as 90d, or never
+    ///
+    /// The new version inherits the holders and expiry. The previous version still verifies or decrypts, but no longer
+    /// signs or encrypts.
     #[arg(long, value_name = "TIME", value_parser = parse::every, help_heading = HEADING)]
     rotate_every: Option<Every>,
-    /// Age at which a version expires, such as 365d, or never; measured from the request that created it
+    /// Age at which a version expires, such as 365d, or never
+    ///
+    /// It is measured from the request that created the version.
     #[arg(long, value_name = "TIME", value_parser = parse::every, help_heading = HEADING)]
     max_age: Option<Every>,
-    /// How long `verify` accepts the previous version's signatures after a rotation, such as 30d, or never for no time
+    /// How long `verify` accepts the previous version's signatures after a rotation, such as 30d, or never for no
     /// limit [default: until revoked]
     #[arg(long, value_name = "TIME", value_parser = parse::every, help_heading = HEADING)]
     grace: Option<Every>,
     /// How far in advance to warn of an expiry, rotation or scheduled action [default for new keys: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse::duration, help_heading = HEADING)]
     warn: Option<Duration>,
-    /// Maximum signatures or encryptions per version, counted from when a limit is set, or unlimited. A limit forces
-    /// two-round signing. For a t-of-n key it is exact while fewer than 2t-n holders are Byzantine
+    /// Maximum signatures or encryptions per version, or unlimited
+    ///
+    /// Uses are counted from when a limit is set. A limit forces two-round signing. For a t-of-n key it is exact while
+    /// fewer than 2t-n holders are Byzantine.
     #[arg(long, value_name = "N", value_parser = parse::most::<u64>, help_heading = HEADING)]
     uses: Option<Most<u64>>,
-    /// Maximum uses per minute per client, or unlimited. Holders count independently, so a client that spreads
-    /// requests over all n holders can get up to n/t times as many
+    /// Maximum uses per minute per client, or unlimited
+    ///
+    /// Holders count independently, so a client that spreads requests over all n holders can get up to n/t times as many.
     #[arg(long, value_name = "N", value_parser = parse::most::<u32>, help_heading = HEADING)]
     rate: Option<Most<u32>>,
 }
@@ -139,7 +148,7 @@ impl PolicyOptions {
 }
 
 /// Warns of rules that a key with this purpose accepts, but that are probably not meant.
-pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy, purpose: KeyPurpose) {
+pub(crate) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy, purpose: KeyPurpose) {
     payload::warn_of_pitfalls(context, policy);
     if let Some(class @ (KeyClass::Signing | KeyClass::Tls)) = policy.class.filter(|_| purpose.protects_data()) {
         context.out.warn(&format!("class `{class}` is meant for signing keys, and this one has purpose `{purpose}`"));

@@ -183,9 +183,13 @@ fn print_shares(out: &Out, client: &Client, (version, origin): (&VersionView, Ke
         let done = if erased.is_empty() { "nobody".to_owned() } else { names(&erased) };
         let (leaked, owing): (Vec<NodeId>, Vec<NodeId>) =
             owing.into_iter().partition(|node| shares.left.contains(node));
-        let owed = if owing.is_empty() { String::new() } else { format!(", owed by {}", names(&owing)) };
-        let leaked = if leaked.is_empty() { String::new() } else { format!(", leaked with {}", names(&leaked)) };
-        let open = if shares.is_closed(set) { "closed" } else { "open" };
+        let owed = if owing.is_empty() { String::new() } else { format!(", not yet by {}", names(&owing)) };
+        let leaked =
+            if leaked.is_empty() { String::new() } else { format!(", never by former member {}", names(&leaked)) };
+        let open = match shares.is_closed(set) {
+            true => "closed (too few of its shares remain to recover the key)",
+            false => "open (enough of its shares may remain to recover the key)",
+        };
         out.line(&format!("  epoch {} is {open}: erased by {done}{owed}{leaked}", set.epoch))?;
     }
     if let Some(running) = &version.running {

@@ -1,8 +1,8 @@
 //! `symbolon client credential`.
 
 use clap::Subcommand;
-use symbolon_client::Name;
 use symbolon_client::factor::parse_credential;
+use symbolon_client::{Name, describe};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
@@ -44,14 +44,6 @@ impl Target {
     }
 }
 
-/// What a credential is, in words.
-pub(crate) fn describe(kind: &CredentialKind) -> String {
-    match kind {
-        CredentialKind::File => "a key file".to_owned(),
-        CredentialKind::SecurityKey { application } => format!("a security key for {application:?}"),
-    }
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(target) => add(context, &target).await,
@@ -62,7 +54,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 
 async fn add(context: &Context, target: &Target) -> Done {
     let (key, kind) = target.credential()?;
-    let words = format!("has {} as a second credential", describe(&kind));
+    let words = format!("has {} as a second credential", describe::credential(&kind));
     let client = context.client(DEADLINE).await?;
     let is_file = kind == CredentialKind::File;
     let request = client.add_credential(&target.name, key, kind).await?;
@@ -110,6 +102,6 @@ async fn list(context: &Context, name: &Name) -> Done {
         let credentials = json::credentials(client);
         return context.out.json(&json::Credentials { client: name.to_string(), credentials });
     }
-    let rows = client.credentials.iter().map(|(key, kind)| vec![key.to_string(), describe(kind)]);
+    let rows = client.credentials.iter().map(|(key, kind)| vec![key.to_string(), describe::credential(kind)]);
     context.out.table(&["PUBLIC KEY", "KIND"], rows.collect())
 }

@@ -355,8 +355,13 @@ async fn list(context: &Context) -> Done {
     let groups = client.groups().await.unwrap_or_default();
     let rows = clients.iter().map(|client| {
         let own = groups.iter().filter(|(_, members)| members.contains(&client.name));
+        let runs_backups = own.clone().any(|(group, _)| group.as_str() == BACKUP_GROUP);
         let tenant = own.filter_map(|(group, _)| Tenant::of_group(group)).map(|name| format!("only in tenant {name}"));
-        let plain = client.grants.iter().map(|grant| (grant.role.name(), &grant.keys));
+        let plain = client.grants.iter().map(|grant| {
+            // What `client add --role backup` gave is shown by that name.
+            let is_backup = runs_backups && grant.role == Role::Auditor && grant.keys == "*";
+            (if is_backup { Assignment::Backup.role() } else { grant.role.name() }, &grant.keys)
+        });
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
         let grants: Vec<String> =
             plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).chain(tenant).collect();

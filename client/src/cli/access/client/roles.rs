@@ -11,10 +11,10 @@ use crate::cli::common::parse::{self, AnyRole};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Roles, separated by commas: admin (everything), key-admin (create and manage keys), signer (sign), auditor (read),
-    /// operator (manage nodes and shares), backup (read, and run backups), broker (nothing, until a login role names it),
-    /// encrypter, decrypter, deriver (derived keys and MACs), secret-reader, secret-writer or secret-admin (share, roll
-    /// back and delete secrets)
+    /// Roles, separated by commas: admin (everything), key-admin (create and manage keys), signer (sign), digest-signer
+    /// (also sign digests, with ECDSA and RSA keys only), auditor (read), operator (manage nodes and shares), backup (read,
+    /// and run backups), broker (nothing, until a login role names it), encrypter, decrypter, deriver (derived keys and
+    /// MACs), secret-reader, secret-writer or secret-admin (share, roll back and delete secrets)
     #[arg(long = "role", value_name = "ROLE", required = true, value_delimiter = ',', value_parser = parse::any_role)]
     roles: Vec<AnyRole>,
     /// Keys that the roles cover: a name or a pattern with * wildcards; admin, operator and backup cover all keys;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use symbolon_client::describe::proposal::requester;
 use symbolon_protocol::audit::event::data_detail;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::request::{AsCommand, MessageDigest, RequestBody};
@@ -92,11 +93,6 @@ impl Proposal {
 /// How many are missing, by the name of the group.
 pub(crate) fn still_needs(groups: &BTreeMap<Name, u8>) -> BTreeMap<String, u8> {
     groups.iter().map(|(group, more)| (group.to_string(), *more)).collect()
-}
-
-/// The client that asked: its name, or its public key after it was removed.
-pub(crate) fn requester(proposal: &symbolon_client::Proposal<impl AsCommand>) -> String {
-    proposal.view.client.as_ref().map_or_else(|| proposal.body.client.to_string(), ToString::to_string)
 }
 
 /// `approval approve`, `reject` and `withdraw`.

@@ -2,12 +2,14 @@
 
 mod approval;
 mod client;
+mod connect;
 mod policy;
 
-pub(crate) use self::approval::{Proposal, Proposals, Spoken, requester, still_needs};
+pub(crate) use self::approval::{Proposal, Proposals, Spoken, still_needs};
 pub(crate) use self::client::{
     ClientChanged, Clients, CredentialChanged, Credentials, Identity, Subjects, credentials,
 };
+pub(crate) use self::connect::Connected;
 pub(crate) use self::policy::{
     AccessChanged, BuiltInPolicy, Decided, Expectations, Groups, Missed, Policies, Policy, WhoMay,
 };

@@ -64,6 +64,10 @@ impl Custodians {
             format!("; from {from} {}, unless an administrator runs `symbolon custodian cancel`", next.summary())
         });
         let delay = span(current.delay_seconds.saturating_mul(1_000));
-        format!("custodians: {}, with a delay of {delay}{}", current.summary(), next.collect::<String>())
+        let next: String = next.collect();
+        format!(
+            "custodians: {}{next}; time to cancel a later `custodian set` or `backup include`: {delay}",
+            current.summary()
+        )
     }
 }

@@ -398,7 +398,8 @@ async fn list(context: &Context) -> Done {
         return out.json(&document);
     }
     let json::Members { membership, proved, settled, members, departed } = document;
-    out.line(&format!("membership {membership} ({})", if settled { "settled" } else { "Raft is moving" }))?;
+    let state = if settled { "settled" } else { "a change of voters is in progress" };
+    out.line(&format!("membership {membership} ({state})"))?;
     if proved < membership {
         out.warn(&format!("only membership {proved} is proved so far"));
     }
@@ -415,7 +416,7 @@ async fn list(context: &Context) -> Done {
             member.needed.to_string(),
         ]
     });
-    let headings = ["ID", "NODE", "ROLE", "REACHABLE", "RAFT", "VERSION", "PEERS", "CLIENTS", "NEEDED"];
+    let headings = ["ID", "NODE", "ROLE", "REACHABLE", "RAFT", "VERSION", "PEERS", "CLIENTS", "SHARES"];
     out.table(&headings, rows.collect())?;
     if departed.is_empty() {
         return Ok(());
@@ -424,5 +425,5 @@ async fn list(context: &Context) -> Done {
     let rows = departed
         .into_iter()
         .map(|gone| vec![gone.id.to_string(), gone.name, gone.when, gone.leaked.to_string(), gone.open.to_string()]);
-    out.table(&["ID", "LEFT", "WHEN", "LEAKED", "OPEN"], rows.collect())
+    out.table(&["ID", "FORMER NODE", "LEFT", "SHARES IT KEPT", "STILL A RISK"], rows.collect())
 }
