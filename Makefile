@@ -22,7 +22,7 @@ CRATE ?= protocol
 MINUTES ?= 60
 FUZZ_SECONDS ?= 180
 
-.PHONY: help setup demo build quick test long interop ci soak fuzz compat lint bench doc dist install uninstall clean
+.PHONY: help setup demo build quick test long interop ci soak fuzz compat lint bench doc book dist install uninstall clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -82,6 +82,10 @@ bench: setup ## measure clusters on loopback
 doc: setup ## the documentation of the crates, into target/doc
 	@cargo doc $(DEVELOPMENT) --no-deps
 	@echo "open target/doc/symbolon_client/index.html"
+
+book: ## the manual as a site with search, into target/book
+	@scripts/book.sh
+	@echo "open target/book/index.html"
 
 dist: ## a self-contained .deb and tarball, into target/packages; compiles RocksDB
 	@SYMBOLON_REQUIRE=deb scripts/setup.sh

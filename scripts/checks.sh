@@ -49,6 +49,7 @@ source_checks() {
   part shellcheck lint_scripts
   part python scripts/lint-python.sh
   part deny scripts/tool.sh deny --locked check licenses bans sources
+  part book scripts/book.sh --check
   part client light_client
   part tools scripts/interop.sh --install
 }

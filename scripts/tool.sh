@@ -1,30 +1,38 @@
 #!/usr/bin/env bash
-# Runs a cargo plugin at its pinned version, installing it on first use.
+# Runs a cargo plugin or a tool for the manual at its pinned version, installing it on first use.
 #
-#   scripts/tool.sh deb|deny|fuzz|nextest [ARGUMENTS]
+#   scripts/tool.sh deb|deny|fuzz|nextest|lychee|mdbook [ARGUMENTS]
 set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
+program=cargo-$name
 prebuilt=''
 case $name in
   deb) version=3.8 ;;
   deny) version=0.19 prebuilt=1 ;;
   fuzz) version=0.13 ;;
   nextest) version=0.9.132 prebuilt=1 ;;
+  lychee) version=0.23.0 prebuilt=1 program=$name ;;
+  mdbook) version=0.5.2 prebuilt=1 program=$name ;;
   *) printf 'unknown tool: %s\n' "$name" >&2 && exit 2 ;;
 esac
 root=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/$name-$version
 
 # conda-forge's build saves minutes of compiling.
-if [[ ! -x $root/bin/cargo-$name && -n $prebuilt ]] && conda=$(command -v micromamba || command -v conda); then
-  printf 'installing cargo-%s %s from conda-forge into %s\n' "$name" "$version" "$root" >&2
-  "$conda" create --yes --quiet --prefix "$root" --override-channels --channel conda-forge "cargo-$name=$version" </dev/null >&2 ||
+if [[ ! -x $root/bin/$program && -n $prebuilt ]] && conda=$(command -v micromamba || command -v conda); then
+  printf 'installing %s %s from conda-forge into %s\n' "$program" "$version" "$root" >&2
+  "$conda" create --yes --quiet --prefix "$root" --override-channels --channel conda-forge "$program=$version" </dev/null >&2 ||
     rm -rf "$root"
 fi
-if [[ ! -x $root/bin/cargo-$name ]]; then
-  printf 'installing cargo-%s %s into %s\n' "$name" "$version" "$root" >&2
+if [[ ! -x $root/bin/$program ]]; then
+  if [[ $program == "$name" && -n ${CI:-} ]]; then
+    printf 'CI does not compile %s, and could not get it from conda-forge with micromamba or conda\n' "$program" >&2 && exit 1
+  fi
+  printf 'compiling %s %s into %s%s\n' "$program" "$version" "$root" "${prebuilt:+; micromamba or conda can supply it prebuilt}" >&2
   # Unoptimised, because compiling takes far longer than running; outside the checkout, whose cargo settings do not apply.
   (cd / && CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_INCREMENTAL=0 \
-    cargo install --quiet --locked --debug --root "$root" --version "~$version" "cargo-$name")
+    cargo install --quiet --locked --debug --root "$root" --version "~$version" "$program")
 fi
-exec "$root/bin/cargo-$name" "$@"
+# Only a cargo plugin takes its own name as the first argument.
+[[ $program == cargo-* ]] || shift
+exec "$root/bin/$program" "$@"
