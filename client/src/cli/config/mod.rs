@@ -1,6 +1,7 @@
 //! `symbolon config`: the cluster's rules as one file (`docs/operating/config.md`).
 //!
-//! [`source`] reads a [`mod@file`], [`cluster`] reads the cluster, [`plan`] compares the two, and [`apply`] takes the steps.
+//! [`source`] reads a [`mod@file`], [`cluster`] reads the cluster, [`mod@plan`] compares the two, and [`mod@apply`] takes
+//! the steps.
 //! [`access`], [`rules`] and [`payload`] translate sections of the file, in both directions.
 
 mod access;
