@@ -86,14 +86,17 @@ impl Work {
 }
 
 impl NewKey {
-    fn is_created_by(&self, asked: &Command) -> bool {
+    pub(super) fn is_created_by(&self, asked: &Command) -> bool {
         let Some(Action::CreateKey { name, plan, tags, policy, .. }) = asked.as_action() else { return false };
         let options = match *asked {
-            Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, .. }) => (rules, post_quantum),
-            _ => (DeletionRules::default(), false),
+            Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, no_backup, .. }) => {
+                (rules, post_quantum, no_backup)
+            }
+            _ => (DeletionRules::default(), false, false),
         };
         (name, tags, policy, asked.new_kind()) == (&self.name, &self.tags, &self.policy, self.kind)
-            && options == (self.options.deletion, self.options.post_quantum)
+            && options == (self.options.deletion, self.options.post_quantum, self.options.no_backup)
+            && self.holders.holders.is_none_or(|count| count == plan.roster.len())
             && self.holders.threshold.is_none_or(|threshold| threshold == plan.threshold.get())
     }
 }

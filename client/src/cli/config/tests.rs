@@ -6,8 +6,9 @@ mod random;
 use std::path::Path;
 
 use serde_json::Value;
-use symbolon_protocol::id::{KeyId, Threshold};
+use symbolon_protocol::id::{KeyId, NodeId, Threshold};
 use symbolon_protocol::internal::config::KeyConfiguration;
+use symbolon_protocol::request::{Action, KeyCommand, RosterPlan, Suite};
 
 use self::machine::{Machine, ROOT, identity};
 use super::file;
@@ -244,6 +245,7 @@ fn a_key_becomes_stricter_before_access_widens_and_laxer_after() {
         ("", "+ client ann"),
         ("rules.rate = 30", "~ key k, + client ann"),
         ("rules.rate = 90", "+ client ann, ~ key k!"),
+        ("rules.uses = 100", "~ key k!, + client ann"),
         ("rules.rotate_every = '30d'", "~ key k!, + client ann"),
         ("payload = { type = 'sshsig', namespace = ['git'] }", "~ key k, + client ann"),
         ("payload = { type = 'raw' }", "+ client ann, ~ key k!"),
@@ -255,6 +257,36 @@ fn a_key_becomes_stricter_before_access_widens_and_laxer_after() {
     let mixed = "payload = { type = 'sshsig', namespace = ['git', 'mail'] }";
     assert_eq!(plan_for_key(mixed, "").as_deref(), Ok("~ key k!"));
     assert!(plan_for_key(mixed, signer).is_err_and(|message| message.contains("apply the change of this key first")));
+}
+
+#[test]
+fn a_waiting_creation_is_reused_only_with_the_same_backup_and_holders() {
+    let machine = cluster_with("");
+    let plan = machine.plan(&file_with(&machine, "keys.k.holders = 3"), false);
+    let Some(Work::CreateKey(key)) = plan.unwrap().steps.pop().map(|step| step.work) else { unreachable!() };
+    let is_reused = |no_backup, holders: u16| {
+        let roster = (1..=holders).map(|node| NodeId::new(node).unwrap()).collect();
+        let action = Action::CreateKey {
+            name: key.name.clone(),
+            suite: Suite::Ed25519,
+            plan: RosterPlan { roster, spares: Vec::new(), threshold: Threshold::new(2, 2).unwrap() },
+            tags: key.tags.clone(),
+            expires_ms: None,
+            policy: key.policy.clone(),
+            ceremony: None,
+        };
+        let create = KeyCommand::CreateWithRules {
+            purpose: key.kind.purpose(),
+            suite: key.kind.suite(),
+            rules: key.options.deletion,
+            no_backup,
+            parent: None,
+            post_quantum: false,
+            action,
+        };
+        key.is_created_by(&create.into())
+    };
+    assert_eq!([is_reused(true, 3), is_reused(false, 3), is_reused(true, 2)], [true, false, false]);
 }
 
 #[test]

@@ -34,7 +34,10 @@ pub(super) fn of_policy(old: &KeyPolicy, new: &KeyPolicy) -> bool {
 
 /// Whether the cluster may rotate the key, or let a version expire, as soon as it has the new policy.
 pub(super) fn may_end_version(old: &KeyPolicy, new: &KeyPolicy) -> bool {
-    old.rotate_every_ms != new.rotate_every_ms || old.max_age_ms != new.max_age_ms || old.grace_ms != new.grace_ms
+    old.rotate_every_ms != new.rotate_every_ms
+        || old.max_age_ms != new.max_age_ms
+        || old.grace_ms != new.grace_ms
+        || old.uses != new.uses
 }
 
 pub(super) const fn of_deletion(old: &DeletionRules, new: &DeletionRules) -> bool {
