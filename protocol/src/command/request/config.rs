@@ -135,7 +135,8 @@ impl AtomicChange {
     }
 
     /// Names the first edits, in a length that suits an event.
-    pub(crate) fn outline(&self) -> String {
+    #[must_use]
+    pub fn outline(&self) -> String {
         let named = self.last.edits.iter().take(NAMED_IN_EVENT).map(|edit| edit.difference().heading());
         let more = self.last.edits.len().saturating_sub(NAMED_IN_EVENT);
         let rest = (more > 0).then(|| format!("and {more} more")).into_iter().chain(self.uploaded_note());

@@ -11,7 +11,7 @@ use crate::base::wire::{Bytes, decode, encode};
 use crate::command::request::config::{
     AccessState, AtomicChange, ClientAccess, ClientEntry, ConfigCommand, Edit, Piece,
 };
-use crate::command::request::{Action, Command, LoginCommand, in_area};
+use crate::command::request::{Action, ClientCommand, Command, LoginCommand, in_area};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::state::backup::restore;
@@ -152,12 +152,16 @@ fn proposed_pieces(tables: &impl Tables, cx: &Query<'_>, proposal: &Digest) -> R
     }
 }
 
-/// Whether a restore that follows this part can only take rights away.
-const fn only_withdraws(part: &Command) -> bool {
-    matches!(
-        part,
-        Command::Action(Action::RemoveClient { .. }) | Command::Client(_) | Command::Login(LoginCommand::RemoveRole(_))
-    )
+/// What this part withdraws, for a restore that cannot follow the whole change.
+fn withdrawal(part: Command) -> Option<Command> {
+    match part {
+        // The old identity has ended, and the new one may be bound by an edit that is missing.
+        Command::Client(ClientCommand::SetIdentity { name, .. }) => Some(Action::RemoveClient { name }.into()),
+        Command::Action(Action::RemoveClient { .. })
+        | Command::Client(ClientCommand::RemoveGrants { .. })
+        | Command::Login(LoginCommand::RemoveRole(_)) => Some(part),
+        _ => None,
+    }
 }
 
 impl Handler for ConfigCommand {
@@ -192,7 +196,7 @@ impl Handler for ConfigCommand {
             let advice = "access was changed in ways that the export does not show: apply the configuration again";
             updater.report_once(advice.to_owned());
             // Half of a change can allow more than the states before and after it.
-            parts.retain(only_withdraws);
+            parts = parts.into_iter().filter_map(withdrawal).collect();
         }
         let mut body = cx.body.clone();
         for part in parts {

@@ -10,12 +10,12 @@ use crate::command::entry::Payload;
 use crate::command::membership::SEAT_ONLY;
 use crate::command::request::config::Delta;
 use crate::command::request::{
-    Action, DataGrant, DataRole, Grant, LoginMethod, LoginRole, RequestBody, Role, SignedRequest, Tenant,
+    Action, DataGrant, DataRole, Grant, KeyPolicy, LoginMethod, LoginRole, RequestBody, Role, SignedRequest, Tenant,
 };
 use crate::format::v1::outcome::Outcome;
 use crate::state::cluster::members::tests::World;
 use crate::state::{judge_right, records};
-use crate::testing::{identity, name};
+use crate::testing::{create_key_with, identity, name, plan};
 
 const ROOT: u16 = 100;
 const SECOND: u16 = 101;
@@ -385,6 +385,27 @@ fn the_pieces_of_a_proposal_are_kept_for_its_approvers() {
     assert_eq!((shown(ANN), shown(BOB)), (Ok(pieces), Err(ErrorCode::NotFound)));
     ask(world, ANN, Action::Approve { proposal }).unwrap();
     assert_eq!(state(world).policies.len(), 15);
+}
+
+#[test]
+fn the_configuration_shows_nothing_that_a_policy_hides() {
+    let world = &mut World::new(3);
+    world.ask(create_key_with("hidden", plan(2, 3), KeyPolicy::default(), None));
+    let mut is_shown = |forbidden: &str| {
+        let text = format!(r#"forbid (principal == Client::"second", {forbidden});"#);
+        change(world, ROOT, |state| put(state, "hide", &text)).unwrap();
+        let client = records::client_of(&world.tables, &identity(SECOND).public()).unwrap().unwrap();
+        let body = body(world, SECOND, 1_000, ConfigCommand::ShowKeys { after: None });
+        let request = SignedRequest::sign_command(&body, &identity(SECOND)).verify_command(&body.cluster).unwrap();
+        judge_right(&world.tables, &client, &request).unwrap().is_ok()
+            && Query { client: &client, body: &body, now_ms: 1_000 }.answer(&world.tables).unwrap().is_ok()
+    };
+    assert!(is_shown(r#"action == Action::"sign", resource"#));
+    assert!(!is_shown(r#"action, resource == Key::"hidden""#));
+    for verb in ["list clients", "list groups", "list policies", "list keys", "list classes", "show backups", "status"]
+    {
+        assert!(!is_shown(&format!(r#"action == Action::"{verb}", resource"#)), "{verb}");
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::command::request::Planned;
-use crate::command::request::config::{AtomicChange, ConfigCommand};
+use crate::command::request::config::{AtomicChange, ClientAccess, ClientEntry, ConfigCommand};
 use crate::state::access::changes::access_state;
 use crate::state::backup::updates::Updater;
 
@@ -206,4 +206,42 @@ fn an_atomic_change_withdraws_after_a_restore_what_its_parts_would() {
     let (new, changes) = old.replayed(&archive);
     assert!(changes.iter().any(|change| change.contains("the export does not show")), "{changes:?}");
     assert_eq!(access_state(&new.world.tables).unwrap().policies, before.policies, "half of a change was restored");
+}
+
+#[test]
+fn half_of_an_atomic_change_gives_no_right_to_a_new_identity() {
+    let (mut old, _) = Cluster::with_data();
+    let archive = old.backup();
+    let before = access_state(&old.world.tables).unwrap();
+    let mut after = before.clone();
+    after.clients.extend((150..250).map(|number| {
+        let subjects = [format!("{number:0200}")].into();
+        let entry = ClientEntry { key: identity(number).public(), access: ClientAccess { subjects, ..<_>::default() } };
+        (name(&format!("added-{number}")), entry)
+    }));
+    let successor = identity(250).public();
+    after.clients.get_mut(&name("app")).unwrap().key = successor;
+    after.policies.insert(name("p"), r#"forbid (principal == Client::"app", action, resource);"#.to_owned());
+    let (change, pieces) = AtomicChange::between(&before, &after).unwrap();
+    assert!(!pieces.is_empty());
+    assert!(change.last.edits.iter().any(|edit| edit.difference().heading() == "~ client app"));
+    pieces.into_iter().for_each(|piece| _ = old.ask(ConfigCommand::Upload(piece)).unwrap());
+    old.ask(ConfigCommand::Apply(change)).unwrap();
+
+    old.history.drain(..old.history.len() - 1);
+    let (new, changes) = old.replayed(&archive);
+    assert!(changes.contains(&"client `app` was removed".to_owned()), "{changes:?}");
+    let restored = access_state(&new.world.tables).unwrap().clients;
+    assert!(restored.values().all(|client| ![successor, before.clients[&name("app")].key].contains(&client.key)));
+}
+
+#[test]
+fn no_atomic_change_is_made_while_a_restore_is_open() {
+    let (old, _) = Cluster::with_data();
+    let (mut new, _) = invite(old.id());
+    let before = access_state(&new.world.tables).unwrap();
+    let mut after = before.clone();
+    after.clients.insert(name("app"), ClientEntry { key: identity(APP).public(), access: ClientAccess::default() });
+    let (change, _) = AtomicChange::between(&before, &after).unwrap();
+    assert!(new.ask(ConfigCommand::Apply(change)).is_err_and(|refusal| refusal.message.contains("is open: finish it")));
 }
