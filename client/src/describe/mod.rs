@@ -6,6 +6,7 @@ mod data;
 pub mod names;
 pub mod payload;
 pub mod proposal;
+pub mod question;
 mod request;
 pub mod rules;
 pub mod side_effects;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::config::ConfigCommand;
 use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::{AsCommand, Command};
 use symbolon_protocol::state::proposals::ProposalState;
@@ -30,8 +31,11 @@ pub async fn what(client: &Client, proposal: &Proposal<Command>) -> Result<Strin
     Ok(describe_request(client, &proposal.body, &key))
 }
 
-/// The first line of [`what`], for lists. It asks no node, so the key's name is not checked.
+/// The start of [`what`] in one line, for lists. It asks no node, so the key's name is not checked.
 pub fn headline(client: &Client, proposal: &Proposal<Command>) -> String {
+    if let Command::Config(ConfigCommand::Apply(change)) = &proposal.body.action {
+        return change.outline();
+    }
     let text = describe_request(client, &proposal.body, &format!("key `{}`", key_told(proposal)));
     text.lines().next().unwrap_or_default().trim_end_matches(':').to_owned()
 }

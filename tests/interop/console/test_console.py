@@ -241,6 +241,20 @@ def test_a_client_shows_its_roles_its_policies_and_what_the_cluster_would_decide
     for key, answer in ((name, "Yes"), ("release", "No")):
         browser.search(action="sign", key=key)
         assert browser.facts()["Allowed"] == answer
+    cluster.cli("key", "suspend", name)
+    browser.search(action="sign", key=name)
+    assert "is suspended: it cannot sign" in browser.text()
+    cluster.cli("key", "resume", name)
+    browser.search(action="derive", key=name)
+    assert "takes a path" in browser.text()
+
+    cluster.cli("key", "create", f"{name}-secrets", "--purpose", "encrypt", "--no-backup")
+    run(BIN / "symbolon", "secret", "put", f"shop/{name}", "--key", f"{name}-secrets", env=cluster.env(), input="x")
+    browser.open(f"/client?name={name}&action=read-secret&path=shop/{name}")
+    assert browser.facts()["Allowed"] == "Yes"
+    cluster.identity(f"{name}-job", ("backup", None))
+    browser.open(f"/client?name={name}-job")
+    assert browser.column("Role", "Roles") == ["backup"]
     browser.open("/client?name=nobody")
     assert "there is no client nobody" in browser.text()
 
@@ -257,6 +271,8 @@ def test_sessions_are_listed_until_they_are_revoked(browser, cluster, start_agen
     assert (session["Subject"], session["Login role"]) == ("web1", name)
     assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", session["Ends"])
     assert (role["Accepts"], role["Roles"], role["Brokers"]) == ("approle", f"signer on {name}", name)
+    browser.open(f"/client?name={name}")
+    assert browser.rows("Broker of") == [{"Login role": name, "Roles": f"signer on {name}"}]
     cluster.cli("session", "revoke", session["Id"])
     browser.open(f"/sessions?role={name}")
     assert browser.rows("Valid sessions") == []
@@ -454,6 +470,15 @@ def test_backups_and_proposals_read_as_on_the_command_line(browser, own_cluster,
     assert "policy guard may forbid less" in warning and not browser.texts("img, b")
     with browser.screen(360, 740):
         assert fits(browser)
+
+    cli("config", "show", "--out", "cluster.toml")
+    with open("cluster.toml", "a") as file:
+        file.write("[policies.quiet]\ntext = 'forbid (principal, action == Action::\"sign\", resource);'\n")
+    assert run(BIN / "symbolon", "config", "apply", "cluster.toml", env=own_cluster.env(), check=False).returncode == 5
+    browser.click("Approvals")
+    assert "+ policy quiet" in browser.column("Summary", "Pending")
+    browser.click("change access")
+    assert 'Action::"sign"' in browser.texts("pre")[0]
 
 
 def test_the_verdict_and_margins_follow_the_nodes(browser, cluster):

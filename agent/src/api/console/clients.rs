@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::describe::credential;
 use symbolon_client::describe::names::first_of;
+use symbolon_client::describe::{credential, question};
+use symbolon_client::logins::LoginRoleRecord;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, DataRole, Error, Name, Question, Registered};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::internal::widening::ClientAccess;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::Role;
@@ -17,6 +19,9 @@ use super::page::{Page, ROWS, Section, failure};
 use super::query::Query;
 use super::{key_access, policies};
 
+/// What `client add --role backup` gives.
+const BACKUP: &str = "backup";
+
 /// A role that a client has.
 struct Held<'a> {
     role: &'static str,
@@ -25,10 +30,12 @@ struct Held<'a> {
 }
 
 fn roles(access: &ClientAccess) -> Vec<Held<'_>> {
-    let on_keys = (access.grants.iter()).map(|grant| Held {
-        role: grant.role.name(),
-        pattern: &grant.keys,
-        allows: allows(grant.role, &grant.keys),
+    let runs_backups = access.groups.iter().any(|group| group.as_str() == BACKUP_GROUP);
+    let on_keys = access.grants.iter().map(|grant| match (grant.role, grant.keys.as_str()) {
+        (Role::Auditor, pattern @ "*") if runs_backups => {
+            Held { role: BACKUP, pattern, allows: "Collect backups, and view all keys, clients, policies and logs" }
+        }
+        (role, pattern) => Held { role: role.name(), pattern, allows: allows(role, pattern) },
     });
     let on_data = (access.data_grants.iter()).map(|grant| Held {
         role: grant.role.name(),
@@ -76,7 +83,7 @@ pub(super) async fn list(client: &Client, query: &Query) -> Page {
     for Registered { record, access } in &all {
         access.groups.iter().for_each(|group| members.entry(group).or_default().push(&record.name));
     }
-    let role_names = Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name));
+    let role_names = Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name)).chain([BACKUP]);
     let form = vec![
         Field::text(query, "name", "Name contains"),
         Field::one_of(query, "role", "Role", role_names),
@@ -123,13 +130,17 @@ pub(super) async fn one(client: &Client, query: &Query) -> Page {
 
 async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     let name = query.subject("client")?;
-    let (all, subjects, decision) =
-        tokio::join!(client.registered_clients(), client.subjects(&name), decide(client, &name, query));
+    let (all, subjects, login_roles, decision) = tokio::join!(
+        client.registered_clients(),
+        client.subjects(&name),
+        client.login_roles(),
+        decide(client, &name, query)
+    );
     let found = all?.into_iter().find(|one| one.record.name == name);
     let found = found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no client `{name}`")))?;
     let policies = policies::of_client(client, &found).await;
     let mut sections = Vec::from_iter(decision.transpose().map(|decision| Section::of("Decision", decision, verdict)));
-    sections.extend([role_table(&found.access), policies, identity(&found, subjects)]);
+    sections.extend([role_table(&found.access), brokered(&name, login_roles), policies, identity(&found, subjects)]);
     let form = vec![
         Field::hidden(query, "name"),
         Field::text(query, "action", "May it (action)").suggesting(COMMON_ACTIONS),
@@ -139,20 +150,28 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     Ok(Page::new(client, &format!("Client {name}"), sections).with_form("Check", form))
 }
 
+struct Answer {
+    decision: Decision,
+    /// Why the key cannot be used all the same.
+    obstacle: Option<String>,
+}
+
 /// What the cluster would decide about the form's action, if it has one.
-async fn decide(client: &Client, name: &Name, query: &Query) -> Result<Option<Decision>, Error> {
+async fn decide(client: &Client, name: &Name, query: &Query) -> Result<Option<Answer>, Error> {
     let Some(action) = query.get("action") else { return Ok(None) };
     let question = Question {
         client: name.clone(),
-        action: action.to_owned(),
+        action: question::action(action),
         key: query.name("key")?,
         at_ms: None,
         context: BTreeMap::from_iter(query.get("path").map(|path| ("path".to_owned(), path.to_owned()))),
     };
-    client.check_policy(question).await.map(Some)
+    let question = question::completed(client, question).await?;
+    let obstacle = question::obstacle(client, &question).await;
+    Ok(Some(Answer { decision: client.check_policy(question).await?, obstacle }))
 }
 
-fn verdict(heading: &'static str, decision: Decision) -> Section {
+fn verdict(heading: &'static str, Answer { decision, obstacle }: Answer) -> Section {
     let conditions = key_access::conditions(&decision);
     let answer = match decision.permitted {
         _ if !conditions.is_empty() => text(format!("Only{conditions}")).toned(Tone::Warning),
@@ -162,6 +181,21 @@ fn verdict(heading: &'static str, decision: Decision) -> Section {
     let by =
         if decision.policies.is_empty() { text("no role or policy permits it") } else { lines(&decision.policies) };
     Section::facts(heading, [("Allowed", answer), ("Decided by", by)])
+        .with(obstacle.map(|obstacle| text(format!("Warning: {obstacle}")).toned(Tone::Warning)))
+}
+
+fn brokered(name: &Name, login_roles: Result<Vec<LoginRoleRecord>, Error>) -> Section {
+    Section::of("Broker of", login_roles, |heading, records| {
+        let roles =
+            Vec::from_iter(records.iter().map(|record| &record.role).filter(|role| role.brokers.contains(name)));
+        let rows = roles
+            .iter()
+            .take(ROWS)
+            .map(|role| [text(&role.name).linked("/sessions", [("role", role.name.as_str())]), lines(role.roles())]);
+        Section::table(heading, &["Login role", "Roles"], rows, "No login role that you may see.")
+            .with((!roles.is_empty()).then(|| text("A broker can act as any subject of these.")))
+            .limited(roles.len(), "symbolon login-role list")
+    })
 }
 
 fn role_table(access: &ClientAccess) -> Section {

@@ -45,10 +45,7 @@ pub(super) async fn permitted(client: &Client, key: &VerifiedKey) -> Section {
 
 /// What a permitted request still needs.
 pub(super) fn conditions(decision: &Decision) -> String {
-    let approvals = decision
-        .approvals
-        .iter()
-        .map(|approval| format!(" with approval by {} of {}", approval.needed, approval.group));
+    let approvals = decision.approvals.iter().map(|approval| format!(" with approval by {approval}"));
     approvals.chain(decision.lacks_factor.then(|| " with a second factor".to_owned())).collect()
 }
 

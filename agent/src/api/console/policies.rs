@@ -5,12 +5,16 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::widening::{AccessRules, Grantee, Reach};
 use symbolon_protocol::policy::built_in;
 use symbolon_protocol::state::policies::PolicyRecord;
+use tokio::sync::Semaphore;
 
 use super::cell::{Cell, client_link, moment, text};
 use super::page::{Page, ROWS, Section};
 use super::query::Query;
 
 const CONDITIONS: &str = "A policy's own conditions decide whether it applies to a request.";
+
+/// However many pages are open, they keep one thread busy.
+static COMPILING: Semaphore = Semaphore::const_new(1);
 
 fn link(name: &str) -> Cell {
     text(name).linked("/policy", [("name", name)])
@@ -92,7 +96,10 @@ async fn reaches(clients: Vec<Registered>, policies: Vec<PolicyRecord>) -> Resul
     let mut rules = AccessRules::default();
     rules.clients.extend(clients.into_iter().map(|Registered { record, access }| (record.name, access)));
     rules.policies.extend(policies.into_iter().map(|policy| (policy.name, policy.text)));
+    // It cannot be cancelled, so the permit goes with it.
+    let permit = COMPILING.acquire().await;
     let compute = move || {
+        let _permit = permit;
         let reach = |name: &Name| rules.reach_of(name).map(|reach| (name.clone(), reach));
         rules.policies.keys().map(reach).collect::<Result<Vec<_>, _>>()
     };

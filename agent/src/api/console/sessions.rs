@@ -75,6 +75,7 @@ fn accepts(role: &LoginRole) -> Cell {
     let mut parts = vec![role.method.name().to_owned()];
     if let Some(rule) = role.method.token_rule() {
         parts.extend([format!("issuer {:?}", rule.issuer), format!("audience {:?}", rule.audience)]);
+        parts.push(format!("subject from claim {:?}", rule.subject_claim));
         for (claim, patterns) in &rule.claims {
             let patterns = Vec::from_iter(patterns.iter().map(|pattern| format!("{:?}", pattern.to_string())));
             parts.push(format!("claim {claim:?} is {}", patterns.join(" or ")));

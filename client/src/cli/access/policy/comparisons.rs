@@ -4,12 +4,11 @@ use std::ops::RangeInclusive;
 
 use cedar_policy::PolicySet;
 use serde_json::Value;
+use symbolon_client::describe::question::is_about_secret;
 use symbolon_client::secrets::SecretPath;
 use symbolon_client::{KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{self, Pattern};
-
-use super::paths::is_about_secret;
 
 const WILDCARD: &str = "only `like` takes * as a wildcard";
 

@@ -2,7 +2,6 @@
 
 pub(crate) mod comparisons;
 mod file;
-mod paths;
 mod question;
 pub(crate) mod spare;
 mod test;
@@ -11,15 +10,15 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use symbolon_client::{Client, KeyPurpose, Name, Question, now_ms};
+use symbolon_client::describe::question::{action, completed, obstacle};
+use symbolon_client::{Client, Name, Question, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
-use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::policy::{self, Decision};
 use symbolon_protocol::request::Action;
 
 use self::file::read_policy;
-use self::question::{action, answer, describe_question};
+use self::question::{answer, describe_question};
 use super::change::changed;
 use super::{approvers, json, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
@@ -194,23 +193,21 @@ fn show_built_in(context: &Context, name: &str) -> Done {
 
 async fn check(context: &Context, args: Check) -> Done {
     let client = context.client(DEADLINE).await?;
-    let action = action(&args.action);
-    let attributes = context.attributes();
-    let key = paths::key(&client, &action, args.key, &attributes).await?;
+    let at_ms = args.at.map(|at| at.at_ms(now_ms()));
     let question = |client: Name| Question {
         client,
-        action: action.clone(),
-        key: key.clone(),
-        at_ms: paths::time_ms(&action, args.at.map(|at| at.at_ms(now_ms()))),
-        context: attributes.clone(),
+        action: action(&args.action),
+        key: args.key.clone(),
+        at_ms,
+        context: context.attributes(),
     };
     let Some(name) = &args.client else { return who_may(context, &client, question).await };
-    let question = question(name.clone());
+    let question = completed(&client, question(name.clone())).await?;
     let asked = describe_question(&question);
-    let decision = client.check_policy(question).await?;
+    let decision = client.check_policy(question.clone()).await?;
     let permitted = decision.permitted;
-    if permitted {
-        warn_of_silent_key(context, &client, &action, key.as_ref()).await;
+    if permitted && let Some(obstacle) = obstacle(&client, &question).await {
+        context.out.warn(&obstacle);
     }
     if context.out.is_json() {
         context.out.json(&json::Decided::from(decision))?;
@@ -220,37 +217,16 @@ async fn check(context: &Context, args: Check) -> Done {
     if permitted { Ok(()) } else { Err(Stop::Told(DENIED)) }
 }
 
-/// Warns where nobody can use a key like this, whatever policies say.
-async fn warn_of_silent_key(context: &Context, client: &Client, action: &str, key: Option<&Name>) {
-    let (purposes, needs_active): (&[KeyPurpose], _) = match action {
-        "sign" => (&[KeyPurpose::Sign], true),
-        "encrypt" | "write secret" => (&[KeyPurpose::Encrypt], true),
-        "decrypt" => (&[KeyPurpose::Encrypt, KeyPurpose::Agree], false),
-        "read secret" => (&[KeyPurpose::Encrypt], false),
-        "derive" | "mac" => (&[KeyPurpose::Derive], false),
-        _ => return,
-    };
-    let Some(name) = key else { return };
-    // Not everybody who asks about a key may see it.
-    let Ok(key) = client.peek_key(name).await else { return };
-    let current = key.view.current.and_then(|current| key.view.version(current));
-    let why = match current.map(|version| version.state) {
-        _ if !purposes.contains(&key.purpose()) => format!("has purpose `{}`", key.purpose()),
-        Some(state) if state == KeyState::Suspended || (needs_active && state != KeyState::Active) => {
-            format!("is {state}")
-        }
-        _ => return,
-    };
-    context.out.warn(&format!("key `{name}` {why}: it cannot {action}, regardless of permissions"));
-}
-
 /// Asks about every client, and shows those who may, at once or after others approved.
 async fn who_may(context: &Context, client: &Client, question: impl Fn(Name) -> Question) -> Done {
     let all = clients::all(client).await?;
-    let decisions = all.into_iter().map(|known| {
-        let question = question(known.name.clone());
-        async move { client.check_policy(question).await.map(|decision| (known.name, decision)) }
-    });
+    let decisions =
+        all.into_iter().map(|known| {
+            let question = question(known.name.clone());
+            async move {
+                client.check_policy(completed(client, question).await?).await.map(|decision| (known.name, decision))
+            }
+        });
     let decisions: Vec<(Name, Decision)> = stream::iter(decisions).buffered(AT_ONCE).try_collect().await?;
     let may: Vec<_> = decisions.into_iter().filter(|(_, decision)| is_open(decision)).collect();
     let nobody = may.is_empty();

@@ -5,11 +5,6 @@ use symbolon_protocol::policy::Decision;
 
 use crate::cli::common::parse;
 
-/// An action as policies name it; on a command line hyphens are easier.
-pub(super) fn action(text: &str) -> String {
-    text.replace('-', " ")
-}
-
 /// A question in words.
 pub(super) fn describe_question(question: &Question) -> String {
     let Question { client, action, key, at_ms, context } = question;

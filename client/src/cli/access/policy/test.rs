@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
+use symbolon_client::describe::question::{action, completed, default_key, is_about_secret, path};
 use symbolon_client::{Client, DataGrant, Error, KeyPurpose, Name, Question, now_ms};
 use symbolon_files::config::read_toml;
 use symbolon_files::escape::excerpt;
@@ -17,8 +18,7 @@ use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::policies::PolicyRecord;
 
 use super::file::read_policy;
-use super::paths;
-use super::question::{action, answer, describe_question};
+use super::question::{answer, describe_question};
 use crate::cli::access::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
@@ -176,11 +176,7 @@ enum Judge {
 impl Judge {
     async fn decide(&self, question: Question) -> Done<Decision> {
         match self {
-            Self::Cluster(client) => {
-                let key = paths::key(client, &question.action, question.key.clone(), &question.context).await?;
-                let at_ms = paths::time_ms(&question.action, question.at_ms);
-                Ok(client.check_policy(Question { key, at_ms, ..question }).await?)
-            }
+            Self::Cluster(client) => Ok(client.check_policy(completed(client, question).await?).await?),
             Self::Files(files) => files.decide(&question),
         }
     }
@@ -211,9 +207,9 @@ impl Files {
         let Some((asker, data)) = self.clients.get(client) else {
             return wrong(format!("there is no client `{client}`"));
         };
-        let path = paths::of(action, context)?;
-        let of_secret = paths::is_about_secret(action);
-        let key = &if of_secret && key.is_none() { Some(paths::default_key()?) } else { key.clone() };
+        let path = path(action, context)?;
+        let of_secret = is_about_secret(action);
+        let key = &if of_secret && key.is_none() { Some(default_key()?) } else { key.clone() };
         let subject = match (is_about_key(action), key) {
             (Some(false), None) => Subject::Cluster(named("test")?),
             (Some(true), Some(name)) => {
