@@ -1,4 +1,4 @@
-//! Errors of the argument parser, which repeat what was typed.
+//! What the argument parser prints: help, and errors that repeat what was typed.
 
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -14,6 +14,12 @@ const REPEATED: [ContextKind; 3] = [ContextKind::InvalidValue, ContextKind::Inva
 
 /// Options that name a secret's file, and that the client library has released as plain paths.
 const RELEASED_AS_PATHS: [&str; 2] = ["identity", "second-factor"];
+
+/// A help template that shows these example lines before the options.
+#[must_use]
+pub fn with_example(lines: &[&str]) -> String {
+    format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\nExample:\n  {}\n\n{{all-args}}", lines.join("\n  "))
+}
 
 /// Makes an error about this process's arguments safe to print: what it repeats is escaped and cut, or left out if it may be a secret.
 #[must_use]

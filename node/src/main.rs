@@ -34,20 +34,34 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Create a node directory and print its enrolment line
+    #[command(help_template = usage::with_example(&[
+        "sudo symbolond init --dir /var/lib/symbolon --owner symbolon --name node1 \\",
+        "  --peer node1.example.net:7400 --client node1.example.net:7401",
+    ]))]
     Init(InitArgs),
     /// Create a cluster's genesis file from enrolment lines and administrator keys
+    #[command(help_template = usage::with_example(&[
+        "symbolond genesis --name prod --admin alice=alice.pub --admin bob=bob.pub \\",
+        "  --enrolment node1.line node2.line node3.line --out genesis",
+    ]))]
     Genesis(GenesisArgs),
     /// Confirm and install the genesis file on an initialised node
+    #[command(help_template = usage::with_example(&["sudo symbolond join --dir /var/lib/symbolon --start genesis"]))]
     Join(JoinArgs),
     /// Run a node
+    #[command(help_template = usage::with_example(&["symbolond run --config /var/lib/symbolon/symbolond.toml"]))]
     Run(RunArgs),
     /// Check a node's configuration and files without starting it
+    #[command(help_template = usage::with_example(&["symbolond check --config /var/lib/symbolon/symbolond.toml"]))]
     Check(CheckArgs),
     /// Remove a torn write from the end of the store's write-ahead log (the node must be stopped)
+    #[command(help_template = usage::with_example(&["symbolond repair --config /var/lib/symbolon/symbolond.toml"]))]
     Repair(ConfigArgs),
     /// Query a local node's health; exit 0 if it is healthy
+    #[command(help_template = usage::with_example(&["symbolond health --config /var/lib/symbolon/symbolond.toml"]))]
     Health(ConfigArgs),
     /// Ask a local node whether it can serve requests; exit 0 if it can, and name the causes if not
+    #[command(help_template = usage::with_example(&["symbolond ready --config /var/lib/symbolon/symbolond.toml"]))]
     Ready(ConfigArgs),
     /// Recover from a forked log (the nodes must be stopped)
     #[command(subcommand)]
@@ -59,6 +73,7 @@ enum Command {
     #[command(subcommand)]
     Seal(SealCommand),
     /// Create and run a local development cluster
+    #[command(help_template = usage::with_example(&["symbolond dev --dir cluster --nodes 3"]))]
     Dev(DevArgs),
 }
 
@@ -72,6 +87,10 @@ struct ConfigArgs {
 #[derive(Subcommand)]
 enum HistoryCommand {
     /// Export this node's history to a file (contains no secrets)
+    #[command(help_template = usage::with_example(&[
+        "symbolond history export --config /var/lib/symbolon/symbolond.toml \\",
+        "  --out node1.history",
+    ]))]
     Export {
         #[command(flatten)]
         config: ConfigArgs,
@@ -80,6 +99,10 @@ enum HistoryCommand {
         out: PathBuf,
     },
     /// Preview what adopting another node's history would discard; apply with --confirm
+    #[command(help_template = usage::with_example(&[
+        "symbolond history adopt --config /var/lib/symbolon/symbolond.toml \\",
+        "  node1.history",
+    ]))]
     Adopt {
         #[command(flatten)]
         config: ConfigArgs,
@@ -94,8 +117,12 @@ enum HistoryCommand {
 #[derive(Subcommand)]
 enum SealCommand {
     /// Show the sealing method, and the fingerprint of a TPM's attestation key
+    #[command(help_template = usage::with_example(&["symbolond seal show --config /var/lib/symbolon/symbolond.toml"]))]
     Show(ConfigArgs),
     /// Seal the node with a new key, by the same method or another (the node must be stopped)
+    #[command(help_template = usage::with_example(&[
+        "sudo symbolond seal migrate --config /var/lib/symbolon/symbolond.toml --tpm",
+    ]))]
     Migrate {
         #[command(flatten)]
         config: ConfigArgs,
@@ -107,6 +134,10 @@ enum SealCommand {
 #[derive(Subcommand)]
 enum RestoreCommand {
     /// Reshare this node's shares to a new cluster, as a handover file; the directory is not changed
+    #[command(help_template = usage::with_example(&[
+        "symbolond restore deal --config /var/lib/symbolon/symbolond.toml \\",
+        "  --invitation invitation --fingerprint $CLUSTER_ID --out node1.handover",
+    ]))]
     Deal {
         #[command(flatten)]
         config: ConfigArgs,
@@ -406,4 +437,27 @@ fn dev(args: DevArgs) -> Result<String, String> {
         daemon::dev_run(&dir, nodes, || say("ready"))?;
     }
     Ok(String::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check_examples(command: &clap::Command) -> usize {
+        if command.has_subcommands() {
+            return command.get_subcommands().map(check_examples).sum();
+        }
+        let help = command.clone().term_width(0).render_help().to_string();
+        let example = help.split("\n\n").find_map(|section| section.strip_prefix("Example:\n")).unwrap_or_default();
+        let example = example.replace("$CLUSTER_ID", &"ab".repeat(32));
+        let words = Vec::from_iter(example.split_whitespace().filter(|word| !["sudo", "\\"].contains(word)));
+        assert!(words.contains(&command.get_name()), "{help}");
+        assert_eq!(Cli::try_parse_from(words).err().map(|error| error.to_string()), None);
+        1
+    }
+
+    #[test]
+    fn every_command_has_an_example_that_parses() {
+        assert_eq!(check_examples(&Cli::command()), 14);
+    }
 }

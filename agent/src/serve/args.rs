@@ -17,6 +17,10 @@ use super::init;
 /// refusal, and each SSH or PKCS#11 signature, to standard error.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
+#[command(help_template = symbolon_files::usage::with_example(&[
+    "symbolon-agent --init kms",
+    "symbolon-agent --config kms/agent.toml --vault 127.0.0.1:8200",
+]))]
 #[command(group = ArgGroup::new("task").required(true).multiple(true))]
 #[command(group = ArgGroup::new("certified").args(["tls", "pkcs11"]))]
 // clap waives `requires = "init"` beside an option that conflicts with --init.

@@ -55,7 +55,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         context.out.note("Vault clients now reach only `secret`, `transit` and mounts that `vault secrets list` shows");
     }
     if is_post_quantum {
-        context.out.note("clients, agents and custodians with release 0.2.0 cannot use post-quantum versions; `symbolon report algorithms` lists the keys to rotate");
+        context.out.note("new versions of `encrypt` and `derive` keys are now post-quantum, which needs release 0.3.0 or later on every client, agent and custodian; `symbolon report algorithms` lists any older versions");
     }
     let document = json::Settings::new(&enabled);
     if context.out.is_json() {

@@ -9,7 +9,7 @@ use crate::cli::keys::payload::PayloadOptions;
 use crate::cli::{Args, with_help};
 
 /// The variables in examples, which stand for hexadecimal values.
-const DIGESTS: [&str; 6] = ["$TPM1", "$TPM2", "$TPM3", "$DIGEST", "$CLUSTER_ID", "$CHECK_VALUE"];
+const DIGESTS: [&str; 7] = ["$CHALLENGE", "$TPM1", "$TPM2", "$TPM3", "$DIGEST", "$CLUSTER_ID", "$CHECK_VALUE"];
 
 /// Every command that needs no subcommand, by the words that invoke it.
 fn runnable(command: &Command, path: &str) -> BTreeMap<String, Command> {
