@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rcgen::{CertificateParams, DnType, KeyPair};
 use symbolon_client::Error;
-use symbolon_client::bootstrap::{Bootstrap, ENVIRONMENT_FILE, Registration};
+use symbolon_client::bootstrap::{Bootstrap, ENVIRONMENT_FILE, Registration, unused_by_service};
 use symbolon_files::account::in_private_directory;
 use symbolon_files::output::{PRIVATE, PUBLIC, create_new};
 use symbolon_files::secret::show_path;
@@ -55,6 +55,9 @@ pub(crate) fn run(directory: &Path, args: &Args) -> Result<(), Error> {
         write(directory, &args.hosts).map(|()| saved)
     });
     let Some(saved) = written.map_err(|message| Error::new(ErrorCode::LocalFile, message))?? else { return Ok(()) };
+    if let Some(warning) = unused_by_service(&args.connection.given) {
+        tracing::warn!("{warning}");
+    }
     tracing::info!("verified {}", show_path(&saved.genesis));
     tracing::info!("{} {}", if saved.is_new { "wrote" } else { "kept" }, show_path(&saved.identity));
     tracing::info!("wrote {}", show_path(&directory.join(ENVIRONMENT_FILE)));

@@ -30,6 +30,12 @@ fn people_and_services_connect_with_an_address_and_the_id() {
     let target = format!("{} --cluster {}", cluster.endpoint(1), cluster.genesis().cluster_id());
     only_the_id_is_believed(&cluster, &sh);
     a_person_connects(&cluster, &sh, &target);
+    let founder = format!(
+        r#"identity=$SYMBOLON_IDENTITY; {} --identity "$identity""#,
+        on("root", &format!("symbolon connect {target}"))
+    );
+    sh.ok(&founder).prints("[clients.admin]").prints(r#"roles = ["admin"]"#).prints("only if that still holds");
+    sh.ok(&format!("{founder} --role operator")).says("lack the role `admin`");
     nothing_is_overwritten(&cluster, &sh, &target);
     the_backup_service_connects(&sh, &target);
     the_agent_connects(&sh, &target);
@@ -118,6 +124,8 @@ fn the_backup_service_connects(sh: &Shell, target: &str) {
     assert!(!sh.path("etc").exists());
     let connected = sh.ok(&on("vault", &format!("{connect} --owner $(id -un)"))).json();
     assert_eq!(connected["roles"], json!(["backup"]));
+    let with_identity = connect.replace("-o json", "--identity second");
+    sh.ok(&on("vault", &with_identity)).says("ignored, as flag or variable: --identity");
     assert_eq!(sh.path("etc/my job").metadata().unwrap().permissions().mode() & 0o777, 0o700);
     assert!(connected["profile"].is_null() && !sh.path("vault").exists(), "{connected}");
     register(sh, &connected);
@@ -128,7 +136,8 @@ fn the_agent_connects(sh: &Shell, target: &str) {
     let init = on("app", &format!("symbolon-agent --init kms --connect {target} --role signer=release"));
     let first = sh.ok(&init).prints("[clients.agent]\n").prints(sh.read("kms/identity.pub").trim());
     let token = sh.read("kms/token");
-    assert_eq!(sh.ok(&init).text(), first.text());
+    let again = sh.ok(&format!("{init} --endpoints 127.0.0.1:1")).says("ignored, as flag or variable: --endpoints");
+    assert_eq!(again.text(), first.text());
     assert_eq!(sh.read("kms/token"), token);
     sh.fails(2, "cannot be used with", &format!("symbolon-agent --ssh socket --connect {target}"));
 

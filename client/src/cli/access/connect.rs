@@ -8,6 +8,7 @@ use symbolon_client::{Error, Name};
 use symbolon_files::account::in_private_directory;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::request::Role;
 
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
@@ -22,7 +23,7 @@ pub(crate) struct Args {
     /// The whole cluster id, from somebody you trust: it alone authenticates the cluster
     #[arg(long, value_name = "ID", value_parser = bootstrap::parse_cluster_id)]
     cluster: ClusterId,
-    /// Client name to ask for [default: your user name]
+    /// Client name to ask for [default: yours in the genesis file, or your user name]
     #[arg(long, value_parser = parse::name)]
     name: Option<Name>,
     /// Roles to ask for, separated by commas, such as operator or 'signer=release/*'
@@ -40,10 +41,13 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
-    let Some(name) = args.name.or_else(|| Name::new(&std::env::var("USER").ok()?).ok()) else {
-        return usage("your user name cannot name the client", "choose a name with --name");
-    };
-    if args.dir.is_none() {
+    let given = context.given_connection();
+    if args.dir.is_some() {
+        bootstrap::unused_by_service(given).iter().for_each(|warning| context.out.warn(warning));
+    } else {
+        if given.endpoints.iter().any(|endpoint| !endpoint.trim().is_empty()) {
+            context.out.warn("the profile reaches the cluster through HOST; ignored, as flag or variable: --endpoints");
+        }
         // `--profile` selects one that exists.
         let hint = "name the new profile with --save-as, and leave --profile and SYMBOLON_PROFILE out";
         context.connection().map_err(|stop| stop.with_hint_for(ErrorCode::InvalidArgument, hint))?;
@@ -54,7 +58,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let saved = match &args.dir {
         Some(directory) => in_private_directory(directory, args.owner.as_deref(), || bootstrap.save_in(directory))
             .map_err(|message| Error::new(ErrorCode::LocalFile, message))??,
-        None => bootstrap.save_profile(&profile, context.given_connection())?,
+        None => bootstrap.save_profile(&profile, given)?,
     };
 
     let out = &context.out;
@@ -66,7 +70,22 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let advice = if is_selected { "it is the default".to_owned() } else { format!("pass --profile {profile}") };
         out.note(&format!("saved the profile {profile}: {advice}"));
     }
-    let registration = Registration::new(name.clone(), saved.public_key, args.roles);
+    // Lines without the role would take it away.
+    let founder = bootstrap.genesis().administrators.iter().find(|(_, key)| **key == saved.public_key);
+    let mut roles = args.roles;
+    if let Some((name, _)) = founder {
+        out.note(&format!("the genesis file names this identity as administrator `{name}`"));
+        if roles.is_empty() {
+            roles.extend(Role::Admin.name().parse().ok());
+        } else if !roles.iter().any(|role| role.name() == Role::Admin.name()) {
+            out.warn("these lines lack the role `admin`: add it to --role if you are to keep it");
+        }
+    }
+    let user = || Name::new(&std::env::var("USER").ok()?).ok();
+    let Some(name) = args.name.or_else(|| founder.map(|(name, _)| name.clone())).or_else(user) else {
+        return usage("your user name cannot name the client", "the files are saved: run it again with --name");
+    };
+    let registration = Registration::new(name.clone(), saved.public_key, roles);
     if out.is_json() {
         return out.json(&json::Connected {
             cluster_id: args.cluster.to_string(),
@@ -82,6 +101,9 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     out.note("send an administrator these lines for the cluster's configuration file:");
     out.block(&registration.config())?;
+    if founder.is_some() {
+        out.block("# An administrator at the founding. Give it `admin` only if that still holds.")?;
+    }
     out.note("without such a file, the administrator runs:");
     registration.commands().iter().for_each(|command| out.note(&format!("  {command}")));
     Ok(())

@@ -22,7 +22,7 @@ use symbolon_rpc::v1::GenesisRequest;
 use tonic::Code;
 
 pub use self::registration::{Registration, RequestedRole};
-pub use self::save::{ENVIRONMENT_FILE, Saved};
+pub use self::save::{ENVIRONMENT_FILE, Saved, unused_by_service};
 use crate::base::error::Error;
 use crate::transport::link::stub::catch_panic;
 use crate::transport::link::{HELLO, Link};

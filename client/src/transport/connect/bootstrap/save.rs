@@ -39,6 +39,20 @@ pub struct Saved {
     pub is_new: bool,
 }
 
+/// A warning if `given` has options that [`Bootstrap::save_in`] does not use.
+#[must_use]
+pub fn unused_by_service(given: &Connection) -> Option<String> {
+    let is_named = |path: &Option<PathBuf>| path.as_ref().is_some_and(|path| !path.as_os_str().is_empty());
+    let options = [
+        is_named(&given.identity).then_some("--identity"),
+        is_named(&given.second_factor).then_some("--second-factor"),
+        given.endpoints.iter().any(|endpoint| !endpoint.trim().is_empty()).then_some("--endpoints"),
+    ];
+    let unused = Vec::from_iter(options.into_iter().flatten()).join(", ");
+    let warning = format!("the directory has its own identity and endpoints; ignored, as flag or variable: {unused}");
+    (!unused.is_empty()).then_some(warning)
+}
+
 impl Bootstrap {
     /// Saves a profile with the identity and second factor of `given`. Without such an identity it has the default one, which is
     /// created if it is missing.
