@@ -5,7 +5,8 @@ forbid (principal, action in [
   Action::"rules", Action::"members", Action::"appoint", Action::"dismiss", Action::"add client", Action::"add credential"
 ], resource);
 
-// From state version 2: nobody alone redirects or stops a key's backups, or discards usage records.
+// From state version 2: nobody alone changes the custodians, excludes a key from backups, or discards usage records.
+// One administrator can still remove the backup service's client, which raises an alarm.
 @approval("1 of approvers")
 forbid (principal, action in [Action::"set custodians", Action::"exclude from backups", Action::"trim usage log"], resource);
 

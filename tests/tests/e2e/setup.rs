@@ -99,9 +99,10 @@ fn await_open_steps(sh: &Shell, options: &str, steps: &str) {
 
 /// Takes all but the waiting times, in a cluster with a log key and the signing keys `plain` and `fixed`.
 fn take_production_steps(sh: &Shell) {
+    sh.ok("symbolon key policy plain --min-deletion-wait 1h");
     wait_until("plain doctor to pass, and to name a step", PATIENCE, || {
         let output = sh.run("symbolon doctor");
-        output.code == 0 && output.text().contains("no waiting time before deletion: fixed, plain")
+        output.code == 0 && output.text().contains("can be erased in less than a day: fixed, plain")
     });
     sh.ok("symbolon cluster settings --recommended").says("the cluster has no custodians");
     sh.ok("for role in admin operator backup; do
@@ -135,6 +136,11 @@ fn give_every_key_a_waiting_time(sh: &Shell) {
     assert_eq!(states(5, "7d"), "audit-log=skipped fixed=waiting plain=changed plain/hmac=skipped");
     assert_eq!(states(5, "7d"), "audit-log=skipped fixed=waiting plain=skipped plain/hmac=skipped");
     assert_eq!(states(5, "8d"), "audit-log=skipped fixed=failed plain=skipped plain/hmac=skipped");
+    // Whichever of them is listed last, the shorter one counts.
+    let longer =
+        sh.run("symbolon key policy fixed --min-deletion-wait 9d -o json 2>&1 | grep -oEm1 '[0-9a-f]{64}'").text();
+    assert_eq!(states(5, "8d"), "audit-log=skipped fixed=failed plain=skipped plain/hmac=skipped");
+    sh.ok(&format!("symbolon approval withdraw {}", longer.lines().next().unwrap()));
     let proposals = sh.ok("symbolon approval list -o json").json()["proposals"].clone();
     let [proposal] = proposals.as_array().unwrap().as_slice() else { panic!("{proposals}") };
     sh.ok(&format!("symbolon --identity admin approval approve {}; {BACK_UP}", proposal["digest"].as_str().unwrap()));

@@ -2,11 +2,13 @@
 //!
 //! Each key takes a request of its own, and no plan is kept: a second run finds what is left.
 
+use std::cmp::min_by_key;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use symbolon_client::{Client, Error, Name, VerifiedKey};
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId};
 use symbolon_protocol::lifecycle::KeyState;
@@ -38,9 +40,9 @@ struct Proposed {
     wait_ms: u64,
 }
 
-/// Those of these keys that can be erased without any waiting time.
+/// Those of these keys that can be erased in less than a day, which is too soon for somebody to notice.
 pub(crate) async fn lacking<'a>(client: &Client, keys: &'a [VerifiedKey]) -> Result<Vec<&'a Name>, Error> {
-    let steps = plan(client, keys, 1).await?;
+    let steps = plan(client, keys, DAY_MS).await?;
     Ok(keys.iter().zip(steps).filter(|(_, step)| *step == Step::Pending).map(|(key, _)| &key.view.name).collect())
 }
 
@@ -98,14 +100,18 @@ async fn own_wait_ms(client: &Client, key: &VerifiedKey) -> Result<u64, Error> {
     Ok(client.deletion_status(key).await?.rules.min_wait_ms)
 }
 
+/// For each key, the shortest time: that proposal may be approved last.
 async fn proposed(client: &Client) -> BTreeMap<KeyId, Proposed> {
     let mut found = BTreeMap::new();
     for proposal in approvers::own_waiting(client).await {
         if let Command::Deletion(DeletionCommand::SetRules { min_wait_ms: Some(wait_ms), companion, .. }) =
             proposal.body.action
         {
-            let proposed = Proposed { digest: proposal.digest, wait_ms };
-            found.extend(proposal.body.key.into_iter().chain(companion).map(|key| (key, proposed)));
+            for key in proposal.body.key.into_iter().chain(companion) {
+                let proposed = Proposed { digest: proposal.digest, wait_ms };
+                let shortest = found.entry(key).or_insert(proposed);
+                *shortest = min_by_key(*shortest, proposed, |one| one.wait_ms);
+            }
         }
     }
     found

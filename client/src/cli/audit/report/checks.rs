@@ -94,7 +94,7 @@ impl Check {
             }
             Self::DualControl => (
                 "dual-control",
-                "No client alone can destroy, revoke, reshare or rotate a key, stop its backups, or change the rules or settings.",
+                "No client alone can destroy, revoke, reshare or rotate a key, exclude it from backups, or change the rules or settings.",
             ),
             Self::SplitKnowledge => {
                 ("split-knowledge", "No node or zone holds enough shares for a key, and shares are refreshed.")

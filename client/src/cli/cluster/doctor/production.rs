@@ -195,9 +195,9 @@ async fn deletion_waits(client: &Client, key_limit: usize) -> Done<Verdict> {
     let found = keys::some(client, &BTreeMap::new(), |_| true, (None, Some(key_limit))).await?;
     Ok(match deletion_wait::lacking(client, &found).await?.as_slice() {
         [] if found.len() == key_limit => partly_examined(),
-        [] => done("every key has a waiting time before deletion"),
+        [] => done("every key waits a day or more before deletion"),
         names => open(
-            format!("no waiting time before deletion: {}", first_of(names.iter())),
+            format!("can be erased in less than a day: {}", first_of(names.iter())),
             "run `symbolon key policy --all --min-deletion-wait 7d`",
         ),
     })
