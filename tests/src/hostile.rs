@@ -17,13 +17,13 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::{Head, Leaf};
 use symbolon_protocol::id::{BootId, ClusterId, Digest, NodeId};
 use symbolon_protocol::identity::{Domain, Identity};
-use symbolon_protocol::internal::config::Configuration;
+use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::{KeyView, StatusView};
-use symbolon_protocol::wire::{decode, encode};
+use symbolon_protocol::wire::{Wire, decode, encode};
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::peer_client::PeerClient;
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
@@ -64,6 +64,10 @@ pub struct Lies {
     pub status: Option<fn(&mut StatusView)>,
     /// In the cluster's configuration.
     pub configuration: Option<fn(&mut Configuration)>,
+    /// In each page of the keys' rules.
+    pub key_rules: Option<fn(&mut Vec<KeyConfiguration>)>,
+    /// In the uploaded edits of a proposal.
+    pub pieces: Option<fn(&mut Vec<Piece>)>,
     /// Refuses to list the members.
     pub withholds_members: bool,
     /// Its answer to whoever asks for the genesis file.
@@ -73,6 +77,13 @@ pub struct Lies {
 struct Telling {
     lies: Mutex<Lies>,
     told: AtomicUsize,
+}
+
+/// The answer with the lie in it, if it is of the kind that the lie is about.
+fn falsified<T: Wire>(answer: &[u8], lie: Option<fn(&mut T)>) -> Option<Vec<u8>> {
+    let mut value = decode(answer).ok()?;
+    lie?(&mut value);
+    Some(encode(&value))
 }
 
 /// A node that lies to its clients.
@@ -240,11 +251,11 @@ impl Symbolon for Proxy {
     }
     async fn query(&self, request: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
         let mut reply = self.honest().query(request.into_inner()).await?.into_inner();
-        if let Some(lie) = self.telling.lies.lock().expect("a sound lie").configuration
-            && let Ok(mut configuration) = decode(&reply.answer)
-        {
-            lie(&mut configuration);
-            reply.answer = encode(&configuration).into();
+        let Lies { configuration, key_rules, pieces, .. } = *self.telling.lies.lock().expect("a sound lie");
+        let answer = &reply.answer;
+        let lied = falsified(answer, configuration).or(falsified(answer, key_rules)).or(falsified(answer, pieces));
+        if let Some(answer) = lied {
+            reply.answer = answer.into();
             self.telling.told.fetch_add(1, Ordering::SeqCst);
         }
         Ok(Response::new(reply))

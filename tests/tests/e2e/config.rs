@@ -46,6 +46,8 @@ fn a_cluster_that_was_set_up_by_hand_is_taken_over_and_loses_nothing() {
     let original = sh.read("cluster.toml");
 
     key_rules_loosen_only_on_request(&sh);
+    a_companion_keeps_its_longer_wait(&sh);
+    outdated_proposals_are_withdrawn_or_named(&sh);
     drift_goes_only_on_request(&sh);
     a_stale_plan_and_a_lockout_are_refused(&sh);
     an_operator_gets_a_new_identity(&sh);
@@ -83,6 +85,46 @@ fn key_rules_loosen_only_on_request(sh: &Shell) {
     }
 }
 
+fn a_companion_keeps_its_longer_wait(sh: &Shell) {
+    let days = |key: &str| {
+        let shown = sh.ok(&format!("symbolon key show {key} -o json")).json();
+        shown["deletion"]["min_wait_seconds"].as_u64().unwrap() / 86_400
+    };
+    sh.ok("symbolon key create cards --purpose encrypt
+           symbolon key create cards/hmac --purpose derive --tag vault.companion=cards --min-deletion-wait 30d");
+    append(sh, "[keys.cards]\nmin_deletion_wait = '7d'");
+    sh.ok(APPLY);
+    assert_eq!(["cards", "cards/hmac"].map(days), [7, 30]);
+    edit(sh, "'7d'", "'40d'");
+    sh.ok(APPLY).prints("~ key cards/hmac");
+    assert_eq!(["cards", "cards/hmac"].map(days), [40, 40]);
+    edit(sh, "'40d'", "'20d'");
+    sh.ok(&format!("{APPLY} --loosen"));
+    assert_eq!(["cards", "cards/hmac"].map(days), [20, 20]);
+    edit(sh, "'20d'", "'2d'\n[keys.'cards/hmac']\nmin_deletion_wait = '20d'");
+    sh.ok(&format!("{APPLY} --loosen; {PLAN}"));
+    assert_eq!(["cards", "cards/hmac"].map(days), [2, 20]);
+}
+
+fn outdated_proposals_are_withdrawn_or_named(sh: &Shell) {
+    sh.ok(r#"symbolon group add staff app
+             echo '@approval("1 of staff") forbid (principal, action == Action::"set key policy", resource);' |
+               symbolon policy put careful -"#);
+    edit(sh, "rate = 30", "rate = 20");
+    sh.fails(5, "waits for approvals", APPLY);
+    let first = waiting_proposals(sh);
+    sh.fails(5, &format!("proposal {} asks for a step", first[0]), PLAN);
+    edit(sh, "rate = 20", "rate = 10");
+    sh.fails(5, &format!("withdraws proposal {}", first[0]), &format!("{PLAN} -o json"));
+    sh.fails(5, &format!("withdrew proposal {}", first[0]), APPLY);
+    let [second] = &waiting_proposals(sh)[..] else { panic!("not one proposal") };
+    edit(sh, "rate = 10", "rate = 30");
+    sh.ok(APPLY).says(&format!("proposal {second} of admin to set key policy still waits"));
+    sh.ok(&format!(
+        "symbolon approval withdraw {second}; symbolon policy remove careful; symbolon group remove staff app"
+    ));
+}
+
 fn drift_goes_only_on_request(sh: &Shell) {
     sh.ok(
         "symbolon identity new --file extra; symbolon client add extra --public-key extra.pub --role auditor --key '*'
@@ -94,6 +136,21 @@ fn drift_goes_only_on_request(sh: &Shell) {
     sh.ok(&format!("{APPLY}; symbolon --identity extra key list")).says("--prune removes it: client extra");
     sh.ok(&format!("{APPLY} --prune; {PLAN}; symbolon key show made-by-an-application"));
     sh.run("symbolon --identity extra key list").exits(3);
+
+    // The file drops a role together with the rule that restricts it, so keeping the role would free it.
+    let original = sh.read("cluster.toml");
+    append(
+        sh,
+        r#"[policies.hold]
+        text = 'forbid (principal == Client::"app", action == Action::"sign", resource);'"#,
+    );
+    sh.ok(APPLY);
+    edit(sh, r#"Action::"sign""#, r#"Action::"suspend key""#);
+    edit(sh, r#""signer=release""#, "");
+    sh.fails(2, "without --prune", &format!("{APPLY} --loosen"));
+    sh.run("symbolon policy check --client app --action sign --key release").exits(3);
+    fs::write(sh.path("cluster.toml"), original).unwrap();
+    sh.ok(&format!("{APPLY} --prune --loosen"));
 }
 
 fn a_stale_plan_and_a_lockout_are_refused(sh: &Shell) {
@@ -138,6 +195,18 @@ fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
         assert_ne!(plan.code, 0, "{plan}");
         liar.told() > 0 && plan.text().contains("- client extra")
     });
+
+    sh.ok("symbolon client remove extra; symbolon key policy release --deletion-lock on");
+    liar.tell(Lies {
+        key_rules: Some(|keys| keys.iter_mut().for_each(|key| key.deletion = key.deletion.with_lock(false))),
+        ..Lies::default()
+    });
+    let told = liar.told();
+    wait_until("the liar to be asked about the keys", PATIENCE, || {
+        let plan = sh.run(&format!("SYMBOLON_ENDPOINTS={endpoints} {PLAN}"));
+        assert_ne!(plan.code, 0, "{plan}");
+        liar.told() > told && plan.text().contains("~ key release")
+    });
 }
 
 #[test]
@@ -164,6 +233,14 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
     sh.ok("echo card | symbolon --identity billing encrypt payments/cards >sealed; symbolon config show | symbolon config plan -");
     sh.run("echo card | symbolon --identity billing encrypt shop/orders").exits(3);
 
+    let protected = sh.read("cluster.toml");
+    edit(&sh, "deletion_lock = true", "deletion_lock = false");
+    sh.fails(5, "waits for approvals", &format!("{APPLY} --loosen"));
+    sh.ok(&format!("symbolon approval withdraw {}", waiting_proposals(&sh)[0]));
+    fs::write(sh.path("cluster.toml"), format!("{protected}[clients.bob]\n")).unwrap();
+    sh.fails(2, "merge the two", PLAN);
+    fs::write(sh.path("cluster.toml"), protected).unwrap();
+
     // More than one request holds.
     let client = |number| format!("[clients.host{number}]\npublic_key = '{}'\n", host_key(number));
     append(
@@ -173,6 +250,7 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
     sh.fails(5, "waits for approvals", APPLY);
     let outdated = waiting_proposals(&sh);
     sh.fails(5, &outdated[0], APPLY);
+    sh.fails(5, "of admin already asks for a step", "symbolon --identity bob config plan cluster.toml");
     assert_eq!(waiting_proposals(&sh), outdated);
 
     let proposed = sh.read("cluster.toml");
@@ -192,6 +270,14 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
     for line in planned {
         assert!(shown_lines.any(|shown| shown.ends_with(line)), "{line} is missing from\n{shown}");
     }
+    let address = cluster.free_address();
+    let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(1), &cluster.endpoint(1));
+    liar.tell(Lies {
+        pieces: Some(|pieces| pieces.iter_mut().for_each(|one| one.edits.truncate(1))),
+        ..Lies::default()
+    });
+    let through_liar = format!("symbolon --identity olga --endpoints {address} approval show {proposal}");
+    assert_eq!(sh.ok(&through_liar).says("other edits than those that were proposed").text(), shown);
     sh.ok(&format!("symbolon --identity olga approval approve {proposal}; {APPLY}")).prints("Drift");
     sh.ok("symbolon client list").prints("host1 ").prints("host201 ");
 }

@@ -139,6 +139,8 @@ struct History<'a> {
 impl History<'_> {
     async fn update(&mut self) {
         match self.export().await {
+            // Nothing else is backed up either, and the service says so.
+            Err(Stop::Error(error)) if error.code() == ErrorCode::UnknownClient => {}
             Err(Stop::Error(error)) if self.failure.replace(error.code()) != Some(error.code()) => {
                 self.context
                     .out

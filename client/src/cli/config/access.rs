@@ -92,6 +92,9 @@ fn check_references(state: &AccessState, present: &AccessState) -> Checked<()> {
 }
 
 fn public_key(text: &str) -> Result<PublicKey, String> {
+    if text.ends_with("_KEY") {
+        return Err("this is a placeholder: put in the public key that `symbolon connect` printed".to_owned());
+    }
     let bytes = parse_public(text.as_bytes()).map_err(|error| error.to_string())?;
     PublicKey::from_bytes(&bytes).map_err(|error| error.to_string())
 }
@@ -102,6 +105,9 @@ fn auditor() -> Grant {
 
 /// The grants that roles such as `signer=release/*` stand for, and the group of backup services.
 fn roles(texts: &[String], place: &Place) -> Checked<ClientAccess> {
+    if texts.iter().any(|text| text.contains(',')) {
+        return place.at("roles").refuse(r#"give each role its own quotes: ["encrypter=a", "decrypter=a"]"#);
+    }
     let mut access = ClientAccess::default();
     for role in place.parse_all::<_, _, Vec<_>>("roles", texts, str::parse::<RequestedRole>)? {
         let pattern = role.pattern().to_owned();

@@ -1,14 +1,20 @@
 //! Takes the steps of a plan, and stops at the first that must wait.
 
+use std::mem::discriminant;
 use std::time::Duration;
 
 use symbolon_client::deletion::DeletionRules;
+use symbolon_client::describe::proposal::requester;
 use symbolon_client::{Client, Error, PlanOptions, Proposal};
+use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::config::ConfigCommand;
 use symbolon_protocol::membership::SEAT_ONLY;
-use symbolon_protocol::request::{Action, AsCommand as _, BackupCommand, Command, KeyCommand, RequestBody};
+use symbolon_protocol::request::{
+    Action, AsCommand as _, BackupCommand, ClientCommand, Command, DeletionCommand, KeyCommand, MountCommand,
+    RequestBody, SigningCommand,
+};
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::proposals::ProposalState;
 
@@ -20,15 +26,52 @@ use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse::rfc3339;
 
+/// The waiting proposals of the caller that concern a plan.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// Those that ask for one of its steps.
+    pub(super) asked: Vec<Proposal<Command>>,
+    /// Those that it replaces.
+    pub(super) replaced: Vec<Proposal<Command>>,
+}
+
+impl Waiting {
+    /// Also warns of the proposals that another file may have made, and that `apply` leaves alone.
+    pub(super) async fn read(context: &Context, client: &Client, plan: &Plan) -> Done<Self> {
+        let mut waiting = Self::default();
+        let all = client.all_proposals().await?;
+        for proposal in all.into_iter().filter(|proposal| proposal.view.state == ProposalState::Waiting) {
+            let Proposal { digest, body, .. } = &proposal;
+            let is_own = body.client == client.identity();
+            let is_asked = plan.works().any(|work| work.is_asked_in(body));
+            if is_asked && is_own {
+                waiting.asked.push(proposal);
+            } else if is_asked {
+                let other = requester(&proposal);
+                context.out.warn(&format!("proposal {digest} of {other} already asks for a step of this plan"));
+            } else if is_own && is_replaced(body, plan) {
+                waiting.replaced.push(proposal);
+            } else if can_be_planned(&body.action) {
+                context.out.warn(&format!(
+                    "proposal {digest} of {} to {} still waits, and this file does not ask for it: if it is outdated, \
+                     `symbolon approval withdraw` or `reject` ends it",
+                    requester(&proposal),
+                    body.action.name()
+                ));
+            }
+        }
+        Ok(waiting)
+    }
+}
+
 pub(super) async fn run(context: &Context, client: &Client, plan: &Plan) -> Done {
-    let mut waiting = client.all_proposals().await?;
-    waiting.retain(|one| one.view.state == ProposalState::Waiting && one.body.client == client.identity());
-    for outdated in waiting.iter().filter(|proposal| is_outdated(&proposal.body, plan)) {
-        client.withdraw(outdated).await?;
-        context.out.note(&format!("withdrew proposal {}, which this file replaces", outdated.digest));
+    let Waiting { asked, replaced } = Waiting::read(context, client, plan).await?;
+    for proposal in &replaced {
+        client.withdraw(proposal).await?;
+        context.out.warn(&format!("withdrew proposal {}, which this file replaces", proposal.digest));
     }
     for step in &plan.steps {
-        take(context, client, &step.work, &waiting).await.map_err(|stop| explain(stop, step))?;
+        take(context, client, &step.work, &asked).await.map_err(|stop| explain(stop, step))?;
         if !step.changes.is_empty() {
             context.out.note(&format!("done: {}", headings(step)));
         }
@@ -36,11 +79,44 @@ pub(super) async fn run(context: &Context, client: &Client, plan: &Plan) -> Done
     Ok(())
 }
 
-/// Whether approving this request would put another version of the file in force.
-fn is_outdated(body: &RequestBody<Command>, plan: &Plan) -> bool {
-    let is_rival = |work: &Work| matches!(work, Work::CreateKey(key) if created(body) == Some(key.name.as_str()));
-    let works = || plan.steps.iter().map(|step| &step.work);
-    (matches!(body.action, Command::Config(_)) || works().any(is_rival)) && !works().any(|work| work.is_asked_in(body))
+/// Whether only another file makes this request, or the plan sets the same thing to another value.
+fn is_replaced(body: &RequestBody<Command>, plan: &Plan) -> bool {
+    let is_rival = |work: &Work| match (work, &body.action) {
+        (Work::CreateKey(key), _) => created(body) == Some(key.name.as_str()),
+        (Work::SetCustodians { .. }, Command::Backup(BackupCommand::SetCustodians(_))) => true,
+        (
+            Work::Order { command, key },
+            Command::Action(Action::SetKeyPolicy { .. }) | Command::Signing(SigningCommand::SetEarlier(_)),
+        ) => *key == body.key && discriminant(command) == discriminant(&body.action),
+        _ => false,
+    };
+    matches!(body.action, Command::Config(_)) || plan.works().any(is_rival)
+}
+
+/// Whether an earlier file may have asked for this. Somebody may also have typed it, so it is not withdrawn.
+fn can_be_planned(command: &Command) -> bool {
+    matches!(command.as_action(), Some(Action::CreateKey { .. }))
+        || matches!(
+            command,
+            Command::Config(_)
+                | Command::Settings(_)
+                | Command::Mount(MountCommand::Put { .. })
+                | Command::Signing(SigningCommand::SetEarlier(_))
+                | Command::Deletion(DeletionCommand::SetRules { .. })
+                | Command::Client(ClientCommand::SetIdentity { .. })
+                | Command::Backup(
+                    BackupCommand::SetCustodians(_)
+                        | BackupCommand::CancelCustodians
+                        | BackupCommand::Include { .. }
+                        | BackupCommand::Exclude
+                )
+                | Command::Action(
+                    Action::SetKeyPolicy { .. }
+                        | Action::SetClass { .. }
+                        | Action::AddClient { .. }
+                        | Action::RemoveClient { .. }
+                )
+        )
 }
 
 /// The name of the key that a request creates.
@@ -58,9 +134,13 @@ fn headings(step: &Step) -> String {
 /// Says where `apply` has stopped, and that it continues from there.
 fn explain(stop: Stop, step: &Step) -> Stop {
     let Stop::Error(error) = &stop else { return stop };
+    let next = match error.code() {
+        ErrorCode::LastAdministrator | ErrorCode::InvalidArgument => "correct the file, and apply it again",
+        _ => "run this command again, and it continues",
+    };
     let hint = match step.changes.is_empty() {
-        true => format!("{}; then run this command again, and it continues", error.hint()),
-        false => format!("{}. Stopped at: {}; run this command again, and it continues", error.hint(), headings(step)),
+        true => format!("{}; then {next}", error.hint()),
+        false => format!("{}. Stopped at: {}; {next}", error.hint(), headings(step)),
     };
     stop.with_hint(&hint)
 }
@@ -79,14 +159,16 @@ impl Work {
                 Command::Action(Action::AddClient { name, .. } | Action::RemoveClient { name }),
             ) => *name == client.name && body.context.contains_key(SEAT_ONLY),
             (Self::CreateLogKey, _) => created(body) == Some(LOG_KEY),
-            (Self::CreateKey(key), asked) => key.is_created_by(asked),
+            (Self::CreateKey(key), _) => key.is_created_by(body),
             _ => false,
         }
     }
 }
 
 impl NewKey {
-    pub(super) fn is_created_by(&self, asked: &Command) -> bool {
+    pub(super) fn is_created_by(&self, body: &RequestBody<Command>) -> bool {
+        let asked = &body.action;
+        let custodians = self.custody.as_ref().map(|custody| custody.digest().to_string());
         let Some(Action::CreateKey { name, plan, tags, policy, .. }) = asked.as_action() else { return false };
         let options = match *asked {
             Command::Key(KeyCommand::CreateWithRules { rules, post_quantum, no_backup, .. }) => {
@@ -96,6 +178,7 @@ impl NewKey {
         };
         (name, tags, policy, asked.new_kind()) == (&self.name, &self.tags, &self.policy, self.kind)
             && options == (self.options.deletion, self.options.post_quantum, self.options.no_backup)
+            && body.context.get(ATTRIBUTE) == custodians.as_ref()
             && self.holders.holders.is_none_or(|count| count == plan.roster.len())
             && self.holders.threshold.is_none_or(|threshold| threshold == plan.threshold.get())
     }
@@ -134,7 +217,7 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
         Work::AwaitService => {
             let message =
                 "the keys wait for a backup service, because the setting `backup-require` is on and none has run";
-            let hint = "give a client the role `backup` in the file, and start `symbolon backup run` as that client";
+            let hint = "check that `symbolon backup run` is running, as a client that the file gives the role `backup`";
             Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
         }
         Work::CreateLogKey => Ok(client.create_log_key(&PlanOptions::default()).await.map(drop)?),

@@ -28,6 +28,7 @@ use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::config::{ClientAccess, Delta, Edit};
 use symbolon_protocol::request::{Action, Command as Request, TenantCommand};
 
+use self::apply::Waiting;
 use self::cluster::Cluster;
 use self::plan::{Change, Plan, Work};
 use self::source::Source;
@@ -50,7 +51,8 @@ pub(crate) enum Command {
     },
     /// Show how the cluster differs from a file
     ///
-    /// Exits with 0 if the cluster is as the file states, and with 5 if it is not. It changes nothing.
+    /// Exits with 0 if the cluster is as the file states, with 5 if it is not, and with 2 if the file is wrong. It
+    /// changes nothing.
     Plan(Options),
     /// Make the cluster match a file
     ///
@@ -71,10 +73,10 @@ pub(crate) enum Command {
 pub(crate) struct Options {
     /// The configuration file, or - for standard input
     file: PathBuf,
-    /// Remove the clients, roles, group members, policies, login roles and tenants that the file lacks
+    /// Remove the clients, roles, group members, subjects, policies, login roles and tenants that the file lacks
     #[arg(long)]
     prune: bool,
-    /// Allow changes that remove or weaken a restriction, such as a policy or a key's rule
+    /// Let `apply` make changes that remove or weaken a restriction, such as a policy or a key's rule
     #[arg(long)]
     loosen: bool,
 }
@@ -99,7 +101,9 @@ async fn show(context: &Context, out: Option<&Path>) -> Done {
     match out {
         Some(out) if out.is_stdout() => return out.write(text.as_bytes()),
         // A file that people have written and commented is never replaced.
-        Some(out) => out.create(text.as_bytes())?,
+        Some(out) => out
+            .create(text.as_bytes())
+            .map_err(|stop| stop.with_hint("name a new file in a directory that you can write"))?,
         None if !context.out.is_json() => return context.out.raw(text.as_bytes()),
         None => {}
     }
@@ -123,8 +127,8 @@ async fn planned(context: &Context, options: &Options) -> Done<Planned> {
         print(context, &plan)?;
     }
     plan.warnings.iter().for_each(|warning| context.out.warn(warning));
-    for step in &plan.steps {
-        warn_of(context, &client, &step.work).await;
+    for work in plan.works() {
+        warn_of(context, &client, work).await;
     }
     Ok(Planned { digest: plan.digest(&cluster), client, plan })
 }
@@ -177,7 +181,16 @@ async fn warn_of(context: &Context, client: &Client, work: &Work) {
 }
 
 async fn plan(context: &Context, options: &Options) -> Done {
-    let Planned { plan, digest, .. } = planned(context, options).await?;
+    let Planned { client, plan, digest } = planned(context, options).await?;
+    let Waiting { asked, replaced } = Waiting::read(context, &client, &plan).await?;
+    for proposal in asked {
+        context
+            .out
+            .note(&format!("proposal {} asks for a step of this plan, and waits for approvals", proposal.digest));
+    }
+    for proposal in replaced {
+        context.out.warn(&format!("applying this file withdraws proposal {}", proposal.digest));
+    }
     if context.out.is_json() {
         context.out.json(&json::Plan::new(&plan, digest, false))?;
     } else if !plan.steps.is_empty() {
@@ -213,7 +226,9 @@ async fn apply(context: &Context, options: &Options, expected: Option<Digest>) -
     let Planned { client, plan, digest } = planned(context, options).await?;
     if expected.is_some_and(|expected| expected != digest) {
         let stale = Error::new(ErrorCode::WrongState, "the cluster or the file has changed since that plan");
-        return Err(stale.with_hint("nothing was changed; review `symbolon config plan` again").into());
+        let hint =
+            "nothing was changed; review `symbolon config plan` again, and give --prune to both commands or neither";
+        return Err(stale.with_hint(hint).into());
     }
     check_allowed(&plan, options)?;
     apply::run(context, &client, &plan).await?;

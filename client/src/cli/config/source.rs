@@ -111,6 +111,17 @@ pub(super) struct Stated {
     pub(super) custodians: BTreeMap<String, Custodian>,
 }
 
+/// The usual remedy for a message of the TOML parser.
+fn syntax_hint(message: &str) -> &'static str {
+    if message.contains("duplicate key") {
+        "an earlier line already has this table or field: merge the two"
+    } else if message.contains("unquoted key") {
+        r#"quote a name that has a dot or a slash: [keys."shop/orders"]"#
+    } else {
+        "`symbolon config schema` describes every field; `edition`, `cluster` and `tenants` go above the first table"
+    }
+}
+
 /// The text of a file, and where it is from.
 pub(super) struct Source {
     path: PathBuf,
@@ -128,7 +139,10 @@ impl Source {
     }
 
     pub(super) fn parse(&self) -> Done<Stated> {
-        let file = config::parse_toml(&self.text).map_err(files::refused(ErrorCode::InvalidArgument, &self.path))?;
+        let file = config::parse_toml(&self.text).map_err(|error| {
+            let hint = syntax_hint(&error.to_string());
+            files::refused(ErrorCode::InvalidArgument, &self.path)(error).with_hint(hint)
+        })?;
         self.with_named_files(file).map_err(|problem| self.locate(problem))
     }
 

@@ -6,6 +6,7 @@ mod random;
 use std::path::Path;
 
 use serde_json::Value;
+use symbolon_protocol::backup::ATTRIBUTE;
 use symbolon_protocol::id::{KeyId, NodeId, Threshold};
 use symbolon_protocol::internal::config::KeyConfiguration;
 use symbolon_protocol::request::{Action, KeyCommand, RosterPlan, Suite};
@@ -68,6 +69,8 @@ fn a_mistake_is_named_with_its_line() {
     let mut wrong = Vec::new();
     for (body, line, cause) in [
         ("[clients.ann]\nANN\nrole = ['admin']", 9, "unknown field"),
+        ("[clients.eve]\npublic_key = 'EVE_KEY'", 8, "a placeholder"),
+        ("[clients.ann]\nANN\nroles = ['signer=a,signer=b']", 9, "its own quotes"),
         ("[clients.ann]\npublic_key = 'abc'", 8, "clients.ann.public_key"),
         ("[clients.ann]\nANN\nroles = ['singer=*']", 9, "singer"),
         ("[clients.ann]\nANN\nroles = ['signer']", 9, "signer"),
@@ -260,11 +263,11 @@ fn a_key_becomes_stricter_before_access_widens_and_laxer_after() {
 }
 
 #[test]
-fn a_waiting_creation_is_reused_only_with_the_same_backup_and_holders() {
+fn a_waiting_creation_is_reused_only_with_the_same_backup_custodians_and_holders() {
     let machine = cluster_with("");
     let plan = machine.plan(&file_with(&machine, "keys.k.holders = 3"), false);
     let Some(Work::CreateKey(key)) = plan.unwrap().steps.pop().map(|step| step.work) else { unreachable!() };
-    let is_reused = |no_backup, holders: u16| {
+    let is_reused = |no_backup, holders: u16, custodians: Option<&str>| {
         let roster = (1..=holders).map(|node| NodeId::new(node).unwrap()).collect();
         let action = Action::CreateKey {
             name: key.name.clone(),
@@ -284,9 +287,12 @@ fn a_waiting_creation_is_reused_only_with_the_same_backup_and_holders() {
             post_quantum: false,
             action,
         };
-        key.is_created_by(&create.into())
+        let mut body = machine.body(create);
+        body.context.extend(custodians.map(|digest| (ATTRIBUTE.to_owned(), digest.to_owned())));
+        key.is_created_by(&body)
     };
-    assert_eq!([is_reused(true, 3), is_reused(false, 3), is_reused(true, 2)], [true, false, false]);
+    assert!(is_reused(true, 3, None));
+    assert_eq!([is_reused(false, 3, None), is_reused(true, 2, None), is_reused(true, 3, Some("others"))], [false; 3]);
 }
 
 #[test]
@@ -294,6 +300,26 @@ fn a_path_in_use_is_recorded_before_mounts_become_strict_and_keeps_its_versions(
     assert_eq!(plan_for_key("", "mounts.kv.engine = 'kv'").as_deref(), Ok("+ mount kv, ~ settings"));
     let limited = "mounts.kv = { engine = 'kv', max_versions = 1 }";
     assert_eq!(plan_for_key("", limited).as_deref(), Ok("+ mount kv!, ~ settings"));
+}
+
+#[test]
+fn the_passages_in_the_guides_can_be_planned() {
+    let machine = Machine::new();
+    let head = head(&machine);
+    let head = Vec::from_iter(head.lines().filter(|line| !line.contains("tenants =") && !line.contains("settings =")));
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    for page in
+        ["tenants", "logins", "operating/policies", "operating/approvals", "operating/settings", "operating/keys"]
+    {
+        let text = std::fs::read_to_string(docs.join(page).with_extension("md")).unwrap();
+        let (_, passage) = text.split_once("config.md):\n\n```toml\n").unwrap();
+        let mut passage = passage.split_once("```").unwrap().0.to_owned();
+        for (number, client) in (110..).zip(["APP", "AGENT", "BUILDER", "DANA", "FRANK", "GRACE"]) {
+            passage = passage.replace(&format!("{client}_KEY"), &identity(number).public().to_string());
+        }
+        let plan = machine.plan(&format!("{}\n{passage}", head.join("\n")), false);
+        assert!(plan.as_ref().is_ok_and(|plan| !plan.is_empty()), "{page}: {plan:?}");
+    }
 }
 
 #[test]

@@ -10,8 +10,8 @@ use symbolon_client::{
 };
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::date::DAY_MS;
-use symbolon_protocol::id::{KeyId, Threshold};
-use symbolon_protocol::internal::config::{Difference, KeyConfiguration};
+use symbolon_protocol::id::Threshold;
+use symbolon_protocol::internal::config::{Difference, KeyConfiguration, Mark};
 use symbolon_protocol::kind::KeyKind;
 use symbolon_protocol::limits::{DEFAULT_ROSTER_NODES, DESTROY_WAIT_MS};
 use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SigningCommand};
@@ -43,6 +43,7 @@ pub(super) struct KeySteps {
 /// What the other sections of the file decide for keys.
 struct Planner<'a> {
     cluster: &'a Cluster,
+    stated: &'a BTreeMap<String, file::Key>,
     defaults: Defaults,
     settings: &'a BTreeSet<Setting>,
     custody: Option<&'a Custody>,
@@ -63,8 +64,16 @@ pub(super) fn steps(
     let is_wanted = |stated: Option<bool>, name| stated.unwrap_or(cluster.is_new()) && !cluster.has_key(name);
     let creates_log_key = is_wanted(defaults.log_key, LOG_KEY);
     let creates_secrets = is_wanted(defaults.secrets_key, DEFAULT_KEY);
-    let mut planner =
-        Planner { cluster, defaults, settings, custody, classes, steps: KeySteps::default(), last: Vec::new() };
+    let mut planner = Planner {
+        cluster,
+        stated: &file.keys,
+        defaults,
+        settings,
+        custody,
+        classes,
+        steps: KeySteps::default(),
+        last: Vec::new(),
+    };
     if creates_log_key {
         let difference = Difference::of_facts("key", &LOG_KEY, None, Some(vec!["signs the audit log".to_owned()]));
         planner.steps.late.push(Step::new(Work::CreateLogKey, Change::new(difference, false)));
@@ -215,7 +224,7 @@ impl Planner<'_> {
         let policy = self.policy(stated, place, key.id.kind(), Some(&key.policy))?;
         let deletion = deletion(stated, place, key.deletion)?;
         let earlier = earlier(stated, place, purpose, key.earlier)?;
-        let companion = self.companion(&key.name);
+        let companion = companion(self.cluster, &key.name);
         let step = |command: Command, before, after, loosens| {
             let difference = Difference::of_facts("key", &key.name, Some(before), Some(after));
             Step::order(command, Some(key.id), Change::new(difference, loosens))
@@ -235,17 +244,33 @@ impl Planner<'_> {
             schedule(direction, step(Action::SetKeyPolicy { policy }.into(), before, after, loosens));
         }
         // One step for each, since one may become stricter and the other laxer.
-        for rules in [key.deletion.with_lock(deletion.locked), key.deletion.with_min_wait_ms(deletion.min_wait_ms)] {
-            let command = DeletionCommand::SetRules {
-                locked: Some(rules.locked).filter(|locked| *locked != key.deletion.locked),
-                min_wait_ms: Some(rules.min_wait_ms).filter(|ms| *ms != key.deletion.min_wait_ms),
-                companion,
+        for (locked, min_wait_ms) in [(Some(deletion.locked), None), (None, Some(deletion.min_wait_ms))] {
+            let changed = |old: DeletionRules| {
+                old.with_lock(locked.unwrap_or(old.locked)).with_min_wait_ms(min_wait_ms.unwrap_or(old.min_wait_ms))
             };
-            if rules != key.deletion {
-                let direction = Direction::of(&key.deletion, &rules, strictness::of_deletion);
-                let [before, after] = [key.deletion, rules].map(deletion_facts);
-                schedule(direction, step(command.into(), before, after, direction != Direction::Stricter));
+            let tightens = |old: DeletionRules| strictness::of_deletion(&old, &changed(old));
+            if changed(key.deletion) == key.deletion {
+                continue;
             }
+            let loosens = !tightens(key.deletion);
+            let is_stated = |own: &file::Key| {
+                if locked.is_some() { own.deletion_lock.is_some() } else { own.min_deletion_wait.is_some() }
+            };
+            // A companion follows, unless the file states its rule or only it would lose protection.
+            let follower = companion
+                .filter(|companion| !self.stated.get(companion.name.as_str()).is_some_and(is_stated))
+                .filter(|companion| loosens || tightens(companion.deletion));
+            let change = |key: &KeyConfiguration| {
+                let [before, after] = [key.deletion, changed(key.deletion)].map(deletion_facts);
+                let mut difference = Difference::of_facts("key", &key.name, Some(before), Some(after));
+                // The other rule may change in another step.
+                difference.lines.retain(|line| line.mark != Mark::Kept);
+                Change::new(difference, !tightens(key.deletion))
+            };
+            let command = DeletionCommand::SetRules { locked, min_wait_ms, companion: follower.map(|key| key.id) };
+            let mut step = Step::order(command, Some(key.id), change(key));
+            step.changes.extend(follower.filter(|key| changed(key.deletion) != key.deletion).map(change));
+            schedule(if loosens { Direction::Laxer } else { Direction::Stricter }, step);
         }
         if earlier != key.earlier {
             // A laxer rule signs more, and a stricter one silences versions for good.
@@ -280,12 +305,12 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
 
-    /// The key that computes the MACs of a Transit key, and shares its deletion rules.
-    fn companion(&self, name: &Name) -> Option<KeyId> {
-        let key = self.cluster.keys.get(&companion_name(name).ok()?)?;
-        (key.id.kind() == KeyKind::Derive && key.tags.contains_key(COMPANION_TAG) && !key.is_deleted).then_some(key.id)
-    }
+/// The key that computes the MACs of a Transit key, and shares its deletion rules.
+fn companion<'a>(cluster: &'a Cluster, name: &Name) -> Option<&'a KeyConfiguration> {
+    let key = cluster.keys.get(&companion_name(name).ok()?)?;
+    (key.id.kind() == KeyKind::Derive && key.tags.contains_key(COMPANION_TAG) && !key.is_deleted).then_some(key)
 }
 
 fn kind(name: &Name, stated: &file::Key, place: &Place) -> Checked<KeyKind> {

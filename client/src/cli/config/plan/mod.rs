@@ -151,6 +151,10 @@ impl Plan {
         Ok(plan)
     }
 
+    pub(super) fn works(&self) -> impl Iterator<Item = &Work> {
+        self.steps.iter().map(|step| &step.work)
+    }
+
     pub(super) fn changes(&self) -> impl Iterator<Item = &Change> {
         self.steps.iter().flat_map(|step| &step.changes)
     }

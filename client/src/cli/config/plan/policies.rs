@@ -1,5 +1,6 @@
 //! Checks the policies that a file adds or changes. A misspelt name in one would forbid nothing.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use symbolon_client::Name;
@@ -43,11 +44,15 @@ pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Che
                 _ => {}
             }
         }
-        for Approval { group, needed, .. } in &approvals {
+        for Approval { group, needed, requester_counts, .. } in &approvals {
             let found = stated.clients.values().filter(|client| client.access.groups.contains(group)).count();
-            if found <= usize::from(*needed) {
-                warn(format!("it needs {needed} of group `{group}`, which has {found} clients: none can be lost"));
-            }
+            let consequence = match found.cmp(&usize::from(*needed)) {
+                Ordering::Less => "no request can be approved",
+                Ordering::Equal if *requester_counts => "none can be lost",
+                Ordering::Equal => "none can be lost, and a member's own request can never be approved",
+                Ordering::Greater => continue,
+            };
+            warn(format!("it needs {needed} of group `{group}`, which has {found} clients: {consequence}"));
         }
     }
     warnings.dedup();

@@ -89,7 +89,7 @@ impl Machine {
         outcome
     }
 
-    fn body(&self, command: impl Into<Command>) -> RequestBody<Command> {
+    pub(super) fn body(&self, command: impl Into<Command>) -> RequestBody<Command> {
         RequestBody {
             cluster: self.genesis.cluster_id(),
             client: identity(ROOT).public(),
