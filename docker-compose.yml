@@ -4,6 +4,7 @@
 #   docker-compose up -d
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
+#   docker-compose run --rm config    # applies config/cluster.toml
 #
 # The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
 # while the other services act as the administrator. In production, generate secrets on the host that uses them. For
@@ -98,6 +99,18 @@ services:
       SYMBOLON_IDENTITY: /data/admin/identity
       SYMBOLON_ENDPOINTS: node1:7401,node2:7401,node3:7401,node4:7401,node5:7401
     volumes: ["admin:/data:ro"]
+    networks: [clients]
+
+  # `symbolon config`, in the directory that has the cluster's file.
+  config:
+    <<: *image
+    profiles: [tools]
+    entrypoint: [/usr/local/bin/symbolon, config]
+    command: [apply, cluster.toml]
+    working_dir: /config
+    tmpfs: [/tmp]
+    environment: *administrator
+    volumes: ["admin:/data:ro", "${SYMBOLON_CONFIG_DIR:-./config}:/config:ro"]
     networks: [clients]
 
   # Writes the agent's token, access key and TLS certificate, unless they exist.

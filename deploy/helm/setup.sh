@@ -7,6 +7,7 @@ shopt -s inherit_errexit
 USAGE='usage: setup.sh [OPTION]... [CONTEXT/]NAMESPACE/RELEASE...
 
   --admin NAME=KEY|FILE  the public key of an administrator; needed to found a cluster, and can be repeated
+  --config FILE          the file for "symbolon config apply"; its CLUSTER_ID is filled in, and the services are added to it
   --name NAME            the name of the cluster [default: that of the first release]
   --genesis FILE         where the genesis file is kept [default: SYMBOLON_GENESIS, or ~/.config/symbolon/genesis]
   --ticket POD=FILE      the join ticket of a node that is added later
@@ -15,12 +16,13 @@ USAGE='usage: setup.sh [OPTION]... [CONTEXT/]NAMESPACE/RELEASE...
 say() { printf '%s\n' "$*" >&2; }
 die() { say "setup.sh: $*" && exit 1; }
 
-admins=() sites=() name='' patience=600
+admins=() sites=() name='' config='' patience=600
 genesis=${SYMBOLON_GENESIS:-${XDG_CONFIG_HOME:-$HOME/.config}/symbolon/genesis}
 declare -A tickets=()
 while (($#)); do
   case $1:${2:-} in
     --admin:?*=?*) admins+=(--admin "$2") && shift ;;
+    --config:?*) config=$2 && shift ;;
     --name:?*) name=$2 && shift ;;
     --genesis:?*) genesis=$2 && shift ;;
     --ticket:?*=?*) tickets[${2%%=*}]=${2#*=} && shift ;;
@@ -34,6 +36,11 @@ done
 for program in kubectl symbolon symbolond symbolon-agent; do
   command -v "$program" >/dev/null || die "$program is not on PATH"
 done
+
+if [[ -n $config ]]; then
+  [[ -f $config && -w $config ]] || die "$config is not a file that you can write"
+  grep -q edition "$config" || die "$config is not a cluster's file in UTF-8: start from one in deploy/config"
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -68,15 +75,43 @@ check_genesis() {
   [[ $2 == "$(<"$genesis")" ]] || die "$1 belongs to another cluster than $genesis"
 }
 
-# Runs `symbolon` here, as the administrator, through a tunnel to the first node.
+# Runs `symbolon` here, as the administrator, through a tunnel to the first node. `config` needs a majority, and so gets one to each.
 administer() (
-  use "${pods[0]}"
-  : >"$work/tunnel"
-  "${kubectl[@]}" port-forward --address 127.0.0.1 "pod/$object" :7401 >"$work/tunnel" &
-  trap 'kill $! 2>/dev/null || true' EXIT
-  endpoint=$(await "a tunnel to $object" grep -Eom 1 '127\.0\.0\.1:[0-9]+' "$work/tunnel") || exit
-  symbolon --genesis "$genesis" --endpoints "$endpoint" "$@"
+  trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
+  endpoints=''
+  for pod in "${pods[@]}"; do
+    use "$pod"
+    tunnel=$(mktemp "$work/tunnel.XXXXXX")
+    "${kubectl[@]}" port-forward --address 127.0.0.1 "pod/$object" :7401 >"$tunnel" &
+    endpoints+=,$(await "a tunnel to $object" grep -Eom 1 '127\.0\.0\.1:[0-9]+' "$tunnel") || exit
+    [[ $1 == config ]] || break
+  done
+  symbolon --genesis "$genesis" --endpoints "${endpoints#,}" "$@"
 )
+
+# add_to_config CLIENT ROLE : states the client in the cluster's file, unless that has its identity.
+add_to_config() {
+  local public
+  public=$(<"$work/$1.pub")
+  grep -q "^[^#]*$public" "$config" && return
+  ! grep -Eq "^[^#]*clients\.[\"']?$1[]\"'. ]" "$config" || die "$config has another identity for $1: its public key is $public"
+  say "adding $1 to $config"
+  printf '\n[clients."%s"]\npublic_key = "%s"\nroles = ["%s"]\n' "$1" "$public" "$2" >>"$config"
+}
+
+# Applies the cluster's file. Keys wait until the backup service has reported, and its pod has only just got its identity.
+apply_config() {
+  local deadline=$((SECONDS + patience))
+  until administer config apply "$config" 2>"$work/error"; do
+    if ! $has_backup || ((SECONDS >= deadline)) || ! grep -q 'wait for a backup service' "$work/error"; then
+      cat "$work/error" >&2
+      die "the cluster runs, but $config is not wholly applied"
+    fi
+    say 'waiting for the backup service'
+    sleep 5
+  done
+  cat "$work/error" >&2
+}
 
 # register COMPONENT ROLE : gives the component of the current release an identity, unless it has one, and the role.
 register() {
@@ -88,6 +123,10 @@ register() {
       --from-file "identity=$work/$client" --from-file "identity.pub=$work/$client.pub"
   else
     base64 --decode <<<"$public" >"$work/$client.pub"
+  fi
+  if [[ -n $config ]]; then
+    add_to_config "$client" "$2"
+    return
   fi
   say "registering $client"
   administer client add "$client" --public-key "$work/$client.pub" --role "$2" --output json &>"$work/refusal" && return
@@ -155,6 +194,17 @@ for pod in "${pods[@]}"; do
   await "$pod" in_pod symbolond ready --config /data/node/pod.toml >/dev/null
 done
 
+if [[ -n $config ]]; then
+  sed -E "s/^([[:space:]]*cluster[[:space:]]*=[[:space:]]*[\"'])CLUSTER_ID/\\1$cluster/" "$config" >"$work/config"
+  grep -qi "$cluster" "$work/config" || die "$config names another cluster: this one has the id $cluster"
+  if ! cmp -s "$work/config" "$config"; then
+    cp -p "$config" "$config.new"
+    cat "$work/config" >"$config.new"
+    mv "$config.new" "$config"
+  fi
+fi
+
+has_backup=false
 for site in "${sites[@]}"; do
   use "$site"
   agent=$(setting agent)
@@ -166,6 +216,10 @@ for site in "${sites[@]}"; do
     "${kubectl[@]}" create secret tls "$object-agent-tls" --cert "$work/$object.tls/tls.crt" --key "$work/$object.tls/tls.key"
   fi
   [[ $agent != true ]] || register agent broker
-  [[ $backup != true ]] || register backup backup
+  if [[ $backup == true ]]; then
+    register backup backup
+    has_backup=true
+  fi
 done
+[[ -z $config ]] || apply_config
 say "the cluster is ready, and its genesis file is $genesis"

@@ -45,9 +45,9 @@ class Administrator:
         done = self.setup(*args, check=False, **options)
         assert done.returncode != 0 and message in done.stderr, done.stderr
 
-    def connect(self, pod):
-        """To one node only, as through `kubectl port-forward`."""
-        self.env["SYMBOLON_ENDPOINTS"] = "{}:{}".format(*pod.endpoint("client"))
+    def connect(self, *pods):
+        """To these nodes only, as through `kubectl port-forward`."""
+        self.env["SYMBOLON_ENDPOINTS"] = ",".join("{}:{}".format(*pod.endpoint("client")) for pod in pods)
 
     def cli(self, *args, **options):
         return run(BIN / "symbolon", *args, env=self.env, **options)
@@ -304,3 +304,40 @@ def test_two_sites_with_passphrases_form_one_cluster_and_grow(kubernetes, machin
     install("east", 1)
     nodes[1].delete()
     assert alice.signs()
+
+
+def test_a_release_is_founded_from_the_example_file(kubernetes, machine, alice):
+    text = (ROOT / "deploy/config/several-teams.toml").read_text()
+    text = re.sub(r"^\[clients\.(agent|backup)\]\n(.+\n)+", "", text, flags=re.MULTILINE)
+    text = text.replace('["agent"]', '["vault-agent"]').replace("ALICE_KEY", alice.key)
+    for client in ("bob", "olga", "billing"):
+        key = alice.cli("identity", "new", "--file", alice.home / client).stdout.strip()
+        text = text.replace(f"{client.upper()}_KEY", key)
+    for custodian in ("carol", "dave", "erin"):
+        run("env", "-C", alice.home, BIN / "symbolon", "custodian", "new", custodian)
+    config = alice.home / "cluster.toml"
+    arguments = ("--config", config, "filed/vault")
+    kubernetes.create_namespace("filed")
+    kubernetes.install("filed", "vault", {"image": machine.image})
+    nodes = [machine.start("filed", "statefulset/vault", ordinal) for ordinal in range(3)]
+
+    config.write_text(text, encoding="utf-16")
+    alice.fails("in UTF-8", *arguments)
+    foreign = text.replace("CLUSTER_ID", "0" * 64)
+    config.write_text(foreign)
+    alice.fails("names another cluster", *arguments)
+    assert config.read_text() == foreign
+
+    config.write_text(text)
+    alice.fails("wait for a backup service", "--wait", "10", *arguments)
+    completed = config.read_text()
+    machine.start("filed", "statefulset/vault-backup", 0)
+    alice.setup(*arguments)
+    assert config.read_text() == completed
+    alice.connect(*nodes)
+    alice.cli("config", "plan", config)
+    wait_for("every production step", lambda: alice.cli("doctor", "--production", check=False).returncode == 0, 1)
+
+    kubernetes.kubectl("filed", "delete", "secret", "vault-agent-identity")
+    alice.fails("another identity for vault-agent", *arguments)
+    assert config.read_text() == completed

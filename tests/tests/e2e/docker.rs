@@ -167,10 +167,10 @@ fn five_containers_sign_and_one_is_cut_off() {
     wait_until("the recommended settings", HEALTHY, || {
         !sh.ok("symbolon cluster settings").text().contains("recommended: on")
     });
-    sh.ok("for name in alice bob; do symbolon custodian new $name; done; symbolon custodian set --threshold 2 *.custodian");
+    custodians_are_appointed_through_a_file(&compose, &sh);
     agent_encrypts_and_decrypts(&compose);
     sh.ok(&format!(
-        "docker cp {}:/backup copy; symbolon backup verify copy --key alice.key",
+        "docker cp {}:/backup copy; symbolon backup verify copy --key custodians/alice.key",
         compose.container("backup")
     ))
     .prints("key versions: 1");
@@ -200,6 +200,18 @@ fn five_containers_sign_and_one_is_cut_off() {
     docker(&["network", "connect", "--alias", "peer3", &peers, &cut]).exits(0);
     wait_until("the node that was cut off to sign again", HEALTHY, || lonely.sign("release", b"x").code == 0);
     assert_signs(&lonely, "release", &public, b"all together again");
+}
+
+/// Runs that block of docs/operating/containers.md, without its last line.
+fn custodians_are_appointed_through_a_file(compose: &Compose, sh: &Shell) {
+    let guide = fs::read_to_string(workspace().join("docs/operating/containers.md")).unwrap();
+    let block = guide.split("```bash\n").find(|block| block.contains("config apply")).unwrap();
+    let command = format!("{} -f {}", compose.words.join(" "), workspace().join("docker-compose.yml").display());
+    let script = block.split("docker cp").next().unwrap().replace("docker-compose", &command);
+    let mut bash = Command::new("bash");
+    bash.args(["-ec", &script]).envs(&compose.environment).current_dir(sh.path("."));
+    bash.env("SYMBOLON_CONFIG_DIR", sh.path("config"));
+    run(&mut bash, b"", COMPOSE).exits(0).prints("+ custodians");
 }
 
 /// The first call of docs/operating/containers.md.
