@@ -4,7 +4,6 @@
 #   docker-compose up -d
 #   docker-compose run --rm client status
 #   docker-compose run --rm client key create release --threshold 3
-#   docker-compose run --rm config    # applies config/cluster.toml
 #
 # The `genesis` service runs once and generates all identities and configuration. Each node mounts only its own volume,
 # while the other services act as the administrator. In production, generate secrets on the host that uses them. For
@@ -101,7 +100,7 @@ services:
     volumes: ["admin:/data:ro"]
     networks: [clients]
 
-  # `symbolon config`, in the directory that has the cluster's file.
+  # `symbolon config`, in the directory that has the cluster's file. Create that first: see docs/operating/containers.md.
   config:
     <<: *image
     profiles: [tools]

@@ -255,6 +255,8 @@ def test_a_client_shows_its_roles_its_policies_and_what_the_cluster_would_decide
     cluster.identity(f"{name}-job", ("backup", None))
     browser.open(f"/client?name={name}-job")
     assert browser.column("Role", "Roles") == ["backup"]
+    browser.click("Clients")
+    assert pages(browser, "Client", name=name, role="auditor") == [[f"{name}-job"]]
     browser.open("/client?name=nobody")
     assert "there is no client nobody" in browser.text()
 

@@ -45,6 +45,11 @@ fn roles(access: &ClientAccess) -> Vec<Held<'_>> {
     on_keys.chain(on_data).collect()
 }
 
+/// A backup service counts as the auditor that it is.
+fn has_role(access: &ClientAccess, role: &str) -> bool {
+    roles(access).iter().any(|held| held.role == role) || access.grants.iter().any(|grant| grant.role.name() == role)
+}
+
 fn allows(role: Role, pattern: &str) -> &'static str {
     match role {
         Role::Admin => "Everything, on all keys",
@@ -95,7 +100,7 @@ pub(super) async fn list(client: &Client, query: &Query) -> Page {
 fn matching(all: &[Registered], query: &Query) -> Section {
     let is_wanted = |Registered { record, access }: &&Registered| {
         query.get("name").is_none_or(|part| record.name.as_str().contains(part))
-            && query.get("role").is_none_or(|role| roles(access).iter().any(|held| held.role == role))
+            && query.get("role").is_none_or(|role| has_role(access, role))
             && query.get("group").is_none_or(|group| access.groups.iter().any(|own| own.as_str() == group))
     };
     let found = Vec::from_iter(all.iter().filter(is_wanted));

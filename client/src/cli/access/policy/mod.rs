@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use symbolon_client::describe::question::{action, completed, obstacle};
+use symbolon_client::describe::question::{action, completed, obstacle, path};
 use symbolon_client::{Client, Name, Question, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
@@ -193,6 +193,7 @@ fn show_built_in(context: &Context, name: &str) -> Done {
 
 async fn check(context: &Context, args: Check) -> Done {
     let client = context.client(DEADLINE).await?;
+    path(&action(&args.action), &context.attributes())?;
     let at_ms = args.at.map(|at| at.at_ms(now_ms()));
     let question = |client: Name| Question {
         client,
@@ -220,13 +221,12 @@ async fn check(context: &Context, args: Check) -> Done {
 /// Asks about every client, and shows those who may, at once or after others approved.
 async fn who_may(context: &Context, client: &Client, question: impl Fn(Name) -> Question) -> Done {
     let all = clients::all(client).await?;
-    let decisions =
-        all.into_iter().map(|known| {
-            let question = question(known.name.clone());
-            async move {
-                client.check_policy(completed(client, question).await?).await.map(|decision| (known.name, decision))
-            }
-        });
+    let Some(first) = all.first() else { return Err(Stop::Told(DENIED)) };
+    let common = completed(client, question(first.name.clone())).await?;
+    let decisions = all.into_iter().map(|known| {
+        let question = Question { client: known.name.clone(), ..common.clone() };
+        async move { client.check_policy(question).await.map(|decision| (known.name, decision)) }
+    });
     let decisions: Vec<(Name, Decision)> = stream::iter(decisions).buffered(AT_ONCE).try_collect().await?;
     let may: Vec<_> = decisions.into_iter().filter(|(_, decision)| is_open(decision)).collect();
     let nobody = may.is_empty();
