@@ -120,7 +120,7 @@ fn the_store_of_state_version_3_opens_and_survives_an_upgrade() {
          vault_as jobs.token POST auth/token/renew-self
          vault_as jobs.token POST auth/token/revoke-self
          refused vault_as jobs-child.token GET secret/data/kv
-         symbolon key refresh rsa; symbolon sign rsa message --format raw --out - | cmp - rsa.raw",
+         symbolon key refresh rsa; symbolon sign rsa message --timeout 60 --format raw --out - | cmp - rsa.raw",
     );
     sh.fails(5, "lock", "symbolon key delete quantum --confirm quantum");
 
