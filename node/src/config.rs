@@ -156,6 +156,9 @@ pub struct Config {
     /// The longest expected round trip between two nodes, milliseconds. Raft's timeouts follow from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_round_trip_ms: Option<u64>,
+    /// Minutes between two scrubs of the store and the key slots; 0 leaves only those that commands ask for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scrub_minutes: Option<u32>,
     /// Form of the logs.
     #[serde(default = "default_log_format")]
     pub log_format: LogFormat,
@@ -411,6 +414,13 @@ impl Config {
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.max_round_trip_ms.map(Duration::from_millis).map_or_else(Timing::default, Timing::for_round_trip)
+    }
+
+    /// The time between two routine scrubs, if there are any.
+    #[must_use]
+    pub fn scrub_interval(&self) -> Option<Duration> {
+        let minutes = self.scrub_minutes.unwrap_or(60);
+        (minutes > 0).then(|| Duration::from_mins(minutes.into()))
     }
 
     /// Settings that are valid but probably not meant.

@@ -6,13 +6,16 @@ mod data;
 mod dev;
 pub mod handover;
 mod overrides;
+mod raft_logs;
 mod reload;
+mod scrub;
 mod threads;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::future::{Ready, pending, ready};
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -41,10 +44,12 @@ use self::data::DataDirectory;
 pub use self::dev::dev_run;
 use self::overrides::AddressOverrides;
 use self::reload::Reloader;
+use self::scrub::Scrubber;
 pub use self::threads::Node;
 use crate::config::Config;
 use crate::core::consensus::boots::{Arrival, PeerBoots};
 use crate::core::consensus::store_identity::{last_boot, open_store};
+use crate::core::disk::DiskHealth;
 use crate::core::types::{EntryBytes, LeaderId, OutcomeBytes, Priority, Surroundings, no_tpm};
 use crate::core::{Core, Parts};
 use crate::harden::harden_process;
@@ -58,6 +63,7 @@ use crate::seal::{FileVault, SlotFile, Tpm};
 use crate::serve::metrics::Page;
 use crate::serve::{client::ClientService, health, metrics};
 use crate::store::rocks::{self, Closing, RocksStore};
+use crate::store::suspect;
 use crate::webhook::config::open_all;
 
 openraft::declare_raft_types!(
@@ -80,6 +86,7 @@ pub type Task = fn(Node) -> BoxFuture<'static, Result<(), String>>;
 pub struct System {
     host: Arc<Host>,
     overrides: Arc<AddressOverrides>,
+    scrubber: Arc<Scrubber>,
     /// Locked for each quote.
     tpm: Option<Arc<tokio::sync::Mutex<Tpm>>>,
 }
@@ -151,6 +158,14 @@ impl Surroundings for System {
     fn disk_free(&self) -> u64 {
         self.host.disk_free()
     }
+
+    fn disk_health(&self) -> DiskHealth {
+        self.scrubber.health()
+    }
+
+    fn request_scrub(&self) -> u64 {
+        self.scrubber.request()
+    }
 }
 
 fn open_slots(loaded: &Loaded) -> Result<SlotFile, String> {
@@ -212,7 +227,7 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
     let loaded = load(path, ticket)?;
     let reloader = Reloader::new(path.to_owned(), &loaded.config)?;
     loaded.keep_ticket()?;
-    for warning in protections.iter().filter_map(|protection| protection.warning.as_ref()) {
+    for warning in protections.iter().filter(|it| !it.is_needless()).filter_map(|it| it.warning.as_ref()) {
         tracing::warn!(%warning, "process hardening is incomplete");
     }
     let host = Host {
@@ -242,8 +257,10 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
 
 async fn open_core(loaded: &Loaded, data: &DataDirectory) -> Result<(RocksStore, FileVault, Arrival), String> {
     let mut slots = open_slots(loaded)?;
-    let store = RocksStore::open(&rocks::directory(&loaded.config.data))
-        .map_err(|e| format!("{}: {e}", rocks::directory(&loaded.config.data).display()))?;
+    let directory = rocks::directory(&loaded.config.data);
+    suspect::verify_if_marked(&directory)?;
+    suspect::clear(&directory);
+    let store = RocksStore::open(&directory).map_err(|e| format!("{}: {e}", directory.display()))?;
     let mut random = [0; 16];
     OsRng.fill_bytes(&mut random);
     // Before anything is counted, so that starting again and again does not wear the difference out.
@@ -294,6 +311,8 @@ async fn serve(
         Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
     let transport = transport.map_err(|e| e.to_string())?;
     let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
+    let scrubber = Arc::new(Scrubber::start(reloader.path(), &config, store.clone(), vault.scrubber()));
+    let tpm = config.tpm().map(|tpm| Arc::new(tpm.into()));
     let parts = Parts {
         me,
         identity,
@@ -301,7 +320,7 @@ async fn serve(
         boot,
         store,
         transport,
-        surroundings: System { host: Arc::new(host), overrides, tpm: config.tpm().map(|tpm| Arc::new(tpm.into())) },
+        surroundings: System { host: Arc::new(host), overrides, scrubber, tpm },
         vault: Box::new(vault),
         timing: config.timing(),
         usage_bytes: config.usage_log_max_mib.saturating_mul(1 << 20),
@@ -344,13 +363,20 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|e| e.to_string())?;
     tracing::info!(peers = %config.peer_bind, clients = %config.client_bind, "symbolond listening");
+    // The listeners run until another node has taken over.
+    let stopped = async {
+        futures::future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
+        core.hand_over().await;
+    };
     let result = tokio::select! {
         served = peer_server => served.map_err(|e| format!("the peer listener failed: {e}")),
         served = client_server => served.map_err(|e| format!("the client listener failed: {e}")),
-        reason = core.failed() => Err(reason),
+        reason = core.failed() => {
+            suspect::mark(&rocks::directory(&config.data), &reason);
+            Err(reason)
+        }
         ended = task(node) => ended,
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        () = stopped => Ok(()),
     };
     core.shutdown().await;
     let _ = std::fs::remove_file(&config.health_socket);

@@ -14,6 +14,21 @@ pub struct Protection {
     pub warning: Option<Warning>,
 }
 
+const MEMORY_LOCK: &str = "memory_lock";
+
+impl Protection {
+    /// Whether nothing is exposed without it at the moment: memory needs no lock on a machine without swap.
+    #[must_use]
+    pub fn is_needless(&self) -> bool {
+        self.name == MEMORY_LOCK && std::fs::read_to_string("/proc/swaps").is_ok_and(|table| lists_no_swap(&table))
+    }
+}
+
+/// The first line has the headings.
+fn lists_no_swap(table: &str) -> bool {
+    table.starts_with("Filename") && table.lines().count() == 1
+}
+
 /// Why a protection is not in place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
@@ -42,7 +57,7 @@ pub fn harden_process() -> Vec<Protection> {
     vec![
         protection("core_files", "core files are forbidden", forbid_core_files()),
         protection("debuggers", "other processes cannot read the memory", forbid_tracing()),
-        protection("memory_lock", "all memory is locked", lock_memory()),
+        protection(MEMORY_LOCK, "all memory is locked", lock_memory()),
     ]
 }
 
@@ -123,6 +138,13 @@ mod tests {
     fn the_process_is_not_dumpable() {
         assert_eq!(forbid_tracing(), None);
         assert!(!nix::sys::prctl::get_dumpable().unwrap());
+    }
+
+    #[test]
+    fn only_an_empty_table_shows_that_there_is_no_swap() {
+        let headings = "Filename\tType\tSize\tUsed\tPriority\n";
+        let tables = [headings, &format!("{headings}/swap file 1024 0 -2\n"), ""];
+        assert_eq!(tables.map(lists_no_swap), [true, false, false]);
     }
 
     #[test]

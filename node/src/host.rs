@@ -1,7 +1,6 @@
 //! What the machine gives this process, for `doctor`: disk space, open files, the slot file, and what [`crate::harden`] got.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -15,8 +14,6 @@ use crate::harden::{Protection, Warning};
 
 /// Files that a node has open besides its connections: the store's tables and logs, the slot file, listeners.
 const OWN_FILES: u64 = 512;
-/// What is read at each end of the slot file, bytes.
-const SLOT_PROBE_BYTES: u64 = 4_096;
 
 /// The machine as a node sees it.
 #[derive(Debug)]
@@ -62,21 +59,24 @@ fn free_bytes(data: &Path) -> nix::Result<u64> {
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
-/// Both ends of the slot file, read from the disk. That every share opens is looked at elsewhere.
+/// Drops a file's clean pages from the kernel's cache, so that the next read comes from the disk.
+#[cfg(target_os = "linux")]
+pub(crate) fn evict(file: &File) {
+    use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+    // A file system without a cache refuses it.
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) const fn evict(_: &File) {}
+
+/// Its content is checked by each scrub.
 fn slot_file(path: &Path) -> Check {
-    let read = || -> io::Result<u64> {
-        let mut file = File::open(path)?;
-        let length = file.metadata()?.len();
-        for at in [0, length.saturating_sub(SLOT_PROBE_BYTES)] {
-            file.seek(SeekFrom::Start(at))?;
-            io::copy(&mut (&file).take(SLOT_PROBE_BYTES), &mut io::sink())?;
-        }
-        Ok(length)
-    };
-    match read() {
-        Ok(length) => Check::ok("slot_file", format!("readable, {} KiB", length >> 10)),
-        Err(error) => {
-            let advice = "check the disk; shares cannot be opened without the slot file";
+    match File::open(path).and_then(|file| file.metadata()) {
+        Ok(file) if file.is_file() => Check::ok("slot_file", format!("readable, {} KiB", file.len() >> 10)),
+        found => {
+            let error = found.map_or_else(|error| error.to_string(), |_| "it is no regular file".to_owned());
+            let advice = "check the disk, and do not restart the node; `symbolon audit verify --cluster` writes a removed file again";
             Check::new("slot_file", Level::Failure, format!("the slot file cannot be read: {error}"), advice)
         }
     }
@@ -107,6 +107,7 @@ fn judge_files(files: Option<(u64, u64)>, wanted: u64) -> Check {
 fn protection(protection: &Protection) -> Check {
     match &protection.warning {
         None => Check::ok(protection.name, protection.held),
+        Some(_) if protection.is_needless() => Check::ok(protection.name, "memory is not locked, and there is no swap"),
         Some(Warning { problem, advice }) => Check::new(protection.name, Level::Warning, problem.as_str(), *advice),
     }
 }
@@ -135,8 +136,8 @@ mod tests {
 
     #[test]
     fn a_warning_is_told_with_its_cure() {
-        let told = |warning| protection(&Protection { name: "memory_lock", held: "memory is locked", warning });
-        assert_eq!(told(None), Check::ok("memory_lock", "memory is locked"));
+        let told = |warning| protection(&Protection { name: "locking", held: "memory is locked", warning });
+        assert_eq!(told(None), Check::ok("locking", "memory is locked"));
         let check = told(Some(Warning {
             problem: "memory is not locked (why): secrets may be swapped".to_owned(),
             advice: "set this; or that",

@@ -165,6 +165,7 @@ pub fn init(init: &Init<'_>) -> Result<String, String> {
         ticket: None,
         health_socket: "health.sock".into(),
         max_round_trip_ms: None,
+        scrub_minutes: None,
         max_connections: 4096,
         max_connections_per_address: 1024,
         max_requests: 1024,

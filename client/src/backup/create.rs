@@ -1,17 +1,19 @@
 //! Creates a backup file: certificates, then dealings from the holders, then the voters' signatures.
 
 use std::collections::BTreeSet;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use symbolon_protocol::backup::archive::{Archive, Manifest, Part, Receipt, SignedManifest};
 use symbolon_protocol::backup::snapshot::{Origin, Snapshot};
-use symbolon_protocol::backup::{OMITTED, VersionId};
+use symbolon_protocol::backup::{BackupFile, OMITTED, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::backup::DealingsReceipt;
+use symbolon_protocol::internal::backup::{DealingsReceipt, Increment};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand};
 use symbolon_protocol::state::backups::view::CertificatePage;
+use symbolon_protocol::wire::Wire;
 
 use super::Progress;
 use super::attest::{Attestable, Voters};
@@ -47,25 +49,70 @@ pub struct CreatedBackup {
     pub failures: Vec<String>,
 }
 
+/// A backup file that was collected.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct CreatedFile {
+    /// It is good once every custodian has verified it. Its manifest lists the versions that too few holders dealt.
+    pub file: BackupFile,
+    /// Why holders did not deal.
+    pub failures: Vec<String>,
+}
+
+/// The state in a backup file of one format.
+trait FileState: Wire + Send {
+    fn page(backup: Digest, page: u8) -> Command;
+    fn state_digest(&self) -> Digest;
+}
+
+impl FileState for Snapshot {
+    fn page(backup: Digest, page: u8) -> Command {
+        BackupCommand::Snapshot { backup, page }.into()
+    }
+
+    fn state_digest(&self) -> Digest {
+        self.digest()
+    }
+}
+
+impl FileState for Increment {
+    fn page(session: Digest, page: u8) -> Command {
+        ServiceCommand::ExtendedIncrement { session, since: None, page }.into()
+    }
+
+    fn state_digest(&self) -> Digest {
+        self.digest()
+    }
+}
+
+/// What a backup file is made of.
+struct Collected<S> {
+    signed: SignedManifest,
+    state: S,
+    parts: Vec<Part>,
+    failures: Vec<String>,
+}
+
 /// The snapshot of a backup file, whose manifest also commits to the dealings.
-struct FileSnapshot {
+struct FileSnapshot<S> {
     backup: Digest,
     contents: Digest,
     parts: Digest,
     omitted: BTreeSet<VersionId>,
+    state: PhantomData<fn() -> S>,
 }
 
-impl Attestable for FileSnapshot {
-    type Content = Snapshot;
+impl<S: FileState> Attestable for FileSnapshot<S> {
+    type Content = S;
     type Manifest = Manifest;
 
     fn page(&self, page: u8) -> Command {
-        BackupCommand::Snapshot { backup: self.backup, page }.into()
+        S::page(self.backup, page)
     }
 
-    fn manifest(&self, snapshot: &Snapshot, origin: Origin, membership: u64) -> Manifest {
+    fn manifest(&self, state: &S, origin: Origin, membership: u64) -> Manifest {
         let Self { backup, contents, parts, .. } = *self;
-        let snapshot = snapshot.digest();
+        let snapshot = state.state_digest();
         let omitted = self.omitted.clone();
         Manifest { backup, origin, membership, snapshot, contents, parts, omitted }
     }
@@ -81,12 +128,44 @@ impl Attestable for FileSnapshot {
 
 /// # Creating backups
 impl Client {
-    /// Has every included key dealt to the custodians. No share is readable on the way.
+    /// Has every included key dealt to the custodians. No share is readable on the way. From state version 4, the file has
+    /// every rule and lease of the cluster.
     ///
     /// # Errors
     /// `approval_needed` if included keys demand approvals: call again with [`BackupOptions::approved`]. `below_threshold` if
     /// too many versions cannot be dealt, `no_quorum` if too few voters sign, and what the table has for ordered requests.
+    pub async fn create_backup_file(
+        &self,
+        options: &BackupOptions,
+        progress: Progress<'_>,
+    ) -> Result<CreatedFile, Error> {
+        if !self.has_backup_additions().await? {
+            let CreatedBackup { archive, failures } = self.create_backup(options, progress).await?;
+            return Ok(CreatedFile { file: archive.into(), failures });
+        }
+        let Collected { signed, state, parts, failures } = self.collect_file(options, progress).await?;
+        let file = BackupFile::new(self.lineage(), signed, state, parts)?;
+        file.verify(&mut checking(progress, file.contents()))?;
+        Ok(CreatedFile { file, failures })
+    }
+
+    /// Like [`Client::create_backup_file`], always in the first format. That lacks tenants, login roles, the subjects of
+    /// clients, mounts, leases, settings, deletion rules and the rules of secrets.
+    ///
+    /// # Errors
+    /// As [`Client::create_backup_file`].
     pub async fn create_backup(&self, options: &BackupOptions, progress: Progress<'_>) -> Result<CreatedBackup, Error> {
+        let Collected { signed, state, parts, failures } = self.collect_file(options, progress).await?;
+        let archive = Archive { lineage: self.lineage(), signed, snapshot: state, parts };
+        archive.verify(&mut checking(progress, &archive))?;
+        Ok(CreatedBackup { archive, failures })
+    }
+
+    async fn collect_file<S: FileState>(
+        &self,
+        options: &BackupOptions,
+        progress: Progress<'_>,
+    ) -> Result<Collected<S>, Error> {
         self.list_members().await?;
         let custody = self.custody().await?;
         let mut excluded = self.member_ids(&options.without)?;
@@ -122,14 +201,9 @@ impl Client {
             return Err(Error::new(ErrorCode::BelowThreshold, message));
         }
         let contents = Manifest::contents_of(&parts.iter().map(Part::id).collect());
-        let kind = FileSnapshot { backup, contents, parts: Manifest::parts_of(&parts), omitted };
-        let (snapshot, manifest, signatures) =
-            self.attested(&kind, &Voters { backup, at_least: 0, down: &down }).await?;
-        let archive =
-            Archive { lineage: self.lineage(), signed: SignedManifest { manifest, signatures }, snapshot, parts };
-        let mut checked = 0..;
-        archive.verify(&mut || progress("checking", checked.next().unwrap_or_default() + 1, archive.parts.len()))?;
-        Ok(CreatedBackup { archive, failures })
+        let kind = FileSnapshot { backup, contents, parts: Manifest::parts_of(&parts), omitted, state: PhantomData };
+        let (state, manifest, signatures) = self.attested(&kind, &Voters { backup, at_least: 0, down: &down }).await?;
+        Ok(Collected { signed: SignedManifest { manifest, signatures }, state, parts, failures })
     }
 
     async fn collect(&self, collection: &mut Collection, progress: Progress<'_>) -> Result<(), Error> {
@@ -175,5 +249,14 @@ impl Client {
     #[doc(hidden)]
     pub async fn confirm_dealings(&self, receipt: DealingsReceipt) -> Result<(), Error> {
         self.order_command(ServiceCommand::Confirm(receipt)).await.map(drop)
+    }
+}
+
+/// Counts the parts of a file as they are checked.
+fn checking<'a>(progress: Progress<'a>, archive: &'a Archive) -> impl FnMut() + 'a {
+    let mut checked = 0;
+    move || {
+        checked += 1;
+        progress("checking", checked, archive.parts.len());
     }
 }

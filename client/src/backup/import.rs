@@ -10,13 +10,14 @@ use symbolon_protocol::backup::plan::{Choice, Dealers, Shortfall};
 use symbolon_protocol::backup::snapshot::{Origin, SavedKey, Snapshot};
 use symbolon_protocol::backup::{BATCH, CHUNK_BYTES, SNAPSHOT_BYTES, VersionId};
 use symbolon_protocol::certificate::CertificateCore;
+use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Provenance, SavedState, choose_state};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{MessageDigest, RestoreCommand, SecretId};
-use symbolon_protocol::state::restore::Stage;
+use symbolon_protocol::request::{MessageDigest, RestoreCommand, RestoreStep, SecretId};
 use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::encode;
 
@@ -27,6 +28,9 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const FIRST_FORMAT: &str = "a backup file of the first format holds no schedules, deletion locks, minimum waiting times or \
+                            settings: set them again, and also tenants, login roles, the subjects of clients, mounts, and \
+                            the rules and labels of secrets. Earlier versions of signing keys no longer sign";
 
 /// A key version that too few dealers have dealt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,19 +195,15 @@ impl Client {
             let message = "the backup has tenants or keys with a parent, which this cluster would not enforce";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }
-        match state.provenance {
+        if !is_upgraded && !state.supplement.additions.has_all_rules {
             // Below state version 3 no name is reserved, and nothing else can be supplemented.
-            Provenance::File { .. } | Provenance::Directory { term: 0 } if !is_upgraded => {
-                state.supplement.lost_names.clear();
-            }
-            Provenance::File { .. } => warnings.push(
-                "a backup file holds no schedules, deletion locks, minimum waiting times or settings: set them again, \
-                 and also tenants, login roles, mounts, and the rules and labels of secrets. Earlier versions of \
-                 signing keys no longer sign"
-                    .to_owned(),
-            ),
-            Provenance::Folder | Provenance::Directory { .. } => {}
+            state.supplement.lost_names.clear();
+            state.supplement.keys.clear();
+            state.supplement.settings.clear();
+        } else if is_first_format(&state) {
+            warnings.push(FIRST_FORMAT.to_owned());
         }
+        fit_additions(&mut state, self.restore_steps().await?, evidence)?;
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
         if fixed.is_some_and(|(_, digest)| digest != state.supplement.digest_with(&state.snapshot)) {
@@ -244,7 +244,7 @@ impl Client {
         if view.record.stage == Stage::Importing {
             self.await_activation(progress).await?;
             if view.keys.iter().all(|key| key.missing.is_empty()) {
-                self.order_command(RestoreCommand::EndImport).await?;
+                self.end_import().await?;
             }
         }
         let view = self.restore_status().await?;
@@ -405,6 +405,32 @@ impl Client {
             tokio::time::sleep(POLL_INTERVAL + asked.elapsed()).await;
         }
     }
+}
+
+fn is_first_format(state: &SavedState) -> bool {
+    matches!(state.provenance, Provenance::File { .. }) && !state.supplement.additions.has_all_rules
+}
+
+/// Adds the steps that follow from the kind of backup. A cluster below state version 4 has no `steps`, and takes no additions.
+fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, evidence: &Evidence) -> Result<(), Error> {
+    let Some(steps) = steps else {
+        if std::mem::take(&mut state.supplement.additions).is_needed() {
+            let message = "the backup has leases or restrictions that this cluster would drop";
+            return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
+        }
+        return Ok(());
+    };
+    if steps.is_strict {
+        state.drop_outdated_custodians();
+    }
+    let is_uncertain = matches!(state.provenance, Provenance::File { .. }) && evidence.history.is_none();
+    let unknown = format!(
+        "what the old cluster revoked, suspended, removed or deleted after {} is in force again, certificates included",
+        rfc3339(state.origin.time_ms)
+    );
+    let lost = [is_first_format(state).then(|| FIRST_FORMAT.to_owned()), is_uncertain.then_some(unknown)];
+    state.supplement.additions.steps.extend(lost.into_iter().flatten().map(RestoreStep::Lost));
+    Ok(())
 }
 
 /// Verifies handovers. Returns them with the state to restore, and with notes for the administrator.

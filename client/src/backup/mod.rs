@@ -29,12 +29,15 @@ mod import;
 use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{KeyId, Name};
+use symbolon_protocol::id::{Digest, KeyId, Name};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
+use symbolon_protocol::request::ServiceCommand;
+pub use symbolon_protocol::request::{LostSchedule, RestoreStep, UndoneFor};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
+pub use symbolon_protocol::state::restore::RestoreSteps;
 use symbolon_protocol::suite::KeySuite;
 
-pub use self::create::{BackupOptions, CreatedBackup};
+pub use self::create::{BackupOptions, CreatedBackup, CreatedFile};
 pub use self::evidence::Evidence;
 pub use self::handovers::HandoverFile;
 pub use self::import::{Imported, Missing};
@@ -61,6 +64,21 @@ impl Client {
     fn lineage(&self) -> Lineage {
         let links = self.trust().followed().links().iter().map(|link| (**link).clone()).collect();
         Lineage { genesis: self.trust().genesis().clone(), links }
+    }
+
+    /// Whether the cluster has state version 4, and so backups with their additions, according to one node.
+    async fn has_backup_additions(&self) -> Result<bool, Error> {
+        match self.node_status().await {
+            Err(error) if error.code() == ErrorCode::PermissionDenied => {}
+            status => return Ok(status?.state_version >= 4),
+        }
+        // A policy forbids `status`. A node checks the state version before it looks for the session.
+        let probe = ServiceCommand::ExtendedIncrement { session: Digest::from_bytes([0; 32]), since: None, page: 0 };
+        match self.query_any::<()>("snapshot", self.prepare(probe)?).await {
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(false),
+            Err(error) if error.code() != ErrorCode::NotFound => Err(error),
+            Ok(()) | Err(_) => Ok(true),
+        }
     }
 
     /// The name of a member, for [`Client::query_node`].

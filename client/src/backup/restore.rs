@@ -7,9 +7,9 @@ use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::handover::{Invitation, Terms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name, NodeId};
-use symbolon_protocol::request::RestoreCommand;
-use symbolon_protocol::state::restore::Stage;
+use symbolon_protocol::request::{RestoreCommand, RestoreStep};
 use symbolon_protocol::state::restore::view::RestoreView;
+use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::wire::Wire;
 
 use crate::base::error::Error;
@@ -43,19 +43,55 @@ impl Client {
         })
     }
 
+    /// What the restore into this cluster has left to do, according to one node. `None` below state version 4.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn restore_steps(&self) -> Result<Option<RestoreSteps>, Error> {
+        match self.query_any("steps of the restore", self.prepare(RestoreCommand::ShowSteps)?).await {
+            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(None),
+            steps => steps.map(Some),
+        }
+    }
+
+    /// Closes a step without doing it. For a [hold](RestoreStep::is_hold), that lifts it.
+    ///
+    /// # Errors
+    /// `not_found` unless the step is open, and what the table has for ordered requests.
+    pub async fn close_restore_step(&self, step: RestoreStep) -> Result<(), Error> {
+        self.order_command(RestoreCommand::CloseStep(step)).await.map(drop)
+    }
+
     /// Opens a restore, unless one with these terms is open, and returns the invitation for its dealers.
     ///
     /// # Errors
     /// `wrong_state` if the cluster has keys or policies, `unreachable` unless the whole roster answers.
     pub async fn begin_restore(&self, terms: Terms) -> Result<Invitation, Error> {
+        self.open_restore(terms, false).await
+    }
+
+    /// Like [`Client::begin_restore`], for a restore that stays closed wherever it may lack a restriction. It needs state
+    /// version 4.
+    ///
+    /// # Errors
+    /// As [`Client::begin_restore`].
+    pub async fn begin_strict_restore(&self, terms: Terms) -> Result<Invitation, Error> {
+        self.open_restore(terms, true).await
+    }
+
+    async fn open_restore(&self, terms: Terms, is_strict: bool) -> Result<Invitation, Error> {
         let genesis = self.trust().genesis().clone();
         if let Some(later) = terms.roster.iter().find(|node| !genesis.members.contains_key(node)) {
             let message = format!("{} is not in the genesis file, so dealers cannot verify it", self.node_name(*later));
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
         let open = self.show_restore().await?.map(|view| view.record);
-        let restore = match open.filter(|open| open.stage == Stage::Importing && open.terms == terms) {
+        let was_strict = self.restore_steps().await?.is_some_and(|steps| steps.is_strict);
+        let open = open.filter(|open| open.stage == Stage::Importing && open.terms == terms);
+        // Asking again for the invitation of a strict restore leaves it strict.
+        let restore = match open.filter(|_| was_strict || !is_strict) {
             Some(open) => open.id,
+            None if is_strict => self.order_command(RestoreCommand::BeginStrict(terms.clone())).await?,
             None => self.order_command(RestoreCommand::Begin(terms.clone())).await?,
         };
         let keys = terms.roster.iter().map(|node| async move {
@@ -74,7 +110,7 @@ impl Client {
     /// `last_administrator` if restored policies lock the administrators out; the restore then stays open.
     pub async fn finish_restore(&self, confirmation: &Confirmation) -> Result<(), Error> {
         if self.restore_status().await?.record.stage == Stage::Importing {
-            self.order_command(RestoreCommand::EndImport).await?;
+            self.end_import().await?;
         }
         let clients = Vec::from_iter(confirmation.clients.clone());
         let keys = Vec::from_iter(confirmation.keys.clone());
@@ -91,6 +127,12 @@ impl Client {
             try_join_all(batches.chunks(BATCH).map(confirm)).await?;
         }
         self.order_command(RestoreCommand::Finish).await.map(drop)
+    }
+
+    /// Ends the import, and gives up the versions that are missing.
+    #[doc(hidden)]
+    pub async fn end_import(&self) -> Result<(), Error> {
+        self.order_command(RestoreCommand::EndImport).await.map(drop)
     }
 
     /// Lets a new key take the name of one that the restore did not bring back.

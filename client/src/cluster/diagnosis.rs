@@ -67,6 +67,7 @@ impl Client {
     /// # Errors
     /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
     pub async fn doctor(&self) -> Result<Vec<Examination>, Error> {
+        self.follow_at_all().await;
         let mut examined = Vec::new();
         for link in self.links().iter() {
             // Signed anew for each: a long list of silent nodes would outlive one request.

@@ -65,7 +65,12 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn health(&self) -> Result<Health, Error> {
-        let (mut status, lease, problems) = self.ask_status(false).await?;
+        let mut answer = self.ask_status(false).await?;
+        // A node that has left the cluster sees no leader.
+        if answer.0.leader.is_none() && self.follow_at_all().await {
+            answer = self.ask_status(false).await?;
+        }
+        let (mut status, lease, problems) = answer;
         let problems = match problems {
             Some(problems) if is_one_release(&status) => problems,
             // The asked node learns nothing from peers of an earlier release.

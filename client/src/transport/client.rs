@@ -37,8 +37,10 @@ fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
 /// What clients share whatever their identity.
 struct Network {
     trust: Trust,
-    /// Endpoints that were given, then those of members that came later.
+    /// The endpoints that were given, then those of the other current members.
     links: Mutex<Arc<Vec<Arc<Link>>>>,
+    /// How many endpoints were given.
+    given: usize,
     report: Option<Report>,
     /// Limits concurrent requests that use shares.
     signing: Admission,
@@ -138,6 +140,7 @@ impl Client {
     /// `invalid_argument` for an endpoint that is none.
     pub async fn connect(config: Config) -> Result<Self, Error> {
         let trust = Trust::new(config.genesis, config.state.as_deref());
+        let given = config.endpoints.len();
         let (endpoints, first) = if config.endpoints.is_empty() {
             let endpoints = default_endpoints(&trust.membership().members);
             // Without a preference of the caller, callers spread by chance.
@@ -150,7 +153,7 @@ impl Client {
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared::new(Arc::new(Network { trust, links, report, signing }), identity, second_factor);
+        let shared = Shared::new(Arc::new(Network { trust, links, given, report, signing }), identity, second_factor);
         let preferred = Arc::new(AtomicUsize::new(first));
         let client = Self {
             shared,
@@ -161,22 +164,24 @@ impl Client {
             signing_version: VersionSelector::Active,
             asks_majority: false,
         };
-        client.add_links();
+        client.update_links();
         Ok(client)
     }
 
-    /// Where members changed, those of today are asked as well, after the endpoints that were given.
-    pub(crate) fn add_links(&self) {
+    /// After a change of membership: keeps the endpoints that were given, and beside them only those of current members.
+    pub(crate) fn update_links(&self) {
         let membership = self.trust().membership();
         if membership.version == 0 {
             return;
         }
+        let mut current = default_endpoints(&membership.members);
         let mut links = lock(&self.shared.network.links);
-        let known = |address: &String| links.iter().any(|link| link.address() == address);
-        let addresses: Vec<String> =
-            default_endpoints(&membership.members).into_iter().filter(|address| !known(address)).collect();
-        let more = addresses.into_iter().filter_map(|address| Link::new(address, self.trust()).ok());
-        let all = links.iter().cloned().chain(more.map(Arc::new)).collect();
+        let is_kept = |(at, link): &(usize, &Arc<Link>)| {
+            *at < self.shared.network.given || current.iter().any(|address| address == link.address())
+        };
+        let mut all = Vec::from_iter(links.iter().enumerate().filter(is_kept).map(|(_, link)| Arc::clone(link)));
+        current.retain(|address| all.iter().all(|link| link.address() != address));
+        all.extend(current.into_iter().filter_map(|address| Link::new(address, self.trust()).ok().map(Arc::new)));
         *links = Arc::new(all);
     }
 }

@@ -114,6 +114,12 @@ conditions! {
         "treat NODE as compromised or faulty, and replace it; if it is sound, run `symbolon member unban NODE`";
     PairingFails = "pairing_fails", Degraded, "peers", ClusterWarning "pairing",
         "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
+    MemberRestarting = "member_restarting", Risk, "peers", ClusterWarning "restarting",
+        "read the last ERROR line in the log of NODE; if its store is damaged, initialise a new node and run \
+         `symbolon member replace NODE ENROLMENT --id NUMBER`";
+    MemberDuplicated = "member_duplicated", Risk, "peers", ClusterWarning "duplicated",
+        "find the copy of NODE, stop it and erase it; if it is not yours, treat NODE as stolen: \
+         `symbolon member replace NODE ENROLMENT --id NUMBER --lost --confirm NODE`";
     SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
         "repeat the replacement of NODE if one was cut off, or run `symbolon key reshare KEY --version N --roster NAMES`; a \
          revoked version of a signing key cannot be reshared, so run `symbolon key destroy KEY --version N --confirm KEY`";
@@ -121,6 +127,13 @@ conditions! {
     // A node's resources.
     DiskLow = "disk_low", Risk, "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
     DiskFull = "disk_full", HolderStopped, "disk_space", ClusterWarning "not-ready/disk_full", DISK_ADVICE;
+    StoreDamaged = "store_damaged", Risk, "store", ClusterWarning "store-damaged",
+        "do not restart NODE: initialise a new node, and run `symbolon member replace NODE ENROLMENT --id NUMBER`";
+    DiskRepaired = "disk_repaired", Risk, "store", ClusterWarning "disk-repaired",
+        "check the disk of NODE; if it is failing, initialise a new node and run \
+         `symbolon member replace NODE ENROLMENT --id NUMBER`";
+    FilesChanged = "files_changed", Risk, "store", ClusterWarning "files-changed",
+        "put the files back before NODE restarts, and run `symbolon audit verify --cluster`";
     UsageLogFilling = "usage_log_filling", Risk, "usage_log", ClusterWarning "usage-log-80", TRIM_ADVICE;
     UsageLogNearlyFull = "usage_log_nearly_full", Risk, "usage_log", ClusterWarning "usage-log-95", TRIM_ADVICE;
     UsageLogFull = "usage_log_full", HolderStopped, "usage_log", ClusterWarning "not-ready/usage_log_full", TRIM_ADVICE;
@@ -146,6 +159,10 @@ conditions! {
     RotationStopped = "rotation_stopped", Risk, "key_dates", ClusterWarning "rotation-stopped",
         "move to a new key, or rotate by hand with `symbolon key rotate KEY`";
     NeedsRotation = "needs_rotation", Degraded, "keys", ClusterWarning "needs-rotation", "run `symbolon key rotate KEY`";
+    MlDsaKeysLost = "ml_dsa_keys_lost", Degraded, "keys", ClusterWarning "ml-dsa-keys-lost",
+        "run `symbolon key rotate KEY`, and publish its new public key";
+    RestoreIncomplete = "restore_incomplete", Risk, "restore", ClusterWarning "restore-incomplete",
+        "`symbolon restore status` lists what is left, with the command for each";
     NoBackup = "no_backup", Risk, "backup", ClusterWarning "no-backup",
         "see `symbolon backup status`; run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
     VersionStaged = "version_staged", Degraded, "backup", ClusterWarning "staged",
@@ -156,6 +173,8 @@ conditions! {
     // Access.
     RolesWithoutBroker = "roles_without_broker", Degraded, "logins", ClusterWarning "no-broker",
         "find them with `symbolon login-role list`; run `symbolon login-role assign-broker CLIENT ROLE`, or remove them";
+    MountKeyMissing = "mount_key_missing", Degraded, "mounts", ClusterWarning "mount-key-missing",
+        "`symbolon config show` has the key of each mount: set those mounts up with a new key, or remove them";
 }
 
 impl Condition {

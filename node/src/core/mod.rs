@@ -28,6 +28,7 @@ mod conditions;
 pub(crate) mod consensus;
 mod context;
 mod dealing;
+pub mod disk;
 pub(crate) mod health;
 pub(crate) mod holder;
 mod parts;
@@ -115,6 +116,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
         let own =
             pin!(async { fatal.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default() });
         select(own, pin!(self.0.consensus.replica.stopped())).await.factor_first().0
+    }
+
+    /// If this node leads, lets another voter take over before it stops. Returns within about a second.
+    pub async fn hand_over(&self) {
+        self.0.consensus.replica.hand_over().await;
     }
 
     /// Stops Raft. The other tasks end with the runtime.

@@ -23,6 +23,7 @@ use symbolon_protocol::limits;
 use symbolon_protocol::state::view::Check;
 use zeroize::Zeroizing;
 
+use super::disk::DiskHealth;
 pub use super::timing::Timing;
 use crate::store::Store;
 
@@ -220,6 +221,16 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
     /// Free bytes on the store's file system; unbounded if there is no disk.
     fn disk_free(&self) -> u64 {
         u64::MAX
+    }
+
+    /// What scrubbing has found.
+    fn disk_health(&self) -> DiskHealth {
+        DiskHealth::default()
+    }
+
+    /// Asks for a scrub that begins after this call. Returns its number, or 0 if there is no disk.
+    fn request_scrub(&self) -> u64 {
+        0
     }
 }
 

@@ -13,10 +13,10 @@ use crate::core::audit::Auditing;
 use crate::core::audit::examine::Examiner;
 use crate::examine::examine;
 use crate::load::{Loaded, load, load_config};
-use crate::seal::FileVault;
-use crate::store::StateTables;
+use crate::seal::{FileVault, SlotFile};
 use crate::store::rocks::{self, RocksStore};
 use crate::store::torn::TornTail;
+use crate::store::{StateTables, suspect};
 use crate::webhook::config::open_all;
 
 /// Reports what would keep a node from starting; `whole` also reads the whole store. Lesser problems go to `warn`.
@@ -46,8 +46,11 @@ pub fn check(path: &Path, whole: bool, warn: impl Fn(&str)) -> Result<String, St
     tracing_subscriber::EnvFilter::try_new(&loaded.config.log_filter).map_err(|e| format!("log_filter: {e}"))?;
     let found = match (data.is_new, whole) {
         (true, _) => loaded.with_seal_key(|_| String::new())?,
-        (false, false) => open_slots(&loaded).map(|_| String::new())?,
-        (false, true) => format!(". {}", check_store(&loaded)?),
+        (false, false) => {
+            let _locked = checked_slots(&loaded, &warn)?;
+            suspect::verify_if_marked(&rocks::directory(&loaded.config.data)).map(|()| String::new())?
+        }
+        (false, true) => format!(". {}", check_store(&loaded, checked_slots(&loaded, &warn)?)?),
     };
     // This node may not yet have heard of a new member.
     for name in unknown_overrides(&loaded)? {
@@ -85,9 +88,22 @@ fn read_store(loaded: &Loaded) -> Result<RocksStore, String> {
     RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))
 }
 
-fn check_store(loaded: &Loaded) -> Result<String, String> {
+/// Opening the slots repairs a damaged copy from the other, which may be the only sign of a failing disk.
+fn checked_slots(loaded: &Loaded, warn: impl Fn(&str)) -> Result<SlotFile, String> {
     let slots = open_slots(loaded)?;
+    if slots.repaired_at_open() > 0 {
+        warn(&format!(
+            "{}: damaged copies were repaired from their other copy: {}. Unless the node lost power, its disk may be failing",
+            loaded.config.slots().display(),
+            slots.repaired_at_open()
+        ));
+    }
+    Ok(slots)
+}
+
+fn check_store(loaded: &Loaded, slots: SlotFile) -> Result<String, String> {
     let store = read_store(loaded)?;
+    store.verify_tables().map_err(|fault| format!("{}: {fault}", rocks::directory(&loaded.config.data).display()))?;
     check_boot(&slots, &store)?;
     let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
     let auditing = Auditing::from(&loaded.config.audit);

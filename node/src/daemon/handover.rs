@@ -41,7 +41,12 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     let damaged = |fault: StoreFault| format!("{}: {fault}", directory.display());
     let store = RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))?;
     // The slot file is locked while the node runs.
-    let vault = FileVault::new(open_slots(&loaded)?).map_err(|e| e.to_string())?;
+    let slots = open_slots(&loaded)?;
+    let mut report = match slots.repaired_at_open() {
+        0 => String::new(),
+        count => format!("repaired damaged copies in the key-slot file: {count}\n"),
+    };
+    let vault = FileVault::new(slots).map_err(|e| e.to_string())?;
     if SnapshotStore::new(store.clone()).is_installing().map_err(damaged)? {
         return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
     }
@@ -61,7 +66,6 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     let snapshot = Snapshot::whole(&tables).map_err(damaged)?;
 
     let mut dealings = Vec::new();
-    let mut report = String::new();
     for key in &snapshot.keys {
         // Around a refresh a node has two epochs, and other directories may have either.
         let mut cores = sharings(&tables, &key.record.id, origin.time_ms).map_err(damaged)?;

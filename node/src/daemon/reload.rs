@@ -1,7 +1,7 @@
 //! The settings that a running node takes over on SIGHUP.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tokio::signal::unix::Signal;
 use tokio::task::JoinSet;
@@ -10,6 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use super::Daemon;
+use super::raft_logs::RepeatedWarnings;
 use crate::config::{Config, LogFormat};
 use crate::webhook::Sender;
 use crate::webhook::config::{Webhook, open_all};
@@ -27,7 +28,7 @@ impl Reloader {
     /// Starts the process's log.
     pub(super) fn new(path: PathBuf, config: &Config) -> Result<Self, String> {
         let (filter, log_filter) = reload::Layer::new(log_filter(config)?);
-        let logs = tracing_subscriber::registry().with(filter);
+        let logs = tracing_subscriber::registry().with(filter).with(RepeatedWarnings::default());
         let lines = fmt::layer().with_writer(std::io::stderr);
         let started = match config.log_format {
             LogFormat::Text => logs.with(lines.with_ansi(false)).try_init(),
@@ -35,6 +36,11 @@ impl Reloader {
         };
         started.map_err(|error| error.to_string())?;
         Ok(Self { path, started: config.clone(), log_filter })
+    }
+
+    /// The configuration file.
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Runs the webhooks, and reloads at each signal. A webhook resumes at its stored position.

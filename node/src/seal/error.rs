@@ -167,9 +167,9 @@ pub enum SealError {
 }
 
 /// What remains to do when the slots themselves are gone: nobody can bring a wrapping key back, but the
-/// cluster can give the node new shares.
+/// cluster can give another node new shares.
 const REPLACE_NODE: &str = "the shares sealed under it are lost here, not in the cluster: check the disk, \
-     keep this directory as evidence, and bring the node back with an empty store so that it gets new shares";
+     keep this directory as evidence, and replace this node (`symbolon member replace`)";
 
 impl fmt::Display for SealError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -183,7 +183,7 @@ impl fmt::Display for SealError {
             Self::Missing { path, what } => write!(
                 f,
                 "the {what} {} does not exist: check the path in the configuration; \
-                 a node that has stored anything needs the same file again",
+                 a node that has stored anything needs the same file again, or must be replaced (`symbolon member replace`)",
                 path.display()
             ),
             Self::NoSecretFile(missing) => write!(f, "{missing}"),
@@ -222,13 +222,14 @@ impl fmt::Display for SealError {
             Self::WrongSealKey { path } => write!(
                 f,
                 "{} was sealed under another seal key: configure the key file or passphrase, or the device, that this \
-                 node was last sealed with (if it is surely that one, the header is damaged); nothing was changed",
+                 node was last sealed with (if it is surely that one, the header is damaged: replace this node with \
+                 `symbolon member replace`); nothing was changed",
                 path.display()
             ),
             Self::SequenceBackwards { path, stored, asked } => write!(
                 f,
-                "{} holds sequence number {stored}, and {asked} is lower: the store has lost its last writes; keep \
-                 the node stopped and follow the quarantine steps in docs/operating/recovery.md",
+                "{} holds sequence number {stored}, and {asked} is lower: the store has lost its last writes; put the \
+                 current one back, or replace this node (`symbolon member replace`)",
                 path.display()
             ),
             Self::SequenceUnreadable { path } => {
@@ -286,7 +287,7 @@ impl fmt::Display for SealError {
             }
             Self::RecordUnreadable => f.write_str(
                 "a sealed record does not open (damaged, or not the one its slot belongs to): \
-                 treat it as lost and let the key be healed",
+                 `symbolon key refresh` gives this node a new share",
             ),
             Self::UnsupportedFormat { path, found } => write!(
                 f,

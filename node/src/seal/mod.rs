@@ -48,6 +48,8 @@ pub(crate) mod staging;
 mod tpm;
 mod vault;
 
+pub use self::vault::FileVault;
+pub(crate) use self::vault::SlotScrubber;
 pub use args::SealArgs;
 pub use error::SealError;
 pub(crate) use files::read_private;
@@ -61,4 +63,3 @@ pub use record::{RECORD_OVERHEAD, WrappingKey, open_record, seal_record};
 pub use root::{KeyFile, SealKey};
 pub use slots::{Changes, RecordId, SlotFile, Written};
 pub use tpm::Tpm;
-pub use vault::FileVault;

@@ -28,6 +28,7 @@ use super::root::SealKey;
 
 mod changes;
 mod layout;
+mod scrub;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 mod tests;
@@ -51,22 +52,19 @@ pub struct SlotFile {
     used: BTreeMap<RecordId, UsedSlot>,
     /// Generation of each free slot, by position.
     free: BTreeMap<u32, u64>,
+    /// The record in each used slot, by position.
+    placed: BTreeMap<u32, RecordId>,
     /// Changed in memory and not yet on disk, in the order of the changes.
     changed: Vec<Change>,
     stopped: bool,
+    /// The copies of headers, sequence records and slots that opening has repaired.
+    repaired_at_open: usize,
 }
 
 struct UsedSlot {
     position: u32,
     generation: u64,
     key: WrappingKey,
-}
-
-/// One side of a slot, sealed anew because it was bad or old.
-struct Repair {
-    side: Side,
-    position: u32,
-    sealed: Vec<u8>,
 }
 
 impl SlotFile {
@@ -188,6 +186,7 @@ impl SlotFile {
         let generation = next(used.generation)?;
         self.change(position, &Slot { generation, content: Content::Free }, &mut OsRng)?;
         self.used.remove(&record);
+        self.placed.remove(&position);
         self.free.insert(position, generation);
         Ok(())
     }
@@ -234,6 +233,12 @@ impl SlotFile {
         self.sequence.value
     }
 
+    /// How many damaged copies were repaired from their other copy when the file was opened.
+    #[must_use]
+    pub const fn repaired_at_open(&self) -> usize {
+        self.repaired_at_open
+    }
+
     /// The wrapping key of `record`, if it has a slot.
     #[must_use]
     pub fn get(&self, record: RecordId) -> Option<WrappingKey> {
@@ -260,8 +265,10 @@ impl SlotFile {
             sequence: Sequence { value: 0, generation: 0 },
             used: BTreeMap::new(),
             free: BTreeMap::new(),
+            placed: BTreeMap::new(),
             changed: Vec::new(),
             stopped: false,
+            repaired_at_open: 0,
         })
     }
 
@@ -281,6 +288,7 @@ impl SlotFile {
         for (side, found) in Side::BOTH.into_iter().zip(&sides) {
             if !matches!(found, HeaderSide::Good(header) if *header == best) {
                 warn!(path = %self.path.display(), ?side, "header of the slot file repaired from its other copy");
+                self.repaired_at_open += 1;
                 let page = self.keys.encode_header(side, best)?;
                 self.put(side.header_offset(), &page)?;
             }
@@ -319,6 +327,7 @@ impl SlotFile {
         if good.len() < Side::BOTH.len() {
             // The next generation goes to the other side, which is the bad one.
             warn!(path = %self.path.display(), "sequence record of the slot file repaired from its other copy");
+            self.repaired_at_open += 1;
             self.write_sequence(Sequence { value: best.value, generation: next(best.generation)? })?;
         }
         Ok(())
@@ -336,11 +345,16 @@ impl SlotFile {
                 self.adopt(position, slot)?;
             }
         }
-        self.repair(&repairs)
+        for Change { position, side, .. } in &repairs {
+            warn!(path = %self.path.display(), slot = position, ?side, "key slot repaired from its other copy");
+        }
+        self.repaired_at_open += repairs.len();
+        let written = Changes { file: Arc::clone(&self.file), changes: repairs }.write();
+        self.settle(written)
     }
 
     /// Decides between the two sides of a slot, and seals the one that lost anew.
-    fn resolve(&self, position: u32, a: &[u8], b: &[u8]) -> Result<(Slot, Option<Repair>), SealError> {
+    fn resolve(&self, position: u32, a: &[u8], b: &[u8]) -> Result<(Slot, Option<Change>), SealError> {
         let a = self.keys.open_slot(Side::A, position, a);
         let b = self.keys.open_slot(Side::B, position, b);
         let (slot, lost) = match (a, b) {
@@ -355,7 +369,7 @@ impl SlotFile {
             }
         };
         let sealed = self.keys.seal_slot(lost, position, &slot, &mut OsRng)?;
-        Ok((slot, Some(Repair { side: lost, position, sealed })))
+        Ok((slot, Some(Change { side: lost, position, sealed })))
     }
 
     /// Takes a slot that is on disk into memory.
@@ -366,26 +380,11 @@ impl SlotFile {
             }
             Content::Used { record, key } => {
                 let used = UsedSlot { position, generation: slot.generation, key };
+                self.placed.insert(position, record);
                 if self.used.insert(record, used).is_some() {
                     // `write` refuses a second slot for a record, so this file was pieced together.
                     return Err(SealError::SlotContradiction { path: self.path.clone(), slot: position });
                 }
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes the repairs, side by side: while one side is being written, all of the other is left alone.
-    fn repair(&mut self, repairs: &[Repair]) -> Result<(), SealError> {
-        for side in Side::BOTH {
-            let mut written = false;
-            for repair in repairs.iter().filter(|repair| repair.side == side) {
-                warn!(path = %self.path.display(), slot = repair.position, ?side, "key slot repaired from its other copy");
-                self.write_at(side.slot_offset(repair.position), &repair.sealed)?;
-                written = true;
-            }
-            if written {
-                self.sync()?;
             }
         }
         Ok(())
@@ -424,7 +423,8 @@ impl SlotFile {
     fn change(&mut self, position: u32, slot: &Slot, rng: &mut (impl RngCore + CryptoRng)) -> Result<(), SealError> {
         let a = self.keys.seal_slot(Side::A, position, slot, rng)?;
         let b = self.keys.seal_slot(Side::B, position, slot, rng)?;
-        self.changed.push(Change { position, a, b });
+        self.changed
+            .extend([Change { position, side: Side::A, sealed: a }, Change { position, side: Side::B, sealed: b }]);
         Ok(())
     }
 
@@ -461,24 +461,27 @@ impl SlotFile {
         if self.stopped { Err(SealError::SlotFileStopped { path: self.path.clone() }) } else { Ok(()) }
     }
 
-    /// Reads `length` bytes; past the end of the file they are zero, which no check accepts.
     fn read(&self, offset: u64, length: usize) -> Result<Vec<u8>, SealError> {
-        let mut bytes = vec![0; length];
-        let mut rest = bytes.as_mut_slice();
-        let mut offset = offset;
-        while !rest.is_empty() {
-            match self.file.read_at(rest, offset) {
-                Ok(0) => break,
-                Ok(count) => {
-                    rest = rest.get_mut(count..).unwrap_or_default();
-                    offset = offset.saturating_add(count as u64);
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(io_error("read", &self.path)(error)),
-            }
-        }
-        Ok(bytes)
+        read_padded(&self.file, offset, length).map_err(io_error("read", &self.path))
     }
+}
+
+/// Reads `length` bytes; past the end of the file they are zero, which no check accepts.
+fn read_padded(file: &File, mut offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; length];
+    let mut rest = bytes.as_mut_slice();
+    while !rest.is_empty() {
+        match file.read_at(rest, offset) {
+            Ok(0) => break,
+            Ok(count) => {
+                rest = rest.get_mut(count..).unwrap_or_default();
+                offset = offset.saturating_add(count as u64);
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(bytes)
 }
 
 impl fmt::Debug for SlotFile {

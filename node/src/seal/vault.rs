@@ -17,12 +17,36 @@ use crate::core::lock;
 use crate::core::types::Vault;
 use crate::sched::{DISK_SLICE, request_time_slice};
 
-type Waiter = oneshot::Sender<Result<(), String>>;
+/// What the thread that writes the slots is asked for. Each is answered after a flush.
+enum Job {
+    Sync(oneshot::Sender<Result<(), String>>),
+    /// See [`SlotFile::scrub`].
+    Scrub(u32, Sender<Result<Option<usize>, String>>),
+}
+
+const WRITER_GONE: &str = "the thread that writes the key slots has ended";
+
+/// Scrubs the slots of a [`FileVault`].
+pub(crate) struct SlotScrubber(Sender<Job>);
+
+impl SlotScrubber {
+    /// Reads every slot from the disk, a segment at a time. Returns how many damaged copies it has written again.
+    pub(crate) fn scrub(&self) -> Result<usize, String> {
+        let mut repaired = 0;
+        for part in 0.. {
+            let (reply, done) = channel();
+            self.0.send(Job::Scrub(part, reply)).map_err(|_| WRITER_GONE)?;
+            let Some(damaged) = done.recv().map_err(|_| WRITER_GONE)?? else { break };
+            repaired += damaged;
+        }
+        Ok(repaired)
+    }
+}
 
 /// Shares sealed under the slots of a file.
 pub struct FileVault {
     slots: Arc<Mutex<SlotFile>>,
-    flusher: Sender<Waiter>,
+    flusher: Sender<Job>,
 }
 
 impl FileVault {
@@ -37,18 +61,28 @@ impl FileVault {
         std::thread::Builder::new().name("slot-flush".to_owned()).spawn(move || flush_loop(&flushed, &waiters))?;
         Ok(Self { slots, flusher })
     }
+
+    pub(crate) fn scrubber(&self) -> SlotScrubber {
+        SlotScrubber(self.flusher.clone())
+    }
 }
 
 /// Takes everybody who waits, flushes once, tells them all; until the vault is gone.
-fn flush_loop(slots: &Mutex<SlotFile>, waiters: &Receiver<Waiter>) {
+fn flush_loop(slots: &Mutex<SlotFile>, jobs: &Receiver<Job>) {
     request_time_slice(DISK_SLICE);
-    while let Ok(first) = waiters.recv() {
-        let mut group = vec![first];
-        group.extend(waiters.try_iter());
-        let result = flush(slots).map_err(|error| error.to_string());
-        for waiter in group {
-            // Somebody who went away does not need to know.
-            let _ = waiter.send(result.clone());
+    let flush = || flush(slots).map_err(|error| error.to_string());
+    while let Ok(first) = jobs.recv() {
+        let group = Vec::from_iter(std::iter::once(first).chain(jobs.try_iter()));
+        let result = flush();
+        // Somebody who went away does not need to know.
+        for job in group {
+            match job {
+                Job::Sync(waiter) => drop(waiter.send(result.clone())),
+                Job::Scrub(part, reply) => {
+                    let damaged = SlotFile::scrub(slots, part).map_err(|error| error.to_string());
+                    drop(reply.send(flush().and(damaged)));
+                }
+            }
         }
     }
 }
@@ -77,9 +111,9 @@ impl Vault for FileVault {
 
     fn synced(&self) -> BoxFuture<'static, Result<(), String>> {
         let (waiter, done) = oneshot::channel();
-        let sent = self.flusher.send(waiter);
+        let sent = self.flusher.send(Job::Sync(waiter));
         Box::pin(async move {
-            let gone = || "the thread that writes the key slots has ended".to_owned();
+            let gone = || WRITER_GONE.to_owned();
             sent.map_err(|_| gone())?;
             done.await.map_err(|_| gone())?
         })

@@ -141,3 +141,8 @@ pub(super) fn is_whole(store: &Path) -> io::Result<bool> {
     let length = add(&mut File::open(manifest)?, &mut digest, note.length)?;
     Ok(length == note.length && note.digest == <[u8; 32]>::from(digest.finalize()))
 }
+
+/// Whether the file beside a store is there and intact.
+pub(super) fn is_noted(store: &Path) -> bool {
+    fs::read(path(store)).is_ok_and(|bytes| Note::decode(&bytes).is_some())
+}

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use symbolon_protocol::identity::tagged_hash;
 
 const CHECK: &str = "symbolon/synced/v1";
+const LENGTH: u64 = 16;
 
 /// The open file.
 pub(super) struct Mark(File);
@@ -36,6 +37,8 @@ impl Mark {
     /// What the file system says.
     pub(super) fn open(store: &Path) -> io::Result<Self> {
         let file = File::options().create(true).truncate(false).write(true).mode(0o600).open(path(store))?;
+        // Anything after the mark would invalidate it.
+        file.set_len(file.metadata()?.len().min(LENGTH))?;
         Ok(Self(file))
     }
 

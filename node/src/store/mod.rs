@@ -22,6 +22,8 @@ mod recent;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 #[cfg(feature = "rocksdb")]
+pub(crate) mod suspect;
+#[cfg(feature = "rocksdb")]
 pub mod torn;
 #[cfg(feature = "rocksdb")]
 mod wal;

@@ -5,8 +5,11 @@
 //! or manifest looks intact to RocksDB, so files beside the store record how far each
 //! reached (`mark.rs`, `manifest.rs`). A log whose last write is torn can be repaired (`torn.rs`).
 
+mod scrub;
+
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::JoinHandle;
@@ -36,6 +39,8 @@ pub struct RocksStore {
     recent: Arc<Recent>,
     /// Held exclusively while the replicated tables are replaced.
     replacing: Arc<RwLock<()>>,
+    /// Asks the next flush to write the files beside the store anew.
+    renew_notes: Arc<AtomicBool>,
     flusher: mpsc::Sender<Waiter>,
     // Dropped after `flusher`, whose last clone ends the thread.
     thread: Arc<FlushThread>,
@@ -80,7 +85,10 @@ fn fault(error: &rocksdb::Error) -> StoreFault {
         ErrorKind::InvalidArgument => {
             "; the store may be damaged, or belong to another program or a later release: check `data` and the installed release"
         }
-        ErrorKind::IOError => "; check the disk: it may be full, mounted read-only or failing",
+        ErrorKind::IOError => {
+            "; check the disk: it may be full, mounted read-only or failing. If a file of the store is lost, replace this node \
+             (`symbolon member replace`)"
+        }
         _ => "",
     };
     StoreFault(format!("{error}{advice}"))
@@ -164,10 +172,18 @@ fn lacks_only_records(directory: &Path) -> bool {
     COLUMNS.iter().all(|(column, name)| there.iter().any(|other| other == name) != (*column == Column::Audit))
 }
 
+/// A failure to read or write the manifest, or a file beside the store.
+fn note_fault(error: &io::Error) -> StoreFault {
+    StoreFault(format!(
+        "the file list of the store, or what was synced of it, cannot be checked: {error}. Check the disk; if a file of the \
+         store is lost, replace this node (`symbolon member replace`)"
+    ))
+}
+
 /// Checks that the store's manifest has not been truncated.
 fn check_manifest(directory: &Path) -> Result<(), StoreFault> {
     // No CURRENT file means no store. If there was one, RocksDB or the mark reports that.
-    if !directory.join("CURRENT").exists() || manifest::is_whole(directory).map_err(|e| StoreFault(e.to_string()))? {
+    if !directory.join("CURRENT").exists() || manifest::is_whole(directory).map_err(|e| note_fault(&e))? {
         return Ok(());
     }
     Err(StoreFault(
@@ -211,6 +227,18 @@ fn options(is_new: bool) -> Options {
     options
 }
 
+/// Opens a store with the checks of a start, and changes nothing.
+fn open_read_only(
+    directory: &Path,
+    options: &Options,
+    explain: impl Fn(&rocksdb::Error) -> StoreFault,
+) -> Result<DB, StoreFault> {
+    check_manifest(directory)?;
+    let synced = mark::synced(directory).map_err(|e| note_fault(&e))?;
+    let db = DB::open_cf_descriptors_read_only(options, directory, columns(), false).map_err(|e| explain(&e))?;
+    check_tail(&db, synced).map(|()| db)
+}
+
 impl RocksStore {
     /// Opens or creates the store in a directory.
     ///
@@ -218,25 +246,28 @@ impl RocksStore {
     /// [`StoreFault`] when it is damaged, lost its tail, is locked by another process or cannot be created.
     pub fn open(directory: &Path) -> Result<Self, StoreFault> {
         check_manifest(directory)?;
-        let synced = mark::synced(directory).map_err(|e| StoreFault(e.to_string()))?;
+        let synced = mark::synced(directory).map_err(|e| note_fault(&e))?;
         let is_new = synced == 0 || !directory.join("CURRENT").exists() || lacks_only_records(directory);
         let db = DB::open_cf_descriptors(&options(is_new), directory, columns());
         let db = db.map_err(|e| open_fault(directory, &e))?;
         check_tail(&db, synced)?;
-        let notes = Notes::open(directory).map_err(|e| StoreFault(e.to_string()))?;
+        let notes = Notes::open(directory).map_err(|e| note_fault(&e))?;
         let queues = queues_of(&db)?;
         let db = Arc::new(db);
         let (flusher, waiters) = mpsc::channel();
         let flushed = Arc::clone(&db);
+        let renew_notes = Arc::<AtomicBool>::default();
+        let renew = Arc::clone(&renew_notes);
         let thread = std::thread::Builder::new()
             .name("wal-flush".to_owned())
-            .spawn(move || flush_loop(flushed, notes, &waiters))
+            .spawn(move || flush_loop(flushed, notes, &renew, &waiters))
             .map_err(|e| StoreFault(e.to_string()))?;
         Ok(Self {
             db,
             queues,
             recent: Arc::default(),
             replacing: Arc::default(),
+            renew_notes,
             flusher,
             thread: Arc::new(FlushThread(Mutex::new(Some(thread)))),
         })
@@ -247,11 +278,7 @@ impl RocksStore {
     /// # Errors
     /// [`StoreFault`] when it is damaged or lost its tail.
     pub fn open_read_only(directory: &Path) -> Result<Self, StoreFault> {
-        check_manifest(directory)?;
-        let synced = mark::synced(directory).map_err(|e| StoreFault(e.to_string()))?;
-        let db = DB::open_cf_descriptors_read_only(&options(false), directory, columns(), false);
-        let db = db.map_err(|e| open_fault(directory, &e))?;
-        check_tail(&db, synced)?;
+        let db = open_read_only(directory, &options(false), |error| open_fault(directory, error))?;
         // There is no flusher, so every sync fails.
         let (flusher, _) = mpsc::channel();
         Ok(Self {
@@ -259,6 +286,7 @@ impl RocksStore {
             recent: Arc::default(),
             replacing: Arc::default(),
             db: Arc::new(db),
+            renew_notes: Arc::default(),
             flusher,
             thread: Arc::default(),
         })
@@ -303,7 +331,7 @@ impl Notes {
 }
 
 /// Group commit: one flush answers all waiting callers. After a failed flush, every later sync fails too.
-fn flush_loop(db: Arc<DB>, mut notes: Notes, waiters: &mpsc::Receiver<Waiter>) {
+fn flush_loop(db: Arc<DB>, mut notes: Notes, renew: &AtomicBool, waiters: &mpsc::Receiver<Waiter>) {
     request_time_slice(DISK_SLICE);
     let mut failed: Option<StoreFault> = None;
     while let Ok(first) = waiters.recv() {
@@ -311,7 +339,7 @@ fn flush_loop(db: Arc<DB>, mut notes: Notes, waiters: &mpsc::Receiver<Waiter>) {
         group.extend(waiters.try_iter());
         let result = match &failed {
             Some(fault) => Err(fault.clone()),
-            None => flush(&db, &mut notes),
+            None => flush(&db, &mut notes, renew.swap(false, Ordering::Relaxed)),
         };
         if let Err(fault) = &result {
             failed = Some(fault.clone());
@@ -328,12 +356,14 @@ fn flush_loop(db: Arc<DB>, mut notes: Notes, waiters: &mpsc::Receiver<Waiter>) {
     }
 }
 
-fn flush(db: &DB, notes: &mut Notes) -> Result<(), StoreFault> {
+fn flush(db: &DB, notes: &mut Notes, renew: bool) -> Result<(), StoreFault> {
+    if renew {
+        *notes = Notes::open(db.path()).map_err(|e| note_fault(&e))?;
+    }
     // Read first: a write during the flush may not be covered by it.
     let end = db.latest_sequence_number();
     db.flush_wal(true).map_err(|e| fault(&e))?;
-    let noted = notes.mark.set(end).and_then(|()| notes.manifest.look());
-    noted.map_err(|e| StoreFault(format!("what was synced cannot be noted beside the store: {e}")))
+    notes.mark.set(end).and_then(|()| notes.manifest.look()).map_err(|e| note_fault(&e))
 }
 
 /// The exclusive upper bound of the keys with a prefix; none if they are unbounded.

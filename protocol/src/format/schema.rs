@@ -34,10 +34,34 @@ macro_rules! schema {
     };
 }
 
+/// Like `schema!`, with an enum of the tables, so that a `match` must handle a new one.
+macro_rules! enumerated_schema {
+    ($($(#[$doc:meta])* $prefix_name:ident = $prefix:literal, $function:ident $arguments:tt;)*) => {
+        schema! { $($(#[$doc])* $prefix_name = $prefix, $function $arguments;)* }
+
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[expect(non_camel_case_types, clippy::upper_case_acronyms, reason = "named as their prefixes are")]
+        #[repr(u8)]
+        pub(crate) enum Table {
+            $($prefix_name = $prefix),*
+        }
+
+        impl Table {
+            pub(crate) const ALL: &[Self] = &[$(Self::$prefix_name),*];
+
+            pub(crate) const fn prefix(self) -> &'static [u8] {
+                match self {
+                    $(Self::$prefix_name => $prefix_name),*
+                }
+            }
+        }
+    };
+}
+
 /// Keys of the replicated tables.
 pub mod replicated {
     use super::*;
-    schema! {
+    enumerated_schema! {
         /// The cluster record (singleton).
         CLUSTER = b'A', cluster();
         /// Gaps in state time, its corrections, and which requests were pruned (singleton).
@@ -224,6 +248,14 @@ pub mod replicated {
         LOST_MEMBERS = 0x81, lost_member(node: NodeId => node.get().to_be_bytes());
         /// An uploaded piece of an atomic change of access, by its digest.
         ACCESS_PIECES = 0x82, access_piece(digest: &Digest => digest.as_bytes());
+        /// Present if the restore into this cluster is strict (singleton).
+        STRICT_RESTORE = 0x83, strict_restore();
+        /// A step that a restore has left to do, by what can complete it and by its digest.
+        RESTORE_STEPS = 0x84, restore_step(scope: &[u8] => scope, digest: &Digest => digest.as_bytes());
+        /// The credential leases that were restored, and so have no holder.
+        RESTORED_LEASES = 0x85, restored_lease(mount: &Name => mount.as_str().as_bytes(), id: &LeaseId => [&[0], id.as_bytes().as_slice()].concat());
+        /// The restored post-quantum versions whose PRF key a lost node of an earlier cluster may know.
+        RESTORED_EXPOSURES = 0x86, restored_exposure(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

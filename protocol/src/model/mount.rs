@@ -113,6 +113,12 @@ impl Mount {
         Self { path, engine, rules: SecretRules::default(), labels: BTreeMap::new(), authority: None }
     }
 
+    /// What the names of the catalog entries start with in which a PKI mount keeps its revoked certificates, as labels.
+    #[must_use]
+    pub fn revocations_prefix(&self) -> String {
+        format!("{}/revoked/", self.path)
+    }
+
     /// What the names of its roles start with. A certificate authority keeps them in the catalog.
     #[must_use]
     pub fn roles_prefix(&self) -> String {

@@ -1,11 +1,14 @@
 //! Credential leases (`docs/spec/engines.md`): the database users that agents have created and must drop again.
 //!
 //! A lease has *ended* once it is revoked or expired, or its holder is gone. It stays in the table until an agent closes it.
+//! A restored lease has no holder, and does not expire until its mount is confirmed: in a drill, the original may have been renewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::access::rights::Viewer;
 use super::access::sessions;
+use super::backup::additions::Leases;
+use super::backup::restore::steps;
 use super::backup::updates::Updater;
 use super::counters::{add, counter};
 use super::handler::{Executed, Execution, Handler, Query};
@@ -17,7 +20,7 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::{LeaseCommand, LeaseTerms};
+use crate::command::request::{LeaseCommand, LeaseTerms, RestoreStep};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::mount::{Engine, Mount};
@@ -56,20 +59,32 @@ pub struct LeasePage {
 }
 crate::wire_struct!(LeasePage { leases, next });
 
-/// Tells which leases have ended at a time, and looks each holder up once.
-struct Endings {
+/// Tells which leases of a mount have ended at a time, and looks each holder up once.
+struct Endings<'a> {
+    mount: &'a Name,
     time_ms: u64,
+    has_restored: bool,
     /// Since when each holder has existed, if it still does.
     holders: BTreeMap<PublicKey, Option<u64>>,
 }
 
-impl Endings {
-    const fn at(time_ms: u64) -> Self {
-        Self { time_ms, holders: BTreeMap::new() }
+impl<'a> Endings<'a> {
+    fn at(tables: &impl Tables, mount: &'a Name, time_ms: u64) -> Result<Self, StoreFault> {
+        let has_restored =
+            !tables.scan(&[schema::RESTORED_LEASES, mount.as_str().as_bytes()].concat(), b"", 1)?.is_empty();
+        Ok(Self { mount, time_ms, has_restored, holders: BTreeMap::new() })
+    }
+
+    fn is_restored(&self, tables: &impl Tables, id: &LeaseId) -> Result<bool, StoreFault> {
+        Ok(self.has_restored && tables.get(&schema::restored_lease(self.mount, id))?.is_some())
     }
 
     fn has_ended(&mut self, tables: &impl Tables, lease: &Lease) -> Result<bool, StoreFault> {
-        if lease.is_revoked || lease.terms.expires_ms <= self.time_ms {
+        let is_expired = lease.terms.expires_ms <= self.time_ms;
+        if !lease.is_revoked && self.is_restored(tables, &lease.id)? {
+            return Ok(is_expired && !steps::is_left(tables, &RestoreStep::Database(self.mount.clone()))?);
+        }
+        if lease.is_revoked || is_expired {
             return Ok(true);
         }
         let holder = lease.session.unwrap_or(lease.owner);
@@ -90,6 +105,46 @@ pub(super) fn count(tables: &impl Tables, mount: &Name) -> Result<u64, StoreFaul
 
 fn recount(tables: &mut Transaction<'_>, mount: &Name, change: i64) -> Result<(), StoreFault> {
     ["", mount.as_str()].into_iter().try_for_each(|of| add(tables, schema::credential_lease_count(of), change))
+}
+
+/// The mount and id in the key of a lease's row.
+pub(super) fn place_of(row: &[u8]) -> Option<(Name, LeaseId)> {
+    let (mount, id) = row.strip_prefix(schema::CREDENTIAL_LEASES)?.split_last_chunk()?;
+    Some((Name::new(std::str::from_utf8(mount.strip_suffix(&[0])?).ok()?).ok()?, LeaseId::from_bytes(*id)))
+}
+
+pub(super) fn all(tables: &impl Tables) -> Result<Leases<Lease>, StoreFault> {
+    let placed = rows(tables, schema::CREDENTIAL_LEASES).map(|row| {
+        let (row, lease) = row?;
+        Ok((place_of(&row).ok_or_else(|| StoreFault("the row of a lease is damaged".to_owned()))?, decode(&lease)?))
+    });
+    placed.collect()
+}
+
+fn is_database(tables: &impl Tables, mount: &Name) -> Result<bool, StoreFault> {
+    Ok(read::<Mount>(tables, &schema::mount(mount))?.is_some_and(|found| found.engine == Engine::Database))
+}
+
+/// Restores a lease, unless its mount is not restored.
+pub(super) fn import(tables: &mut Transaction<'_>, mount: &Name, lease: Lease) -> Result<(), Stop> {
+    let row = schema::credential_lease(mount, &lease.id);
+    if is_database(tables, mount)? && tables.get(&row)?.is_none() {
+        tables.put(schema::restored_lease(mount, &lease.id), &true);
+        tables.put(row, &Lease { session: None, ..lease });
+        recount(tables, mount, 1)?;
+    }
+    Ok(())
+}
+
+/// After a strict restore, refuses to read a connection until its mount is confirmed. No agent can reach the database then.
+pub(super) fn check_confirmed(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
+    if path.as_str().contains("/config/")
+        && steps::is_strict(tables)?
+        && let Some((mount, _)) = connection_at(tables, path)?
+    {
+        steps::check_lifted(tables, &RestoreStep::Database(mount))??;
+    }
+    Ok(())
 }
 
 fn existing(tables: &impl Tables, mount: &Name, ids: &BTreeSet<LeaseId>) -> Result<Vec<Lease>, StoreFault> {
@@ -127,7 +182,7 @@ fn connections_prefix(mount: &Name) -> String {
 }
 
 fn check_room(tables: &impl Tables, mount: &Name, id: &LeaseId, terms: &LeaseTerms) -> Result<(), Stop> {
-    if read::<Mount>(tables, &schema::mount(mount))?.is_none_or(|found| found.engine != Engine::Database) {
+    if !is_database(tables, mount)? {
         return refuse(ErrorCode::NotFound, format!("there is no database mount `{mount}`"));
     }
     // Without its connection, the user could not be dropped.
@@ -188,7 +243,7 @@ fn page(
     tables: &impl Tables,
     mount: &Name,
     after: Option<&LeaseId>,
-    mut only: Option<Endings>,
+    mut only: Option<Endings<'_>>,
 ) -> Result<LeasePage, StoreFault> {
     let limit = if only.is_some() { EXAMINED } else { limits::CREDENTIAL_LEASES_PER_REQUEST };
     let start = after.map(|id| schema::credential_lease(mount, id)).unwrap_or_default();
@@ -210,7 +265,7 @@ fn page(
 impl Handler for LeaseCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let mount = self.mount();
-        let mut endings = Endings::at(cx.cluster.time_ms);
+        let mut endings = Endings::at(tables, mount, cx.cluster.time_ms)?;
         let store =
             |tables: &mut Transaction<'_>, lease: &Lease| tables.put(schema::credential_lease(mount, &lease.id), lease);
         match self {
@@ -228,6 +283,10 @@ impl Handler for LeaseCommand {
                 let ended = || Refusal::new(ErrorCode::NotFound, format!("lease {id} has ended"));
                 let mut lease: Lease = read(tables, &schema::credential_lease(mount, id))?.ok_or_else(ended)?;
                 let client = client_behind(tables, cx, holder)?;
+                if endings.is_restored(tables, id)? {
+                    let message = format!("lease {id} was restored, and cannot be renewed: ask for new credentials");
+                    return refuse(ErrorCode::WrongState, message);
+                }
                 check_owner(tables, &client, &lease)?;
                 check_right(tables, cx, &client, mount, &lease.terms.role)?;
                 if endings.has_ended(tables, &lease)? {
@@ -252,6 +311,9 @@ impl Handler for LeaseCommand {
             }
             Self::Close(_, ids) => {
                 for lease in existing(tables, mount, ids)?.into_iter().filter(|lease| lease.is_revoked) {
+                    if endings.is_restored(tables, &lease.id)? {
+                        tables.remove(schema::restored_lease(mount, &lease.id));
+                    }
                     tables.remove(schema::credential_lease(mount, &lease.id));
                     recount(tables, mount, -1)?;
                 }
@@ -265,7 +327,8 @@ impl Handler for LeaseCommand {
         match self {
             Self::Show(mount, ids) => Ok(encode(&existing(tables, mount, ids)?)),
             Self::List { mount, after, only_ended } => {
-                Ok(encode(&page(tables, mount, after.as_ref(), only_ended.then(|| Endings::at(cx.now_ms)))?))
+                let endings = only_ended.then(|| Endings::at(tables, mount, cx.now_ms)).transpose()?;
+                Ok(encode(&page(tables, mount, after.as_ref(), endings)?))
             }
             Self::Open { .. } | Self::Renew { .. } | Self::Revoke { .. } | Self::Expire(..) | Self::Close(..) => {
                 cx.not_from_tables()
@@ -273,11 +336,32 @@ impl Handler for LeaseCommand {
         }
     }
 
-    fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
-        match self {
-            // No lease is restored. Agents drop the database users that have none, once those have expired.
-            Self::Open { .. } | Self::Renew { .. } | Self::Revoke { .. } | Self::Expire(..) | Self::Close(..) => {}
-            Self::Show(..) | Self::List { .. } => {}
-        }
+    fn on_restore(&self, updater: &mut Updater<'_>, cx: &Executed<'_>) {
+        let place = |id: &LeaseId| (self.mount().clone(), *id);
+        updater.change_supplement(|saved| {
+            let leases = &mut saved.additions.leases;
+            match self {
+                Self::Open { id, holder, terms, .. } => {
+                    let terms = terms.clone();
+                    let opened_ms = cx.time_ms;
+                    let lease = Lease { id: *id, terms, owner: *holder, session: None, opened_ms, is_revoked: false };
+                    leases.insert(place(id), lease);
+                }
+                Self::Renew { id, expires_ms, .. } => {
+                    if let Some(Lease { terms, .. }) = leases.get_mut(&place(id)) {
+                        terms.expires_ms = terms.limit_ms.min(*expires_ms);
+                    }
+                }
+                Self::Revoke { ids, .. } => {
+                    for id in ids {
+                        leases.entry(place(id)).and_modify(|lease| lease.is_revoked = true);
+                    }
+                }
+                // An agent closes only what it knows as revoked, perhaps because its holder was gone.
+                Self::Close(_, ids) => ids.iter().for_each(|id| drop(leases.remove(&place(id)))),
+                // The history does not say which of them had ended. They expire again.
+                Self::Expire(..) | Self::Show(..) | Self::List { .. } => {}
+            }
+        });
     }
 }

@@ -212,13 +212,20 @@ fn apply_normal(
     let outcome = settle(tables, result)?;
     // A replayed request returns its original outcome, which must not lower either version.
     match outcome {
-        Outcome::Upgraded { to } => cluster.state_version = cluster.state_version.max(to),
+        Outcome::Upgraded { to } if to > cluster.state_version => {
+            cluster.state_version = to;
+            // Backups now have additions, which earlier files lack.
+            if rules::Rules::of(to).is_ok_and(|rules| rules.has_restore_steps) {
+                backup::journal::require_full_snapshot(tables, index)?;
+            }
+        }
         Outcome::MembershipChanged { version, .. } => cluster.membership = cluster.membership.max(version),
         _ => {}
     }
     sessions::sweep(tables, cluster.time_ms)?;
     advance.finish(tables, cluster)?;
     members::index_holders(tables)?;
+    backup::restore::steps::settle(tables)?;
     backup::journal::record(tables, index)?;
     Ok(outcome)
 }

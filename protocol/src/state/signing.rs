@@ -49,10 +49,12 @@ impl Handler for SigningCommand {
                     let saved = cx.body.key.and_then(|key| supplement.keys.get_mut(&key));
                     saved.map(|extras| earlier::replace_rule(&mut extras.earlier, rule, cx.time_ms))
                 });
-                let how = if is_restored.flatten().is_some() { "" } else { ", which is not restored" };
-                updater.change_key(cx.body.key, |key| {
-                    format!("the rule for earlier versions of key `{}` was changed{how}", key.record.name)
-                });
+                let Some(key) = cx.body.key.and_then(|id| updater.key(&id)) else { return };
+                let change = format!("the rule for earlier versions of key `{}` was changed", key.record.name);
+                match is_restored.flatten() {
+                    Some(_) => updater.report(change),
+                    None => updater.report_lost(format!("{change}, which is not restored")),
+                }
             }
             // Bans belong to the nodes of the old cluster.
             Self::LiftBans(_) | Self::ShowEarlier => {}

@@ -60,16 +60,16 @@ impl Revocation {
     }
 }
 
-fn prefix(mount: &Mount) -> String {
-    format!("{}/revoked/", mount.path)
-}
-
 /// An entry that the agent may not see would silently be left out, so its grant must reach from the first to the last.
 async fn read_revocations(engines: &Engines, mount: &Mount) -> std::result::Result<Labels, symbolon_client::Error> {
     for entry in [0, ENTRIES - 1] {
-        engines.backend.authorise("show key", &format!("{}{entry:02x}", prefix(mount))).await?;
+        engines.backend.authorise("show key", &format!("{}{entry:02x}", mount.revocations_prefix())).await?;
     }
-    Ok(entries(&engines.backend, &prefix(mount)).await?.into_iter().flat_map(|(_, labels)| labels).collect())
+    Ok(entries(&engines.backend, &mount.revocations_prefix())
+        .await?
+        .into_iter()
+        .flat_map(|(_, labels)| labels)
+        .collect())
 }
 
 impl Engines {
@@ -184,7 +184,7 @@ pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
         return bad("a root cannot revoke its own certificate");
     }
     let entry = format!("{:02x}", serial.as_bytes().last().map_or(0, |byte| byte % ENTRIES));
-    let entry = named(&prefix(&mounted.mount), &entry)?;
+    let entry = named(&mounted.mount.revocations_prefix(), &entry)?;
     let label = hex::encode(serial.as_bytes());
     let stored = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
     let stored = stored.map(|entry| entry.labels).unwrap_or_default();
@@ -209,14 +209,16 @@ pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
 }
 
 pub(crate) async fn list(mounted: &Mounted<'_>) -> Result<Vec<String>> {
-    let all =
-        entries(mounted.caller, &prefix(&mounted.mount)).await?.into_iter().flat_map(|(_, labels)| labels.into_keys());
+    let all = entries(mounted.caller, &mounted.mount.revocations_prefix())
+        .await?
+        .into_iter()
+        .flat_map(|(_, labels)| labels.into_keys());
     Ok(all.filter_map(|serial| hex::decode(serial).ok()).map(|serial| serial_text(&serial)).collect())
 }
 
 pub(crate) async fn rotate(mounted: &Mounted<'_>) -> Result<()> {
     let Mounted { engines, mount, .. } = mounted;
-    mounted.caller.authorise("set key policy", &format!("{}00", prefix(mount))).await?;
+    mounted.caller.authorise("set key policy", &format!("{}00", mount.revocations_prefix())).await?;
     engines.revocation_list(mount, &*Issuer::of(engines, mount, Age::Fresh).await?, Age::Fresh).await?;
     Ok(())
 }
@@ -225,11 +227,11 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>) -> Result<()> {
 pub(crate) async fn tidy(mounted: &Mounted<'_>) -> Result<Value> {
     const SAFETY_BUFFER_S: u64 = 72 * 3600;
     let fields = mounted.fields;
-    mounted.caller.authorise("set key policy", &format!("{}00", prefix(&mounted.mount))).await?;
+    mounted.caller.authorise("set key policy", &format!("{}00", mounted.mount.revocations_prefix())).await?;
     let before_s = now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S));
     let mut removed = 0;
     if [fields.flag("tidy_revoked_certs")?, fields.flag("tidy_revocation_list")?].contains(&Some(true)) {
-        for (entry, mut labels) in entries(mounted.caller, &prefix(&mounted.mount)).await? {
+        for (entry, mut labels) in entries(mounted.caller, &mounted.mount.revocations_prefix()).await? {
             labels.retain(|_, value| Revocation::parse(value).expiry_s.is_some_and(|expiry_s| expiry_s < before_s));
             removed += labels.len();
             mounted.label(&entry, labels.into_keys().map(|label| (label, None))).await?;

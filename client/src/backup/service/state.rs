@@ -8,7 +8,7 @@ use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::backup::{Changes, Increment, IncrementManifest, KeyEntry, StateFile};
+use symbolon_protocol::internal::backup::{Additions, Changes, Increment, IncrementManifest, KeyEntry, StateFile};
 use symbolon_protocol::request::{Command, ServiceCommand};
 
 use super::{KnownKey, Service};
@@ -19,7 +19,7 @@ use crate::base::error::Error;
 
 /// A full snapshot follows this many bytes of parts, which bounds the work of a restore.
 const CHAIN_BYTES: u64 = 32 << 20;
-/// The pause after a part with secrets, so that a stream of writes does not make a file each.
+/// The pause after a part with secrets or leases, so that a stream of writes does not make a file each.
 const PART_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the service looks whether every file is still there.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -41,11 +41,14 @@ pub(super) struct Cursor {
     /// Whether a file is missing, or a failed write may have left one after it. Only a full snapshot can then follow.
     is_broken: bool,
     next_part: Instant,
+    /// Whether every file has the additions of state version 4.
+    has_additions: bool,
 }
 
 struct IncrementRequest {
     session: Digest,
     since: Option<u64>,
+    with_additions: bool,
 }
 
 impl Attestable for IncrementRequest {
@@ -53,7 +56,11 @@ impl Attestable for IncrementRequest {
     type Manifest = IncrementManifest;
 
     fn page(&self, page: u8) -> Command {
-        ServiceCommand::Increment { session: self.session, since: self.since, page }.into()
+        let Self { session, since, with_additions } = *self;
+        match with_additions {
+            true => ServiceCommand::ExtendedIncrement { session, since, page }.into(),
+            false => ServiceCommand::Increment { session, since, page }.into(),
+        }
     }
 
     fn manifest(&self, increment: &Increment, origin: Origin, membership: u64) -> IncrementManifest {
@@ -110,6 +117,7 @@ impl Service<'_> {
             links: chain.lineage.links.len(),
             is_broken: false,
             next_part: Instant::now(),
+            has_additions: chain.state.additions.is_some(),
         };
         Ok(Some((cursor, chain.state)))
     }
@@ -172,10 +180,13 @@ impl Service<'_> {
                 }
             }
         }
+        let had_additions = self.cursor.as_ref().is_some_and(|cursor| cursor.has_additions);
+        let with_additions = had_additions || self.client.has_backup_additions().await?;
+        since = since.filter(|_| with_additions == had_additions);
         let down = self.unreachable(session).await;
         let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
         let (increment, manifest, signatures) =
-            self.client.attested(&IncrementRequest { session, since }, &voters).await?;
+            self.client.attested(&IncrementRequest { session, since, with_additions }, &voters).await?;
         if since.is_some() && self.poll(session).await? == Changes::Unreported {
             self.forget_chain();
             return Err(Error::new(ErrorCode::WrongState, "the cluster no longer knows of the service's last report"));
@@ -241,11 +252,24 @@ impl Service<'_> {
             }
         };
         files.push(path);
-        let pause = if file.increment.secrets.is_empty() { Duration::ZERO } else { PART_INTERVAL };
+        let additions = file.increment.additions.as_ref();
+        let may_stream = !file.increment.secrets.is_empty() || additions.is_some_and(Additions::has_leases);
+        let pause = if may_stream { PART_INTERVAL } else { Duration::ZERO };
+        let has_additions = additions.is_some();
         let links = file.lineage.links.len();
         let next_part = Instant::now() + pause;
-        self.cursor =
-            Some(Cursor { index, root, time_ms, full_ms, files, part_bytes, links, is_broken: false, next_part });
+        self.cursor = Some(Cursor {
+            index,
+            root,
+            time_ms,
+            full_ms,
+            files,
+            part_bytes,
+            links,
+            is_broken: false,
+            next_part,
+            has_additions,
+        });
         file.increment.keys.iter().for_each(|(id, entry)| self.remember(*id, entry));
         Ok(())
     }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use symbolon_client::Error;
 use symbolon_files::{identity, input};
-use symbolon_protocol::backup::archive::{Archive, VerifiedArchive};
+use symbolon_protocol::backup::BackupFile;
+use symbolon_protocol::backup::archive::VerifiedArchive;
 use symbolon_protocol::backup::file::{File, LARGE_BYTES, SMALL_BYTES};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::ClusterId;
@@ -14,6 +15,10 @@ use crate::cli::common::context::Context;
 use crate::cli::common::files;
 use crate::cli::common::meter::Meter;
 use crate::cli::common::out::{Done, Stop, first_of, usage};
+
+pub(super) const FIRST_FORMAT_LACKS: &str = "this file has the first format, which leaves out tenants, login roles, the \
+    subjects of clients, mounts, leases, settings, schedules, deletion locks and waiting times, the rule for earlier \
+    versions, and the rules and labels of secrets";
 
 pub(super) fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
     // It may have been dictated in groups.
@@ -67,8 +72,8 @@ pub(super) fn invalid(path: &Path) -> impl Fn(Refusal) -> Stop {
     }
 }
 
-pub(super) fn verified<'a>(meter: &Meter, path: &Path, archive: &'a Archive) -> Done<VerifiedArchive<'a>> {
-    archive.verify(&mut meter.counter("checking", archive.parts.len())).map_err(invalid(path))
+pub(super) fn verified<'a>(meter: &Meter, path: &Path, file: &'a BackupFile) -> Done<VerifiedArchive<'a>> {
+    file.verify(&mut meter.counter("checking", file.contents().parts.len())).map_err(invalid(path))
 }
 
 /// Names the versions of secrets whose key version is not `there`.

@@ -1,14 +1,17 @@
 //! `symbolon backup create`.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use symbolon_client::backup::BackupOptions;
 use symbolon_client::{Error, Name};
+use symbolon_protocol::backup::BackupFile;
+use symbolon_protocol::backup::archive::Part;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
 
-use super::archive::warn_unreadable;
+use super::archive::{FIRST_FORMAT_LACKS, warn_unreadable};
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::meter::Meter;
@@ -29,6 +32,10 @@ pub(crate) struct Create {
     /// Nodes to leave out, such as one whose shares a custodian found invalid
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
     without: Vec<Name>,
+    /// Write the first format, for custodians who still have release 0.3.0 or earlier. It lacks tenants, mounts, leases
+    /// and several other rules
+    #[arg(long)]
+    old_format: bool,
 }
 
 pub(super) async fn create(context: &Context, args: Create) -> Done {
@@ -39,18 +46,27 @@ pub(super) async fn create(context: &Context, args: Create) -> Done {
     options.without = args.without;
     options.unattended = args.unattended;
     let meter = Meter::new(context);
-    let created = client.create_backup(&options, &|step, done, due| meter.show(step, done, due)).await;
+    let progress = |step, done, due| meter.show(step, done, due);
+    let created = match args.old_format {
+        true => client.create_backup(&options, &progress).await.map(|old| (old.archive.into(), old.failures)),
+        false => client.create_backup_file(&options, &progress).await.map(|new| (new.file, new.failures)),
+    };
     drop(meter);
-    let created = created.map_err(|error| match error.proposal() {
+    let (file, failures): (BackupFile, _) = created.map_err(|error| match error.proposal() {
         Some(proposal) => error.with_hint(format!(
             "once it is approved, repeat the command with --approved {proposal}; --unattended backs up every key that \
                  needs no approval, and names the others"
         )),
         None => error,
     })?;
-    out.write(&created.archive.to_file())?;
-    created.failures.iter().for_each(|failure| context.out.warn(failure));
-    let document = json::Backup::new(&created.archive, |node| client.node_name(node));
+    out.write(&file.to_file())
+        .map_err(|stop| stop.with_hint("no backup was written: remove the cause, and run the command again"))?;
+    failures.iter().for_each(|failure| context.out.warn(failure));
+    if !file.is_complete() && client.supports_deletion().await.unwrap_or(true) {
+        let remedy = if args.old_format { "leave --old-format out" } else { "upgrade to state version 4" };
+        context.out.warn(&format!("{FIRST_FORMAT_LACKS}: {remedy} to save them"));
+    }
+    let document = json::Backup::new(&file, |node| client.node_name(node));
     if context.out.is_json() {
         context.out.json(&document)?;
     } else {
@@ -60,8 +76,12 @@ pub(super) async fn create(context: &Context, args: Create) -> Done {
             .note("not a good backup yet: each custodian runs `symbolon backup verify FILE --key KEY --out RECEIPT`");
     }
     if let Ok(overview) = client.backups(usize::MAX).await {
-        let held = |name: &Name| created.archive.snapshot.keys.iter().any(|key| key.record.name == *name);
-        let absent = overview.keys.iter().filter(|key| !held(&key.name));
+        let archive = file.contents();
+        let planned = archive.parts.iter().map(Part::id).chain(archive.signed.manifest.omitted.iter().copied());
+        let planned = BTreeSet::from_iter(planned.map(|(key, _)| key));
+        let held = archive.snapshot.keys.iter().filter(|key| planned.contains(&key.record.id));
+        let held = BTreeSet::from_iter(held.map(|key| &key.record.name));
+        let absent = overview.keys.iter().filter(|key| !held.contains(&key.name));
         let (forbidden, others): (Vec<_>, Vec<_>) =
             absent.partition(|key| key.inclusion.is_effective(overview.time_ms));
         for (keys, why) in [

@@ -263,7 +263,6 @@ impl<'a> Opened<'a> {
             };
             later.changes.is_incomplete |= file.manifest.since.is_some_and(|since| since != end);
             end = path.index;
-            later.changes.add(state, &file.increment);
             for (id, key) in &file.increment.keys {
                 let is_known =
                     |number| state.keys.get(id).is_some_and(|old| old.live_versions().any(|(one, _)| one == number));
@@ -273,6 +272,7 @@ impl<'a> Opened<'a> {
             let changed =
                 file.increment.secrets.iter().filter(|(path, secret)| state.secrets.get(*path) != Some(*secret));
             later.secrets.extend(changed.map(|(path, _)| path.clone()));
+            later.changes.add_file(state, file);
         }
         later
             .changes

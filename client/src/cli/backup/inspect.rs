@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::BackupFile;
 
-use super::archive::{load, verified, warn_unreadable};
+use super::archive::{FIRST_FORMAT_LACKS, load, verified, warn_unreadable};
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
 use crate::cli::common::out::Done;
 
 pub(super) fn inspect(context: &Context, path: &Path) -> Done {
-    let archive = load::<Archive>(path)?;
+    let archive = load::<BackupFile>(path)?;
     let verified = verified(&Meter::new(context), path, &archive)?;
     let backup = json::Backup::new(&archive, |node| verified.node_name(node));
     let out = &context.out;
@@ -41,6 +41,9 @@ pub(super) fn inspect(context: &Context, path: &Path) -> Done {
         ]
     });
     out.table(&["KEY", "VERSION", "STATE", "EPOCH", "DEALERS", "PUBLIC KEY"], rows.collect())?;
+    if !archive.is_complete() {
+        out.warn(FIRST_FORMAT_LACKS);
+    }
     backup.omitted.iter().for_each(|omitted| out.warn(&format!("too few holders dealt {omitted}")));
     warn_unreadable(context, "in this backup", &backup.unreadable_secrets);
     Ok(())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use symbolon_client::Name;
 use symbolon_files::secret::SecretFile;
-use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::BackupFile;
 use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
@@ -49,9 +49,10 @@ pub(super) fn verify(context: &Context, args: &Verify) -> Done {
         check_cluster(opened.cluster())?;
         return opened.verify(key.as_ref(), out);
     }
-    let archive = load::<Archive>(&args.file)?;
+    let file = load::<BackupFile>(&args.file)?;
+    let archive = file.contents();
     let meter = Meter::new(context);
-    let verified = verified(&meter, &args.file, &archive)?;
+    let verified = verified(&meter, &args.file, &file)?;
     let cluster = archive.signed.manifest.origin.cluster;
     check_cluster(cluster)?;
     let mut custodian = None;
@@ -62,7 +63,7 @@ pub(super) fn verify(context: &Context, args: &Verify) -> Done {
         out.iter().try_for_each(|out| out.write(&receipt.to_file()))?;
     }
     drop(meter);
-    let backup = json::Backup::new(&archive, |node| verified.node_name(node));
+    let backup = json::Backup::new(&file, |node| verified.node_name(node));
     if context.out.is_json() {
         return context.out.json(&json::Verified { backup, custodian });
     }

@@ -1,6 +1,6 @@
 //! `symbolon key show`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::{Client, KeyOrigin, KeyPurpose, Name, VerifiedKey};
 use symbolon_protocol::id::{KeyVersion, NodeId};
@@ -49,7 +49,10 @@ async fn exposed_versions(context: &Context, client: &Client, key: &VerifiedKey)
     let exposed = client.exposed_versions(key).await.inspect_err(|error| {
         context.out.warn(&format!("cannot tell whether a lost node held a post-quantum version: {error}"));
     });
-    let named = |(number, nodes)| (number, node_names(client, &Vec::from_iter(nodes)));
+    let named = |(number, nodes): (_, BTreeSet<_>)| match nodes.is_empty() {
+        true => (number, vec!["a node from before the restore".to_owned()]),
+        false => (number, node_names(client, &Vec::from_iter(nodes))),
+    };
     exposed.unwrap_or_default().into_iter().map(named).collect()
 }
 

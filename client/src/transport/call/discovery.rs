@@ -28,7 +28,7 @@ impl Client {
         let view: MembersView = read("list of members", &reply.view)?;
         let taken = self.trust().follow(view.links.clone())?;
         if taken > 0 {
-            self.add_links();
+            self.update_links();
         }
         Ok((view, taken))
     }
@@ -59,6 +59,16 @@ impl Client {
         let Some(seen) = self.trust().behind() else { return Ok(()) };
         let message = format!("this machine saw membership {seen} of the cluster, and no node shows how it came about");
         Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
+    }
+
+    /// Asks every endpoint for membership changes, because a node that has left does not know of them. Returns whether
+    /// there were any.
+    pub(crate) async fn follow_at_all(&self) -> bool {
+        const LIMIT: Duration = Duration::from_secs(1);
+        let known = self.members().version;
+        let links = self.links();
+        futures::future::join_all(links.iter().map(|link| self.follow_at(link, LIMIT.min(self.deadline())))).await;
+        self.members().version != known
     }
 
     /// Asks the endpoints that presented an unknown identity for membership changes: they may be new members.

@@ -30,7 +30,9 @@ impl<P: Platform> BackupQueries<P> {
             BackupCommand::Certificates { backup, after } => self.escrow.certificates(request, *backup, *after).await,
             BackupCommand::Deal { backup, versions } => self.escrow.deal((signed, request), backup, versions).await,
             BackupCommand::Hold { backup, at_least } => self.escrow.hold(request, *backup, *at_least).await,
-            BackupCommand::Snapshot { backup, page } => self.escrow.snapshot(request, *backup, *page).await,
+            &BackupCommand::Snapshot { backup, page } => {
+                self.escrow.held_page(request, backup, move |open| open.snapshot_page(page)).await
+            }
             BackupCommand::Attest(manifest) => self.escrow.attest(request, manifest).await,
             _ => Err(wrong_call()),
         }
@@ -43,7 +45,10 @@ impl<P: Platform> BackupQueries<P> {
     ) -> Result<Vec<u8>, Refusal> {
         match command {
             &ServiceCommand::Increment { session, since, page } => {
-                self.escrow.increment(request, session, since, page).await
+                self.escrow.held_page(request, session, move |open| open.increment_page(since, page)).await
+            }
+            &ServiceCommand::ExtendedIncrement { session, since, page } => {
+                self.escrow.held_page(request, session, move |open| open.extended_page(since, page)).await
             }
             ServiceCommand::Attest { session, manifest } => {
                 self.escrow.attest_increment(request, *session, manifest).await

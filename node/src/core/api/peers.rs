@@ -86,10 +86,20 @@ impl<P: Platform> PeerRouter<P> {
     pub(crate) async fn greeted(&self, from: NodeId, arrival: Arrival) -> Result<(), Refusal> {
         let boots = PeerBoots::new(self.cx.store.clone());
         boots.readmit(from, arrival, self.replica.catch_up(CATCH_UP_TIMEOUT)).await.or_stop(&self.cx)?;
-        boots.dialled_us(from, arrival).await.map_err(|error| match error {
-            BootRefused::Refused(refusal) => refusal,
-            BootRefused::Fault(fault) => self.cx.fail(&fault),
-        })
+        match boots.dialled_us(from, arrival).await {
+            Ok(()) => {
+                self.peers.sightings.accepted(from, arrival.boot.counter, self.cx.boot_ms());
+                Ok(())
+            }
+            Err(BootRefused::Refused(refusal)) => {
+                // The refusals of a quarantined peer would outlast its readmission.
+                if boots.quarantined(&[from]).or_stop(&self.cx)?.is_empty() {
+                    self.peers.sightings.refused(from, self.cx.boot_ms());
+                }
+                Err(refusal)
+            }
+            Err(BootRefused::Fault(fault)) => Err(self.cx.fail(&fault)),
+        }
     }
 
     /// Answers a call. `from` was authenticated by the transport.
@@ -159,6 +169,10 @@ impl<P: Platform> PeerRouter<P> {
             PeerCall::Capacity => {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&CapacityAnswer::Capacity(self.usage.capacity())))
+            }
+            PeerCall::HandOver(request) => {
+                charge(limits::PEER_CALLS)?;
+                self.inbound.hand_over(from, &request.0).await.map(|()| encode(&WorkAnswer::Taken))
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;

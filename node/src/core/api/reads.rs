@@ -16,7 +16,7 @@ use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
     Action, BackupCommand, CatalogCommand, ClientCommand, Command, ImportCommand, KeyCommand, LeaseCommand,
-    LoginCommand, Path, SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
+    LoginCommand, Path, RestoreCommand, SecretCommand, ServiceCommand, SessionCommand, SignedRequest, UsageCommand,
 };
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersView, OperationView, StatusView};
@@ -253,10 +253,14 @@ impl<P: Platform> Reads<P> {
             Command::Backup(command) if !matches!(command, BackupCommand::Show { .. }) => {
                 self.backups.backup(request, &query, command).await
             }
-            Command::Service(command @ (ServiceCommand::Increment { .. } | ServiceCommand::Attest { .. })) => {
-                self.backups.service(&query, command).await
+            Command::Service(
+                command @ (ServiceCommand::Increment { .. }
+                | ServiceCommand::ExtendedIncrement { .. }
+                | ServiceCommand::Attest { .. }),
+            ) => self.backups.service(&query, command).await,
+            Command::Restore(command) if *command != RestoreCommand::ShowSteps => {
+                self.backups.restore(command, attachment).await
             }
-            Command::Restore(command) => self.backups.restore(command, attachment).await,
             &Command::Import(ImportCommand::Offer(version)) => {
                 let key = query.request.body().key.ok_or_else(wrong_call)?;
                 Ok(encode(&self.imports.offer(Asked { key, version, client: query.client.key }).await?))

@@ -14,6 +14,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use crate::core::consensus::raft_state::applied_in;
 use crate::core::consensus::records::Records;
+use crate::core::disk::DiskHealth;
 use crate::core::holder::shares::check_shares;
 use crate::core::holder::usage::{self, Retention, SIZE, record_key, request_key};
 use crate::core::types::Vault;
@@ -36,6 +37,8 @@ pub(super) const TOO_EARLY: &str = "and those before it are gone, which the rete
 /// The most findings listed for one part; the rest are only counted.
 const MAX_FINDINGS: usize = 64;
 const LAST_STAGE: u8 = 8;
+/// The stage in which a running node waits for a scrub of its disk.
+const SCRUB_STAGE: u8 = 9;
 
 /// Where an examination resumes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,6 +51,27 @@ struct Cursor {
 }
 
 symbolon_protocol::wire_struct!(Cursor { stage, at, carry });
+
+/// The cursor that waits for the scrub with this number.
+pub(super) fn scrub_cursor(number: u64) -> Bytes {
+    Bytes(encode(&Cursor { stage: SCRUB_STAGE, at: number, carry: 0 }))
+}
+
+/// The scrub that a cursor waits for, if it does.
+pub(super) fn awaited_scrub(after: &Bytes) -> Option<u64> {
+    decode::<Cursor>(&after.0).ok().filter(|cursor| cursor.stage == SCRUB_STAGE).map(|cursor| cursor.at)
+}
+
+/// What the scrubs from the one with this number on have found.
+pub(super) fn disk_findings(health: DiskHealth, number: u64) -> Vec<Finding> {
+    let DiskHealth { damage, changed_files, last_repair, .. } = health;
+    let repaired = "was damaged, and is written again from memory: check the disk";
+    let changed = "is changed or gone, and the next start needs it: put it back";
+    (damage.into_iter().map(|damage| Finding::new("disk", "the store", damage)))
+        .chain(changed_files.into_iter().map(|file| Finding::new("disk", file, changed)))
+        .chain(last_repair.filter(|it| it.scrub.number >= number).map(|it| Finding::new("repaired", it.what, repaired)))
+        .collect()
+}
 
 /// The findings, the number of records read, and the `at` and `carry` to resume with if the stage is unfinished.
 pub(super) type Part = Result<(Vec<Finding>, u64, Option<(u64, u64)>), StoreFault>;

@@ -20,14 +20,14 @@ use symbolon_protocol::table::{StoreFault, read};
 use symbolon_protocol::usage::UsageRecord;
 use symbolon_protocol::wire::{Bytes, encode};
 
-use super::examine::Examiner;
+use super::examine::{Examiner, awaited_scrub, disk_findings, scrub_cursor};
 use super::{Auditing, History, Notary};
 use crate::core::consensus::{Consensus, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
-use crate::core::types::Platform;
+use crate::core::types::{Platform, Surroundings as _};
 use crate::store::Store as _;
 
 /// The most records scanned for one page.
@@ -259,8 +259,17 @@ impl<P: Platform> AuditQueries<P> {
     }
 
     /// Examines one part of the store on a blocking thread, and again if a snapshot may have replaced the tables
-    /// meanwhile.
+    /// meanwhile. Those reads may come from a cache, so the last part is a scrub of the disk.
     async fn examine(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
+        if let Some(number) = awaited_scrub(&after) {
+            // After a restart, scrubs are numbered anew.
+            let is_forgotten = number > self.cx.surroundings.disk_health().requested;
+            let number = if is_forgotten { self.cx.surroundings.request_scrub() } else { number };
+            return Ok(match self.cx.await_scrub(number).await {
+                Some(health) => Examined { findings: disk_findings(health, number), ..Examined::default() },
+                None => Examined { next: Some(scrub_cursor(number)), ..Examined::default() },
+            });
+        }
         let part = || {
             let this = Arc::clone(self);
             let after = after.clone();
@@ -283,6 +292,7 @@ impl<P: Platform> AuditQueries<P> {
         if after.0.is_empty() {
             examined.findings.extend(self.quarantine()?);
         }
+        examined.next.get_or_insert_with(|| scrub_cursor(self.cx.surroundings.request_scrub()));
         Ok(examined)
     }
 

@@ -81,21 +81,8 @@ impl<P: Platform> Escrow<P> {
         Ok(answer)
     }
 
-    pub(crate) async fn snapshot(&self, request: &Request, backup: Digest, page: u8) -> Result<Vec<u8>, Refusal> {
-        self.held_page(request, backup, move |open| open.snapshot_page(page)).await
-    }
-
-    pub(crate) async fn increment(
-        &self,
-        request: &Request,
-        session: Digest,
-        since: Option<u64>,
-        page: u8,
-    ) -> Result<Vec<u8>, Refusal> {
-        self.held_page(request, session, move |open| open.increment_page(since, page)).await
-    }
-
-    async fn held_page(
+    /// Reads a page from the view that is held for a backup.
+    pub(crate) async fn held_page(
         &self,
         request: &Request,
         backup: Digest,

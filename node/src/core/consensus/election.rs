@@ -20,6 +20,8 @@ use crate::core::types::Surroundings;
 /// Voters with their public keys.
 pub(super) type Voters = BTreeMap<NodeId, PublicKey>;
 
+const HAND_OVER_INTERVAL_MS: u64 = 30_000;
+
 type Reading = Box<dyn Fn() -> u64 + Send + Sync>;
 
 pub(super) struct Elections {
@@ -36,6 +38,7 @@ pub(super) struct Elections {
     newer_votes: ClaimLimiter,
     /// Limits claims of unknown voters.
     new_voters: ClaimLimiter,
+    hand_overs: ClaimLimiter,
     /// Peers found to lack acknowledged entries during this boot. Their streams may still be open.
     rolled_back: Mutex<BTreeSet<NodeId>>,
 }
@@ -47,8 +50,12 @@ struct ClaimLimiter(Mutex<BTreeMap<NodeId, u64>>);
 
 impl ClaimLimiter {
     fn allows(&self, peer: NodeId, now: u64) -> bool {
+        self.allows_every(limits::HEARSAY_MS, peer, now)
+    }
+
+    fn allows_every(&self, interval_ms: u64, peer: NodeId, now: u64) -> bool {
         let mut last = lock(&self.0);
-        let due = last.get(&peer).is_none_or(|at| now.saturating_sub(*at) >= limits::HEARSAY_MS);
+        let due = last.get(&peer).is_none_or(|at| now.saturating_sub(*at) >= interval_ms);
         if due {
             last.insert(peer, now);
         }
@@ -75,6 +82,7 @@ impl Elections {
             grants: Mutex::default(),
             newer_votes: ClaimLimiter::default(),
             new_voters: ClaimLimiter::default(),
+            hand_overs: ClaimLimiter::default(),
             rolled_back: Mutex::default(),
         }
     }
@@ -146,6 +154,12 @@ impl Elections {
     /// Whether to ask a peer that names unknown voters for a newer membership, which is expensive.
     pub(super) fn accepts_new_voters(&self, peer: NodeId) -> bool {
         self.new_voters.allows(peer, (self.boot_ms)())
+    }
+
+    /// Whether to accept a leader's hand-over. Unlimited, two peers could keep leadership between them, and never be seen to
+    /// stall.
+    pub(super) fn accepts_hand_over(&self, peer: NodeId) -> bool {
+        self.hand_overs.allows_every(HAND_OVER_INTERVAL_MS, peer, (self.boot_ms)())
     }
 
     /// Whether to accept a peer's claim of a newer vote. Unlimited, such claims could depose every leader.

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+};
 use symbolon_protocol::ballot::{Ballot, Grants};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
@@ -107,6 +109,20 @@ impl<P: Platform> RaftInbound<P> {
             RaftCall::SnapshotChunk { index, number, pairs } => self.snapshots.chunk(from, index, number, &pairs),
             RaftCall::SnapshotEnd { index, chunks } => self.snapshots.end(from, index, chunks).await,
         }
+    }
+
+    /// Lets an election begin before the leader's lease has run out. Only that leader can ask for this: Raft ignores the
+    /// request unless it has the vote that this node follows.
+    pub(crate) async fn hand_over(&self, from: NodeId, request: &[u8]) -> Result<(), Refusal> {
+        let request: TransferLeaderRequest<P::Raft> = unpack(request).or_refuse(ErrorCode::InvalidArgument)?;
+        self.validate(from, |validator| validator.check_sender(from, request.from_leader()))?;
+        if !request.from_leader().committed || !self.elections.accepts_hand_over(from) {
+            return Err(Refusal::new(
+                ErrorCode::WrongState,
+                format!("node {from} does not lead, or has just handed over"),
+            ));
+        }
+        self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?.or_refuse(ErrorCode::WrongState)
     }
 
     async fn append(

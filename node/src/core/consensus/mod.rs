@@ -23,6 +23,7 @@ pub(crate) mod reconfiguration;
 pub(crate) mod records;
 pub(crate) mod replica;
 mod rounds;
+pub(crate) mod sightings;
 pub(crate) mod snapshot;
 mod stall;
 pub mod store_identity;

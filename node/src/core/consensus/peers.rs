@@ -16,6 +16,7 @@ use symbolon_protocol::wire::{Wire, decode, encode};
 use super::boots::PeerBoots;
 use super::election::Elections;
 use super::members::Members;
+use super::sightings::Sightings;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::{Lane, NodeTypes, Platform, Transport};
@@ -41,6 +42,7 @@ pub(crate) struct Peers<P: Platform> {
     reports: Mutex<BTreeMap<NodeId, StatusReport<P::Raft>>>,
     /// The peers that refused the last status poll because they have quarantined this node.
     rejecting: Mutex<BTreeSet<NodeId>>,
+    pub(crate) sightings: Sightings,
 }
 
 impl<P: Platform> Peers<P> {
@@ -57,6 +59,7 @@ impl<P: Platform> Peers<P> {
             elections: Arc::clone(elections),
             reports: Mutex::default(),
             rejecting: Mutex::default(),
+            sightings: Sightings::default(),
         })
     }
 

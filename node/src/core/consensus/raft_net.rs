@@ -11,14 +11,17 @@ use futures::future::{Either, select};
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::membership::is_majority;
-use symbolon_protocol::peer::{RaftAnswer, RaftCall};
+use symbolon_protocol::peer::{PeerCall, RaftAnswer, RaftCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use super::boots::PeerBoots;
@@ -31,6 +34,9 @@ use crate::core::lock;
 use crate::core::timing::RoundTrips;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
+
+/// The other voters hear of a hand-over this much earlier than the successor, which then asks for their votes.
+const HAND_OVER_LEAD: Duration = Duration::from_millis(20);
 
 /// Creates the Raft client for each peer.
 #[derive(Clone)]
@@ -239,7 +245,25 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         Ok(answer)
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<C>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
+        let target = self.target.ok_or_else(|| failed("no such node"))?;
+        if *request.to_node_id() == raft_id(target) {
+            C::sleep(HAND_OVER_LEAD).await;
+        }
+        let call = encode(&PeerCall::HandOver(Bytes(pack(&request).map_err(failed)?)));
+        let called = self.network.transport.call(target, Lane::Work, call);
+        // The leader stops whatever the answer is.
+        C::timeout(option.hard_ttl(), called).await.map_err(failed)?.map_err(failed)?;
+        Ok(Ok(()))
+    }
+
+    async fn vote(&mut self, mut rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
+        // No voter takes a candidate's word for a hand-over. Each has ended the lease when the leader told it.
+        rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
         let (answer, granted): (VoteResponse<C>, _) =
             self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;

@@ -24,13 +24,15 @@ use super::members::Members;
 use super::peers::Peers;
 use super::raft_state::StateMachine;
 use super::rounds::Rounds;
-use super::{OrRefuse as _, node_id};
+use super::{OrRefuse as _, node_id, raft_id};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::lock;
 use crate::core::types::{EntryBytes, Platform};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+const HAND_OVER_POLL: Duration = Duration::from_millis(5);
 /// Round trips of a commit or a read through the leader: forwarding, the append or heartbeat that is in flight, the next
 /// one, and the commit index.
 const LEADER_ROUND_TRIPS: u32 = 4;
@@ -372,6 +374,27 @@ impl<P: Platform> Replica<P> {
             if metrics.changed().await.is_err() && self.metrics(|m| m.running_state.is_ok()) {
                 return "Raft stopped".to_owned();
             }
+        }
+    }
+
+    /// If this node leads, asks the reachable voter with the longest log to take over, and waits briefly until one has.
+    pub(crate) async fn hand_over(&self) {
+        let is_candidate =
+            |node: &NodeId| *node != self.cx.me && self.members.is_voter(*node) && self.peers.is_reachable(*node);
+        let matched = self.metrics(|m| m.replication.clone()).into_iter().flatten();
+        let candidates = matched.filter_map(|(id, matched)| Some((matched?.index, node_id(id).filter(is_candidate)?)));
+        let Some((_, successor)) = candidates.max() else { return };
+        if self.raft.trigger().transfer_leader(raft_id(successor)).await.is_err() {
+            return;
+        }
+        let taken_over = async {
+            while self.leader().is_none_or(|leader| leader == self.cx.me) {
+                P::sleep(HAND_OVER_POLL).await;
+            }
+        };
+        match P::timeout(self.via_leader(HAND_OVER_TIMEOUT), taken_over).await {
+            Ok(()) => tracing::info!(%successor, "handed leadership over"),
+            Err(_) => tracing::info!(%successor, "no node took over in time; the others will elect a leader"),
         }
     }
 

@@ -103,7 +103,7 @@ impl Validator {
 
     pub(super) fn check_vote<C: NodeTypes>(&self, from: NodeId, rpc: &VoteRequest<C>) -> Result<(), Rejection> {
         self.check_sender(from, &rpc.vote)?;
-        // A leadership transfer would bypass the leader lease, and is never used here.
+        // That flag would bypass the leader's lease, which only the leader may end.
         if rpc.vote.committed || rpc.leadership_transfer {
             return Err(refused("a request for a vote that says it was granted, or asks without an election"));
         }

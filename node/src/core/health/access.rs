@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use symbolon_protocol::id::Name;
+use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::{login_roles, mounts};
-use symbolon_protocol::table::StoreFault;
+use symbolon_protocol::table::{StoreFault, Tables};
 
 use crate::core::context::NodeContext;
 use crate::core::lock;
@@ -17,6 +18,13 @@ pub(super) struct AccessSummary {
     /// The keys with which PKI and SSH mounts sign.
     pub(super) authorities: BTreeSet<Name>,
     pub(super) roles_without_broker: usize,
+}
+
+impl AccessSummary {
+    /// How many keys of mounts do not exist, as after a restore that lost them.
+    pub(super) fn missing_authorities(&self, tables: &impl Tables) -> Result<usize, StoreFault> {
+        self.authorities.iter().map(|name| Ok(usize::from(tables.get(&replicated::key_name(name))?.is_none()))).sum()
+    }
 }
 
 #[derive(Default)]

@@ -1,24 +1,28 @@
 //! Turns a node's vitals into the problems that every report shows. It does no I/O.
 
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
 
 use super::round_trip;
 use super::vitals::{Departed, Peer, Vitals};
 use crate::core::conditions::{Condition, Problem, listed};
+use crate::core::consensus::sightings::RESTART_WINDOW_MS;
 
 /// An expired lease becomes a failure at this multiple of its staleness bound.
 const LEASE_FAIL_FACTOR: u64 = 10;
 const SECRETS_WARN_PERCENT: u64 = 75;
 const OPEN_FILES_PERCENT: u64 = 90;
+/// How long a repair is reported. It may be the first sign of a failing disk.
+const REPAIR_REPORTED_MS: u64 = DAY_MS;
 
 impl Vitals {
     /// Every condition that holds, root causes first.
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let own = [lease, lag, open_files, overload, unreadable_shares, worn_shares]
+        let own = [lease, lag, damage, repair, changed_files, open_files, overload, unreadable_shares, worn_shares]
             .into_iter()
             .filter_map(|find| find(self));
-        let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets, login_roles];
+        let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets, login_roles, mounts, restore];
         (self.readiness.iter().cloned())
             .chain(own.map(|problem| problem.on(self.me, &self.name)))
             .chain(shared.into_iter().filter_map(|find| find(self)))
@@ -41,6 +45,25 @@ fn lag(vitals: &Vitals) -> Option<Problem> {
     let behind = vitals.behind.filter(|behind| *behind > limits::LAG_WARN_ENTRIES)?;
     let detail = format!("{} is {behind} entries behind the leader", vitals.name);
     Some(Problem::new(Condition::Lagging, detail).failing_if(behind > limits::LAG_FAIL_ENTRIES))
+}
+
+fn damage(vitals: &Vitals) -> Option<Problem> {
+    let detail = format!("the disk of {} is damaged: {}", vitals.name, vitals.disk.damage.as_ref()?);
+    Some(Problem::new(Condition::StoreDamaged, detail).failing_if(true))
+}
+
+fn repair(vitals: &Vitals) -> Option<Problem> {
+    let repair = vitals.disk.last_repair.as_ref()?;
+    let detail = format!("{} found damage on its disk, and wrote this again from memory: {}", vitals.name, repair.what);
+    (vitals.now_ms.saturating_sub(repair.scrub.finished_ms) < REPAIR_REPORTED_MS)
+        .then(|| Problem { weight: vitals.disk.repairs, ..Problem::new(Condition::DiskRepaired, detail) })
+}
+
+fn changed_files(vitals: &Vitals) -> Option<Problem> {
+    let files = &vitals.disk.changed_files;
+    let detail =
+        format!("{} needs files to start that are changed, invalid or gone: {}", vitals.name, listed(files.iter()));
+    (!files.is_empty()).then(|| Problem::new(Condition::FilesChanged, detail))
 }
 
 fn open_files(vitals: &Vitals) -> Option<Problem> {
@@ -102,6 +125,20 @@ fn login_roles(vitals: &Vitals) -> Option<Problem> {
     Some(Problem::new(Condition::RolesWithoutBroker, detail))
 }
 
+/// The mounts are not named, because a tenant's client may not know of others.
+fn mounts(vitals: &Vitals) -> Option<Problem> {
+    let detail = match vitals.missing_mount_keys {
+        0 => return None,
+        1 => "the key of a PKI or SSH mount does not exist, so that mount signs nothing".to_owned(),
+        count => format!("{count} keys of PKI or SSH mounts do not exist, so those mounts sign nothing"),
+    };
+    Some(Problem::new(Condition::MountKeyMissing, detail))
+}
+
+fn restore(vitals: &Vitals) -> Option<Problem> {
+    vitals.is_restore_incomplete.then(|| Problem::new(Condition::RestoreIncomplete, "the restore has left steps to do"))
+}
+
 fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
     let name = &peer.name;
     let me = &vitals.name;
@@ -111,6 +148,14 @@ fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
         peer.quarantined.then(|| {
             let detail = format!("{name} is quarantined: its store went back in time, or it runs twice");
             failure(Condition::MemberQuarantined, detail)
+        }),
+        peer.crash_loop.map(|starts| {
+            let detail = format!("{name} has started {starts} times within {}", span(RESTART_WINDOW_MS));
+            Problem::new(Condition::MemberRestarting, detail)
+        }),
+        peer.is_duplicated.then(|| {
+            let detail = format!("a second process with the identity of {name}, and an older store, is calling {me}");
+            failure(Condition::MemberDuplicated, detail)
         }),
         peer.blamed.map(|blamed| {
             let kind = blamed.kind;

@@ -19,6 +19,7 @@ use super::{capacity, round_trip};
 use crate::core::conditions::{Problem, listed, without_implied};
 use crate::core::consensus::{Consensus, Members};
 use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::disk::Scrub;
 use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, REST, Surroundings};
@@ -27,6 +28,8 @@ use crate::store::{Batch, Column, Store};
 const READY: &str = "ready";
 const SYNC_SAMPLES: usize = 5;
 const SHARES_PER_PAUSE: usize = 64;
+/// A scrub that took less than this is repeated for every examination.
+const QUICK_SCRUB: Duration = Duration::from_secs(1);
 
 pub(crate) struct Doctor<P: Platform> {
     cx: Arc<NodeContext<P>>,
@@ -49,11 +52,22 @@ impl<P: Platform> Doctor<P> {
 
     pub(crate) async fn examine(&self) -> Result<DoctorView, Refusal> {
         let mut probes = vec![disk_sync(self.sync_latency().await?), self.own_shares().await?];
+        self.scrub_if_cheap().await;
         probes.push(super::refresh::check(self.inventory.keys().await?.in_use(self.cx.now_ms())));
         probes.extend(self.cx.surroundings.examine(self.members.current().members.get(&self.cx.me)).await);
         let mut checks = checks(&self.vitals.read().await?, probes);
         checks.truncate(limits::DOCTOR_CHECKS);
         Ok(DoctorView { node: self.cx.me, checks, spent: self.spent() })
+    }
+
+    /// A large store is scrubbed only as often as a routine scrub may run. One that takes long is reported the next time.
+    async fn scrub_if_cheap(&self) {
+        let is_due = |last: Scrub| {
+            last.took < QUICK_SCRUB || Duration::from_millis(self.cx.now_ms().abs_diff(last.finished_ms)) >= last.rest()
+        };
+        if self.cx.surroundings.disk_health().last.is_none_or(is_due) {
+            self.cx.await_scrub(self.cx.surroundings.request_scrub()).await;
+        }
     }
 
     /// CPU time.
@@ -123,7 +137,7 @@ pub(super) fn checks(vitals: &Vitals, probes: Vec<Check>) -> Vec<Check> {
     let measurements = [ready, clock, peers, round_trip, releases, members, leader, applied, state_time, keys];
     let mut checks = Vec::from(measurements.map(|check| check(vitals)));
     checks.extend([usage_log, disk_space, freshness].map(|check| check(vitals)));
-    checks.extend(vitals.keys.backup.checks().into_iter().chain(secrets(vitals)).chain(probes));
+    checks.extend(vitals.keys.backup.checks().into_iter().chain(secrets(vitals)).chain(store(vitals)).chain(probes));
 
     // Each peer reports its own problems.
     let problems = Vec::from_iter(vitals.problems().into_iter().filter(|problem| !problem.is_relayed));
@@ -267,6 +281,12 @@ fn freshness(vitals: &Vitals) -> Check {
         }
     };
     Check::ok("freshness", detail)
+}
+
+/// There is no such check before the first scrub has finished.
+fn store(vitals: &Vitals) -> Option<Check> {
+    let age_ms = vitals.now_ms.saturating_sub(vitals.disk.last?.finished_ms);
+    Some(Check::ok("store", format!("read from the disk {} ago", span(age_ms))))
 }
 
 /// A cluster without secrets has no such check.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::Exposure;
-use symbolon_protocol::internal::{earlier, prf_key_exposed_to};
+use symbolon_protocol::internal::{earlier, lacks_ml_dsa_keys, prf_key_exposed_to};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::KeyFacts;
@@ -75,6 +75,8 @@ pub(crate) struct KeySummary {
     pub(crate) has_stopped_rotating: bool,
     /// Whether it protects data, and its current version has been superseded by one that is lost or revoked.
     pub(crate) needs_rotation: bool,
+    /// Whether it is hybrid, and its current version was restored.
+    pub(crate) lacks_ml_dsa_keys: bool,
     /// Whether a former member may know the PRF key of a post-quantum version that is maintained.
     pub(crate) has_exposed_prf_key: bool,
     pub(crate) exposure: Exposure,
@@ -308,6 +310,7 @@ impl<P: Platform> KeyInventory<P> {
         let revision = self.cx.revisions.of_key(&id);
         let Some(key) = read::<KeyRecord>(&self.cx.tables(), &schema::key_record(&id))? else { return Ok(None) };
         let name = key.name.clone();
+        let lacks_ml_dsa_keys = lacks_ml_dsa_keys(&self.cx.tables(), &key)?;
         let version = key.current.unwrap_or(key.latest);
         let Some(record) = self.cx.version_record(&id, version)? else { return Ok(None) };
         let state = record.state_at(self.cx.now_ms());
@@ -326,7 +329,7 @@ impl<P: Platform> KeyInventory<P> {
             for version in versions.iter().filter(|version| purpose.maintains(version.state) || is_pending(version)) {
                 sharings.push(Sharing::of(version, true));
                 has_exposed_prf_key |=
-                    purpose.maintains(version.state) && !prf_key_exposed_to(&self.cx.tables(), version)?.is_empty();
+                    purpose.maintains(version.state) && prf_key_exposed_to(&self.cx.tables(), version)?.is_some();
             }
         }
         let is_maintained = purpose.maintains(state) || !sharings.is_empty();
@@ -370,6 +373,7 @@ impl<P: Platform> KeyInventory<P> {
             refreshes,
             has_stopped_rotating,
             needs_rotation: purpose.protects_data() && record.state == KeyState::Rotated,
+            lacks_ml_dsa_keys,
             has_exposed_prf_key,
             exposure: Exposure::of(&self.cx.tables(), &id, custody)?,
         }))

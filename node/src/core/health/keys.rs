@@ -39,6 +39,7 @@ pub(super) struct KeyHealth {
     pub(super) expired: Vec<Expired>,
     pub(super) stopped_rotating: BTreeSet<Name>,
     pub(super) needs_rotation: BTreeSet<Name>,
+    pub(super) lacks_ml_dsa_keys: BTreeSet<Name>,
     /// The keys with a post-quantum version whose PRF key a former member may know.
     pub(super) exposed_prf_keys: BTreeSet<Name>,
     pub(super) backup: BackupHealth,
@@ -54,6 +55,7 @@ impl KeyHealth {
             if key.is_in_use(now_ms) {
                 health.margins.push(ranked.to_margin());
                 health.stopped_rotating.extend(key.has_stopped_rotating.then(name));
+                health.lacks_ml_dsa_keys.extend(key.lacks_ml_dsa_keys.then(name));
             }
             health.needs_rotation.extend(key.needs_rotation.then(name));
             health.exposed_prf_keys.extend(key.has_exposed_prf_key.then(name));
@@ -84,6 +86,8 @@ impl KeyHealth {
             Problem::new(Condition::RotationStopped, stopped).of_keys(self.stopped_rotating.iter().cloned()),
             Problem::new(Condition::NeedsRotation, "no version serves new data")
                 .of_keys(self.needs_rotation.iter().cloned()),
+            Problem::new(Condition::MlDsaKeysLost, "it was restored without its ML-DSA keys, and cannot sign")
+                .of_keys(self.lacks_ml_dsa_keys.iter().cloned()),
             Problem::new(Condition::PrfKeyExposed, "a lost node held a version, which is no longer post-quantum")
                 .of_keys(self.exposed_prf_keys.iter().cloned()),
         ];

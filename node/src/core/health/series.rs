@@ -7,6 +7,7 @@ use symbolon_rpc::http::Exposition;
 use super::backup::BackupHealth;
 use super::vitals::Vitals;
 use crate::core::conditions::Condition;
+use crate::core::disk::DiskHealth;
 use crate::metrics::{ATTEMPT_ENDS, Counters, code_name, expose_histograms};
 
 /// The values of [`Vitals::role`].
@@ -22,6 +23,7 @@ pub(crate) fn text(counters: &Counters, vitals: &Vitals, key_series: usize) -> S
     keys(&mut out, vitals, key_series);
     operations(&mut out, counters, vitals);
     backup(&mut out, &vitals.keys.backup);
+    scrubbing(&mut out, &vitals.disk);
     out.finish()
 }
 
@@ -152,6 +154,20 @@ fn backup(out: &mut Exposition, health: &BackupHealth) {
     let help = "Changes to secrets, keys and rules that no backup holds, up to 1,000.";
     out.one("symbolon_backup_missing_changes", "gauge", help, health.changes);
     out.one("symbolon_backup_staged_versions", "gauge", "Key versions that wait for their backup.", health.staged);
+}
+
+fn scrubbing(out: &mut Exposition, disk: &DiskHealth) {
+    out.one(
+        "symbolon_scrub_repairs_total",
+        "counter",
+        "Scrubs that wrote damaged data again from memory.",
+        disk.repairs,
+    );
+    if let Some(last) = disk.last {
+        let help = "When the last scrub of the store and the key slots finished.";
+        out.one("symbolon_scrub_last_timestamp_seconds", "gauge", help, seconds(last.finished_ms));
+        out.one("symbolon_scrub_duration_seconds", "gauge", "How long the last scrub took.", last.took.as_secs_f64());
+    }
 }
 
 fn operations(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::internal::backup::is_restore_incomplete;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{Capacity, PeerStatus};
 use symbolon_protocol::state::clock::ClockRecord;
@@ -25,6 +26,7 @@ use crate::core::conditions::Problem;
 use crate::core::consensus::boots::PeerBoots;
 use crate::core::consensus::{Consensus, LeaseKeeper, Members, Peers, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::disk::DiskHealth;
 use crate::core::holder::Holder;
 use crate::core::holder::blames::Blames;
 use crate::core::holder::multiparty::{EcdsaHealth, MultipartySigner};
@@ -43,6 +45,10 @@ pub(super) struct Peer {
     pub(super) name: String,
     pub(super) reachable: bool,
     pub(super) quarantined: bool,
+    /// How often it has started recently, if that looks like a crash loop.
+    pub(super) crash_loop: Option<u64>,
+    /// Whether a second process with its identity has called recently.
+    pub(super) is_duplicated: bool,
     pub(super) status: Option<PeerStatus>,
     /// How far its clock was ahead at its last status report.
     pub(super) ahead_ms: Option<i64>,
@@ -104,6 +110,9 @@ pub(crate) struct Vitals {
     pub(super) operations: usize,
     pub(super) secrets_bytes: u64,
     pub(super) roles_without_broker: usize,
+    pub(super) missing_mount_keys: usize,
+    pub(super) is_restore_incomplete: bool,
+    pub(super) disk: DiskHealth,
     pub(super) lease: Freshness,
     /// The keys whose shares this node cannot unseal.
     pub(super) unreadable: BTreeSet<Name>,
@@ -224,6 +233,7 @@ impl<P: Platform> VitalsReader<P> {
         let lease @ LeaseView { age_ms, fresh, staleness_ms, .. } = self.lease.view();
         let not_fresh = staleness_ms.filter(|_| !fresh).map(|staleness_ms| self.lease.not_fresh(staleness_ms).message);
         let read = || -> Result<Vitals, StoreFault> {
+            let access = self.access.get(&self.cx)?;
             Ok(Vitals {
                 me: self.cx.me,
                 name: self.members.name_of(self.cx.me),
@@ -252,7 +262,10 @@ impl<P: Platform> VitalsReader<P> {
                 is_overloaded: self.is_overloaded(),
                 operations: running_operations(&tables, MAX_OPERATIONS)?.len(),
                 secrets_bytes: secrets::store::size(&tables)?,
-                roles_without_broker: self.access.get(&self.cx)?.roles_without_broker,
+                roles_without_broker: access.roles_without_broker,
+                missing_mount_keys: access.missing_authorities(&tables)?,
+                is_restore_incomplete: is_restore_incomplete(&tables)?,
+                disk: self.cx.surroundings.disk_health(),
                 lease: Freshness { age_ms, staleness_ms, not_fresh },
                 unreadable: BTreeSet::new(),
                 ecdsa: EcdsaHealth { worn: BTreeSet::new(), ..self.multiparty.health() },
@@ -293,6 +306,8 @@ impl<P: Platform> VitalsReader<P> {
                 name: self.members.name_of(id),
                 reachable: self.peers.is_reachable(id),
                 quarantined: quarantined.contains(&id),
+                crash_loop: self.peers.sightings.crash_loop(id, self.cx.boot_ms()),
+                is_duplicated: !quarantined.contains(&id) && self.peers.sightings.is_duplicated(id, self.cx.boot_ms()),
                 status,
                 ahead_ms,
                 round_trip_ms: self.cx.round_trips.of(id).map(millis),
@@ -337,6 +352,8 @@ pub(crate) mod tests {
             name: format!("node{number}"),
             reachable: true,
             quarantined: false,
+            crash_loop: None,
+            is_duplicated: false,
             status: Some(PeerStatus {
                 role: role.to_owned(),
                 applied_index: 40,
@@ -385,6 +402,9 @@ pub(crate) mod tests {
             operations: 0,
             secrets_bytes: 0,
             roles_without_broker: 0,
+            missing_mount_keys: 0,
+            is_restore_incomplete: false,
+            disk: DiskHealth::default(),
             lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), not_fresh: None },
             unreadable: BTreeSet::new(),
             ecdsa: EcdsaHealth::default(),

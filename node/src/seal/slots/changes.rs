@@ -10,11 +10,11 @@ use super::layout::Side;
 /// How writing ended; a failure with what was tried.
 pub type Written = Result<(), (&'static str, io::Error)>;
 
-/// Both sides of a slot, sealed.
+/// One side of a slot, sealed.
 pub(super) struct Change {
     pub(super) position: u32,
-    pub(super) a: Vec<u8>,
-    pub(super) b: Vec<u8>,
+    pub(super) side: Side,
+    pub(super) sealed: Vec<u8>,
 }
 
 /// Changes that are written together. They do not need the slot file, which can be read and changed meanwhile; but only one
@@ -30,16 +30,9 @@ impl Changes {
     /// # Errors
     /// What the file system says; which of the changes the disk has is not known then.
     pub fn write(&self) -> Written {
-        if self.changes.is_empty() {
-            return Ok(());
-        }
-        for side in Side::BOTH {
-            for change in &self.changes {
-                let bytes = match side {
-                    Side::A => &change.a,
-                    Side::B => &change.b,
-                };
-                self.file.write_all_at(bytes, side.slot_offset(change.position)).map_err(|error| ("write", error))?;
+        for side in Side::BOTH.into_iter().filter(|side| self.changes.iter().any(|change| change.side == *side)) {
+            for Change { position, sealed, .. } in self.changes.iter().filter(|change| change.side == side) {
+                self.file.write_all_at(sealed, side.slot_offset(*position)).map_err(|error| ("write", error))?;
             }
             self.file.sync_data().map_err(|error| ("sync", error))?;
         }

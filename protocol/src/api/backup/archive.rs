@@ -42,10 +42,15 @@ impl SignedManifest {
     /// # Errors
     /// `verification_failed` with the cause.
     pub fn verify(&self, followed: &Followed, snapshot: &Snapshot) -> Result<(), Refusal> {
+        self.verify_digest(followed, &snapshot.digest())
+    }
+
+    /// Like [`Self::verify`], given the digest of the state in either format.
+    pub(super) fn verify_digest(&self, followed: &Followed, state: &Digest) -> Result<(), Refusal> {
         let Self { manifest, signatures } = self;
         let is_signed = |key: &PublicKey, signature: &Signature| manifest.is_signed_by(key, signature);
         check_voters(followed, &manifest.origin, manifest.membership, signatures, is_signed)?;
-        if snapshot.digest() != manifest.snapshot {
+        if *state != manifest.snapshot {
             return unverified("the keys, clients, policies or secrets differ from those that the voters signed for");
         }
         Ok(())
@@ -120,9 +125,14 @@ impl Archive {
     /// # Errors
     /// `verification_failed`, naming the dealer if one is at fault.
     pub fn verify(&self, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
+        self.verify_as(&self.snapshot.digest(), progress)
+    }
+
+    /// `state` is the digest of the snapshot, or of the state that it was taken from.
+    pub(super) fn verify_as(&self, state: &Digest, progress: &mut dyn FnMut()) -> Result<VerifiedArchive<'_>, Refusal> {
         let followed = self.lineage.follow()?;
         let manifest = &self.signed.manifest;
-        self.signed.verify(&followed, &self.snapshot)?;
+        self.signed.verify_digest(&followed, state)?;
         if encode(&self.snapshot).len() > SNAPSHOT_BYTES {
             return unverified(format!(
                 "keys, clients, policies and secrets exceed the {SNAPSHOT_BYTES} bytes that can be restored"

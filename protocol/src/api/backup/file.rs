@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 
 use super::archive::Archive;
+use super::backup_file::BackupFile;
 use super::folder::{Dealings, Receipts, StateFile};
 use super::handover::{Handover, Invitation};
 use crate::api::attestation::Attestation;
@@ -22,7 +23,9 @@ pub const LARGE_BYTES: usize = 2 << 30;
 pub const SMALL_BYTES: usize = 1 << 20;
 
 const LINE_CHARS: usize = 64;
-const FORMAT: &str = "v1";
+const FIRST: &str = "v1";
+/// The format of files that have the additions of state version 4.
+const SECOND: &str = "v2";
 
 /// A kind of file.
 pub trait File: Wire {
@@ -30,12 +33,19 @@ pub trait File: Wire {
     const KIND: &'static str;
     /// Whether it is Base64 text.
     const IS_TEXT: bool;
+    /// The formats that it can be read from.
+    const FORMATS: &'static [&'static str] = &[FIRST];
+
+    /// The format that its first line names.
+    fn format(&self) -> &'static str {
+        FIRST
+    }
 
     /// The bytes of the file.
     fn to_file(&self) -> Vec<u8> {
         let mut body = encode(self);
         body.extend(Sha256::digest(&body));
-        let mut file = format!("symbolon {} {FORMAT}\n", Self::KIND).into_bytes();
+        let mut file = format!("symbolon {} {}\n", Self::KIND, self.format()).into_bytes();
         if Self::IS_TEXT {
             file.extend(STANDARD.encode(body).as_bytes().chunks(LINE_CHARS).flat_map(|line| [line, b"\n"].concat()));
         } else {
@@ -52,7 +62,7 @@ pub trait File: Wire {
         let kind = Self::KIND;
         match split_header(file).ok_or_else(|| format!("is not a Symbolon {kind} file"))? {
             ((found, _), _) if found != kind => Err(format!("is a {found} file; a {kind} file is needed")),
-            ((_, FORMAT), body) => Ok(body),
+            ((_, format), body) if Self::FORMATS.contains(&format) => Ok(body),
             _ => Err("has a newer format: install a newer release".to_owned()),
         }
     }
@@ -86,11 +96,19 @@ fn split_header(file: &[u8]) -> Option<((&str, &str), &[u8])> {
 }
 
 macro_rules! files {
-    ($($type:ty => $kind:literal, $is_text:literal;)*) => {
+    ($($type:ty => $kind:literal, $is_text:literal $(, $has_additions:expr)?;)*) => {
         $(
         impl File for $type {
             const KIND: &'static str = $kind;
             const IS_TEXT: bool = $is_text;
+            $(
+            const FORMATS: &'static [&'static str] = &[FIRST, SECOND];
+
+            fn format(&self) -> &'static str {
+                let has_additions: fn(&Self) -> bool = $has_additions;
+                if has_additions(self) { SECOND } else { FIRST }
+            }
+            )?
         }
         )*
         const KINDS: &[&str] = &[$($kind),*];
@@ -101,10 +119,11 @@ files! {
     Attestation => "key attestation", true;
     Custodian => "custodian", true;
     Archive => "backup", false;
+    BackupFile => "backup", false, BackupFile::is_complete;
     Receipt => "backup receipt", true;
     Invitation => "restore invitation", true;
     Handover => "restore handover", false;
-    StateFile => "backup state", false;
+    StateFile => "backup state", false, |file| file.increment.additions.is_some();
     Dealings => "backup dealings", false;
     Receipts => "backup folder receipt", false;
 }

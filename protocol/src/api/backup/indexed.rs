@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::archive::SignedManifest;
 use super::folder::{Chain, StateFile};
 use super::handover::Accepted;
 use super::later::LaterChanges;
@@ -94,10 +95,22 @@ pub enum Dealer {
         /// Its state after that entry.
         state: Increment,
     },
+    /// A custodian, from a backup file of the second format.
+    File {
+        /// Its number.
+        custodian: NodeId,
+        /// Proves who the voters were.
+        lineage: Lineage,
+        /// The file's manifest.
+        signed: SignedManifest,
+        /// The file's state.
+        state: Increment,
+    },
 }
 crate::wire_enum!(Dealer {
     1 => Custodian { name, identity, files, later },
     2 => Node { node, lineage, origin, term, state },
+    3 => File { custodian, lineage, signed, state },
 });
 
 /// The places of the dealings of each version.
@@ -175,6 +188,7 @@ pub fn verify_index(
             files.try_for_each(|part| chain.extend(part))?;
             let mut state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder)?;
             later.iter().try_for_each(LaterChanges::check)?;
+            later.iter().try_for_each(|later| later.verify_evidence(&chain.origin))?;
             state.later = later;
             // Some versions may be dealt only to earlier custodians. The voters vouch for the state and every share is
             // checked against its public key, so such a dealer can only add warnings and reserve names.
@@ -190,6 +204,14 @@ pub fn verify_index(
             };
             let state = SavedState::of_increment(origin, state, Provenance::Directory { term })?;
             (format!("old node `{}`", member.name), member.key, state)
+        }
+        Dealer::File { custodian, lineage, signed, state } => {
+            signed.verify_digest(&lineage.follow()?, &state.digest())?;
+            let state = SavedState::of_increment(signed.manifest.origin, state, Provenance::of_file(&signed.manifest))?;
+            let Some((_, known)) = state.snapshot.numbered_custodians().find(|(number, _)| *number == custodian) else {
+                return unverified("it is not signed by a custodian of the old cluster");
+            };
+            (format!("custodian `{}`", known.name), known.identity, state)
         }
     };
     if state.origin.cluster != *source {

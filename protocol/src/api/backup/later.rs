@@ -2,11 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::certificates;
+use super::folder::StateFile;
 use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
-use crate::format::v2::backup::unverified;
+use crate::command::request::{RestoreStep, UndoneFor};
+use crate::format::v2::backup::{Origin, unverified};
 use crate::model::lifecycle::KeyState;
-use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry};
+use crate::model::secret::SecretPath;
+use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
+use crate::state::backup::secrets::SavedSecret;
+use crate::state::catalog::Entry;
+use crate::state::secrets::SecretRecord;
+use crate::state::secrets::metadata::SecretMetadata;
 
 /// The names that one handover may list.
 const MAX_NAMES: usize = 100_000;
@@ -62,7 +70,7 @@ pub struct LaterChanges {
     pub changed_clients: BTreeSet<Name>,
     /// Login roles that were changed or removed. They are not restored.
     pub changed_login_roles: BTreeSet<Name>,
-    /// Keys whose policy or deletion rules changed.
+    /// Keys that got other rules, or a scheduled action.
     pub reconfigured_keys: BTreeSet<Name>,
     /// Policies that were added, changed or removed.
     pub changed_policies: BTreeSet<Name>,
@@ -72,8 +80,15 @@ pub struct LaterChanges {
     pub has_other_settings: bool,
     /// Whether a later file is damaged or missing, so that these lists may lack something.
     pub is_incomplete: bool,
+    /// Catalog entries that were changed or removed, such as PKI and SSH roles. Revoked certificates are not among them.
+    pub changed_catalog: BTreeSet<Name>,
+    /// Secrets that were deleted or disabled, lost a share, or got other rules.
+    pub withdrawn_secrets: BTreeSet<SecretPath>,
+    /// The later files that show certificates as revoked which the restored state does not.
+    revoking_files: Vec<StateFile>,
 }
-crate::wire_struct!(LaterChanges {
+wire_extended!(LaterChanges {
+    0xfd => changed_catalog, 0xfe => withdrawn_secrets, 0xff => revoking_files;
     extended_keys,
     withdrawn_keys,
     changed_clients,
@@ -86,8 +101,7 @@ crate::wire_struct!(LaterChanges {
 });
 
 impl LaterChanges {
-    /// Adds the differences between the restored state and the next later file.
-    pub fn add(&mut self, restored: &Increment, later: &Increment) {
+    fn add(&mut self, restored: &Increment, later: &Increment) {
         for (id, key) in &later.keys {
             let name = &key.saved.record.name;
             let before = restored.keys.get(id);
@@ -96,22 +110,71 @@ impl LaterChanges {
                 self.extended_keys.insert(name.clone());
             }
             let is_reconfigured = |old: &KeyEntry| {
-                (&old.saved.record.policy, old.extras.deletion.rules)
-                    != (&key.saved.record.policy, key.extras.deletion.rules)
+                old.saved.record.policy != key.saved.record.policy
+                    || old.extras.deletion.rules != key.extras.deletion.rules
+                    || old.extras.earlier.rule != key.extras.earlier.rule
+                    || (key.extras.is_excluded && !old.extras.is_excluded)
+                    || (key.extras.is_post_quantum && !old.extras.is_post_quantum)
+                    || key.schedules.iter().any(|action| !old.schedules.contains(action))
             };
             match before.and_then(|before| Withdrawal::between(before, key)) {
                 Some(withdrawal) => self.withdrawn_keys.insert(name.clone(), withdrawal),
                 None => self.withdrawn_keys.remove(name),
             };
-            if before.is_some_and(is_reconfigured) {
-                self.reconfigured_keys.insert(name.clone());
-            } else {
-                self.reconfigured_keys.remove(name);
-            }
+            mark(&mut self.reconfigured_keys, name, before.is_some_and(is_reconfigured));
         }
         if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
             self.compare_rules(old, new);
+            let next = |of: &Increment| of.additions.as_ref()?.rules.as_ref()?.next_custodians.clone();
+            self.has_other_custodians |= later.additions.is_some() && next(restored) != next(later);
         }
+    }
+
+    /// Adds the next later file, which the caller has verified.
+    pub fn add_file(&mut self, restored: &Increment, file: StateFile) {
+        let later = &file.increment;
+        self.add(restored, later);
+        // What a full snapshot lacks is gone.
+        let is_full = file.manifest.since.is_none();
+        let revocations = certificates::Lists::of(restored);
+        for (name, old) in restored.catalog.iter().filter(|(name, old)| old.is_some() && !revocations.holds(name)) {
+            if let Some(new) = later.catalog.get(name).or(is_full.then_some(&None)) {
+                let content = |entry: &Option<Entry>| entry.clone().map(|entry| (entry.target, entry.labels));
+                mark(&mut self.changed_catalog, name, content(old) != content(new));
+            }
+        }
+        for (path, old) in &restored.secrets {
+            let SecretEntry::Saved(old) = old else { continue };
+            let new = later.secrets.get(path).or(is_full.then_some(&SecretEntry::Deleted));
+            let rules = |saved: Option<&Option<SecretMetadata>>| saved.into_iter().flatten().next().map(|it| it.rules);
+            let has_other_rules = (is_full || later.secret_metadata.contains_key(path))
+                && rules(restored.secret_metadata.get(path)).unwrap_or_default()
+                    != rules(later.secret_metadata.get(path)).unwrap_or_default();
+            if has_other_rules || new.is_some_and(|new| is_withdrawn(&old.record, new)) {
+                self.withdrawn_secrets.insert(path.clone());
+            }
+        }
+        self.revoking_files.push(file);
+        self.revoking_files = revocations.needed_files(restored, std::mem::take(&mut self.revoking_files));
+    }
+
+    /// Checks that a majority of the voters signed each file that revokes certificates, after the restored state.
+    pub(super) fn verify_evidence(&self, restored: &Origin) -> Result<(), Refusal> {
+        for file in &self.revoking_files {
+            file.verify()?;
+            let Origin { cluster, index, .. } = file.manifest.origin;
+            if cluster != restored.cluster || index <= restored.index {
+                return unverified("its revoked certificates are not from a later state of the same cluster");
+            }
+        }
+        Ok(())
+    }
+
+    /// The states that revoke certificates, newest first.
+    pub(super) fn revoking_states(&self) -> Vec<&Increment> {
+        let mut files = Vec::from_iter(&self.revoking_files);
+        files.sort_by_key(|file| std::cmp::Reverse(file.manifest.origin.index));
+        files.into_iter().map(|file| &file.increment).collect()
     }
 
     fn compare_rules(&mut self, old: &RulesEntry, new: &RulesEntry) {
@@ -140,6 +203,9 @@ impl LaterChanges {
         self.has_other_custodians |= other.has_other_custodians;
         self.has_other_settings |= other.has_other_settings;
         self.is_incomplete |= other.is_incomplete;
+        self.changed_catalog.extend(other.changed_catalog);
+        self.withdrawn_secrets.extend(other.withdrawn_secrets);
+        self.revoking_files.extend(other.revoking_files);
         self
     }
 
@@ -154,43 +220,93 @@ impl LaterChanges {
             &self.changed_clients,
             &self.changed_policies,
             &self.changed_login_roles,
+            &self.changed_catalog,
         ];
-        if self.withdrawn_keys.len() + lists.into_iter().map(BTreeSet::len).sum::<usize>() > MAX_NAMES {
+        if self.withdrawn_keys.len()
+            + self.withdrawn_secrets.len()
+            + lists.into_iter().map(BTreeSet::len).sum::<usize>()
+            > MAX_NAMES
+        {
             return unverified(format!("it lists more than {MAX_NAMES} names that changed after its state"));
         }
         Ok(())
     }
 
-    /// A warning for each change of access that the state at `index` lacks.
+    /// A step for each change of access that the state at `index` lacks.
+    #[must_use]
+    pub fn steps(&self, index: u64) -> Vec<RestoreStep> {
+        let undone = |subject, what: String| RestoreStep::Undone {
+            subject,
+            what: format!("{what} after entry {index}, which the restored state lacks"),
+        };
+        let of_key = |name: &Name, what| undone(UndoneFor::Key(name.clone()), what);
+        let of_client =
+            |name: &Name| undone(UndoneFor::Client(name.clone()), format!("client `{name}` was changed or removed"));
+        let lost_role = |name| {
+            RestoreStep::Lost(format!(
+                "login role `{name}` was changed or removed after entry {index}, and is not restored"
+            ))
+        };
+        let others =
+            (self.changed_policies.iter().map(|name| format!("policy `{name}` changed")))
+                .chain(
+                    self.changed_catalog
+                        .iter()
+                        .map(|name| format!("role or catalog entry `{name}` was changed or removed")),
+                )
+                .chain(
+                    self.withdrawn_secrets
+                        .iter()
+                        .map(|path| format!("secret `{path}` was deleted, disabled or restricted")),
+                )
+                .chain(self.has_other_custodians.then(|| "the custodians changed".to_owned()))
+                .chain(self.has_other_settings.then(|| {
+                    "key classes, tenants, mounts, subjects of clients or cluster settings changed".to_owned()
+                }));
+        let gap = self.is_incomplete.then(|| RestoreStep::Undone {
+            subject: UndoneFor::Cluster,
+            what: format!("a file after entry {index} is damaged or missing, so some later changes may not be named"),
+        });
+        (self.withdrawn_keys.iter().map(|(name, withdrawal)| of_key(name, withdrawal.describe(name))))
+            .chain(self.changed_clients.iter().map(of_client))
+            .chain(self.changed_login_roles.iter().map(lost_role))
+            .chain(self.reconfigured_keys.iter().map(|name| of_key(name, format!("the rules of key `{name}` changed"))))
+            .chain(others.map(|what| undone(UndoneFor::Cluster, what)))
+            .chain(gap)
+            .collect()
+    }
+
+    /// The same as warnings, with the option that keeps each key or client out.
     #[must_use]
     pub fn undone(&self, index: u64) -> Vec<String> {
-        let after = format!("after entry {index}, which the restored state lacks");
-        let mut warnings = Vec::new();
-        warnings.extend(self.withdrawn_keys.iter().map(|(name, withdrawal)| {
-            let what = withdrawal.describe(name);
-            format!("{what} {after}: `restore confirm --except-key {name}` keeps the key suspended")
-        }));
-        warnings.extend(self.changed_clients.iter().map(|name| {
-            format!(
-                "client `{name}` was changed or removed {after}: `restore confirm --except-client {name}` leaves it out"
-            )
-        }));
-        warnings.extend(self.changed_login_roles.iter().map(|name| {
-            format!("login role `{name}` was changed or removed after entry {index}, and is not restored")
-        }));
-        warnings.extend(self.reconfigured_keys.iter().map(|name| format!("the rules of key `{name}` changed {after}")));
-        warnings.extend(self.changed_policies.iter().map(|name| format!("policy `{name}` changed {after}")));
-        warnings.extend(self.has_other_custodians.then(|| format!("the custodians changed {after}")));
-        warnings.extend(
-            self.has_other_settings.then(|| {
-                format!("key classes, tenants, mounts, subjects of clients or cluster settings changed {after}")
-            }),
-        );
-        warnings.extend(self.is_incomplete.then(|| {
-            format!("a file after entry {index} is damaged or missing, so some later changes may not be named")
-        }));
-        warnings
+        let warning = |step: RestoreStep| match &step {
+            RestoreStep::Undone { subject: UndoneFor::Key(name), .. } => {
+                format!("{step}: `restore confirm --except-key {name}` keeps the key suspended")
+            }
+            RestoreStep::Undone { subject: UndoneFor::Client(name), .. } => {
+                format!("{step}: `restore confirm --except-client {name}` leaves it out")
+            }
+            _ => step.to_string(),
+        };
+        self.steps(index).into_iter().map(warning).collect()
     }
+}
+
+fn mark(names: &mut BTreeSet<Name>, name: &Name, is_changed: bool) {
+    if is_changed {
+        names.insert(name.clone());
+    } else {
+        names.remove(name);
+    }
+}
+
+/// Whether a later state lets fewer clients read a secret, or has deleted or disabled one of the versions that it had.
+fn is_withdrawn(old: &SecretRecord, later: &SecretEntry) -> bool {
+    let SecretEntry::Saved(SavedSecret { record: new, .. }) = later else { return true };
+    let is_closed = |number| !new.versions.contains_key(number) || new.closed.contains_key(number);
+    new.generation != old.generation
+        || old.shares.iter().any(|(client, until_ms)| new.shares.get(client) < Some(until_ms))
+        || old.versions.keys().any(|number| !old.closed.contains_key(number) && is_closed(number))
 }
 
 #[cfg(test)]

@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::certificates::Lists;
 use super::handover::Source;
 use super::later::LaterChanges;
 use crate::base::date::rfc3339;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion};
-use crate::format::v2::backup::{Origin, VersionId, unverified};
+use crate::command::request::{LostSchedule, RestoreStep};
+use crate::format::v2::backup::{Manifest, Origin, VersionId, unverified};
 use crate::model::lifecycle::KeyState;
+use crate::state::backup::additions::{Additions, KeyAdditions, RuleAdditions};
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
-use crate::state::backup::restore::supplement::{KeyExtras, Supplement};
+use crate::state::backup::restore::supplement::{KeyExtras, Supplement, SupplementAdditions};
 use crate::state::backup::snapshot::{SavedKey, SavedVersion, Snapshot};
 use crate::state::backup::updates::Updater;
 
@@ -33,6 +36,12 @@ pub enum Provenance {
     },
 }
 
+impl Provenance {
+    pub(super) fn of_file(manifest: &Manifest) -> Self {
+        Self::File { backup: manifest.backup, omitted: manifest.omitted.clone() }
+    }
+}
+
 /// The state of a lost cluster.
 #[derive(Debug, Clone)]
 pub struct SavedState {
@@ -46,8 +55,8 @@ pub struct SavedState {
     pub provenance: Provenance,
     /// What followed it, if its dealer chose an earlier state than the newest.
     pub later: Option<LaterChanges>,
-    /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
-    has_secret_rules: bool,
+    /// Whether the custodians changed after it.
+    has_outdated_custodians: bool,
     staged: BTreeMap<KeyId, (KeyVersion, SavedVersion)>,
     /// What it knows of and does not bring back.
     losses: Vec<String>,
@@ -55,27 +64,30 @@ pub struct SavedState {
 
 impl From<Source> for SavedState {
     fn from(Source { origin, snapshot, backup, .. }: Source) -> Self {
-        let provenance = backup.map_or(Provenance::Directory { term: 0 }, |signed| Provenance::File {
-            backup: signed.manifest.backup,
-            omitted: signed.manifest.omitted,
-        });
+        let provenance =
+            backup.map_or(Provenance::Directory { term: 0 }, |signed| Provenance::of_file(&signed.manifest));
         let (supplement, staged, losses) = Default::default();
-        Self { origin, snapshot, supplement, provenance, later: None, has_secret_rules: false, staged, losses }
+        Self { origin, snapshot, supplement, provenance, later: None, has_outdated_custodians: false, staged, losses }
     }
 }
 
 impl SavedState {
-    /// Converts a full snapshot of the backup service.
+    /// Converts a full snapshot, whether a folder, a file or a directory held it.
     ///
     /// # Errors
     /// `verification_failed` if it is only a part.
     pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
-        let Increment { rules, keys, secrets, secret_metadata, generations, catalog } = increment;
+        let Increment { rules, keys, secrets, secret_metadata, generations, catalog, additions } = increment;
         let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
             return unverified("its snapshot is incomplete");
         };
         let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
-        let mut supplement = Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata };
+        let Additions { rules: added_rules, keys: mut added_keys, leases } = additions.unwrap_or_default();
+        let RuleAdditions { next_custodians, steps } = added_rules.unwrap_or_default();
+        let leases = leases.into_iter().filter_map(|(place, lease)| Some((place, lease?))).collect();
+        let additions = SupplementAdditions { has_all_rules: true, steps, leases, next_custodians, exposed: [].into() };
+        let mut supplement =
+            Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata, additions };
         let mut all_staged = BTreeMap::new();
         let mut losses = Vec::new();
         for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
@@ -83,6 +95,19 @@ impl SavedState {
             losses.extend(schedules.iter().map(|(at_ms, planned)| {
                 format!("key `{name}` loses its scheduled action for {}: {}", rfc3339(*at_ms), planned.name())
             }));
+            let KeyAdditions { schedules: detailed, exposed } = added_keys.remove(&id).unwrap_or_default();
+            // Both lists are in the order of the actions' numbers.
+            for (position, (at_ms, planned)) in schedules.into_iter().enumerate() {
+                let version = detailed.get(position).map(|action| action.version);
+                let number = detailed.get(position).map(|action| action.number);
+                let lost = LostSchedule { key: name.clone(), at_ms, planned, version, number };
+                supplement.additions.steps.push(RestoreStep::Schedule(lost));
+            }
+            supplement.additions.exposed.extend(exposed.into_iter().map(|version| (id, version)));
+            if included_from_ms.is_some_and(|from_ms| from_ms > origin.time_ms) {
+                let what = format!("key `{name}` was waiting to be included in backups");
+                supplement.additions.steps.push(RestoreStep::Lost(what));
+            }
             saved.included = included_from_ms.is_some_and(|from_ms| from_ms <= origin.time_ms);
             supplement.keys.extend((extras != KeyExtras::default()).then_some((id, extras)));
             all_staged.extend(staged.map(|staged| (id, staged)));
@@ -106,7 +131,7 @@ impl SavedState {
             supplement,
             provenance,
             later: None,
-            has_secret_rules: true,
+            has_outdated_custodians: false,
             staged: all_staged,
             losses,
         })
@@ -114,7 +139,14 @@ impl SavedState {
 
     /// An updater for the snapshot and its supplement.
     pub fn updater(&mut self) -> Updater<'_> {
-        Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement, self.has_secret_rules)
+        Updater::new(&mut self.snapshot).with_supplement(&mut self.supplement)
+    }
+
+    /// For a strict restore: no backup goes to custodians who were replaced later.
+    pub fn drop_outdated_custodians(&mut self) {
+        if self.has_outdated_custodians {
+            self.updater().forget_custodians();
+        }
     }
 
     /// Lists what is lost and undone, and reserves the names of the keys that this state lacks.
@@ -123,12 +155,24 @@ impl SavedState {
         let known = known.collect::<BTreeSet<_>>();
         let index = self.origin.index;
         self.losses.extend(later.undone(index));
+        self.supplement.additions.steps.extend(later.steps(index));
+        self.has_outdated_custodians = later.has_other_custodians;
+        let lists = Lists::of_mounts(self.supplement.tenancy.mounts.values());
+        match lists.carry_over(&later.revoking_states(), &mut self.snapshot.catalog) {
+            0 => {}
+            count => {
+                self.losses.push(format!("certificates that were revoked after entry {index} stay revoked: {count}"))
+            }
+        }
         self.supplement.tenancy.login_roles.retain(|name, _| !later.changed_login_roles.contains(name));
         for name in later.extended_keys {
             if known.contains(&name) {
-                self.losses.push(format!("key `{name}` loses its versions from after entry {index}"));
+                let loss = format!("key `{name}` loses its versions from after entry {index}");
+                self.supplement.additions.steps.push(RestoreStep::Lost(loss.clone()));
+                self.losses.push(loss);
             } else {
                 self.losses.push(format!("key `{name}` is lost: it was created after entry {index}"));
+                self.supplement.additions.steps.push(RestoreStep::LostKey(name.clone()));
                 self.supplement.lost_names.insert(name);
             }
         }
@@ -166,6 +210,7 @@ impl SavedState {
     /// have had.
     fn give_up_undealt(&mut self, dealt: &BTreeSet<VersionId>) {
         for SavedKey { record, versions, included, .. } in &mut self.snapshot.keys {
+            let was_kept = versions.values().any(|saved| saved.is_restorable(false));
             for (number, saved) in versions.iter_mut().filter(|(_, saved)| saved.is_restorable(true)) {
                 let id = (record.id, *number);
                 let name = &record.name;
@@ -175,13 +220,16 @@ impl SavedState {
                     _ if saved.state == KeyState::Destroying => {
                         format!("version {number} of key `{name}` was being destroyed, and no share of it was dealt")
                     }
-                    Provenance::File { .. } => format!("version {number} of key `{name}` is not in the backup"),
-                    Provenance::Folder if !*included => {
+                    Provenance::File { .. } | Provenance::Folder if !*included => {
                         format!("version {number} of key `{name}` is lost: the key was not included in backups")
                     }
+                    Provenance::File { .. } => format!("version {number} of key `{name}` is not in the backup"),
                     Provenance::Folder | Provenance::Directory { .. } => continue,
                 });
                 saved.state = KeyState::Destroyed;
+            }
+            if was_kept && !versions.values().any(|saved| saved.is_restorable(true)) {
+                self.supplement.additions.steps.push(RestoreStep::LostKey(record.name.clone()));
             }
         }
     }
@@ -206,13 +254,20 @@ pub fn choose(
     let mut notes = Vec::new();
     if chosen.term().is_some() {
         let own = chosen.snapshot.clone();
-        for (other, SavedState { snapshot, .. }) in &states {
-            let differences = differences(&own, snapshot);
+        let own_next = chosen.supplement.additions.next_custodians.clone();
+        for (other, SavedState { snapshot, supplement, .. }) in &states {
+            let mut differences = differences(&own, snapshot);
+            let Supplement { keys, settings, tenancy, .. } = &chosen.supplement;
+            if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy) {
+                differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
+            }
             if !differences.is_empty() {
                 notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));
             }
-            if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians) {
-                chosen.snapshot.forget_custodians();
+            if (&snapshot.custody, &snapshot.custodians) != (&own.custody, &own.custodians)
+                || supplement.additions.next_custodians != own_next
+            {
+                chosen.updater().forget_custodians();
                 notes.push(format!("{name} and {other} name different custodians, so none are restored"));
             }
             let included: BTreeSet<_> =

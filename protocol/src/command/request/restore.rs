@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::properties::{About, Access, Effect, Properties, row};
-use super::{Area, Description, Path};
+use super::{Area, Description, Path, RestoreStep};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, Name, NodeId};
 use crate::base::wire::Bytes;
@@ -79,6 +79,12 @@ pub enum RestoreCommand {
     },
     /// Lets a new key take the name of one that the restore did not bring back.
     ReleaseName(Name),
+    /// Like [`Self::Begin`], for a restore that stays closed wherever it may lack a restriction.
+    BeginStrict(Terms),
+    /// Reads whether the restore is strict, and the steps that it has left to do.
+    ShowSteps,
+    /// Closes a step without doing it, or lifts a hold.
+    CloseStep(RestoreStep),
 }
 crate::wire_enum!(RestoreCommand {
     1 => Begin(terms),
@@ -95,14 +101,18 @@ crate::wire_enum!(RestoreCommand {
     12 => Finish,
     13 => LoadSupplemented { origin, snapshot, chunks },
     14 => ReleaseName(name),
+    15 => BeginStrict(terms),
+    16 => ShowSteps,
+    17 => CloseStep(step),
 });
 
 impl Area for RestoreCommand {
     fn properties(&self) -> Properties {
         use Path::{Ordered, Read};
         let (name, path) = match self {
-            Self::Begin(_) => ("begin restore", Ordered),
-            Self::Show => ("show restore", Read),
+            Self::Begin(_) | Self::BeginStrict(_) => ("begin restore", Ordered),
+            Self::Show | Self::ShowSteps => ("show restore", Read),
+            Self::CloseStep(_) => ("close restore step", Ordered),
             Self::OneTimeKey { .. } => ("read restore key", Read),
             Self::Upload { .. } => ("upload snapshot", Ordered),
             Self::Load { .. } | Self::LoadSupplemented { .. } => ("load snapshot", Ordered),
@@ -121,7 +131,8 @@ impl Area for RestoreCommand {
     fn check(&self) -> Result<(), Refusal> {
         let is_beyond = |chunk: u32| usize::try_from(chunk).is_ok_and(|chunk| chunk > SNAPSHOT_BYTES / CHUNK_BYTES);
         let message = match self {
-            Self::Begin(terms) => return terms.check(),
+            Self::Begin(terms) | Self::BeginStrict(terms) => return terms.check(),
+            Self::CloseStep(step) => return step.check(),
             Self::Upload { bytes, .. } if bytes.0.len() > CHUNK_BYTES => {
                 format!("a piece has at most {CHUNK_BYTES} bytes")
             }
@@ -135,6 +146,7 @@ impl Area for RestoreCommand {
             Self::ConfirmClients(names) if names.len() > BATCH => format!("a request confirms at most {BATCH} clients"),
             Self::ConfirmKeys(ids) if ids.len() > BATCH => format!("a request confirms at most {BATCH} keys"),
             Self::Show
+            | Self::ShowSteps
             | Self::OneTimeKey { .. }
             | Self::Upload { .. }
             | Self::Load { .. }
@@ -154,6 +166,8 @@ impl Area for RestoreCommand {
     fn describe(&self) -> Description {
         Description::new(match self {
             Self::Begin(terms) => format!("from cluster {}", terms.source),
+            Self::BeginStrict(terms) => format!("from cluster {}, strict", terms.source),
+            Self::CloseStep(step) => step.to_string(),
             Self::Load { origin, .. } | Self::LoadSupplemented { origin, .. } => {
                 format!("of cluster {} at entry {}, root {}", origin.cluster, origin.index, origin.root)
             }
@@ -164,6 +178,7 @@ impl Area for RestoreCommand {
             Self::ConfirmClients(names) => names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "),
             Self::ConfirmKeys(ids) => format!("{} keys", ids.len()),
             Self::Show
+            | Self::ShowSteps
             | Self::OneTimeKey { .. }
             | Self::Upload { .. }
             | Self::Stage { .. }
@@ -175,6 +190,8 @@ impl Area for RestoreCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Begin(_)
+            | Self::BeginStrict(_)
+            | Self::CloseStep(_)
             | Self::Load { .. }
             | Self::LoadSupplemented { .. }
             | Self::ReleaseName(_)
@@ -183,6 +200,7 @@ impl Area for RestoreCommand {
             Self::DropPolicy(_) => Some(Kind::PolicyChanged),
             Self::ConfirmClients(_) => Some(Kind::ClientChanged),
             Self::Show
+            | Self::ShowSteps
             | Self::OneTimeKey { .. }
             | Self::Upload { .. }
             | Self::Stage { .. }

@@ -80,6 +80,15 @@ pub enum ServiceCommand {
     /// Reads the [`AwaitedApproval`](crate::state::proposals::AwaitedApproval) of the request's key, if its backup waits for
     /// one.
     ShowApproval,
+    /// Like [`Self::Increment`], with the additions of state version 4. A backup file reads its content this way too.
+    ExtendedIncrement {
+        /// The session or backup.
+        session: Digest,
+        /// The entry after which it begins; `None` for a full snapshot.
+        since: Option<u64>,
+        /// The page number, from 0.
+        page: u8,
+    },
 }
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
@@ -95,6 +104,7 @@ crate::wire_enum!(ServiceCommand {
     11 => Show { key, after },
     12 => ShowKey,
     13 => ShowApproval,
+    14 => ExtendedIncrement { session, since, page },
 });
 
 impl Area for ServiceCommand {
@@ -108,7 +118,7 @@ impl Area for ServiceCommand {
                 row("begin backup session", Ordered, OPERATOR).decided_as("create backup")
             }
             Self::Poll { .. } => read("poll for changes"),
-            Self::Increment { .. } => read("read backup increment"),
+            Self::Increment { .. } | Self::ExtendedIncrement { .. } => read("read backup increment"),
             Self::Attest { .. } => read("sign backup increment"),
             Self::Offers { .. } => read("list backup offers"),
             Self::ShowDealings(_) => read("show dealings"),
@@ -134,6 +144,7 @@ impl Area for ServiceCommand {
             Self::Confirm(receipt) => receipt.dealings.len(),
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) | Self::Show { .. } | Self::ShowKey => 0,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::ShowApproval => 0,
+            Self::ExtendedIncrement { .. } => 0,
         };
         if versions > BATCH {
             return Err(Refusal::new(ErrorCode::TooLarge, format!("a request names at most {BATCH} key versions")));
@@ -154,6 +165,7 @@ impl Area for ServiceCommand {
             Self::Promote(key) => format!("key `{key}` uses its new version without a backup"),
             Self::Poll { .. }
             | Self::Increment { .. }
+            | Self::ExtendedIncrement { .. }
             | Self::Attest { .. }
             | Self::Offers { .. }
             | Self::ShowDealings(_)
@@ -166,7 +178,7 @@ impl Area for ServiceCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
-            Self::Written { .. } | Self::Confirm(_) => None,
+            Self::Written { .. } | Self::Confirm(_) | Self::ExtendedIncrement { .. } => None,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => None,
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => None,
         }

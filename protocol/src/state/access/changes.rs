@@ -194,7 +194,7 @@ impl Handler for ConfigCommand {
         let mut parts = Edit::commands(&edits);
         if !change.uploaded.iter().all(|digest| updater.pieces.contains_key(digest)) {
             let advice = "access was changed in ways that the export does not show: apply the configuration again";
-            updater.report_once(advice.to_owned());
+            updater.report_undone(advice.to_owned());
             // Half of a change can allow more than the states before and after it.
             parts = parts.into_iter().filter_map(withdrawal).collect();
         }

@@ -295,19 +295,19 @@ impl Handler for LoginCommand {
             // The saved role may admit somebody who was shut out since.
             Self::PutRole { role: LoginRole { name, .. }, .. } | Self::RemoveRole(name) => {
                 updater.change_supplement(|saved| saved.tenancy.login_roles.remove(name));
-                updater.report_once(format!("login role `{name}` was changed or removed, and is not restored"));
+                updater.report_lost(format!("login role `{name}` was changed or removed, and is not restored"));
             }
             Self::SetSecretId { role, subject, .. } => {
                 updater.change_supplement(|saved| saved.tenancy.login_roles.get_mut(role)?.secret_ids.remove(subject));
-                updater.report_once(format!(
+                updater.report_lost(format!(
                     "the secret id of {subject:?} in login role `{role}` changed, and is not restored"
                 ));
             }
             Self::AddBroker { name, .. } => {
-                updater.report_once(format!("client `{name}` was added, and is not restored"))
+                updater.report_lost(format!("client `{name}` was added, and is not restored"))
             }
             Self::AssignBroker { role, client } => {
-                updater.report_once(format!("client `{client}` became a broker of `{role}`, which is not restored"));
+                updater.report_lost(format!("client `{client}` became a broker of `{role}`, which is not restored"));
             }
             Self::SetSubjects { client, subjects } => {
                 updater.change_supplement(|saved| saved.tenancy.subjects.insert(client.clone(), subjects.clone()));

@@ -13,6 +13,7 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::decode;
+use crate::command::request::RestoreStep;
 use crate::command::request::{
     Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, TenantCommand,
     VerifiedRequest,
@@ -22,6 +23,7 @@ use crate::model::change::Change;
 use crate::model::secret::SecretPath;
 use crate::model::tenant::Tenant;
 use crate::state::audit::log_key;
+use crate::state::backup::restore::steps;
 use crate::state::handler::Execution;
 use crate::state::keys::ceremonies::{self, Spoken};
 use crate::state::records::{self, ClientRecord, ClusterRecord};
@@ -275,6 +277,9 @@ pub(crate) fn admit(
     }
     if matches!(action, Command::Action(Action::Withdraw { .. })) {
         return Ok((proposal, record));
+    }
+    if matches!(action, Command::Action(Action::Approve { .. })) {
+        steps::check_lifted(tables, &RestoreStep::ApprovalsSuspended)??;
     }
     record.approvals = current_approvals(tables, time_ms, &record)?;
     let groups = groups_of(tables, &client.key, &record)?;

@@ -174,7 +174,7 @@ impl Handler for TenantCommand {
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
             Self::Add(tenant) | Self::Remove(tenant) => {
-                updater.report_once(format!("tenant `{tenant}` was added or removed, which is not restored"));
+                updater.report_lost(format!("tenant `{tenant}` was added or removed, which is not restored"));
             }
             Self::AddClient { name, tenant, .. } => {
                 let named = updater.snapshot.clients.iter_mut().filter(|saved| saved.record.name == *name);

@@ -121,10 +121,18 @@ pub(crate) fn note_secret(tables: &mut Transaction<'_>, key: &KeyId) -> Result<(
 pub(crate) fn by_key<V: Wire>(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<(KeyId, V)>, StoreFault> {
     let decoded = rows(tables, prefix).map(|row| {
         let (key, value) = row?;
-        let id = key.last_chunk().ok_or_else(|| StoreFault("a row lacks its key id".to_owned()))?;
-        Ok((KeyId::from_bytes(*id), decode(&value)?))
+        Ok((id_of(&key)?, decode(&value)?))
     });
     decoded.collect()
+}
+
+/// The key ids in which the row keys under a prefix end.
+pub(super) fn ids_in(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<KeyId>, StoreFault> {
+    rows(tables, prefix).map(|row| id_of(&row?.0)).collect()
+}
+
+fn id_of(row: &[u8]) -> Result<KeyId, StoreFault> {
+    row.last_chunk().map(|id| KeyId::from_bytes(*id)).ok_or_else(|| StoreFault("a row lacks its key id".to_owned()))
 }
 
 /// The versions of a key that a backup should hold: not destroyed, and with enough holders left to deal them.
@@ -261,15 +269,15 @@ impl Handler for BackupCommand {
         // Only what narrows later backups is carried over.
         match self {
             Self::SetCustodians(_) => {
-                updater.snapshot.forget_custodians();
+                updater.forget_custodians();
                 updater.report("the custodians were changed, so none are restored".to_owned());
             }
+            Self::CancelCustodians => _ = updater.change_supplement(|saved| saved.additions.next_custodians = None),
             Self::Exclude => updater.change_key(cx.body.key, |saved| {
                 saved.included = false;
                 format!("key `{}` was excluded from backups", saved.record.name)
             }),
             Self::Register(_)
-            | Self::CancelCustodians
             | Self::Include { .. }
             | Self::CancelInclusion
             | Self::Begin
@@ -369,7 +377,7 @@ pub(super) fn mark_exported(tables: &mut Transaction<'_>, key: &KeyId) -> Result
     Ok(())
 }
 
-fn all(tables: &impl Tables) -> Result<Vec<BackupRecord>, StoreFault> {
+pub(super) fn all(tables: &impl Tables) -> Result<Vec<BackupRecord>, StoreFault> {
     rows(tables, schema::BACKUPS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::additions::{Additions, KeyAdditions, RuleAdditions};
 use super::journal::{self, Item};
 use super::restore::lost_names;
 use super::restore::supplement::KeyExtras;
@@ -19,14 +20,15 @@ use crate::command::request::Planned;
 use crate::format::schema::replicated as schema;
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
-use crate::state::catalog;
 use crate::state::cluster::settings;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{post_quantum, staging};
 use crate::state::records::{self, ClusterRecord, KeyRecord};
+use crate::state::rules::Rules;
 use crate::state::secrets::SecretRecord;
 use crate::state::secrets::metadata::{self, SecretMetadata};
 use crate::state::secrets::store::{self, Bucket};
+use crate::state::{catalog, leases};
 
 /// A key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,9 +55,9 @@ impl KeyEntry {
     }
 
     /// `None` for the log key, and for a key whose first version does not exist yet or has failed.
-    fn of(tables: &impl Tables, cluster: &ClusterRecord, id: &KeyId) -> Result<Option<Self>, StoreFault> {
-        let record = read::<KeyRecord>(tables, &schema::key_record(id))?;
-        let (Some(saved), Some(record)) = (SavedKey::of(tables, cluster, id)?, record) else { return Ok(None) };
+    fn of(tables: &impl Tables, cluster: &ClusterRecord, record: &KeyRecord) -> Result<Option<Self>, StoreFault> {
+        let id = &record.id;
+        let Some(saved) = SavedKey::of(tables, cluster, id)? else { return Ok(None) };
         let staged =
             staging::version(tables, id)?.map_or(Ok(None), |number| read(tables, &schema::version(id, number)))?;
         let entry = Self {
@@ -68,12 +70,7 @@ impl KeyEntry {
                 is_post_quantum: post_quantum::is_required(tables, id)?,
             },
             staged: staged.and_then(SavedVersion::of),
-            schedules: record
-                .schedules
-                .list
-                .into_iter()
-                .map(|scheduled| (scheduled.at_ms, scheduled.planned))
-                .collect(),
+            schedules: record.schedules.list.iter().map(|action| (action.at_ms, action.planned.clone())).collect(),
         };
         Ok((!entry.saved.versions.is_empty() || entry.staged.is_some()).then_some(entry))
     }
@@ -132,8 +129,10 @@ pub struct Increment {
     pub(crate) generations: BTreeMap<Bucket, u64>,
     /// Entries of the catalog; `None` for one that was removed.
     pub catalog: BTreeMap<Name, Option<catalog::Entry>>,
+    /// `None` below state version 4, and where a service of release 0.3.0 has read it.
+    pub additions: Option<Additions>,
 }
-crate::wire_struct!(Increment { rules, keys, secrets, secret_metadata, generations, catalog });
+wire_extended!(Increment { 0xff => additions; rules, keys, secrets, secret_metadata, generations, catalog });
 
 impl Increment {
     /// A full snapshot.
@@ -143,12 +142,16 @@ impl Increment {
     pub fn full(tables: &impl Tables, which: Secrets) -> Result<Self, StoreFault> {
         let keys = rows(tables, schema::KEY_NAMES).map(|row| Ok(Item::Key(decode(&row?.1)?)));
         let secrets = store::records(tables).map(|record| Ok(Item::Secret(record?.path)));
-        Ok(Self {
+        let mut full = Self {
             generations: store::generations(tables)?,
             secret_metadata: metadata::all(tables)?.into_iter().map(|(path, saved)| (path, Some(saved))).collect(),
             catalog: catalog::all(tables)?.into_iter().map(|(name, entry)| (name, Some(entry))).collect(),
             ..Self::of(tables, keys.chain(secrets).chain([Ok(Item::Rules)]), which)?
-        })
+        };
+        if let Some(additions) = &mut full.additions {
+            additions.leases = leases::all(tables)?.into_iter().map(|(place, lease)| (place, Some(lease))).collect();
+        }
+        Ok(full)
     }
 
     /// The items that changed after an entry; `None` if the journal does not reach back that far.
@@ -164,6 +167,7 @@ impl Increment {
     ) -> Result<Self, StoreFault> {
         let cluster = records::cluster(tables)?;
         let mut increment = Self::default();
+        let mut additions = Additions::default();
         for item in items {
             match item? {
                 Item::Rules => {
@@ -173,8 +177,19 @@ impl Increment {
                         lost_names: lost_names::all(tables)?,
                         tenancy: Tenancy::of(tables)?,
                     });
+                    additions.rules = Some(RuleAdditions::of(tables)?);
                 }
-                Item::Key(id) => increment.keys.extend(KeyEntry::of(tables, &cluster, &id)?.map(|entry| (id, entry))),
+                Item::Key(id) => {
+                    let Some(record) = read::<KeyRecord>(tables, &schema::key_record(&id))? else { continue };
+                    let Some(entry) = KeyEntry::of(tables, &cluster, &record)? else { continue };
+                    increment.keys.insert(id, entry);
+                    let added = KeyAdditions::of(tables, record)?;
+                    additions.keys.extend((added != KeyAdditions::default()).then_some((id, added)));
+                }
+                Item::Lease(mount, id) => {
+                    let lease = read(tables, &schema::credential_lease(&mount, &id))?;
+                    additions.leases.insert((mount, id), lease);
+                }
                 Item::Secret(path) => {
                     let bucket = store::bucket(&path);
                     let counter = read::<u64>(tables, &schema::secret_generation(bucket))?;
@@ -194,11 +209,13 @@ impl Increment {
                 }
             }
         }
-        Ok(increment)
+        Ok(Self { additions: Rules::of(cluster.state_version)?.has_restore_steps.then_some(additions), ..increment })
     }
 
-    /// Replaces items with their later state.
+    /// Replaces items with their later state. The additions are kept only if both have them.
     pub fn update(&mut self, later: Self) {
+        let both = self.additions.take().zip(later.additions);
+        self.additions = both.map(|(own, added)| own.updated(added, later.keys.keys()));
         self.rules = later.rules.or(self.rules.take());
         self.keys.extend(later.keys);
         self.secrets.extend(later.secrets);

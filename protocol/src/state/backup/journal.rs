@@ -7,14 +7,17 @@ use std::collections::BTreeSet;
 
 use super::backups::Inclusion;
 use super::snapshot::SavedVersion;
-use crate::base::id::{KeyId, Name};
+use super::tables::{OnRestore, Unit};
+use crate::base::id::{KeyId, LeaseId, Name};
 use crate::base::table::{StoreFault, Tables, Transaction, paged, read};
 use crate::base::wire::{decode, encode};
-use crate::format::schema::replicated as schema;
+use crate::format::schema::replicated::{self as schema, Table};
 use crate::format::v1::key::Purpose;
 use crate::model::purpose::KeyPurpose;
 use crate::model::secret::SecretPath;
+use crate::state::leases;
 use crate::state::records::{self, KeyRecord};
+use crate::state::rules::Rules;
 
 /// Changes are kept for this many entries. A service that is further behind writes a full snapshot.
 const ENTRIES_KEPT: u64 = 100_000;
@@ -22,37 +25,6 @@ const ENTRIES_KEPT: u64 = 100_000;
 const FORGET_PER_ENTRY: usize = 4;
 /// The most changes that a backlog counts.
 const COUNTED: usize = 1_000;
-
-/// Tables whose row keys begin with a key id.
-const OF_KEY: [&[u8]; 9] = [
-    schema::KEYS,
-    schema::VERSIONS,
-    schema::KEY_CONTROLS,
-    schema::DELETIONS,
-    schema::EARLIER_SIGNING,
-    schema::POST_QUANTUM,
-    schema::INCLUSIONS,
-    schema::EXCLUSIONS,
-    schema::STAGED,
-];
-/// Tables of which every change saves the whole of [`Item::Rules`].
-const OF_RULES: [&[u8]; 14] = [
-    // A change of custodians takes effect without an entry, but it closes every session.
-    schema::BACKUP_SESSIONS,
-    schema::CLIENTS,
-    schema::GROUPS,
-    schema::DATA_GRANTS,
-    schema::POLICIES,
-    schema::CLASSES,
-    schema::CUSTODY,
-    schema::REVOCATIONS,
-    schema::SETTINGS,
-    schema::LOST_NAMES,
-    schema::TENANTS,
-    schema::LOGIN_ROLES,
-    schema::SUBJECTS,
-    schema::MOUNTS,
-];
 
 /// A unit of state that a part holds whole or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,8 +35,16 @@ pub(crate) enum Item {
     Secret(SecretPath),
     CatalogEntry(Name),
     SecretMetadata(SecretPath),
+    Lease(Name, LeaseId),
 }
-crate::wire_enum!(Item { 1 => Rules, 2 => Key(id), 3 => Secret(path), 4 => CatalogEntry(name), 5 => SecretMetadata(path) });
+crate::wire_enum!(Item {
+    1 => Rules,
+    2 => Key(id),
+    3 => Secret(path),
+    4 => CatalogEntry(name),
+    5 => SecretMetadata(path),
+    6 => Lease(mount, id),
+});
 
 /// A row of the journal.
 struct Changed {
@@ -132,6 +112,14 @@ pub(super) fn start(tables: &mut Transaction<'_>, index: u64) -> Result<(), Stor
     Ok(())
 }
 
+/// Makes services write a full snapshot, after a change that no item stands for.
+pub(crate) fn require_full_snapshot(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
+    if let Some(head) = head(tables)? {
+        tables.put(schema::journal_head(), &Head { complete_after: index, ..head });
+    }
+    Ok(())
+}
+
 /// Records that a backup holds the state up to an entry.
 pub(super) fn note_written(tables: &mut Transaction<'_>, index: u64, time_ms: u64) -> Result<(), StoreFault> {
     if let Some(head) = head(tables)?.filter(|head| head.written < index) {
@@ -155,10 +143,12 @@ fn after(tables: &impl Tables, index: u64) -> impl Iterator<Item = Result<Change
 pub(crate) fn record(tables: &mut Transaction<'_>, index: u64) -> Result<(), StoreFault> {
     let Some(head) = head(tables)? else { return Ok(()) };
     let items = changed_items(tables)?;
-    if items.is_empty() {
+    // A node that leaves may expose the PRF key of any version.
+    let has_departure = !tables.written(schema::DEPARTED).is_empty() && Rules::in_force(tables)?.has_restore_steps;
+    if items.is_empty() && !has_departure {
         return Ok(());
     }
-    let mut complete_after = if includes_older_secrets(tables)? { index } else { head.complete_after };
+    let mut complete_after = if has_departure || includes_older_secrets(tables)? { index } else { head.complete_after };
     for (row, value) in tables.scan(schema::JOURNAL, b"", items.len() + FORGET_PER_ENTRY)? {
         let old: Changed = decode(&value)?;
         if old.index.saturating_add(ENTRIES_KEPT) < index {
@@ -189,14 +179,21 @@ pub(crate) fn record(tables: &mut Transaction<'_>, index: u64) -> Result<(), Sto
 
 fn changed_items(tables: &Transaction<'_>) -> Result<BTreeSet<Item>, StoreFault> {
     let mut items = BTreeSet::new();
-    let others = [schema::SECRETS, schema::SECRET_VALUES, schema::SECRET_METADATA, schema::CATALOG];
-    for table in OF_KEY.into_iter().chain(OF_RULES).chain(others) {
+    for table in Table::ALL {
+        let unit = match table.on_restore() {
+            OnRestore::Saved(unit) => unit,
+            // A change of custodians takes effect without an entry, but it closes every session.
+            _ if *table == Table::BACKUP_SESSIONS => Unit::Rules,
+            OnRestore::SavedWith(_) | OnRestore::Rebuilt | OnRestore::Dropped(_) => continue,
+        };
+        let table = table.prefix();
         for row in tables.written(table) {
+            if unit == Unit::Lease && !Rules::in_force(tables)?.has_restore_steps {
+                break;
+            }
             if saved_part(table, tables.before_entry(&row)?)? != saved_part(table, tables.get(&row)?)? {
-                items.insert(
-                    item_of(table, &row)
-                        .ok_or_else(|| StoreFault(format!("row {} is damaged", schema::row_name(&row))))?,
-                );
+                let damaged = || StoreFault(format!("row {} is damaged", schema::row_name(&row)));
+                items.insert(item_of(unit, &row).ok_or_else(damaged)?);
             }
         }
     }
@@ -221,16 +218,20 @@ fn saved_part(table: &[u8], value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, S
     })
 }
 
-fn item_of(table: &[u8], row: &[u8]) -> Option<Item> {
-    let rest = row.strip_prefix(table)?;
+fn item_of(unit: Unit, row: &[u8]) -> Option<Item> {
+    let (_prefix, rest) = row.split_first()?;
     let text = |skipped: usize| std::str::from_utf8(rest.get(skipped..)?).ok();
-    Some(match table {
-        schema::SECRETS => Item::Secret(SecretPath::new(text(0)?).ok()?),
-        schema::SECRET_VALUES => Item::Secret(SecretPath::new(text(size_of::<u32>())?).ok()?),
-        schema::SECRET_METADATA => Item::SecretMetadata(SecretPath::new(text(0)?).ok()?),
-        schema::CATALOG => Item::CatalogEntry(Name::new(text(0)?).ok()?),
-        _ if OF_KEY.contains(&table) => Item::Key(KeyId::from_bytes(*rest.first_chunk()?)),
-        _ => Item::Rules,
+    Some(match unit {
+        Unit::Rules => Item::Rules,
+        Unit::Key => Item::Key(KeyId::from_bytes(*rest.first_chunk()?)),
+        Unit::Secret => Item::Secret(SecretPath::new(text(0)?).ok()?),
+        Unit::SecretValue => Item::Secret(SecretPath::new(text(size_of::<u32>())?).ok()?),
+        Unit::SecretMetadata => Item::SecretMetadata(SecretPath::new(text(0)?).ok()?),
+        Unit::CatalogEntry => Item::CatalogEntry(Name::new(text(0)?).ok()?),
+        Unit::Lease => {
+            let (mount, id) = leases::place_of(row)?;
+            Item::Lease(mount, id)
+        }
     })
 }
 
@@ -238,7 +239,7 @@ fn item_of(table: &[u8], row: &[u8]) -> Option<Item> {
 /// full snapshot makes up for.
 fn includes_older_secrets(tables: &Transaction<'_>) -> Result<bool, StoreFault> {
     for row in tables.written(schema::INCLUSIONS) {
-        let Some(Item::Key(id)) = item_of(schema::INCLUSIONS, &row) else { continue };
+        let Some(Item::Key(id)) = item_of(Unit::Key, &row) else { continue };
         if id.purpose() == KeyPurpose::Encrypt
             && saved_part(schema::INCLUSIONS, tables.before_entry(&row)?)?.is_none()
             && saved_part(schema::INCLUSIONS, tables.get(&row)?)?.is_some()

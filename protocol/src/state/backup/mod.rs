@@ -1,5 +1,6 @@
 //! Custodians, backups and restores.
 
+pub(crate) mod additions;
 pub mod backups;
 pub(crate) mod coverage;
 pub mod custody;
@@ -10,5 +11,6 @@ pub mod restore;
 pub mod secrets;
 pub(crate) mod service;
 pub mod snapshot;
+pub(crate) mod tables;
 pub(crate) mod tenancy;
 pub mod updates;

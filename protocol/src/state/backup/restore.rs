@@ -8,19 +8,21 @@ pub(crate) mod gap;
 mod import;
 pub(crate) mod lost_names;
 mod secrets;
+pub(crate) mod steps;
 pub(crate) mod supplement;
 pub mod view;
 
 use std::collections::BTreeSet;
 
-use super::backups::by_key;
+pub use self::steps::RestoreSteps;
+use super::backups;
 use super::snapshot::{SavedClient, SavedKey};
 use super::updates::Updater;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, Name, Threshold};
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
-use crate::base::wire::decode;
-use crate::command::request::{DataGrant, RestoreCommand};
+use crate::base::wire::{decode, encode};
+use crate::command::request::{DataGrant, RestoreCommand, RestoreStep};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::{Origin, Terms};
@@ -118,6 +120,16 @@ impl Handler for RestoreCommand {
         let at = |tables: &Transaction<'_>, stage| -> Result<RestoreRecord, Stop> { Ok(at_stage(tables, stage)??) };
         match self {
             Self::Begin(terms) => begin(tables, cluster, request.digest(), terms)?,
+            Self::BeginStrict(terms) => {
+                begin(tables, cluster, request.digest(), terms)?;
+                tables.put(schema::strict_restore(), &true);
+            }
+            Self::CloseStep(step) => {
+                if record(tables)?.is_none_or(|record| record.stage == Stage::Importing) || !steps::close(tables, step)?
+                {
+                    return refuse(ErrorCode::NotFound, format!("the restore has not left this to do: {step}"));
+                }
+            }
             Self::Upload { number, bytes } => {
                 at(tables, Stage::Importing)?;
                 tables.put(schema::restore_chunk(*number), bytes);
@@ -134,6 +146,7 @@ impl Handler for RestoreCommand {
             Self::ReleaseName(name) => {
                 at(tables, Stage::Finished)?;
                 lost_names::release(tables, name)?;
+                steps::close(tables, &RestoreStep::LostKey(name.clone()))?;
             }
             Self::Activate { core, ready } => {
                 let record = at(tables, Stage::Importing)?;
@@ -142,6 +155,7 @@ impl Handler for RestoreCommand {
             Self::EndImport => {
                 let record = at(tables, Stage::Importing)?;
                 schedule_refreshes(tables, cluster)?;
+                steps::add_derived(tables)?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Confirming, ..record });
             }
             Self::DropPolicy(name) => {
@@ -150,14 +164,17 @@ impl Handler for RestoreCommand {
             }
             Self::ConfirmClients(names) => {
                 at(tables, Stage::Confirming)?;
+                steps::check_decided(tables)?;
                 names.iter().try_for_each(|name| confirm_client(tables, cluster, name))?;
             }
             Self::ConfirmKeys(ids) => {
                 at(tables, Stage::Confirming)?;
+                steps::check_decided(tables)?;
                 ids.iter().try_for_each(|id| confirm_key(tables, cluster, id))?;
             }
             Self::Finish => {
                 let record = at(tables, Stage::Confirming)?;
+                steps::check_decided(tables)?;
                 policies::check_administrators(tables, cluster)?;
                 // An identity that is registered again later must not regain access to the secrets once shared with it.
                 for client in waiting_clients(tables)? {
@@ -167,19 +184,23 @@ impl Handler for RestoreCommand {
                 clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
                 clear(tables, &[schema::RESTORED_EXTRAS])?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
+                steps::remove_done(tables, schema::RESTORE_STEPS)?;
             }
-            Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => {
+            Self::Show | Self::ShowSteps | Self::OneTimeKey { .. } | Self::Stage { .. } => {
                 return cx.not_ordered();
             }
         }
         Ok(Change::RestoreAdvanced)
     }
 
-    fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
+            Self::ShowSteps => Ok(encode(&steps::show(tables)?)),
             // These involve the one-time key of the node.
             Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => cx.not_from_tables(),
             Self::Begin(_)
+            | Self::BeginStrict(_)
+            | Self::CloseStep(_)
             | Self::Upload { .. }
             | Self::Load { .. }
             | Self::LoadSupplemented { .. }
@@ -197,6 +218,8 @@ impl Handler for RestoreCommand {
         match self {
             // A restore only adds what its own snapshot had. Its steps are never repeated on a later one.
             Self::Begin(_)
+            | Self::BeginStrict(_)
+            | Self::CloseStep(_)
             | Self::Upload { .. }
             | Self::Load { .. }
             | Self::LoadSupplemented { .. }
@@ -207,7 +230,7 @@ impl Handler for RestoreCommand {
             | Self::ConfirmClients(_)
             | Self::ConfirmKeys(_)
             | Self::Finish => {}
-            Self::Show | Self::OneTimeKey { .. } | Self::Stage { .. } => {}
+            Self::Show | Self::ShowSteps | Self::OneTimeKey { .. } | Self::Stage { .. } => {}
         }
     }
 }
@@ -222,15 +245,19 @@ fn has_keys(tables: &impl Tables) -> Result<bool, StoreFault> {
 }
 
 fn clear(tables: &mut Transaction<'_>, prefixes: &[&[u8]]) -> Result<(), StoreFault> {
-    let all: Vec<_> = prefixes.iter().flat_map(|prefix| rows(tables, prefix)).collect::<Result<_, _>>()?;
-    all.into_iter().for_each(|(row, _)| tables.remove(row));
+    let all = prefixes.iter().flat_map(|prefix| rows(tables, prefix)).map(|row| row.map(|(key, _)| key));
+    all.collect::<Result<Vec<_>, _>>()?.into_iter().for_each(|row| tables.remove(row));
     Ok(())
 }
 
 /// Removes the staged contents of a snapshot from which no key was restored.
 fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
-    clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES])?;
+    clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES, schema::RESTORE_STEPS, schema::RESTORED_EXPOSURES])?;
+    // Below state version 4, no lease is restored, and so none can be forgotten.
+    if !tables.scan(schema::RESTORED_LEASES, b"", 1)?.is_empty() {
+        clear(tables, &[schema::CREDENTIAL_LEASES, schema::CREDENTIAL_LEASE_COUNTS, schema::RESTORED_LEASES])?;
+    }
     clear(tables, &store::TABLES)
 }
 
@@ -258,6 +285,7 @@ fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, term
         return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
     }
     forget_snapshot(tables)?;
+    clear(tables, &[schema::STRICT_RESTORE])?;
     tables.put(schema::restore(), &RestoreRecord { id, terms: terms.clone(), stage: Stage::Importing, loaded });
     Ok(())
 }
@@ -272,7 +300,7 @@ fn current(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, Versio
 /// Schedules a refresh of every restored key. After it, the handovers and a leaked one-time key reveal nothing about
 /// the shares in use.
 fn schedule_refreshes(tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
-    for (id, _) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
+    for id in backups::ids_in(tables, schema::RESTORED_KEYS)? {
         upkeep::refresh_soon(tables, cluster, &id, None)?;
     }
     Ok(())

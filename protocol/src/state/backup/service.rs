@@ -7,6 +7,7 @@ use super::backups::{self, BackupRecord};
 use super::coverage::{self, Exposure, KeyBackups};
 use super::custody;
 use super::journal::{self, Backlog};
+use super::restore::steps;
 use super::updates::Updater;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyVersion, Name};
@@ -121,6 +122,7 @@ impl Handler for ServiceCommand {
                 }
                 journal::note_written(tables, *through, cluster.time_ms)?;
                 dealings.iter().try_for_each(|set| coverage::record_written(tables, cluster, custody, set))?;
+                steps::note_service(tables)?;
                 Ok(Change::BackupWritten)
             }
             Self::Confirm(receipt) => coverage::confirm(tables, cluster, receipt).map(|()| Change::BackupConfirmed),
@@ -130,6 +132,7 @@ impl Handler for ServiceCommand {
             },
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => cx.not_ordered(),
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => cx.not_ordered(),
+            Self::ExtendedIncrement { .. } => cx.not_ordered(),
         }
     }
 
@@ -152,7 +155,7 @@ impl Handler for ServiceCommand {
             Self::ShowKey => Ok(encode(&KeyBackups::of(tables, &key_of(tables, cx.body.key)?)?)),
             Self::ShowApproval => Ok(encode(&awaited_approvals(tables)?.remove(&key_of(tables, cx.body.key)?.name))),
             // These need the held view or the identity of the node.
-            Self::Increment { .. } | Self::Attest { .. } => cx.not_from_tables(),
+            Self::Increment { .. } | Self::ExtendedIncrement { .. } | Self::Attest { .. } => cx.not_from_tables(),
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } => cx.not_from_tables(),
             Self::Confirm(_) | Self::Promote(_) => cx.not_from_tables(),
         }
@@ -164,6 +167,7 @@ impl Handler for ServiceCommand {
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } | Self::Confirm(_) | Self::Promote(_) => {}
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => {}
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => {}
+            Self::ExtendedIncrement { .. } => {}
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
 use crate::command::request::config::{ConfigCommand, Piece};
-use crate::command::request::{Action, Command, GrantCommand, RequestBody};
+use crate::command::request::{Action, Command, GrantCommand, LostSchedule, RequestBody, RestoreStep, UndoneFor};
 use crate::format::v1::key::Purpose;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
@@ -21,7 +21,7 @@ use crate::state::handler::Executed;
 pub struct Updater<'a> {
     pub(crate) snapshot: &'a mut Snapshot,
     supplement: Option<&'a mut Supplement>,
-    /// Whether the supplement has all rules of secrets and mounts. That of a backup file has none.
+    /// Whether the supplement has all rules of secrets and mounts. That of a backup file of the first format has none.
     has_secret_rules: bool,
     /// Whether the cluster is known to have reached state version 3, where a `RemoveClient` may only move a seat. A backup
     /// file does not record its state version, so in doubt the client is removed.
@@ -50,7 +50,8 @@ impl<'a> Updater<'a> {
     }
 
     /// Brings the snapshot's supplement up to date too.
-    pub(crate) fn with_supplement(self, supplement: &'a mut Supplement, has_secret_rules: bool) -> Self {
+    pub(crate) fn with_supplement(self, supplement: &'a mut Supplement) -> Self {
+        let has_secret_rules = supplement.additions.has_all_rules;
         // Only state version 3 has such a supplement.
         Self { supplement: Some(supplement), has_secret_rules, has_movable_seats: has_secret_rules, ..self }
     }
@@ -61,7 +62,7 @@ impl<'a> Updater<'a> {
         if self.has_secret_rules || rules.max_versions.is_none() {
             return rules;
         }
-        self.report_once("the `max_versions` of secrets and mounts are not restored: set them again".to_owned());
+        self.report_lost("the `max_versions` of secrets and mounts are not restored: set them again".to_owned());
         SecretRules { max_versions: None, ..rules }
     }
 
@@ -139,8 +140,9 @@ impl<'a> Updater<'a> {
             }
             if body.is_some() && done.is_none() {
                 let index = record.index;
-                self.changes
-                    .push(format!("entry {index} approved a change that the export does not show: repeat it by hand"));
+                self.report_undone(format!(
+                    "entry {index} approved a change that the export does not show: repeat it by hand"
+                ));
             }
             if let Outcome::KeyChanged { key, versions } = &record.outcome
                 && (is_scheduled || body.is_some())
@@ -164,18 +166,28 @@ impl<'a> Updater<'a> {
     fn report_losses(&mut self, body: &RequestBody<Command>, outcome: &Outcome) {
         if let Some(create) = body.action.creates_key().filter(|_| body.purpose != Purpose::Checkpoint) {
             self.lost_names.insert(create.name.clone());
-            self.report_once(format!("key `{}` was created, and is lost with all that it protects", create.name));
+            let change = format!("key `{}` was created, and is lost with all that it protects", create.name);
+            self.report_step(change, RestoreStep::LostKey(create.name.clone()));
         }
         if let Command::Action(Action::AddClient { name, .. }) | Command::Grant(GrantCommand::Add { name, .. }) =
             &body.action
         {
-            self.report_once(format!("client `{name}` was given a role, which is not restored"));
+            self.report_lost(format!("client `{name}` was given a role, which is not restored"));
         }
-        if let (Outcome::Scheduled { key, .. }, Command::Action(Action::ScheduleKey { planned, .. })) =
-            (outcome, &body.action)
-            && let Some(name) = self.key(key).map(|saved| saved.record.name.clone())
-        {
-            self.report_once(format!("key `{name}` got a scheduled action, {}, which is not restored", planned.name()));
+        let Some(key) = body.key.and_then(|id| self.key(&id)).map(|saved| saved.record.name.clone()) else { return };
+        match (outcome, &body.action) {
+            (Outcome::Scheduled { number, .. }, Command::Action(Action::ScheduleKey { at_ms, planned })) => {
+                let change = format!("key `{key}` got a scheduled action, {}, which is not restored", planned.name());
+                let planned = planned.clone();
+                let lost =
+                    LostSchedule { key, at_ms: *at_ms, planned, version: Some(body.version), number: Some(*number) };
+                self.report_step(change, RestoreStep::Schedule(lost));
+            }
+            (_, Command::Action(Action::CancelSchedule { number })) => {
+                let is_cancelled = |step: &RestoreStep| matches!(step, RestoreStep::Schedule(lost) if lost.key == key && lost.number == Some(*number));
+                self.change_supplement(|saved| saved.additions.steps.retain(|step| !is_cancelled(step)));
+            }
+            _ => {}
         }
     }
 
@@ -248,7 +260,32 @@ impl<'a> Updater<'a> {
         saved.record.latest = saved.record.latest.max(version);
         let change =
             format!("key `{}` was rotated to version {version}, which is not in the backup", saved.record.name);
+        self.report_lost(change);
+    }
+
+    /// Reports a change that does not come back, and whose absence allows nothing more.
+    pub(crate) fn report_lost(&mut self, change: String) {
+        if !self.reported.contains(&change) {
+            self.report_step(change.clone(), RestoreStep::Lost(format!("after the backup, {change}")));
+        }
+    }
+
+    /// Reports a change that does not come back, and that may have been a restriction.
+    pub(crate) fn report_undone(&mut self, change: String) {
+        if !self.reported.contains(&change) {
+            self.report_step(change.clone(), RestoreStep::Undone { subject: UndoneFor::Cluster, what: change });
+        }
+    }
+
+    fn report_step(&mut self, change: String, step: RestoreStep) {
+        self.change_supplement(|saved| saved.additions.steps.push(step));
         self.report_once(change);
+    }
+
+    /// Restores no custodians, and no change of them.
+    pub(crate) fn forget_custodians(&mut self) {
+        self.snapshot.forget_custodians();
+        self.change_supplement(|saved| saved.additions.next_custodians = None);
     }
 
     pub(crate) fn report_once(&mut self, change: String) {

@@ -54,7 +54,18 @@ impl Handler for SettingsCommand {
 
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
-            Self::Change { .. } => updater.report_once("settings were changed, which is not restored".to_owned()),
+            // Only what tightens is carried over.
+            Self::Change { enable, disable } => {
+                updater.change_supplement(|saved| {
+                    saved.settings.extend(enable.iter().filter(|setting| setting.is_recommended()));
+                    saved.settings.retain(|setting| setting.is_recommended() || !disable.contains(setting));
+                });
+                updater.report_once("settings were changed".to_owned());
+                let laxer = enable.iter().filter(|setting| !setting.is_recommended());
+                for setting in laxer.chain(disable.iter().filter(|setting| setting.is_recommended())) {
+                    updater.report_lost(format!("the setting `{setting}` was changed, which is not restored"));
+                }
+            }
             Self::Show => {}
         }
     }

@@ -74,29 +74,29 @@ pub(crate) fn note_erasure(
     Ok(())
 }
 
-/// The former members that may know the PRF key of a version: those that left without proving its erasure, and those that
-/// held it once and were removed as lost. Empty for a classical version.
+/// If a lost node may know the PRF key of a version, the former members that may: those that left without proving its erasure,
+/// and those that held it once and were removed as lost. The nodes of a cluster that the version was restored from are not listed.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
-pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<BTreeSet<NodeId>, StoreFault> {
-    let Some(core) = version.core().filter(|core| core.is_post_quantum()) else { return Ok(BTreeSet::new()) };
+pub fn exposed_to(tables: &impl Tables, version: &VersionRecord) -> Result<Option<BTreeSet<NodeId>>, StoreFault> {
+    let Some(core) = version.core().filter(|core| core.is_post_quantum()) else { return Ok(None) };
     let mut nodes = leaked_holders(&version.shares, &records::left(tables, version)?);
     for node in former_holders(tables, core)? {
         nodes.extend(tables.get(&schema::lost_member(node))?.map(|_| node));
     }
-    Ok(nodes)
+    let is_exposed = !nodes.is_empty() || tables.get(&schema::restored_exposure(&core.key, core.version))?.is_some();
+    Ok(is_exposed.then_some(nodes))
 }
 
-/// The versions of a key for which [`exposed_to`] names any node.
-pub(super) fn exposed_versions(
+/// What [`exposed_to`] says about the versions of a key.
+pub(crate) fn exposed_versions(
     tables: &impl Tables,
     key: &KeyId,
 ) -> Result<BTreeMap<KeyVersion, BTreeSet<NodeId>>, StoreFault> {
     let mut exposed = BTreeMap::new();
     for version in records::versions(tables, key)? {
-        exposed.insert(version.number, exposed_to(tables, &version)?);
+        exposed.extend(exposed_to(tables, &version)?.map(|nodes| (version.number, nodes)));
     }
-    exposed.retain(|_, nodes| !nodes.is_empty());
     Ok(exposed)
 }

@@ -108,6 +108,8 @@ pub(crate) struct Rules {
     pub(crate) excludes_authorities: bool,
     /// Whether one command can change clients, groups, policies, tenants and login roles together.
     pub(crate) has_atomic_changes: bool,
+    /// Whether backups have their additions, such as leases, and a restore records the steps that it leaves to do.
+    pub(crate) has_restore_steps: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -51,6 +51,7 @@ pub(super) const RULES: Rules = Rules {
     tracks_prf_holders: false,
     excludes_authorities: false,
     has_atomic_changes: false,
+    has_restore_steps: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

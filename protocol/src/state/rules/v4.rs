@@ -15,6 +15,7 @@ pub(super) const RULES: Rules = Rules {
     tracks_prf_holders: true,
     excludes_authorities: true,
     has_atomic_changes: true,
+    has_restore_steps: true,
     ..v3::RULES
 };
 
@@ -24,5 +25,8 @@ const TAGS: Tags = &[
     ("Edit", &[1..=5]),
     ("KeyCommand", &[9..=9]),
     ("LoginCommand", &[9..=9]),
-    ("ServiceCommand", &[13..=13]),
+    ("RestoreCommand", &[15..=17]),
+    ("RestoreStep", &[1..=16]),
+    ("ServiceCommand", &[13..=14]),
+    ("UndoneFor", &[1..=3]),
 ];

@@ -220,6 +220,7 @@ pub(crate) fn header_to_read(
     }
     record.check_enabled(secret.version)?;
     metadata::check_unexpired(tables, secret, time_ms)?;
+    super::leases::check_confirmed(tables, &secret.path)?;
     Ok((value(tables, &secret.path, secret.version)?.header, record.is_served(secret.version, time_ms)))
 }
 

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use symbolon_protocol::backup::archive::{Archive, Part};
+use symbolon_protocol::backup::BackupFile;
+use symbolon_protocol::backup::archive::Part;
+use symbolon_protocol::backup::file::File as _;
 use symbolon_protocol::id::NodeId;
 
 use super::custodians::Custody;
@@ -14,6 +16,8 @@ use crate::cli::common::parse::rfc3339;
 #[derive(Debug, Serialize)]
 pub(crate) struct Backup {
     pub(crate) id: String,
+    /// `v2` has every rule and lease of the cluster, and `v1` does not.
+    format: &'static str,
     pub(crate) cluster: String,
     pub(crate) cluster_name: String,
     /// The entry and time of the snapshot.
@@ -43,7 +47,8 @@ pub(crate) struct Version {
 }
 
 impl Backup {
-    pub(crate) fn new(archive: &Archive, node_name: impl Fn(NodeId) -> String) -> Self {
+    pub(crate) fn new(file: &BackupFile, node_name: impl Fn(NodeId) -> String) -> Self {
+        let archive = file.contents();
         let manifest = &archive.signed.manifest;
         let snapshot = &archive.snapshot;
         let keys: BTreeMap<_, _> = snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
@@ -70,6 +75,7 @@ impl Backup {
         });
         Self {
             id: manifest.backup.to_string(),
+            format: file.format(),
             cluster: manifest.origin.cluster.to_string(),
             cluster_name: archive.lineage.genesis.name.to_string(),
             index: manifest.origin.index,

@@ -11,7 +11,7 @@ use symbolon_protocol::id::KeyVersion;
 pub(crate) use self::custodians::{Custodian, Custodians};
 pub(crate) use self::file::{Backup, Verified};
 pub(crate) use self::folder::{Folder, Run};
-pub(crate) use self::restore::{Begun, Dealt, Finished, Named, Restore};
+pub(crate) use self::restore::{Begun, Closed, Dealt, Finished, Named, Restore, Step};
 pub(crate) use self::status::{Changed, Confirmed, Key, Recorded, Status, Summary, With};
 
 fn texts(items: impl IntoIterator<Item = impl ToString>) -> Vec<String> {

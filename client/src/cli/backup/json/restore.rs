@@ -41,6 +41,28 @@ pub(crate) struct Restore {
     pub(crate) secret_versions: u64,
     /// Further ones, whose key version is not restored.
     pub(crate) unreadable_secret_versions: u64,
+    pub(crate) strict: bool,
+    /// The custodians of a change that waits for its delay.
+    pub(crate) next_custody: Option<Custody>,
+    /// What is left to do. Null while the import runs, and below state version 4.
+    pub(crate) steps: Option<Vec<Step>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Step {
+    pub(crate) id: String,
+    pub(crate) kind: &'static str,
+    pub(crate) what: String,
+    pub(crate) command: String,
+    /// What to consider first, or to do instead.
+    pub(crate) note: Option<String>,
+}
+
+/// `restore dismiss`, `restore lift`, and `restore confirm` of mounts alone.
+#[derive(Debug, Serialize)]
+pub(crate) struct Closed {
+    /// The ids of the steps.
+    pub(crate) closed: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -101,6 +123,9 @@ impl Restore {
             policies: texts(&view.policies),
             secret_versions: view.secrets,
             unreadable_secret_versions: view.unreadable_secrets,
+            strict: false,
+            next_custody: None,
+            steps: None,
         }
     }
 }
@@ -112,6 +137,10 @@ pub(crate) struct Finished {
     pub(crate) clients: Vec<String>,
     pub(crate) suspended_keys: Vec<String>,
     pub(crate) forgotten_clients: Vec<String>,
+    /// The steps that the command has taken, in words.
+    pub(crate) done: Vec<String>,
+    /// What is left to do. Null below state version 4.
+    pub(crate) steps: Option<Vec<Step>>,
 }
 
 /// `restore release`.

@@ -311,7 +311,7 @@ async fn a_call_uses_the_membership_that_a_concurrent_call_found() {
     tokio::spawn(async move {
         while let Ok(_connection) = listener.accept().await {
             concurrent.trust().follow(vec![first_link(request.clone())]).unwrap();
-            concurrent.add_links();
+            concurrent.update_links();
         }
     });
     assert_eq!(client.call(ShowKey(Call::default()), |reply| Ok(reply.index)).await, Ok(3));

@@ -11,6 +11,7 @@ use symbolon_protocol::readiness::Impact;
 use symbolon_protocol::state::view::{BlamedView, Check, Level};
 
 use super::*;
+use crate::core::disk::{Repair, Scrub};
 use crate::core::health::capacity::{self, Stopped};
 use crate::core::health::keys::{Expired, Upcoming};
 use crate::core::health::vitals::tests::{healthy, margin};
@@ -59,6 +60,17 @@ fn provoked(condition: Condition) -> Vitals {
         VotersChanging => vitals.are_voters_settled = false,
         MemberUnreachable => peer.reachable = false,
         MemberQuarantined => peer.quarantined = true,
+        MemberRestarting => peer.crash_loop = Some(5),
+        MemberDuplicated => peer.is_duplicated = true,
+        StoreDamaged => vitals.disk.damage = Some("block checksum mismatch".to_owned()),
+        DiskRepaired => {
+            let scrub = Scrub { number: 1, finished_ms: vitals.now_ms, took: Default::default() };
+            vitals.disk.last_repair = Some(Repair { scrub, what: "the write-ahead log".to_owned() });
+        }
+        FilesChanged => vitals.disk.changed_files = vec!["identity".to_owned()],
+        MlDsaKeysLost => keys.lacks_ml_dsa_keys = [key()].into(),
+        RestoreIncomplete => vitals.is_restore_incomplete = true,
+        MountKeyMissing => vitals.missing_mount_keys = 1,
         MemberBlamed => peer.blamed = Some(BlamedView { count: 1, kind: BlameKind::BadShare, time_ms: 0 }),
         MemberEquivocated => peer.equivocated_at = Some(7),
         MemberDiverged => peer.diverged_at = Some(7),

@@ -19,9 +19,11 @@ use crate::state::access::policy::{Approval, Asker, Circumstances, KeyFacts};
 use crate::state::audit::history::root_at;
 use crate::state::backup::custody::{self, CustodyRecord};
 use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::backup::restore::steps;
 use crate::state::backup::snapshot::{Snapshot, is_kept};
 use crate::state::backup::{coverage, journal};
 use crate::state::records::{self, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::{Stop, Viewer, key_of, refuse, secrets, split_stop};
 
 /// Keys that are examined for one page.
@@ -250,17 +252,37 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// A page of the snapshot, counted from 0.
     ///
     /// # Errors
-    /// Inner: `too_large` if the snapshot is too large to restore. Outer: [`StoreFault`].
+    /// Inner: `too_large` if the snapshot is too large to restore, and `wrong_state` if it would drop a hold of a restore.
+    /// Outer: [`StoreFault`].
     pub fn snapshot_page(&self, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        if let Err(refusal) = steps::admit_released_format(self.tables)? {
+            return Ok(Err(refusal));
+        }
         self.page(&encode(&self.snapshot()?.0), page)
     }
 
     /// A page of a full snapshot for the backup service, or of the changes after an entry.
     ///
     /// # Errors
-    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes. Outer: [`StoreFault`].
+    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes or the page would drop a hold of a restore.
+    /// Outer: [`StoreFault`].
     pub fn increment_page(&self, since: Option<u64>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        match self.increment(since)? {
+        if let Err(refusal) = steps::admit_released_format(self.tables)? {
+            return Ok(Err(refusal));
+        }
+        self.page_of(self.increment(since)?.map(|increment| Increment { additions: None, ..increment }), page)
+    }
+
+    /// Like [`Self::increment_page`], with the additions of state version 4.
+    ///
+    /// # Errors
+    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes. Outer: [`StoreFault`].
+    pub fn extended_page(&self, since: Option<u64>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        self.page_of(self.increment(since)?, page)
+    }
+
+    fn page_of(&self, increment: Option<Increment>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        match increment {
             Some(increment) => self.page(&encode(&increment), page),
             None => {
                 Ok(Err(Refusal::new(ErrorCode::WrongState, "the journal lacks those changes: write a full snapshot")))
@@ -273,10 +295,14 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// # Errors
     /// Inner: `wrong_state` if they differ. Outer: [`StoreFault`].
     pub fn check_increment(&self, manifest: &IncrementManifest) -> Result<Result<(), Refusal>, StoreFault> {
+        let may_strip = steps::admit_released_format(self.tables)?.is_ok();
         let agrees = manifest.origin == Origin::of(self.tables)?
             && manifest.membership == records::cluster(self.tables)?.membership
             && manifest.since <= Some(manifest.origin.index)
-            && self.increment(manifest.since)?.is_some_and(|increment| increment.digest() == manifest.increment);
+            && self.increment(manifest.since)?.is_some_and(|increment| {
+                increment.digest() == manifest.increment
+                    || (may_strip && Increment { additions: None, ..increment }.digest() == manifest.increment)
+            });
         Ok(agreement(agrees))
     }
 
@@ -316,8 +342,18 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && origin.time_ms <= cluster.time_ms
             && root_at(self.tables, origin.index)? == Some(origin.root)
             && manifest.contents == Manifest::contents_of(&held)
-            && manifest.snapshot == Snapshot::of(self.tables, contents.iter().map(|(key, _)| *key))?.digest();
+            && self.is_file_content(&manifest.snapshot, contents.iter().map(|(key, _)| *key))?;
         Ok(agreement(agrees))
+    }
+
+    /// Whether this is the digest of the state in a backup file of either format.
+    fn is_file_content(&self, digest: &Digest, keys: impl Iterator<Item = KeyId>) -> Result<bool, StoreFault> {
+        if Rules::in_force(self.tables)?.has_restore_steps
+            && Increment::full(self.tables, Secrets::OfIncludedKeys)?.digest() == *digest
+        {
+            return Ok(true);
+        }
+        Ok(steps::admit_released_format(self.tables)?.is_ok() && Snapshot::of(self.tables, keys)?.digest() == *digest)
     }
 
     /// The shortest staleness bound among some keys, in milliseconds.

@@ -9,6 +9,7 @@ use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::COMPANION_SUFFIX;
 use crate::model::purpose::KeyPurpose;
+use crate::model::suite::KeySuite;
 use crate::state::records::{self, KeyRecord};
 use crate::state::rules::Rules;
 
@@ -73,4 +74,17 @@ pub fn is_beyond_gap(version: KeyVersion, later: KeyVersion) -> bool {
 /// The first version number after a key's gap, if it has one.
 pub(crate) fn floor(tables: &impl Tables, key: &KeyId) -> Result<Option<KeyVersion>, StoreFault> {
     read(tables, &schema::version_floor(key))
+}
+
+/// Whether a key's current version comes from a restore.
+pub(super) fn is_current_restored(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
+    Ok(floor(tables, &key.id)?.is_some_and(|floor| key.current < Some(floor)))
+}
+
+/// Whether a key is hybrid and its current version comes from a restore, so that it cannot sign.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn lacks_ml_dsa_keys(tables: &impl Tables, key: &KeyRecord) -> Result<bool, StoreFault> {
+    Ok(key.id.suite() == KeySuite::Ed25519MlDsa65 && is_current_restored(tables, key)?)
 }

@@ -75,12 +75,15 @@ pub(super) fn load(
             true => rules.decode(&bytes),
             false => rules.decode(&bytes).map(|snapshot| (snapshot, Supplement::default())),
         };
-        let Some((snapshot, supplement)) = decoded.ok().filter(|(snapshot, more)| more.digest_with(snapshot) == digest)
-        else {
+        drop(bytes);
+        let is_valid = |(snapshot, more): &(Snapshot, Supplement)| {
+            more.digest_with(snapshot) == digest && (rules.has_restore_steps || more.additions.is_empty())
+        };
+        let Some((snapshot, supplement)) = decoded.ok().filter(is_valid) else {
             return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");
         };
         import_snapshot(tables, cx, snapshot)?;
-        supplement.import(tables, cx.index)?;
+        supplement.import(tables, cx)?;
     }
     Ok(clear(tables, &[schema::RESTORE_CHUNKS])?)
 }

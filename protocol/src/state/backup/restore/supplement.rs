@@ -2,22 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::lost_names;
+use super::{lost_names, steps};
 use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::tagged_hash;
-use crate::base::table::Transaction;
+use crate::base::table::{StoreFault, Transaction};
 use crate::base::wire::{Wire as _, joined};
+use crate::command::request::RestoreStep;
 use crate::format::schema::replicated as schema;
+use crate::format::v2::backup::VersionId;
 use crate::model::deletion::check_wait;
 use crate::model::earlier::{EarlierSigning, EarlierVersions};
+use crate::model::mount::Engine;
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
-use crate::state::Stop;
+use crate::state::backup::additions::{Leases, NextCustodians};
 use crate::state::backup::snapshot::Snapshot;
 use crate::state::backup::tenancy::Tenancy;
 use crate::state::cluster::settings;
+use crate::state::handler::Execution;
 use crate::state::keys::deletion::DeletionStatus;
+use crate::state::leases::{self, Lease};
+use crate::state::records::ClusterRecord;
+use crate::state::rules::Rules;
 use crate::state::secrets::metadata::{self, SecretMetadata};
+use crate::state::{Stop, mounts};
 
 /// The supplement for one key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,8 +54,66 @@ pub struct Supplement {
     pub tenancy: Tenancy,
     /// The rules and labels of secrets.
     pub secret_metadata: BTreeMap<SecretPath, SecretMetadata>,
+    /// What only a cluster at state version 4 takes.
+    pub additions: SupplementAdditions,
 }
-crate::wire_struct!(Supplement { keys, settings, lost_names, tenancy, secret_metadata });
+wire_extended!(Supplement { 0xff => additions; keys, settings, lost_names, tenancy, secret_metadata });
+
+/// The part of a supplement that came with state version 4.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SupplementAdditions {
+    /// Whether the supplement has all of its cluster's rules. That of a backup file of the first format has none.
+    pub has_all_rules: bool,
+    /// What is known to be left to do.
+    pub steps: Vec<RestoreStep>,
+    pub(crate) leases: Leases<Lease>,
+    pub(crate) next_custodians: Option<NextCustodians>,
+    /// The post-quantum versions whose PRF key a lost node may know.
+    pub(crate) exposed: BTreeSet<VersionId>,
+}
+crate::wire_struct!(SupplementAdditions { has_all_rules, steps, leases, next_custodians, exposed });
+
+impl SupplementAdditions {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether a restore without it would drop a lease or a restriction.
+    #[must_use]
+    pub fn is_needed(&self) -> bool {
+        !self.leases.is_empty()
+            || self.next_custodians.is_some()
+            || !self.exposed.is_empty()
+            || self.steps.iter().any(RestoreStep::is_hold)
+    }
+
+    /// Stores it, and imposes the holds of the restore.
+    fn import(self, tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), Stop> {
+        for step in &self.steps {
+            step.check()?;
+            steps::add(tables, step);
+        }
+        for mount in mounts::all(tables)?.into_iter().filter(|mount| mount.engine == Engine::Database) {
+            steps::add(tables, &RestoreStep::Database(mount.path));
+        }
+        if !self.has_all_rules && steps::is_strict(tables)? {
+            steps::add(tables, &RestoreStep::ApprovalsSuspended);
+            steps::add(tables, &RestoreStep::DeletionSuspended);
+            enable(tables, [Setting::StrictMounts].into())?;
+        }
+        self.leases.into_iter().try_for_each(|((mount, _), lease)| leases::import(tables, &mount, lease))?;
+        self.exposed.iter().for_each(|(key, version)| tables.put(schema::restored_exposure(key, *version), &true));
+        self.next_custodians.map_or(Ok(()), |next| next.import(tables, cluster))
+    }
+}
+
+fn enable(tables: &mut Transaction<'_>, mut more: BTreeSet<Setting>) -> Result<(), StoreFault> {
+    if !more.is_empty() {
+        more.append(&mut settings::enabled(tables)?);
+        tables.put(schema::settings(), &more);
+    }
+    Ok(())
+}
 
 impl Supplement {
     /// Whether it adds nothing. The snapshot is then loaded alone, as any state version can.
@@ -64,8 +130,8 @@ impl Supplement {
     }
 
     /// Stores it. The extras of a key take effect when one of its versions is activated.
-    pub(super) fn import(mut self, tables: &mut Transaction<'_>, index: u64) -> Result<(), Stop> {
-        self.tenancy.import(tables, index)?;
+    pub(super) fn import(mut self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<(), Stop> {
+        self.tenancy.import(tables, cx.index)?;
         self.secret_metadata.iter().try_for_each(|(path, saved)| metadata::import(tables, path, saved))?;
         for (id, extras) in &self.keys {
             check_wait(extras.deletion.rules.min_wait_ms)?;
@@ -74,12 +140,12 @@ impl Supplement {
         }
         self.lost_names.iter().for_each(|name| lost_names::reserve(tables, name));
         // No backup service runs in the new cluster yet, and keys may need a rotation at once.
-        self.settings.remove(&Setting::BackupRequire);
-        let mut settings = settings::enabled(tables)?;
-        if !self.settings.is_empty() {
-            settings.append(&mut self.settings);
-            tables.put(schema::settings(), &settings);
+        let required_backups = self.settings.remove(&Setting::BackupRequire);
+        enable(tables, self.settings)?;
+        if !Rules::of(cx.cluster.state_version)?.has_restore_steps {
+            return Ok(());
         }
-        Ok(())
+        self.additions.steps.extend(required_backups.then_some(RestoreStep::BackupRequire));
+        self.additions.import(tables, cx.cluster)
     }
 }

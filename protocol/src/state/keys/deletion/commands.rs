@@ -80,11 +80,26 @@ impl Handler for DeletionCommand {
                     updater.change_key(key, |key| mark_undeleted(key, cx.body.version));
                 }
             }
-            Self::SetRules { .. } => updater.change_key(cx.body.key, |key| {
-                format!("the deletion rules of key `{}` were changed, which is not restored", key.record.name)
-            }),
+            Self::SetRules { locked, min_wait_ms, companion } => {
+                [cx.body.key, companion].into_iter().flatten().for_each(|id| tighten(updater, id, locked, min_wait_ms));
+            }
             Self::Delete { .. } | Self::Show => {}
         }
+    }
+}
+
+/// Carries over a new lock or a longer waiting time.
+fn tighten(updater: &mut Updater<'_>, id: KeyId, locked: Option<bool>, min_wait_ms: Option<u64>) {
+    let Some(name) = updater.key(&id).map(|key| key.record.name.clone()) else { return };
+    let is_restored = updater.change_supplement(|saved| {
+        let rules = &mut saved.keys.entry(id).or_default().deletion.rules;
+        rules.locked |= locked == Some(true);
+        rules.min_wait_ms = rules.min_wait_ms.max(min_wait_ms.unwrap_or(0));
+        locked.is_none_or(|locked| locked == rules.locked) && min_wait_ms.is_none_or(|ms| ms == rules.min_wait_ms)
+    });
+    match is_restored {
+        Some(true) => updater.report(format!("the deletion rules of key `{name}` were changed")),
+        _ => updater.report_lost(format!("the deletion rules of key `{name}` were changed, which is not restored")),
     }
 }
 

@@ -13,11 +13,12 @@ use super::controls::Controls;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
-use crate::command::request::VersionSelector;
+use crate::command::request::{RestoreStep, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::model::deletion::DeletionRules;
 use crate::model::lifecycle::KeyState;
 use crate::state::backup::backups::by_key;
+use crate::state::backup::restore::steps;
 use crate::state::backup::snapshot::is_kept;
 use crate::state::cluster::clock::{self, Shift};
 use crate::state::records::{self, ClusterRecord, DestructionRecord, KeyRecord, VersionRecord};
@@ -151,7 +152,7 @@ pub(super) fn min_wait_ms(tables: &impl Tables, cluster: &ClusterRecord, key: &K
     Ok(rules.min_wait_ms.max(earliest_ms.unwrap_or(0).saturating_sub(now_ms)))
 }
 
-/// Orders the destruction of a version, unless it protects secrets. The caller stores the version.
+/// Orders the destruction of a version, unless it protects secrets or a restore has suspended that. The caller stores the version.
 pub(super) fn order_destruction(
     tables: &mut Transaction<'_>,
     cluster: &ClusterRecord,
@@ -159,7 +160,8 @@ pub(super) fn order_destruction(
     version: &mut VersionRecord,
     destruction: DestructionRecord,
 ) -> Result<Result<(), Refusal>, StoreFault> {
-    if let Err(refusal) = secrets::check_unused(tables, key, version.number)? {
+    let is_lifted = steps::check_lifted(tables, &RestoreStep::DeletionSuspended)?;
+    if let Err(refusal) = is_lifted.and(secrets::check_unused(tables, key, version.number)?) {
         return Ok(Err(refusal));
     }
     tables.put(schema::destruction(destruction.at_ms, &key.id, version.number), &true);

@@ -178,7 +178,7 @@ fn a_lost_post_quantum_version_is_not_replaced_by_a_classical_one() {
     old.on_key(key, KeyCommand::RotatePostQuantum(Action::RotateKey { plan: plan(2, 3), expires_ms: None }));
     let mut snapshot = archive.snapshot.clone();
     let mut supplement = Default::default();
-    let mut updater = Updater::new(&mut snapshot).with_supplement(&mut supplement, false);
+    let mut updater = Updater::new(&mut snapshot).with_supplement(&mut supplement);
     updater.replay(&old.history, archive.signed.manifest.origin.index);
     assert!(supplement.keys[&key].is_post_quantum);
 }

@@ -468,7 +468,7 @@ fn a_restore_that_lacks_some_rules_prunes_no_version() {
     ["@kv/own", "@kv/later"].into_iter().for_each(|at| drop(cluster.put(at, key, 1)));
 
     let mut supplement = Default::default();
-    Updater::new(&mut file).with_supplement(&mut supplement, false).replay(&cluster.history, after);
+    Updater::new(&mut file).with_supplement(&mut supplement).replay(&cluster.history, after);
     assert!(["@kv/own", "@kv/later"].into_iter().all(|at| file.secrets.by_path[&path(at)].values.keys().eq(&[1, 2])));
     assert_eq!(supplement.tenancy.mounts[&name("kv")].rules, SecretRules::default());
     assert!(supplement.secret_metadata[&path("@kv/later")].expiries.keys().eq(&[2]));

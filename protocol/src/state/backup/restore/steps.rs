@@ -1,0 +1,316 @@
+//! The steps that a restore has left to do (`docs/spec/backup.md`). From state version 4.
+//!
+//! A step is a row. The entry that completes it removes the row, so a later change never opens it again.
+
+use std::collections::BTreeSet;
+
+use super::{Stage, gap, is_open, record, waiting_clients};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{KeyId, Name};
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
+use crate::base::wire::decode;
+use crate::command::request::{LostSchedule, Planned, RestoreStep, UndoneFor, VersionSelector};
+use crate::format::schema::replicated as schema;
+use crate::model::lifecycle::KeyState;
+use crate::model::mount::Mount;
+use crate::model::settings::Setting;
+use crate::state::audit::log_key;
+use crate::state::backup::backups::{self, BackupRecord};
+use crate::state::backup::{custody, journal};
+use crate::state::cluster::settings;
+use crate::state::keys::controls::Controls;
+use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
+use crate::state::{Stop, mounts, refuse};
+
+/// The tables whose changes can complete a step of [`Scope::Cluster`].
+const OF_CLUSTER: [&[u8]; 7] = [
+    schema::KEYS,
+    schema::CLIENTS,
+    schema::CUSTODY,
+    schema::JOURNAL_HEAD,
+    schema::BACKUPS,
+    schema::SETTINGS,
+    schema::MOUNTS,
+];
+/// The same for [`Scope::Key`]. Their row keys begin with a key id.
+const OF_KEY: [&[u8]; 3] = [schema::KEYS, schema::VERSIONS, schema::KEY_CONTROLS];
+
+/// What can complete a step. The rows of one scope have a common prefix.
+enum Scope<'a> {
+    /// Only an administrator, and in a strict restore before anything is confirmed.
+    Decision,
+    Cluster,
+    Key(&'a Name),
+    /// Only an administrator.
+    Manual,
+}
+
+impl<'a> Scope<'a> {
+    const fn of(step: &'a RestoreStep) -> Self {
+        use RestoreStep as Step;
+        match step {
+            Step::Undone { subject: UndoneFor::Cluster, .. } => Self::Decision,
+            Step::LogKey | Step::Steward { .. } | Step::Custodians | Step::Backup | Step::BackupRequire => {
+                Self::Cluster
+            }
+            Step::MountKey { .. } | Step::Database(_) => Self::Cluster,
+            Step::Schedule(LostSchedule { key, .. }) | Step::Deletion(key) => Self::Key(key),
+            Step::HybridKey(key) | Step::LostVersion(key) => Self::Key(key),
+            Step::ApprovalsSuspended | Step::DeletionSuspended => Self::Manual,
+            Step::LostKey(_) | Step::Undone { .. } | Step::Lost(_) => Self::Manual,
+        }
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Decision => vec![0],
+            Self::Cluster => vec![1],
+            Self::Key(name) => [&[2], name.as_str().as_bytes(), &[0]].concat(),
+            Self::Manual => vec![3],
+        }
+    }
+
+    fn prefix(&self) -> Vec<u8> {
+        [schema::RESTORE_STEPS, &self.bytes()].concat()
+    }
+}
+
+fn row(step: &RestoreStep) -> Vec<u8> {
+    schema::restore_step(&Scope::of(step).bytes(), &step.digest())
+}
+
+/// The answer to [`RestoreCommand::ShowSteps`](crate::request::RestoreCommand::ShowSteps).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoreSteps {
+    /// Whether the restore is strict.
+    pub is_strict: bool,
+    /// What is left to do.
+    pub open: Vec<RestoreStep>,
+}
+crate::wire_struct!(RestoreSteps { is_strict, open });
+
+pub(super) fn show(tables: &impl Tables) -> Result<RestoreSteps, StoreFault> {
+    Ok(RestoreSteps { is_strict: is_strict(tables)?, open: all(tables)? })
+}
+
+pub(crate) fn is_strict(tables: &impl Tables) -> Result<bool, StoreFault> {
+    Ok(tables.get(&schema::strict_restore())?.is_some())
+}
+
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<RestoreStep>, StoreFault> {
+    below(tables, schema::RESTORE_STEPS)
+}
+
+fn below(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<RestoreStep>, StoreFault> {
+    rows(tables, prefix).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// Whether a restore into this cluster is unfinished, or has left anything to do.
+///
+/// # Errors
+/// [`StoreFault`] when the tables cannot be read.
+pub fn is_incomplete(tables: &impl Tables) -> Result<bool, StoreFault> {
+    let Some(record) = record(tables)? else { return Ok(false) };
+    Ok(record.stage != Stage::Finished || !tables.scan(schema::RESTORE_STEPS, b"", 1)?.is_empty())
+}
+
+pub(crate) fn is_left(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault> {
+    Ok(tables.get(&row(step))?.is_some())
+}
+
+pub(super) fn add(tables: &mut Transaction<'_>, step: &RestoreStep) {
+    tables.put(row(step), step);
+}
+
+/// Returns whether the step was open.
+pub(super) fn close(tables: &mut Transaction<'_>, step: &RestoreStep) -> Result<bool, StoreFault> {
+    let was_open = is_left(tables, step)?;
+    if was_open {
+        tables.remove(row(step));
+    }
+    Ok(was_open)
+}
+
+/// In a strict restore, refuses to confirm anything while a later change of the rules is neither repeated nor dismissed.
+pub(super) fn check_decided(tables: &impl Tables) -> Result<(), Stop> {
+    if is_strict(tables)?
+        && let Some((_, step)) = tables.scan(&Scope::Decision.prefix(), b"", 1)?.pop()
+    {
+        let step: RestoreStep = decode(&step).map_err(StoreFault::from)?;
+        let message = format!("the restore is strict, and has undone changes that need a decision, such as: {step}");
+        return refuse(ErrorCode::WrongState, message);
+    }
+    Ok(())
+}
+
+/// The refusal of what a hold suspends, for as long as it is not lifted.
+pub(crate) fn check_lifted(tables: &impl Tables, hold: &RestoreStep) -> Result<Result<(), Refusal>, StoreFault> {
+    let refusal =
+        || Refusal::new(ErrorCode::WrongState, format!("since the restore, {hold}; see `symbolon restore status`"));
+    Ok(if is_left(tables, hold)? { Err(refusal()) } else { Ok(()) })
+}
+
+/// Refuses a backup in a released format while that would drop a hold which a restore of it does not impose again.
+pub(crate) fn admit_released_format(tables: &impl Tables) -> Result<Result<(), Refusal>, StoreFault> {
+    if is_left(tables, &RestoreStep::ApprovalsSuspended)? || is_left(tables, &RestoreStep::DeletionSuspended)? {
+        let message = "the restore has suspended approvals or deletion, which this format of backups cannot hold: use the \
+                       newest format and release, or see `symbolon restore status`";
+        return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
+    }
+    Ok(Ok(()))
+}
+
+/// Once a backup service has written, a strict restore turns `backup-require` on again.
+pub(crate) fn note_service(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+    if is_left(tables, &RestoreStep::BackupRequire)? && is_strict(tables)? && !is_open(tables)? {
+        let mut enabled = settings::enabled(tables)?;
+        enabled.insert(Setting::BackupRequire);
+        tables.put(schema::settings(), &enabled);
+    }
+    Ok(())
+}
+
+/// When the import ends, adds the steps that follow from what was restored.
+pub(super) fn add_derived(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+    let cluster = records::cluster(tables)?;
+    if !Rules::of(cluster.state_version)?.has_restore_steps {
+        return Ok(());
+    }
+    let mut steps = vec![RestoreStep::LogKey];
+    for client in waiting_clients(tables)? {
+        let ClientRecord { name, key, grants, .. } = &client.record;
+        let roles = grants.iter().map(|grant| grant.role).filter(|role| role.is_steward());
+        steps.extend(roles.map(|role| RestoreStep::Steward { name: name.clone(), key: *key, role }));
+        let conflict = super::conflict(tables, &client.record)?;
+        steps.extend(conflict.map(|why| RestoreStep::Lost(format!("client `{name}` is not restored: {why}"))));
+    }
+    let mut is_included = false;
+    for row in rows(tables, schema::KEYS) {
+        let key: KeyRecord = decode(&row?.1)?;
+        is_included |= backups::inclusion(tables, &key.id)?.from_ms.is_some();
+        for step in [RestoreStep::Deletion, RestoreStep::HybridKey, RestoreStep::LostVersion] {
+            let step = step(key.name.clone());
+            steps.extend((!is_done_for(tables, &key, &step)?).then_some(step));
+        }
+    }
+    steps.extend([RestoreStep::Custodians, RestoreStep::Backup].into_iter().filter(|_| is_included));
+    for Mount { path, authority, .. } in mounts::all(tables)? {
+        steps.extend(authority.map(|key| RestoreStep::MountKey { mount: path, key }));
+    }
+    steps.iter().for_each(|step| add(tables, step));
+    remove_done(tables, schema::RESTORE_STEPS)
+}
+
+/// Removes the steps that the current entry has completed.
+pub(crate) fn settle(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+    let has_written = |table: &&[u8]| !tables.written(table).is_empty();
+    let is_about_cluster = OF_CLUSTER.iter().any(has_written);
+    let is_relevant = is_about_cluster || OF_KEY.iter().any(has_written);
+    if !is_relevant
+        || record(tables)?.is_none_or(|record| record.stage == Stage::Importing)
+        || tables.scan(schema::RESTORE_STEPS, b"", 1)?.is_empty()
+    {
+        return Ok(());
+    }
+    if is_about_cluster {
+        remove_done(tables, &Scope::Cluster.prefix())?;
+    }
+    let written = OF_KEY.iter().flat_map(|table| tables.written(table));
+    let ids: BTreeSet<KeyId> =
+        written.filter_map(|row| Some(KeyId::from_bytes(*row.get(1..)?.first_chunk()?))).collect();
+    for id in ids {
+        if let Some(key) = read::<KeyRecord>(tables, &schema::key_record(&id))? {
+            remove_done(tables, &Scope::Key(&key.name).prefix())?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remove_done(tables: &mut Transaction<'_>, prefix: &[u8]) -> Result<(), StoreFault> {
+    for step in below(tables, prefix)? {
+        if is_done(tables, &step)? {
+            tables.remove(row(&step));
+        }
+    }
+    Ok(())
+}
+
+fn is_done(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault> {
+    use RestoreStep as Step;
+    Ok(match step {
+        Step::LogKey => log_key::log_key(tables)?.is_some_and(|key| key.current.is_some()),
+        Step::Steward { name, role, .. } => read::<ClientRecord>(tables, &schema::client(name))?
+            .is_some_and(|client| client.grants.iter().any(|grant| grant.role == *role)),
+        Step::Custodians => custody::in_force(tables, records::cluster(tables)?.time_ms)?.is_some(),
+        Step::Backup => {
+            journal::head(tables)?.is_some_and(|head| head.written > 0)
+                || backups::all(tables)?.iter().any(BackupRecord::is_good)
+        }
+        Step::BackupRequire => settings::is_enabled(tables, Setting::BackupRequire)?,
+        Step::MountKey { mount, key } => {
+            read::<Mount>(tables, &schema::mount(mount))?.is_none_or(|mount| mount.authority.as_ref() != Some(key))
+                || records::key_named(tables, key)?.is_some_and(|key| key.current.is_some())
+        }
+        Step::Database(mount) => tables.get(&schema::mount(mount))?.is_none(),
+        Step::Schedule(LostSchedule { key, .. })
+        | Step::Deletion(key)
+        | Step::HybridKey(key)
+        | Step::LostVersion(key) => {
+            records::key_named(tables, key)?.map_or(Ok(true), |key| is_done_for(tables, &key, step))?
+        }
+        Step::ApprovalsSuspended | Step::DeletionSuspended => false,
+        Step::LostKey(_) | Step::Undone { .. } | Step::Lost(_) => false,
+    })
+}
+
+fn is_done_for(tables: &impl Tables, key: &KeyRecord, step: &RestoreStep) -> Result<bool, StoreFault> {
+    let versions = records::versions(tables, &key.id)?;
+    let current = versions.iter().find(|version| Some(version.number) == key.current).map(|version| version.state);
+    let is_undated = |version: &VersionRecord| version.state == KeyState::Destroying && version.destruction.is_none();
+    Ok(match step {
+        RestoreStep::Deletion(_) => !versions.iter().any(is_undated),
+        RestoreStep::HybridKey(_) => {
+            !matches!(current, Some(KeyState::Active | KeyState::Suspended)) || !gap::lacks_ml_dsa_keys(tables, key)?
+        }
+        RestoreStep::LostVersion(_) => current != Some(KeyState::Rotated),
+        RestoreStep::Schedule(schedule) => is_scheduled_or_done(tables, key, versions, schedule)?,
+        _ => false,
+    })
+}
+
+fn is_scheduled_or_done(
+    tables: &impl Tables,
+    key: &KeyRecord,
+    mut versions: Vec<VersionRecord>,
+    lost: &LostSchedule,
+) -> Result<bool, StoreFault> {
+    use KeyState::{Active, Destroyed, Destroying, Failed, Revoked};
+    let is_scheduled = key.schedules.list.iter().any(|action| {
+        // Commands name a time in whole seconds.
+        (action.at_ms / 1_000, action.planned.name()) == (lost.at_ms / 1_000, lost.planned.name())
+            && lost.version.is_none_or(|version| version == action.version)
+    });
+    versions.retain(|version| match lost.selector() {
+        VersionSelector::Active => Some(version.number) == key.current,
+        VersionSelector::Number(number) => version.number == number,
+        VersionSelector::All => true,
+    });
+    let states = || versions.iter().map(|version| version.state);
+    let is_due = lost.at_ms <= records::cluster(tables)?.time_ms;
+    let is_done = match lost.planned {
+        Planned::Destroy { .. } => false,
+        _ if states().all(|state| matches!(state, Revoked | Destroying | Destroyed | Failed)) => true,
+        Planned::Revoke { .. } => false,
+        // A restore refreshes every key.
+        Planned::Refresh => is_due,
+        Planned::Rotate => is_due && !gap::is_current_restored(tables, key)?,
+        // Until the restore is finished, every key is suspended.
+        Planned::Suspend if key.id.purpose().protects_data() => {
+            is_due && !is_open(tables)? && Controls::of(tables, &key.id)?.suspended
+        }
+        Planned::Suspend => is_due && !is_open(tables)? && states().all(|state| state != Active),
+    };
+    Ok(is_scheduled || is_done || states().all(|state| matches!(state, Destroying | Destroyed | Failed)))
+}

@@ -1,0 +1,100 @@
+//! What a restore does with each replicated table. A new table does not compile until it has an arm here, and the
+//! [journal](super::journal) follows the tables that are declared as saved.
+
+use crate::format::schema::replicated::Table;
+
+/// The unit in which a backup holds the rows of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unit {
+    /// All rules together.
+    Rules,
+    /// The key whose id begins the row's key.
+    Key,
+    Secret,
+    SecretValue,
+    SecretMetadata,
+    CatalogEntry,
+    Lease,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnRestore {
+    /// Backups hold it, and a restore brings it back.
+    Saved(Unit),
+    /// It changes only together with a saved table, and comes back with that.
+    SavedWith(Table),
+    /// An index or a count, which the restore computes again.
+    Rebuilt,
+    /// It does not come back, which widens no access for this reason.
+    Dropped(Reason),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// It is about the old cluster's nodes, shares, history or backups. The new cluster has its own.
+    OfOldCluster,
+    /// Its rows only allow something, which must then be asked for again.
+    OnlyAllows,
+    /// The restore lists each row as a step that is left to do.
+    BecomesSteps,
+    /// It only describes what happened, and no decision reads it.
+    OnlyDescribes,
+}
+
+impl Table {
+    pub(crate) const fn on_restore(self) -> OnRestore {
+        use OnRestore::{Dropped, Rebuilt, Saved, SavedWith};
+        use Reason::{BecomesSteps, OfOldCluster, OnlyAllows, OnlyDescribes};
+        match self {
+            Self::CLIENTS | Self::GROUPS | Self::DATA_GRANTS | Self::POLICIES | Self::CLASSES => Saved(Unit::Rules),
+            Self::CUSTODY | Self::REVOCATIONS | Self::SETTINGS | Self::LOST_NAMES => Saved(Unit::Rules),
+            Self::TENANTS | Self::LOGIN_ROLES | Self::SUBJECTS | Self::MOUNTS => Saved(Unit::Rules),
+            Self::RESTORE_STEPS => Saved(Unit::Rules),
+            Self::KEYS | Self::VERSIONS | Self::KEY_CONTROLS | Self::DELETIONS | Self::STAGED => Saved(Unit::Key),
+            Self::EARLIER_SIGNING | Self::POST_QUANTUM | Self::RESTORED_EXPOSURES => Saved(Unit::Key),
+            Self::INCLUSIONS | Self::EXCLUSIONS => Saved(Unit::Key),
+            Self::SECRETS => Saved(Unit::Secret),
+            Self::SECRET_VALUES => Saved(Unit::SecretValue),
+            Self::SECRET_METADATA => Saved(Unit::SecretMetadata),
+            Self::CATALOG => Saved(Unit::CatalogEntry),
+            Self::CREDENTIAL_LEASES => Saved(Unit::Lease),
+
+            Self::CUSTODIANS => SavedWith(Self::CUSTODY),
+            Self::SECRET_GENERATIONS => SavedWith(Self::SECRETS),
+
+            Self::CLIENT_NAMES | Self::POLICY_SET | Self::MOUNT_COUNT | Self::KEY_NAMES => Rebuilt,
+            Self::REFRESHES | Self::ROTATIONS | Self::VERSION_FLOORS => Rebuilt,
+            Self::SECRET_COUNTS | Self::SECRET_SHARES | Self::SECRETS_SIZE | Self::CATALOG_SIZE => Rebuilt,
+            Self::CREDENTIAL_LEASE_COUNTS | Self::RESTORED_LEASES => Rebuilt,
+
+            Self::ADMINISTRATORS | Self::OPERATORS | Self::SCHEDULES | Self::DESTRUCTIONS => Dropped(BecomesSteps),
+
+            Self::FORMER_IDENTITIES | Self::PROPOSALS | Self::CONSENTS | Self::ACCESS_PIECES => Dropped(OnlyAllows),
+            // No session is restored, so neither is what ends one.
+            Self::SESSIONS | Self::PRINCIPALS | Self::ENDED_SESSIONS => Dropped(OnlyAllows),
+            Self::SESSION_EXPIRIES | Self::SESSION_COUNTS | Self::SESSION_REVOCATION => Dropped(OnlyAllows),
+
+            // That a version was imported is part of its certificate.
+            Self::CEREMONIES | Self::APPOINTMENTS | Self::APPOINTED | Self::IMPORTS => Dropped(OnlyDescribes),
+
+            Self::CLUSTER | Self::CLOCK | Self::TREE | Self::ROOTS | Self::ARCHIVED | Self::ANCHORS => {
+                Dropped(OfOldCluster)
+            }
+            // A request names its cluster, so none can be replayed in the new one.
+            Self::REQUESTS | Self::REQUEST_EXPIRIES => Dropped(OfOldCluster),
+            Self::MEMBERS | Self::STORES | Self::LINKS | Self::OPEN_LINKS | Self::VOTERS | Self::VOTER_SETS => {
+                Dropped(OfOldCluster)
+            }
+            Self::SUPPORTS | Self::BAN_LIFTS | Self::HOLDINGS | Self::HOLDERS | Self::HOLDING_COUNTS => {
+                Dropped(OfOldCluster)
+            }
+            Self::OPERATIONS | Self::TURNS | Self::PLACES | Self::ERASURES | Self::SERIALS => Dropped(OfOldCluster),
+            // The versions whose PRF keys they expose are saved with their keys.
+            Self::DEPARTED | Self::LOST_MEMBERS | Self::FORMER_PRF_HOLDERS => Dropped(OfOldCluster),
+            Self::BACKUPS | Self::BACKUP_KEYS | Self::BACKUP_SESSIONS | Self::DEALINGS => Dropped(OfOldCluster),
+            Self::JOURNAL_HEAD | Self::JOURNAL | Self::JOURNAL_PLACES => Dropped(OfOldCluster),
+            Self::RESTORE | Self::STRICT_RESTORE | Self::RESTORE_CHUNKS => Dropped(OfOldCluster),
+            Self::RESTORED_KEYS | Self::RESTORED_CLIENTS | Self::RESTORED_EXTRAS => Dropped(OfOldCluster),
+        }
+    }
+}
