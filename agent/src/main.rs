@@ -6,7 +6,7 @@
 //!
 //! | Folder | Contents |
 //! |---|---|
-//! | [`base`] | The configuration, secret files, sockets, the fields of requests and the parameter tables |
+//! | [`base`] | The configuration, secret files, sockets, metrics, the fields of requests and the parameter tables |
 //! | [`backend`] | One identity's use of keys, secrets and mounts, with its caches |
 //! | [`auth`] | Credentials from files, logins and the tokens of sessions |
 //! | [`engines`] | Short-lived credentials: PKI, SSH and database |

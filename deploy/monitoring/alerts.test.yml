@@ -310,3 +310,71 @@ tests:
         exp_samples:
           - {labels: '{alertname="SymbolonMonitorDown",instance="m"}', value: 1}
           - {labels: '{alertname="SymbolonMonitorCannotRead"}', value: 1}
+
+  - name: a damaged node keeps restarting, and its alert outlasts it
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_condition{instance="n1",condition="store_damaged",impact="risk"}', values: 1 1 stale}
+      - {series: 'process_start_time_seconds{job="symbolon",instance="n1"}', values: 0 1 2 3x60}
+      - {series: 'process_start_time_seconds{job="symbolon",instance="n2"}', values: 0 1 2x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SymbolonStoreDamaged",condition="store_damaged",impact="risk",instance="n1"}', value: 1}
+          - {labels: '{alertname="SymbolonNodeRestarting",instance="n1"}', value: 1}
+      - {expr: *firing, eval_time: 40m, exp_samples: []}
+
+  - name: one agent is down, and then the other
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'up{job="symbolon-agent",instance="a1"}', values: 0x30}
+      - {series: 'up{job="symbolon-agent",instance="a2"}', values: 1x10 0x20}
+      - {series: 'process_start_time_seconds{job="symbolon-agent",instance="a2"}', values: 0x8 1 2 3}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="SymbolonAgentDown",instance="a1"}', value: 1}]}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SymbolonAllAgentsDown"}', value: 1}
+          - {labels: '{alertname="SymbolonAgentRestarting",instance="a2"}', value: 1}
+
+  - name: calls of one API and logins fail, and users cannot be dropped
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_agent_calls_total{api="vault",outcome="ok"}', values: 0+1000x30}
+      - {series: 'symbolon_agent_calls_total{api="vault",outcome="refused"}', values: 0+1000x30}
+      - {series: 'symbolon_agent_calls_total{api="vault",outcome="failed"}', values: 0+10x30}
+      - {series: 'symbolon_agent_calls_total{api="aws",outcome="failed"}', values: 0+1x30}
+      - {series: 'symbolon_agent_logins_total{outcome="failed"}', values: 0+1x30}
+      - {series: 'symbolon_agent_leases_overdue{mount="db"}', values: 2x30}
+      - {series: 'symbolon_agent_leases_overdue{mount="other"}', values: 0x18 1 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SymbolonAgentHighErrorRatio",api="aws"}', value: 1}
+          - {labels: '{alertname="SymbolonAgentLoginsFail"}', value: 1}
+          - {labels: '{alertname="SymbolonLeasesOverdue",mount="db"}', value: 1}
+
+  - name: a CA and a revocation list near their expiry, and others are merely old or short-lived
+    interval: 1m
+    input_series:
+      - *up
+      - {series: 'symbolon_agent_expiry_timestamp_seconds{kind="ca",name="soon"}', values: 2000000x10}
+      - {series: 'symbolon_agent_lifetime_seconds{kind="ca",name="soon"}', values: 300000000x10}
+      - {series: 'symbolon_agent_expiry_timestamp_seconds{kind="ca",name="old"}', values: 3000000x10}
+      - {series: 'symbolon_agent_lifetime_seconds{kind="ca",name="old"}', values: 300000000x10}
+      - {series: 'symbolon_agent_expiry_timestamp_seconds{kind="crl",name="soon"}', values: 60000x10}
+      - {series: 'symbolon_agent_lifetime_seconds{kind="crl",name="soon"}', values: 259200x10}
+      - {series: 'symbolon_agent_expiry_timestamp_seconds{kind="certificate",name="tls-leaf"}', values: 2000x10}
+      - {series: 'symbolon_agent_lifetime_seconds{kind="certificate",name="tls-leaf"}', values: 3600x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="SymbolonCertificateExpiring",kind="ca",name="soon"}', value: 1}
+          - {labels: '{alertname="SymbolonCertificateExpiring",kind="crl",name="soon"}', value: 1}

@@ -1,5 +1,5 @@
-# Prometheus alert rules for Symbolon. Scrape nodes as the job `symbolon`, and `symbolon monitor` as `symbolon-monitor`.
-# With several clusters, give every target a `cluster` label. File names refer to docs/operating/.
+# Prometheus alert rules for Symbolon. Scrape nodes as the job `symbolon`, agents as `symbolon-agent`, and `symbolon monitor`
+# as `symbolon-monitor`. With several clusters, give every target a `cluster` label. File names refer to docs/operating/.
 #
 # No critical alert fires once per reporting node. `quantile(0.5, ...)` takes the view of at least half of the nodes, so
 # that one node out of three or more can neither raise nor hide the alert when it is cut off or lies.
@@ -117,7 +117,7 @@ groups:
         # Every condition without a rule of its own, including those of later releases.
         expr: >-
           max by (cluster, condition) (
-            symbolon_condition{impact=~"risk|degraded", condition!~"clock_skew|lease_expired|lagging|member_unreachable|member_blamed|member_equivocated|disk_low|usage_log_filling|usage_log_nearly_full|overloaded|keys_below_threshold|keys_at_threshold|key_due|no_backup|version_staged"}
+            symbolon_condition{impact=~"risk|degraded", condition!~"clock_skew|lease_expired|lagging|member_unreachable|member_blamed|member_equivocated|disk_low|store_damaged|usage_log_filling|usage_log_nearly_full|overloaded|keys_below_threshold|keys_at_threshold|key_due|no_backup|version_staged"}
           ) > 0
         for: 5m
         labels: {severity: warning}
@@ -233,6 +233,23 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the leader"
           description: Run `symbolon doctor` and read this node's `disk_sync` and `round_trip`.
 
+      - alert: SymbolonNodeRestarting
+        expr: changes(process_start_time_seconds{job="symbolon"}[30m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times within 30 minutes"
+          description: Read the last ERROR line in its log. See "Diagnose a failed node" in recovery.md.
+
+      - alert: SymbolonStoreDamaged
+        # The node may stop soon, and its series with it.
+        expr: max_over_time(symbolon_condition{condition="store_damaged"}[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is damaged
+          description: >-
+            Do not restart the node. Replace it while it runs, with `symbolon member replace`. See "A failing disk" in
+            recovery.md.
+
       - alert: SymbolonDiskLow
         expr: symbolon_condition{condition="disk_low"} > 0
         labels: {severity: warning}
@@ -250,6 +267,76 @@ groups:
           description: >-
             The node stops using its shares when the log is full. Archive and trim it with `symbolon audit archive`.
             See "Full usage log" in recovery.md.
+
+  # Silent where no agent is scraped.
+  - name: symbolon-agents
+    rules:
+      - alert: SymbolonAllAgentsDown
+        expr: max by (cluster) (up{job="symbolon-agent"}) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus can scrape no agent
+          description: Applications that use the agent fail. Check `systemctl status symbolon-agent`, and read its log.
+
+      - alert: SymbolonAgentDown
+        expr: up{job="symbolon-agent"} == 0 and on (cluster) max by (cluster) (up{job="symbolon-agent"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape the agent at {{ $labels.instance }}
+          description: Check `systemctl status symbolon-agent` on that host, and read its log.
+
+      - alert: SymbolonAgentRestarting
+        expr: changes(process_start_time_seconds{job="symbolon-agent"}[30m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: The agent at {{ $labels.instance }} has restarted {{ $value }} times within 30 minutes
+          description: Read its log, and check whether it runs out of memory.
+
+      - alert: SymbolonAgentHighErrorRatio
+        expr: >-
+          sum by (cluster, api) (rate(symbolon_agent_calls_total{outcome="failed"}[5m]))
+          / sum by (cluster, api) (rate(symbolon_agent_calls_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls to the API {{ $labels.api }} fail"
+          description: The agents' logs have the cause of each. Run `symbolon doctor` to check the cluster.
+
+      - alert: SymbolonAgentLoginsFail
+        expr: >-
+          sum by (cluster) (rate(symbolon_agent_logins_total{outcome="failed"}[10m]))
+          / sum by (cluster) (rate(symbolon_agent_logins_total[10m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the logins fail through no fault of the caller"
+          description: An agent cannot reach an identity provider or the cluster. Its log says which.
+
+      - alert: SymbolonLeasesOverdue
+        expr: max by (cluster, mount) (symbolon_agent_leases_overdue) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The users of {{ $value }} ended leases remain in the database of {{ $labels.mount }}
+          description: >-
+            The agents' logs say why they cannot be dropped. After a restore, confirm the mount: see
+            `symbolon restore status`.
+
+      - alert: SymbolonCertificateExpiring
+        # Within 30 days, and in the last quarter of its lifetime. Lists and leaf certificates are renewed halfway.
+        expr: >-
+          min by (cluster, kind, name) (
+            symbolon_agent_expiry_timestamp_seconds - time() < clamp_max(symbolon_agent_lifetime_seconds / 4, 30 * 86400)
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} `{{ $labels.name }}` expires in {{ $value | humanizeDuration }}"
+          description: >-
+            Renew a mount's CA as in engines/pki.md. Replace the file of a certificate, and reload the agent. For a
+            revocation list or `tls-leaf`, the agent's log says why it cannot be signed.
 
   # Silent where `symbolon monitor` is not scraped.
   - name: symbolon-monitor

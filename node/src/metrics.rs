@@ -14,7 +14,7 @@ use std::time::Duration;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_rpc::http::Exposition;
+use symbolon_rpc::http::{Histogram, LATENCY_MICROS};
 
 use crate::core::lock;
 
@@ -54,11 +54,6 @@ pub struct Counters {
 /// How an attempt of a share operation ends, for [`Counters::attempts`].
 pub(crate) const ATTEMPT_ENDS: [&str; 3] = ["committed", "repeated", "failed"];
 
-/// Upper bounds of the time for a request, microseconds: signatures take milliseconds, a new key may take a minute.
-const REQUEST_TIME: &[u64] = &[
-    1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
-    10_000_000, 60_000_000,
-];
 /// Upper bounds of the sets of holders for a signature.
 const SIGN_SESSIONS: &[u64] = &[1, 2, 3, 5, 9];
 
@@ -68,7 +63,7 @@ impl Counters {
     pub fn new(started_ms: u64) -> Self {
         Self {
             started_ms,
-            requests: Histograms::new(REQUEST_TIME, 1_000_000),
+            requests: Histograms::new(LATENCY_MICROS, 1_000_000),
             turned_away: AtomicU64::new(0),
             usage_ns: AtomicU64::new(0),
             requests_open: Gauge::default(),
@@ -188,42 +183,6 @@ impl Drop for Entered<'_> {
     }
 }
 
-/// Values by size. They are whole numbers; what is written is divided by `unit`.
-#[derive(Debug)]
-pub struct Histogram {
-    bounds: &'static [u64],
-    unit: u32,
-    /// One for each bound, and one for what is above them all; each value is in one bucket.
-    buckets: Vec<AtomicU64>,
-    sum: AtomicU64,
-}
-
-impl Histogram {
-    fn new(bounds: &'static [u64], unit: u32) -> Self {
-        let buckets = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
-        Self { bounds, unit, buckets, sum: AtomicU64::new(0) }
-    }
-
-    /// Counts a value.
-    pub fn observe(&self, value: u64) {
-        let at = self.bounds.partition_point(|bound| *bound < value);
-        if let Some(bucket) = self.buckets.get(at) {
-            bucket.fetch_add(1, Ordering::Relaxed);
-            self.sum.fetch_add(value, Ordering::Relaxed);
-        }
-    }
-
-    /// How many values there were.
-    pub(crate) fn count(&self) -> u64 {
-        self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
-    }
-
-    /// A value as it is written.
-    fn shown(&self, value: u64) -> f64 {
-        value as f64 / f64::from(self.unit)
-    }
-}
-
 /// Histograms by a label that takes few values; each is there from its first value on.
 #[derive(Debug)]
 pub struct Histograms<K> {
@@ -247,32 +206,10 @@ impl<K: Ord + Clone> Histograms<K> {
     }
 }
 
-/// A family with one histogram for each set of labels.
-pub(crate) fn expose_histograms<'a>(
-    out: &mut Exposition,
-    (name, help): (&str, &str),
-    labels: &[&str],
-    series: impl IntoIterator<Item = (Vec<String>, &'a Histogram)>,
-) {
-    out.family(name, "histogram", help);
-    let [bucket_name, sum_name, count_name] = ["bucket", "sum", "count"].map(|part| format!("{name}_{part}"));
-    for (texts, histogram) in series {
-        let pairs: Vec<(&str, &str)> = labels.iter().copied().zip(texts.iter().map(String::as_str)).collect();
-        let sum = histogram.shown(histogram.sum.load(Ordering::Relaxed));
-        let mut count = 0;
-        let bounds = histogram.bounds.iter().map(|bound| histogram.shown(*bound).to_string());
-        for (bucket, bound) in histogram.buckets.iter().zip(bounds.chain(["+Inf".to_owned()])) {
-            count += bucket.load(Ordering::Relaxed);
-            let within = [pairs.as_slice(), &[("le", bound.as_str())]].concat();
-            out.sample(&bucket_name, &within, count);
-        }
-        out.sample(&sum_name, &pairs, sum);
-        out.sample(&count_name, &pairs, count);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use symbolon_rpc::http::Exposition;
+
     use super::*;
 
     #[test]
@@ -288,7 +225,7 @@ mod tests {
         let all = counters.requests.all();
         let series =
             all.iter().map(|((call, code), times)| (vec![(*call).to_owned(), code_name(*code).to_owned()], &**times));
-        expose_histograms(&mut text, ("t_seconds", "Time."), &["call", "code"], series);
+        text.histograms(("t_seconds", "Time."), &["call", "code"], series);
         let text = text.finish();
         for line in [
             "# TYPE t_seconds histogram",

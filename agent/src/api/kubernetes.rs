@@ -10,6 +10,7 @@ use tonic::{Code, Request, Response, Status};
 
 use self::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
 use crate::backend::{Age, Backend, Failure, Key, describe};
+use crate::base::metrics::{METRICS, Service};
 use crate::base::random::random;
 use crate::base::socket::Socket;
 
@@ -44,6 +45,7 @@ impl Plugin {
 
     pub(crate) async fn serve(self, socket: Socket) {
         tracing::info!("listening: --kubernetes on unix://{}", escape::line(&socket.path().to_string_lossy()));
+        METRICS.register(Service::Kubernetes);
         let plugin = Arc::new(self);
         // A failure is logged, so that a mistake shows before kube-apiserver depends on it.
         let probing = Arc::clone(&plugin);
@@ -82,30 +84,35 @@ impl Plugin {
         }
         Ok(self.backend.decrypt(&self.key().await?, ciphertext, context()).await?.to_vec())
     }
+
+    /// A round trip, so that a missing right or holder shows now and not at the next restart. Returns the key id.
+    async fn probe(&self) -> Result<String, Error> {
+        let probe = self.wrap(random(32).to_vec()).await?;
+        let request = v2::DecryptRequest { ciphertext: probe.to_bytes(), key_id: key_id(&probe.header) };
+        self.unwrap(&request).await?;
+        Ok(request.key_id)
+    }
 }
 
 #[tonic::async_trait]
 impl KeyManagementService for Plugin {
-    /// A round trip, so that a missing right or holder shows here and not at the next restart.
     async fn status(&self, _: Request<v2::StatusRequest>) -> Result<Response<v2::StatusResponse>, Status> {
-        let probe = self.wrap(random(32).to_vec()).await.map_err(status)?;
-        let request = v2::DecryptRequest { ciphertext: probe.to_bytes(), key_id: key_id(&probe.header) };
-        self.unwrap(&request).await.map_err(status)?;
-        Ok(Response::new(v2::StatusResponse {
-            version: "v2".to_owned(),
-            healthz: "ok".to_owned(),
-            key_id: request.key_id,
-        }))
+        let key_id = answer(self.probe()).await?;
+        Ok(Response::new(v2::StatusResponse { version: "v2".to_owned(), healthz: "ok".to_owned(), key_id }))
     }
 
     async fn encrypt(&self, request: Request<v2::EncryptRequest>) -> Result<Response<v2::EncryptResponse>, Status> {
-        let ciphertext = self.wrap(request.into_inner().plaintext).await.map_err(status)?;
+        let ciphertext = answer(self.wrap(request.into_inner().plaintext)).await?;
         Ok(Response::new(v2::EncryptResponse { ciphertext: ciphertext.to_bytes(), key_id: key_id(&ciphertext.header) }))
     }
 
     async fn decrypt(&self, request: Request<v2::DecryptRequest>) -> Result<Response<v2::DecryptResponse>, Status> {
-        Ok(Response::new(v2::DecryptResponse { plaintext: self.unwrap(request.get_ref()).await.map_err(status)? }))
+        Ok(Response::new(v2::DecryptResponse { plaintext: answer(self.unwrap(request.get_ref())).await? }))
     }
+}
+
+async fn answer<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Status> {
+    METRICS.metered(Service::Kubernetes, call).await.map_err(status)
 }
 
 fn status(error: Error) -> Status {

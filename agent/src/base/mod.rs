@@ -1,4 +1,4 @@
-//! What every layer uses: the configuration, secret files, sockets, the fields of requests and the parameter tables.
+//! What every layer uses: the configuration, secret files, sockets, metrics, the fields of requests and the parameter tables.
 //!
 //! Nothing here talks to the cluster.
 
@@ -6,6 +6,7 @@ pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod fields;
 pub(crate) mod files;
+pub(crate) mod metrics;
 pub(crate) mod parameters;
 pub(crate) mod random;
 pub(crate) mod socket;

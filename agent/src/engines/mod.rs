@@ -20,3 +20,4 @@ mod setback;
 pub(crate) mod settings;
 pub(crate) mod ssh;
 pub(crate) mod state;
+pub(crate) mod survey;

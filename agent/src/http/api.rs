@@ -12,6 +12,9 @@ pub(crate) trait Api: Send + Sync + 'static {
     /// Whether clients may use HTTP/2 as well as HTTP/1.1.
     const SERVES_HTTP2: bool = false;
 
+    /// Paths that load balancers poll. They are left out of the metrics.
+    const PROBES: &[&str] = &[];
+
     fn handle(
         &self,
         access: &Access,

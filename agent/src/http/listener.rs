@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use hyper::http::uri::Authority;
@@ -25,6 +25,7 @@ use super::rejection::Rejection;
 use super::request::Request;
 use super::response::{Response, respond};
 use crate::base::error::misconfigured;
+use crate::base::metrics::{METRICS, Outcome, Service};
 use crate::base::socket;
 
 /// Connections of one listener. More wait to be accepted.
@@ -49,36 +50,38 @@ pub(crate) async fn finish_open_requests() {
 }
 
 pub(crate) struct Listener {
-    name: &'static str,
+    service: Service,
     listener: TcpListener,
     access: watch::Receiver<Arc<Access>>,
 }
 
 impl Listener {
-    /// `name` is that of its flag.
     pub(crate) async fn bind(
-        name: &'static str,
+        service: Service,
         address: &str,
         access: watch::Receiver<Arc<Access>>,
     ) -> Result<Self, Error> {
+        let name = service.name();
         let shown = escape::excerpt(address);
         let address = socket::resolve(name, address).await?;
         if access.borrow().tls.is_none() && !address.ip().is_loopback() {
             let hint = "set [tls] in the file of --config; `symbolon-agent --init DIR` writes one";
             return Err(misconfigured(format!("--{name} {shown} is not on loopback, so it needs TLS"), hint));
         }
-        Ok(Self { name, listener: socket::listen(address).await?, access })
+        Ok(Self { service, listener: socket::listen(address).await?, access })
     }
 
     pub(crate) async fn serve(self, api: impl Api) {
-        let Self { name, listener, access } = self;
+        let Self { service, listener, access } = self;
+        METRICS.register(service);
+        let name = service.name();
         let scheme = if access.borrow().tls.is_some() { "https" } else { "http" };
         let address = listener.local_addr();
         tracing::info!(
             "listening: --{name} on {scheme}://{}",
             address.map(|address| address.to_string()).unwrap_or_default()
         );
-        let server = Arc::new(Server { name, api, access });
+        let server = Arc::new(Server { service, api, access });
         socket::accept_forever(
             MAX_CONNECTIONS,
             || listener.accept(),
@@ -89,7 +92,7 @@ impl Listener {
 }
 
 struct Server<A> {
-    name: &'static str,
+    service: Service,
     api: A,
     access: watch::Receiver<Arc<Access>>,
 }
@@ -148,14 +151,21 @@ impl<A: Api> Server<A> {
         if header_bytes > HEADER_BYTES.into() {
             return respond(431, "text/plain", format!("the headers exceed {HEADER_BYTES} bytes\n"));
         }
+        let started = Instant::now();
         let access = Arc::clone(&self.access.borrow());
         let result = match admit(&access, &request) {
             Ok(()) => self.api.handle(&access, &mut request).await,
             Err(rejection) => Err(rejection.into()),
         };
         request.discard_body().await;
-        result.unwrap_or_else(|error| {
+        let count = |response: &Response| {
+            if !A::PROBES.contains(&request.path()) {
+                METRICS.count_call(self.service, Outcome::of_status(response.status().as_u16()), started);
+            }
+        };
+        result.inspect(count).unwrap_or_else(|error| {
             let response = error.response();
+            count(&response);
             if response.status() != StatusCode::NOT_FOUND
                 && let Some(message) = error.log_message()
             {
@@ -165,7 +175,7 @@ impl<A: Api> Server<A> {
                 let path = escape::excerpt(path);
                 tracing::warn!(
                     "{}: {method} {path}: {} {}",
-                    self.name,
+                    self.service.name(),
                     response.status().as_u16(),
                     escape::line(message)
                 );

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::base::config::Tls;
 use crate::base::files::{read_chain, read_secret};
+use crate::base::metrics::{METRICS, Validity};
 
 pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConfig, Error> {
     let unusable = |problem: String| {
@@ -24,8 +25,10 @@ pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConf
     let key = key.existing()?;
     let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
         .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
+    let validity = Validity::of_chain(&chain);
     ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
+        .inspect(|_| METRICS.set_certificate("listeners", validity))
         .map_err(|error| unusable(format!("{} and {} do not fit: {error}", show_path(certificate), show_path(key))))
 }

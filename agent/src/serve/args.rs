@@ -69,6 +69,9 @@ pub(crate) struct Args {
     /// For --kubernetes or --tls, its key. For --ssh and --pkcs11, offer only these keys, in this order [default: every key that the identity may sign with]
     #[arg(long = "key", value_name = "KEY,...", value_delimiter = ',', value_parser = |text: &str| Name::new(text.trim()))]
     pub(super) keys: Vec<Name>,
+    /// Serve metrics for Prometheus on this HOST:PORT, without TLS or authentication
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["init", "parameters"])]
+    pub(super) metrics: Option<String>,
     /// Tokens that --vault, --gcp and --console accept, one on each line
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<SecretFile>,

@@ -14,10 +14,12 @@ use tokio::sync::watch;
 use super::access::{self, Identities};
 use super::args::Args;
 use super::leases::end_leases;
+use super::metrics;
 use super::reload::Reloader;
 use crate::api::{aws, console, gcp, kubernetes, pkcs11, ssh, tls, vault};
 use crate::backend::SigningKeys;
 use crate::base::error::misconfigured;
+use crate::base::metrics::{METRICS, Service};
 use crate::base::socket::{self, Socket, Users};
 use crate::http::{Access, Listener};
 
@@ -51,6 +53,10 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
             "limit other listeners by the identity's roles",
         ));
     }
+    if let Some(address) = &args.metrics {
+        let listener = socket::listen(socket::resolve("metrics", address).await?).await?;
+        listeners.push(metrics::serve(listener, access.subscribe()).boxed_local());
+    }
     Ok((listeners, Reloader { args, connection, access, proxy }))
 }
 
@@ -61,6 +67,7 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
         tracing::info!("listening: export {variable}={}", escape::line(&escape::shell(socket.path())));
     };
     if let Some(path) = &args.ssh {
+        METRICS.register(Service::Ssh);
         let keys = Arc::new(ssh::Keys(keys()));
         let socket = socket(path, Users::Owner)?;
         let serve = async move {
@@ -70,6 +77,7 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
         listeners.push(serve.boxed_local());
     }
     if let Some(path) = &args.pkcs11 {
+        METRICS.register(Service::Pkcs11);
         let users = if args.pkcs11_group { Users::Group } else { Users::Owner };
         let tokens = pkcs11::Tokens::new(keys(), args.cert.clone())?;
         let socket = socket(path, users)?;
@@ -85,23 +93,23 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
 async fn bind_http(args: &Args, access: &watch::Sender<Arc<Access>>) -> Result<Listeners, Error> {
     let initial = Arc::clone(&access.borrow());
     let mut listeners = Vec::new();
-    let bind = |name, address| Listener::bind(name, address, access.subscribe());
+    let bind = |service, address| Listener::bind(service, address, access.subscribe());
     if let Some(address) = &args.vault {
         initial.credentials.require_token("--vault")?;
-        listeners.push(bind("vault", address).await?.serve(vault::Api::default()).boxed_local());
+        listeners.push(bind(Service::Vault, address).await?.serve(vault::Api::default()).boxed_local());
         listeners.push(end_leases(access.subscribe()).boxed_local());
     }
     if let Some(address) = &args.aws {
         initial.credentials.require_access_key()?;
-        listeners.push(bind("aws", address).await?.serve(aws::Api).boxed_local());
+        listeners.push(bind(Service::Aws, address).await?.serve(aws::Api).boxed_local());
     }
     if let Some(address) = &args.gcp {
         initial.credentials.require_token("--gcp")?;
-        listeners.push(bind("gcp", address).await?.serve(gcp::Api::new()?).boxed_local());
+        listeners.push(bind(Service::Gcp, address).await?.serve(gcp::Api::new()?).boxed_local());
     }
     if let Some(address) = &args.console {
         initial.credentials.require_token("--console")?;
-        listeners.push(bind("console", address).await?.serve(console::Api).boxed_local());
+        listeners.push(bind(Service::Console, address).await?.serve(console::Api).boxed_local());
     }
     Ok(listeners)
 }

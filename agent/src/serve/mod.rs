@@ -5,4 +5,5 @@ pub(crate) mod args;
 pub(crate) mod init;
 mod leases;
 pub(crate) mod listeners;
+mod metrics;
 mod reload;

@@ -93,7 +93,7 @@ networkPolicy:
     agent: []
 
 monitoring:
-  # Serves the nodes' metrics on port 7402.
+  # Serves the metrics of nodes and agents on port 7402.
   enabled: false
   # These two need the Prometheus Operator's custom resource definitions.
   podMonitor: true

@@ -137,7 +137,8 @@ def test_an_empty_list_of_peers_admits_nobody(tool, rendered):
 
 def test_a_packaged_chart_has_the_alert_rules_of_the_project(tool, tmp_path):
     run(tool("helm"), "package", CHART, "--destination", tmp_path)
-    values = json.dumps(IMAGE | {"monitoring": {"enabled": True, "labels": {"release": "prometheus"}}})
+    monitoring = {"enabled": True, "labels": {"release": "prometheus"}}
+    values = json.dumps(IMAGE | {"monitoring": monitoring, "agent": {"enabled": True}})
     manifests = run(tool("helm"), "template", "prod", *tmp_path.glob("*.tgz"), "--values=-", input=values).stdout
     rules, monitor = (of_kind(manifests, kind)["prod"] for kind in ("PrometheusRule", "PodMonitor"))
     assert rules["spec"] == yaml.safe_load((ROOT / "deploy/monitoring/alerts.yml").read_text())
@@ -145,6 +146,11 @@ def test_a_packaged_chart_has_the_alert_rules_of_the_project(tool, tmp_path):
     relabelings = monitor["spec"]["podMetricsEndpoints"][0]["relabelings"]
     labels = {one["targetLabel"]: one.get("replacement") for one in relabelings}
     assert labels == {"job": "symbolon", "cluster": "prod", "instance": None}
+    (of_agents,) = of_kind(manifests, "PodMonitor")["prod-agent"]["spec"]["podMetricsEndpoints"]
+    (agent,) = of_kind(manifests, "Deployment")["prod-agent"]["spec"]["template"]["spec"]["containers"]
+    assert of_agents["relabelings"][0]["replacement"] == "symbolon-agent"
+    assert {"name": of_agents["port"], "containerPort": 7402} in agent["ports"]
+    assert "--metrics=0.0.0.0:7402" in agent["args"]
 
 
 @pytest.mark.parametrize("values", VALUES)

@@ -11,7 +11,8 @@ from urllib.request import urlopen
 import pytest
 import yaml
 
-from harness import BIN, PATIENCE_SECONDS, ROOT, MeteredCluster, Process, free_ports, run
+from engine_support import Api
+from harness import BIN, PATIENCE_SECONDS, ROOT, Agent, MeteredCluster, Process, free_ports, run
 
 FILES = ROOT / "deploy/monitoring"
 RULES = {
@@ -91,6 +92,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CanaryCluster]
     with CanaryCluster(tmp_path_factory.mktemp("cluster")) as cluster:
         cluster.cli("key", "create", "canary")
         cluster.sign()
+        cluster.cli("audit", "verify", "--cluster")
         yield cluster
 
 
@@ -105,10 +107,28 @@ def monitor(cluster: CanaryCluster) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def prometheus(cluster: CanaryCluster, monitor: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
-    jobs = {"symbolon": [cluster.metrics_address(node) for node in cluster.NODES], "symbolon-monitor": [monitor]}
+def agent(cluster: CanaryCluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Agent]:
+    """With a database mount, and a PKI mount whose list it has served."""
+    with Agent(cluster, tmp_path_factory.mktemp("agent"), args=["--broker", "--metrics", "127.0.0.1:0"]) as agent:
+        api = Api(agent.vault, agent.token)
+        api.enable("database", "db")
+        cluster.cli("key", "create", "pki/ca", "--no-backup")
+        api.enable("pki", "pki").write("root/generate/existing", key_ref="pki/ca", common_name="Root", ttl="8760h")
+        api.ok("GET", "/pki/crl")
+        yield agent
+
+
+@pytest.fixture(scope="module")
+def prometheus(
+    cluster: CanaryCluster, monitor: str, agent: Agent, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Prometheus]:
+    jobs = {
+        "symbolon": [cluster.metrics_address(node) for node in cluster.NODES],
+        "symbolon-monitor": [monitor],
+        "symbolon-agent": [agent.address("metrics").removeprefix("http://")],
+    }
     with Prometheus(tmp_path_factory.mktemp("prometheus"), jobs) as prometheus:
-        prometheus.wait_for("all targets", lambda: prometheus.values("up") == [1] * (len(cluster.NODES) + 1))
+        prometheus.wait_for("all targets", lambda: prometheus.values("up") == [1] * (len(cluster.NODES) + 2))
         yield prometheus
 
 
@@ -144,12 +164,30 @@ def test_every_metric_in_rules_and_dashboard_exists(prometheus):
     assert set(re.findall(r"symbolon_\w+", f"{RULES} {QUERIES}")) - exported == set()
 
 
-def test_every_dashboard_query_returns_data(cluster, prometheus):
+def test_the_agent_counts_calls_and_logins_by_outcome_and_shows_expiries(agent, prometheus):
+    api = Api(agent.vault, agent.token)
+    api.refuses(400, "", "/auth/approle/login", role_id="none", secret_id="none")
+    Api(agent.vault, "wrong").refuses(403, "", "/pki/roles/web", "GET")
+    expected = {
+        'symbolon_agent_logins_total{outcome="refused"}': [1],
+        'symbolon_agent_calls_total{api="vault",outcome="refused"}': [2],
+        'symbolon_agent_calls_total{outcome="failed"}': [0, 0, 0],
+        'symbolon_agent_leases{mount="db"}': [0],
+        'round((symbolon_agent_expiry_timestamp_seconds{kind="ca",name="pki"} - time()) / 86400)': [365],
+        'symbolon_agent_lifetime_seconds{kind="crl",name="pki"}': [72 * 3600],
+    }
+    for query, values in expected.items():
+        prometheus.wait_for(query, lambda query=query, values=values: prometheus.values(query) == values)
+
+
+def test_every_dashboard_query_returns_data(cluster, agent, prometheus):
     def rates_are_known() -> list[float]:
         cluster.sign()
+        Api(agent.vault, agent.token).call("POST", "/transit/sign/canary", input="aGk=")
         return prometheus.values("sum(rate(symbolon_sign_sessions_count[1m])) > 0") and prometheus.values(
             'rate(symbolon_request_seconds_count{call="sign",code="ok"}[1m]) > 0'
             " and on () rate(symbolon_monitor_records_total[1m]) > 0 and on () symbolon_peer_round_trip_seconds"
+            " and on () rate(symbolon_agent_call_seconds_count[1m]) > 0 and on () symbolon_agent_leases"
         )
 
     prometheus.wait_for("signatures between two scrapes", rates_are_known)
@@ -157,7 +195,7 @@ def test_every_dashboard_query_returns_data(cluster, prometheus):
     assert [title for title, query in empty if not any(part in query for part in EMPTY_WHILE_HEALTHY)] == []
 
 
-def test_alerts_and_verdict_follow_the_loss_of_nodes(cluster, prometheus):
+def test_alerts_and_verdict_follow_the_loss_of_nodes(cluster, agent, prometheus):
     """Comes last, since it leaves the cluster without a majority."""
     # To a monitor that has just started, the only client may be a new one.
     prometheus.wait_for("silence", lambda: prometheus.alerts() <= {("SymbolonAnomaly", "firing")})
@@ -172,4 +210,12 @@ def test_alerts_and_verdict_follow_the_loss_of_nodes(cluster, prometheus):
     critical = {("SymbolonKeysBelowThreshold", "firing"), ("SymbolonNoLeader", "pending")}
     prometheus.wait_for("the critical alerts", lambda: critical <= prometheus.alerts())
     assert prometheus.verdict() == "Failing"
+
+    def calls_fail() -> bool:
+        Api(agent.vault, agent.token).call("POST", "/transit/sign/canary", input="aGk=")
+        return ("SymbolonAgentHighErrorRatio", "pending") in prometheus.alerts()
+
+    prometheus.wait_for("the agent's errors", calls_fail)
+    agent.stop()
+    prometheus.wait_for("the dead agent", lambda: ("SymbolonAllAgentsDown", "pending") in prometheus.alerts())
     assert [rule for group in prometheus.api("rules")["groups"] for rule in group["rules"] if "lastError" in rule] == []

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use self::mechanisms::ToSign;
 use self::objects::{Certificate, Key, Kind};
 use crate::backend::{SigningKeys, log_refusal};
+use crate::base::metrics::{METRICS, Service};
 
 /// How long a connection may take to send its request, and to take its reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,10 +66,10 @@ impl Tokens {
 
     async fn reply_to(&self, request: Request) -> io::Result<Vec<u8>> {
         match request {
-            Request::List => wire::encode(&self.list().await.map_err(refusal)),
-            Request::Sign { signer, mechanism, data } => {
-                wire::encode(&self.sign(signer, mechanism, data).await.map_err(refusal))
-            }
+            Request::List => wire::encode(&METRICS.metered(Service::Pkcs11, self.list()).await.map_err(refusal)),
+            Request::Sign { signer, mechanism, data } => wire::encode(
+                &METRICS.metered(Service::Pkcs11, self.sign(signer, mechanism, data)).await.map_err(refusal),
+            ),
         }
     }
 

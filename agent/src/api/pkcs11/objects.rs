@@ -17,6 +17,7 @@ use x509_cert::der::asn1::OctetString;
 use x509_cert::der::{self, Decode as _, Encode as _};
 
 use crate::base::files::read_chain;
+use crate::base::metrics::{METRICS, Validity};
 
 type Attribute = (CK_ATTRIBUTE_TYPE, Vec<u8>);
 
@@ -160,7 +161,10 @@ impl Certificate {
         let malformed = |error| {
             Error::new(ErrorCode::LocalFile, format!("{} has a malformed certificate: {error}", show_path(path)))
         };
-        read_chain(path)?.iter().map(|encoded| Self::parse(encoded).map_err(malformed)).collect()
+        let chain = read_chain(path)?;
+        let parsed = chain.iter().map(|encoded| Self::parse(encoded).map_err(malformed)).collect::<Result<_, _>>()?;
+        METRICS.set_certificate("pkcs11", Validity::of_chain(&chain));
+        Ok(parsed)
     }
 
     fn parse(encoded: &[u8]) -> der::Result<Self> {

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 pub(crate) use self::keys::Keys;
 use self::keys::Offered;
 use crate::backend::log_refusal;
+use crate::base::metrics::{METRICS, Service};
 
 /// The same as in OpenSSH's agent.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
@@ -35,7 +36,7 @@ pub(crate) async fn session(mut stream: UnixStream, keys: Arc<Keys>) -> io::Resu
         // `ssh-add` sends a private key before it learns that none is taken.
         let mut message = Zeroizing::new(vec![0; length]);
         stream.read_exact(&mut message).await?;
-        let response = session.answer(&message).await.unwrap_or_else(|error| {
+        let response = METRICS.metered(Service::Ssh, session.answer(&message)).await.unwrap_or_else(|error| {
             log_refusal(&error);
             Response::Failure
         });

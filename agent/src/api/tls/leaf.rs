@@ -15,6 +15,8 @@ use symbolon_files::escape;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 
+use crate::base::metrics::{METRICS, Validity};
+
 /// The pause after a failed renewal.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -46,6 +48,7 @@ impl Leaf {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| internal(&error))?;
         let (chain, expiry) =
             self.authority.certify_server(&key.subject_public_key_info(), &self.hosts, self.lifetime).await?;
+        let validity = Validity::of_chain(chain.get(..1).unwrap_or_default());
         let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .and_then(|builder| {
@@ -55,6 +58,9 @@ impl Leaf {
             })
             .map_err(|error| internal(&error))?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some((Arc::new(config), expiry));
+        // The start is backdated, which must not count as lifetime.
+        let validity = validity.map(|validity| Validity { lifetime_s: self.lifetime.as_secs(), ..validity });
+        METRICS.set_certificate("tls-leaf", validity);
         let expiry_ms = expiry.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
         tracing::info!("new certificate, valid until {}", rfc3339_ms(expiry_ms.try_into().unwrap_or(u64::MAX)));
         Ok(())

@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
@@ -25,6 +25,7 @@ use tokio_rustls::server::TlsStream;
 use self::leaf::Leaf;
 use crate::base::error::misconfigured;
 use crate::base::files::read_chain;
+use crate::base::metrics::{METRICS, Outcome, Service, Validity};
 use crate::base::socket;
 
 /// More wait to be accepted.
@@ -49,20 +50,29 @@ enum Credential {
     Leaf(Arc<Leaf>),
 }
 
+/// A reading of the certificate.
+struct Loaded {
+    credential: Credential,
+    validity: Option<Validity>,
+    /// The result of checking it against the cluster's key.
+    checked: Result<(), Error>,
+}
+
 impl Source {
-    /// Reads the certificate. Also returns the result of checking it against the cluster's key.
-    async fn load(&self, client: &Client) -> Result<(Credential, Result<(), Error>), Error> {
+    async fn load(&self, client: &Client) -> Result<Loaded, Error> {
         let chain = read_chain(&self.certificate)?;
+        let validity = Validity::of_chain(&chain);
         let Some((hosts, lifetime)) = self.leaf.clone() else {
             let key = ServerKey::new(client, &self.key, chain)?;
-            return Ok((Credential::Cluster(Arc::new(key.server_config()?)), key.check().await));
+            let credential = Credential::Cluster(Arc::new(key.server_config()?));
+            return Ok(Loaded { credential, validity, checked: key.check().await });
         };
         // Whatever --timeout says, an ECDSA key gets time for its set-up, and any other the library's default deadline.
         let client = client.with_deadline_for(symbolon_client::KeySuite::EcdsaP256);
         let leaf = Arc::new(Leaf::new(Authority::new(&client, &self.key, chain)?, hosts, lifetime));
-        let renewed = leaf.renew().await;
+        let checked = leaf.renew().await;
         leaf.keep_renewed();
-        Ok((Credential::Leaf(leaf), renewed))
+        Ok(Loaded { credential: Credential::Leaf(leaf), validity, checked })
     }
 }
 
@@ -79,12 +89,13 @@ impl Proxy {
     pub(crate) async fn new(client: &Client, source: Source, upstream: &str) -> Result<Arc<Self>, Error> {
         let upstream = address(upstream)
             .map_err(|_| misconfigured("--upstream is no HOST:PORT", "give one such as 127.0.0.1:8080"))?;
-        let (credential, checked) = source.load(client).await?;
+        let Loaded { credential, validity, checked } = source.load(client).await?;
         match checked {
             Err(error) if error.code().row().fault == Fault::Caller => return Err(error),
             Err(error) => tracing::warn!("cannot check the certificate yet: {}", escape::line(error.message())),
             Ok(()) => {}
         }
+        METRICS.set_certificate("tls", validity);
         let credential = watch::Sender::new(credential);
         let signing = Semaphore::new(MAX_HANDSHAKES / 2);
         Ok(Arc::new(Self { source, credential, upstream, handshake_timeout: TIMEOUT + client.deadline(), signing }))
@@ -92,12 +103,16 @@ impl Proxy {
 
     /// Replaces the certificate, but only with one that the cluster has confirmed.
     pub(crate) async fn reload(&self, client: &Client) -> Result<(), Error> {
-        let (credential, checked) = self.source.load(client).await?;
-        checked.map(|()| drop(self.credential.send_replace(credential)))
+        let Loaded { credential, validity, checked } = self.source.load(client).await?;
+        checked?;
+        METRICS.set_certificate("tls", validity);
+        self.credential.send_replace(credential);
+        Ok(())
     }
 
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
+        METRICS.register(Service::Tls);
         tracing::info!("listening: --tls on {address}");
         socket::accept_forever(MAX_CONNECTIONS, || listener.accept(), |(stream, _)| Arc::clone(&self).relay(stream))
             .await;
@@ -105,12 +120,15 @@ impl Proxy {
 
     async fn relay(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
+        let started = Instant::now();
+        let count = |outcome| METRICS.count_call(Service::Tls, outcome, started);
         let client = match timeout(self.handshake_timeout, self.handshake(stream)).await? {
             Err(error) if is_hang_up(&error) => return Ok(()),
-            result => result.map_err(explain)?,
+            result => result.inspect_err(|error| count(outcome(error))).map_err(explain)?,
         };
         let connected =
             timeout(TIMEOUT, TcpStream::connect(&self.upstream)).await.unwrap_or_else(|late| Err(late.into()));
+        count(if connected.is_ok() { Outcome::Ok } else { Outcome::Failed });
         let mut upstream =
             connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
         upstream.set_nodelay(true)?;
@@ -176,6 +194,12 @@ async fn pipe(
 fn is_hang_up(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof)
+}
+
+/// A handshake fails through no fault of the client if it is not signed, or if there is no certificate.
+fn outcome(error: &io::Error) -> Outcome {
+    let is_unsigned = matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::Other(_)));
+    if is_unsigned || error.kind() == io::ErrorKind::Other { Outcome::Failed } else { Outcome::Refused }
 }
 
 fn explain(error: io::Error) -> io::Error {

@@ -53,6 +53,8 @@ pub(crate) struct Api {
 impl http::Api for Api {
     type Error = Error;
 
+    const PROBES: &[&str] = &["/v1/sys/health", "/v1/sys/init", "/v1/sys/seal-status"];
+
     async fn handle(&self, Access { credentials, engines, .. }: &Access, request: &mut Request) -> Result<Response> {
         let path = request.decoded_path();
         let query = request.query();

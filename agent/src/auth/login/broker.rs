@@ -25,6 +25,7 @@ use crate::auth::sessions::Minter;
 use crate::backend::{Age, Backend, Cache, LogIn};
 use crate::base::config::{ConsoleSettings, LoginSettings};
 use crate::base::files::read_secret;
+use crate::base::metrics::{METRICS, Outcome};
 
 /// What an agent without a broker answers.
 pub(crate) const NO_BROKER: &str = "this agent serves no logins: start it with --broker, or configure [login]";
@@ -108,7 +109,9 @@ impl Broker {
 
     /// Checks a login, and opens a session.
     pub(crate) async fn open(&self, login: &Login<'_>, key: SessionKey) -> Result<Opened, Failure> {
-        let opened = Box::pin(self.limited(login.peer, login.role, |age| self.try_open(login, key, age))).await?;
+        let opened = Box::pin(self.limited(login.peer, login.role, |age| self.try_open(login, key, age))).await;
+        METRICS.logins.count(opened.as_ref().map_or_else(Failure::outcome, |_| Outcome::Ok));
+        let opened = opened?;
         let role = &opened.role.role.name;
         let subject = escape::line(&opened.subject);
         let name = login.web_identity.as_ref().and_then(|asked| asked.session_name);

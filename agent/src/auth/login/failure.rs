@@ -2,6 +2,8 @@
 
 use symbolon_client::Error;
 
+use crate::base::metrics::Outcome;
+
 /// Why a login failed. The broker has logged it, unless it is one of too many.
 pub(crate) enum Failure {
     Refused(String),
@@ -12,6 +14,15 @@ pub(crate) enum Failure {
     Limited,
     IssuerDown(Error),
     Unavailable(Error),
+}
+
+impl Failure {
+    pub(super) const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Refused(_) | Self::Expired(_) | Self::Invalid(_) | Self::Limited => Outcome::Refused,
+            Self::IssuerDown(_) | Self::Unavailable(_) => Outcome::Failed,
+        }
+    }
 }
 
 impl From<Error> for Failure {

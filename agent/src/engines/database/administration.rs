@@ -1,6 +1,7 @@
 //! The calls that set up connections and roles, and the rotation of the administrator's password.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use symbolon_client::Name;
@@ -114,7 +115,9 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
     }
     settings.password = next.clone();
     settings.next_password = None;
-    let Err(error) = mounted.store(&path, &settings, Some(version)).await else { return Ok(None) };
+    let Err(error) = mounted.store(&path, &settings, Some(version)).await else {
+        return Ok(backup_warning(mounted).await);
+    };
     let (.., now) = existing(mounted, name).await?;
     if now.password != next && now.next_password != Some(next) {
         let message = format!(
@@ -123,6 +126,24 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
         return Err(Error::new(ErrorKind::Internal, message));
     }
     Ok(Some(format!("the password is rotated, and the secret still has the old one too: {}", error.message)))
+}
+
+/// Waits briefly for the backup service, if the cluster has one: no other copy of a rotated password exists.
+async fn backup_warning(mounted: &Mounted<'_>) -> Option<String> {
+    const PATIENCE: Duration = Duration::from_secs(5);
+    const PAUSE: Duration = Duration::from_millis(100);
+    let client = mounted.engines.backend.client();
+    let started = Instant::now();
+    let mut stored_ms = None;
+    while started.elapsed() < PATIENCE {
+        let status = client.backup_status(0).await.ok()?;
+        let oldest_ms = status.backlog?.oldest_ms?;
+        if oldest_ms > *stored_ms.get_or_insert(status.overview.time_ms) {
+            return None;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Some("the new password is in no backup yet: check that `symbolon backup run` runs".to_owned())
 }
 
 pub(crate) async fn show_role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<Value> {

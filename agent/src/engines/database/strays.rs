@@ -1,4 +1,4 @@
-//! Strays: users that have a mount's comment, and no lease in this cluster. A restore leaves them behind.
+//! Strays: users that have a mount's comment, and no lease in this cluster. A restore leaves those that are newer than its backup.
 //!
 //! Another cluster with a mount of the same name writes the same comment, as does the original of a cluster that was
 //! restored for a drill. So a stray that still works is dropped only for a caller that names it, or asks for all.

@@ -3,6 +3,7 @@
 //! A mount has one issuer, and keeps no record of the certificates that it issues.
 
 pub(crate) mod certificates;
+pub(super) mod expiry;
 mod issuance;
 pub(crate) mod issuer;
 mod leaf_key;

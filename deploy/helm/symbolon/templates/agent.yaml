@@ -45,10 +45,16 @@ spec:
             {{- range $name, $port := $ports }}
             - --{{ $name }}={{ $.Values.listenAddress }}:{{ $port }}
             {{- end }}
+            {{- if .Values.monitoring.enabled }}
+            - --metrics={{ .Values.listenAddress }}:7402
+            {{- end }}
           env: {{- include "symbolon.env" $agent | nindent 12 }}
           ports:
             {{- range $name, $port := $ports }}
             - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
+            {{- if .Values.monitoring.enabled }}
+            - {name: metrics, containerPort: 7402}
             {{- end }}
           # An agent stays in its Service while the nodes are down, so that callers learn the cause.
           readinessProbe:

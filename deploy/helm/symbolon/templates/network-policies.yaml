@@ -18,16 +18,13 @@ metadata: {{- include "symbolon.metadata" (list $ $component) | nindent 2 }}
 spec:
   podSelector: {{ toJson (get $pods $component).podSelector }}
   policyTypes: [Ingress, Egress]
+  {{- $serves_metrics := and $.Values.monitoring.enabled $policy.from.metrics (ne $component "backup") }}
   {{- if eq $component "nodes" }}
   ingress:
     - ports: [{port: 7400}]
       from: {{ toJson $nodes }}
     - ports: [{port: 7401}]
       from: {{ concat $nodes (list $pods.agent $pods.backup) $policy.from.nodes | toJson }}
-    {{- if and $.Values.monitoring.enabled $policy.from.metrics }}
-    - ports: [{port: 7402}]
-      from: {{ toJson $policy.from.metrics }}
-    {{- end }}
   {{- else if and (eq $component "agent") $policy.from.agent }}
   ingress:
     - ports:
@@ -35,7 +32,13 @@ spec:
         - port: {{ . }}
         {{- end }}
       from: {{ toJson $policy.from.agent }}
+  {{- else if $serves_metrics }}
+  ingress:
   {{- end }}
+    {{- if $serves_metrics }}
+    - ports: [{port: 7402}]
+      from: {{ toJson $policy.from.metrics }}
+    {{- end }}
   egress:
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
     - ports: [{{ if eq $component "nodes" }}{port: 7400}, {{ end }}{port: 7401}]

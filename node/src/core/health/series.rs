@@ -8,7 +8,7 @@ use super::backup::BackupHealth;
 use super::vitals::Vitals;
 use crate::core::conditions::Condition;
 use crate::core::disk::DiskHealth;
-use crate::metrics::{ATTEMPT_ENDS, Counters, code_name, expose_histograms};
+use crate::metrics::{ATTEMPT_ENDS, Counters, code_name};
 
 /// The values of [`Vitals::role`].
 const ROLES: [&str; 6] = ["leader", "follower", "candidate", "learner", "waiting", "stopped"];
@@ -43,12 +43,7 @@ fn process(out: &mut Exposition, counters: &Counters) {
     };
     let family = ("symbolon_requests_total", "counter", "Client requests answered, by call and outcome.");
     out.many(family, &["call", "code"], ended().map(|(labels, times)| (labels, times.count())));
-    expose_histograms(
-        out,
-        ("symbolon_request_seconds", "Request latency, by call and outcome."),
-        &["call", "code"],
-        ended(),
-    );
+    out.histograms(("symbolon_request_seconds", "Request latency, by call and outcome."), &["call", "code"], ended());
     let help = "Client requests rejected because too many were in flight.";
     out.one("symbolon_requests_turned_away_total", "counter", help, counters.turned_away.load(Ordering::Relaxed));
     out.one("symbolon_requests_in_flight", "gauge", "Client requests in flight.", counters.requests_open.get());
@@ -64,7 +59,7 @@ fn process(out: &mut Exposition, counters: &Counters) {
 
 fn signing(out: &mut Exposition, counters: &Counters, vitals: &Vitals) {
     let help = "Holder sets tried per successful signature coordinated by this node.";
-    expose_histograms(out, ("symbolon_sign_sessions", help), &[], [(Vec::new(), &counters.sign_sessions)]);
+    out.histograms(("symbolon_sign_sessions", help), &[], [(Vec::new(), &counters.sign_sessions)]);
     let counts = counters.shares.counts([None]).into_iter();
     let family = ("symbolon_share_answers_total", "counter", "Requests for this node's shares, by outcome.");
     out.many(family, &["code"], counts.map(|(code, count)| (vec![code_name(code).to_owned()], count)));
