@@ -59,7 +59,7 @@ use crate::link::inbound::PeerService;
 use crate::link::outbound::Links;
 use crate::load::{Loaded, load};
 use crate::ports::ports;
-use crate::seal::{FileVault, SlotFile, Tpm};
+use crate::seal::{FileVault, SealError, SealKey, SlotFile, Tpm};
 use crate::serve::metrics::Page;
 use crate::serve::{client::ClientService, health, metrics};
 use crate::store::rocks::{self, Closing, RocksStore};
@@ -148,7 +148,9 @@ impl Surroundings for System {
     }
 
     fn process_time(&self) -> Duration {
-        ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
+        let all = ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).unwrap_or_default();
+        // Asking for this figure causes a scrub, which is no part of the work that it measures.
+        all.saturating_sub(cpu::time_of_threads(|name| name == scrub::THREAD))
     }
 
     fn open_files(&self) -> Option<(u64, u64)> {
@@ -169,10 +171,16 @@ impl Surroundings for System {
 }
 
 fn open_slots(loaded: &Loaded) -> Result<SlotFile, String> {
+    open_slots_with(loaded, SlotFile::open)
+}
+
+type OpenSlots = fn(&Path, &SealKey, [u8; 32], u16) -> Result<SlotFile, SealError>;
+
+fn open_slots_with(loaded: &Loaded, open: OpenSlots) -> Result<SlotFile, String> {
     let path = loaded.config.slots();
     let cluster = *loaded.genesis.cluster_id().as_bytes();
     let fresh = !rocks::directory(&loaded.config.data).exists();
-    let open = if fresh && !path.exists() { SlotFile::create } else { SlotFile::open };
+    let open = if fresh && !path.exists() { SlotFile::create } else { open };
     let slots = loaded.with_seal_key(|key| open(&path, key, cluster, loaded.me.get()))?;
     let slots = slots.map_err(|e| e.to_string())?;
     // Refused before RocksDB creates an empty store in its place.
@@ -250,9 +258,27 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
     // Every task goes, and with the last of them the store.
     drop((workers, control));
     if let Some(closing) = closing {
-        closing.wait();
+        close(closing, &result);
     }
     result
+}
+
+/// A scrub cannot be interrupted, and keeps the store open. All that was acknowledged is synced, so the process may just end.
+#[expect(unsafe_code, reason = "`process::exit` would run RocksDB's destructors while it works")]
+fn close(closing: Closing, result: &Result<(), String>) {
+    const PATIENCE: Duration = Duration::from_secs(10);
+    let (closed, waiting) = std::sync::mpsc::channel::<()>();
+    let failure = result.clone().err();
+    let _ = std::thread::Builder::new().spawn(move || {
+        if waiting.recv_timeout(PATIENCE) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            failure.iter().for_each(|reason| tracing::error!(%reason, "the node has failed"));
+            tracing::info!("stopping without waiting for the store to close");
+            // SAFETY: `_exit` has no preconditions.
+            unsafe { nix::libc::_exit(failure.is_some().into()) }
+        }
+    });
+    closing.wait();
+    drop(closed);
 }
 
 async fn open_core(loaded: &Loaded, data: &DataDirectory) -> Result<(RocksStore, FileVault, Arrival), String> {
@@ -311,7 +337,7 @@ async fn serve(
         Links::new(&identity, cluster, arrival, PeerBoots::new(store.clone()), known.clone(), workers.clone());
     let transport = transport.map_err(|e| e.to_string())?;
     let overrides = Arc::new(AddressOverrides::new(config.peer_addresses.clone()));
-    let scrubber = Arc::new(Scrubber::start(reloader.path(), &config, store.clone(), vault.scrubber()));
+    let scrubber = Arc::new(Scrubber::start(reloader.path(), &config, store.clone(), &vault));
     let tpm = config.tpm().map(|tpm| Arc::new(tpm.into()));
     let parts = Parts {
         me,
@@ -366,7 +392,7 @@ async fn serve(
     // The listeners run until another node has taken over.
     let stopped = async {
         futures::future::select(pin!(terminate.recv()), pin!(interrupt.recv())).await;
-        core.hand_over().await;
+        core.transfer_leadership().await;
     };
     let result = tokio::select! {
         served = peer_server => served.map_err(|e| format!("the peer listener failed: {e}")),

@@ -59,6 +59,11 @@ fn free_bytes(data: &Path) -> nix::Result<u64> {
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
+/// Whether an error's text names a lack of descriptors or memory, which says nothing about the disk. RocksDB gives only text.
+pub(crate) fn is_shortage(message: &str) -> bool {
+    ["Too many open files", "Cannot allocate memory"].iter().any(|cause| message.contains(cause))
+}
+
 /// Drops a file's clean pages from the kernel's cache, so that the next read comes from the disk.
 #[cfg(target_os = "linux")]
 pub(crate) fn evict(file: &File) {

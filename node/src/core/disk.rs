@@ -28,11 +28,13 @@ impl Scrub {
     }
 }
 
-/// Damage that a scrub has repaired from memory.
+/// Damage that has been repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repair {
-    /// That scrub.
-    pub scrub: Scrub,
+    /// The number of that scrub, or 0 for the start of the node.
+    pub scrub: u64,
+    /// When, in milliseconds since 1970.
+    pub time_ms: u64,
     /// What was damaged.
     pub what: String,
 }
@@ -46,6 +48,8 @@ pub struct DiskHealth {
     pub requested: u64,
     /// What the last scrub found and could not repair.
     pub damage: Option<String>,
+    /// Why the last scrub could not finish. The other results are then those of the one before.
+    pub unfinished: Option<String>,
     /// The files beside the store that a start needs, and that it found changed or missing.
     pub changed_files: Vec<String>,
     /// How many scrubs have repaired something.

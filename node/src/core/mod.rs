@@ -119,8 +119,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// If this node leads, lets another voter take over before it stops. Returns within about a second.
-    pub async fn hand_over(&self) {
-        self.0.consensus.replica.hand_over().await;
+    pub async fn transfer_leadership(&self) {
+        self.0.consensus.replica.transfer_leadership().await;
     }
 
     /// Stops Raft. The other tasks end with the runtime.

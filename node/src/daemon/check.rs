@@ -8,7 +8,7 @@ use symbolon_protocol::attestation::Quote;
 use symbolon_protocol::state::{members, records};
 
 use super::data::DataDirectory;
-use super::{check_boot, day_ms, open_slots};
+use super::{check_boot, day_ms, open_slots, open_slots_with};
 use crate::core::audit::Auditing;
 use crate::core::audit::examine::Examiner;
 use crate::examine::examine;
@@ -88,14 +88,14 @@ fn read_store(loaded: &Loaded) -> Result<RocksStore, String> {
     RocksStore::open_read_only(&directory).map_err(|e| format!("{}: {e}", directory.display()))
 }
 
-/// Opening the slots repairs a damaged copy from the other, which may be the only sign of a failing disk.
+/// Damage is left for the start to repair, which then reports it as a condition.
 fn checked_slots(loaded: &Loaded, warn: impl Fn(&str)) -> Result<SlotFile, String> {
-    let slots = open_slots(loaded)?;
-    if slots.repaired_at_open() > 0 {
+    let slots = open_slots_with(loaded, SlotFile::inspect)?;
+    if slots.damaged_at_open() > 0 {
         warn(&format!(
-            "{}: damaged copies were repaired from their other copy: {}. Unless the node lost power, its disk may be failing",
+            "{} has damaged copies, which the next start repairs: {}. The disk may be failing",
             loaded.config.slots().display(),
-            slots.repaired_at_open()
+            slots.damaged_at_open()
         ));
     }
     Ok(slots)
@@ -146,7 +146,10 @@ pub fn repair(path: &Path) -> Result<String, String> {
     // Its lock keeps the node from running meanwhile.
     let slots = open_slots(&loaded)?;
     let opens = || check_boot(&slots, &read_store(&loaded)?);
-    let Err(fault) = opens() else { return Ok("nothing to repair: the store opens".to_owned()) };
+    let Err(fault) = opens() else {
+        let verified = suspect::verify_if_marked(&rocks::directory(&loaded.config.data));
+        return verified.map(|()| "nothing to repair: the store opens".to_owned());
+    };
     let Ok(Some(tail)) = TornTail::find(&rocks::directory(&loaded.config.data)) else {
         return Err(format!("nothing was changed: {fault}"));
     };

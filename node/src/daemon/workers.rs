@@ -47,7 +47,11 @@ pub(super) fn queue(priority: Priority, work: Work) {
 
 /// For work that blocks while it waits.
 pub(super) fn spawn(priority: Priority, work: Work) {
-    let spawned = std::thread::Builder::new().name(NAME.to_owned()).stack_size(STACK_BYTES).spawn(move || {
+    spawn_named(NAME, priority, work);
+}
+
+pub(super) fn spawn_named(name: &str, priority: Priority, work: Work) {
+    let spawned = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
         lower(priority);
         work();
     });

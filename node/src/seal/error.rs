@@ -45,6 +45,11 @@ pub enum SealError {
         /// What it is, as in "the {what}".
         what: &'static str,
     },
+    /// The open slot file has another name now.
+    SlotFileMoved {
+        /// Where it was.
+        path: PathBuf,
+    },
     /// The path of a passphrase names no file, and may be the passphrase itself.
     NoSecretFile(secret::Missing),
     /// A secret is not in a regular file.
@@ -184,6 +189,12 @@ impl fmt::Display for SealError {
                 f,
                 "the {what} {} does not exist: check the path in the configuration; \
                  a node that has stored anything needs the same file again, or must be replaced (`symbolon member replace`)",
+                path.display()
+            ),
+            Self::SlotFileMoved { path } => write!(
+                f,
+                "the key-slot file was moved away from {} while in use: move it back before the node restarts, because a \
+                 copy lacks later changes",
                 path.display()
             ),
             Self::NoSecretFile(missing) => write!(f, "{missing}"),

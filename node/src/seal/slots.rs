@@ -59,6 +59,15 @@ pub struct SlotFile {
     stopped: bool,
     /// The copies of headers, sequence records and slots that opening has repaired.
     repaired_at_open: usize,
+    /// Those of them that were unreadable. A crash leaves a copy outdated, but readable.
+    damaged_at_open: usize,
+}
+
+/// What opening does about a copy that is damaged or outdated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repairs {
+    Written,
+    Counted,
 }
 
 struct UsedSlot {
@@ -110,12 +119,30 @@ impl SlotFile {
     /// bad, [`SealError::SlotFileDamaged`], [`SealError::SequenceUnreadable`] or
     /// [`SealError::SlotUnreadable`]; [`SealError::SlotContradiction`]; [`SealError::Io`].
     pub fn open(path: &Path, seal: &SealKey, cluster: [u8; 32], node: u16) -> Result<Self, SealError> {
+        Self::load(path, FileKeys::new(seal, cluster, node)?, Repairs::Written)
+    }
+
+    /// Like [`SlotFile::open`], for a caller that only reads. It repairs nothing.
+    ///
+    /// # Errors
+    /// As [`SlotFile::open`].
+    pub fn inspect(path: &Path, seal: &SealKey, cluster: [u8; 32], node: u16) -> Result<Self, SealError> {
+        Self::load(path, FileKeys::new(seal, cluster, node)?, Repairs::Counted)
+    }
+
+    fn load(path: &Path, keys: FileKeys, repairs: Repairs) -> Result<Self, SealError> {
         let file = OpenOptions::new().read(true).write(true).open(path).map_err(open_error(path, "key-slot file"))?;
-        let mut slots = Self::locked(path, file, FileKeys::new(seal, cluster, node)?)?;
-        slots.load_header()?;
-        slots.load_sequence()?;
-        slots.load_slots()?;
+        let mut slots = Self::locked(path, file, keys)?;
+        slots.load_header(repairs)?;
+        slots.load_sequence(repairs)?;
+        slots.load_slots(repairs)?;
         Ok(slots)
+    }
+
+    /// How many copies were unreadable when the file was opened.
+    #[must_use]
+    pub const fn damaged_at_open(&self) -> usize {
+        self.damaged_at_open
     }
 
     /// Writes a copy under another seal key to the new file `path`, and reads it back.
@@ -269,10 +296,11 @@ impl SlotFile {
             changed: Vec::new(),
             stopped: false,
             repaired_at_open: 0,
+            damaged_at_open: 0,
         })
     }
 
-    fn load_header(&mut self) -> Result<(), SealError> {
+    fn load_header(&mut self, repairs: Repairs) -> Result<(), SealError> {
         let mut sides = Vec::with_capacity(Side::BOTH.len());
         for side in Side::BOTH {
             sides.push(self.keys.decode_header(side, &self.read(side.header_offset(), PAGE_LEN)?)?);
@@ -286,7 +314,8 @@ impl SlotFile {
         };
         self.header = best;
         for (side, found) in Side::BOTH.into_iter().zip(&sides) {
-            if !matches!(found, HeaderSide::Good(header) if *header == best) {
+            self.damaged_at_open += usize::from(!matches!(found, HeaderSide::Good(_)));
+            if repairs == Repairs::Written && !matches!(found, HeaderSide::Good(header) if *header == best) {
                 warn!(path = %self.path.display(), ?side, "header of the slot file repaired from its other copy");
                 self.repaired_at_open += 1;
                 let page = self.keys.encode_header(side, best)?;
@@ -315,7 +344,7 @@ impl SlotFile {
         error
     }
 
-    fn load_sequence(&mut self) -> Result<(), SealError> {
+    fn load_sequence(&mut self, repairs: Repairs) -> Result<(), SealError> {
         let mut good = Vec::with_capacity(Side::BOTH.len());
         for side in Side::BOTH {
             good.extend(self.keys.decode_sequence(side, &self.read(side.sequence_offset(), PAGE_LEN)?)?);
@@ -324,7 +353,8 @@ impl SlotFile {
             return Err(SealError::SequenceUnreadable { path: self.path.clone() });
         };
         self.sequence = *best;
-        if good.len() < Side::BOTH.len() {
+        self.damaged_at_open += Side::BOTH.len() - good.len();
+        if repairs == Repairs::Written && good.len() < Side::BOTH.len() {
             // The next generation goes to the other side, which is the bad one.
             warn!(path = %self.path.display(), "sequence record of the slot file repaired from its other copy");
             self.repaired_at_open += 1;
@@ -333,7 +363,7 @@ impl SlotFile {
         Ok(())
     }
 
-    fn load_slots(&mut self) -> Result<(), SealError> {
+    fn load_slots(&mut self, mode: Repairs) -> Result<(), SealError> {
         let mut repairs = Vec::new();
         for segment in 0..self.header.capacity / SLOTS_PER_SEGMENT {
             let region_a = self.read(Side::A.region_offset(segment), REGION_LEN)?;
@@ -345,6 +375,9 @@ impl SlotFile {
                 self.adopt(position, slot)?;
             }
         }
+        if mode == Repairs::Counted {
+            return Ok(());
+        }
         for Change { position, side, .. } in &repairs {
             warn!(path = %self.path.display(), slot = position, ?side, "key slot repaired from its other copy");
         }
@@ -354,9 +387,10 @@ impl SlotFile {
     }
 
     /// Decides between the two sides of a slot, and seals the one that lost anew.
-    fn resolve(&self, position: u32, a: &[u8], b: &[u8]) -> Result<(Slot, Option<Change>), SealError> {
+    fn resolve(&mut self, position: u32, a: &[u8], b: &[u8]) -> Result<(Slot, Option<Change>), SealError> {
         let a = self.keys.open_slot(Side::A, position, a);
         let b = self.keys.open_slot(Side::B, position, b);
+        self.damaged_at_open += usize::from(a.is_none() || b.is_none());
         let (slot, lost) = match (a, b) {
             (None, None) => return Err(SealError::SlotUnreadable { path: self.path.clone(), slot: position }),
             (Some(a), None) => (a, Side::B),

@@ -62,6 +62,10 @@ impl FileVault {
         Ok(Self { slots, flusher })
     }
 
+    pub(crate) fn damaged_at_open(&self) -> usize {
+        lock(&self.slots).damaged_at_open()
+    }
+
     pub(crate) fn scrubber(&self) -> SlotScrubber {
         SlotScrubber(self.flusher.clone())
     }

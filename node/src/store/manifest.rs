@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 use symbolon_protocol::identity::tagged_hash;
 
 const CHECK: &str = "symbolon/manifest/v1";
+const LENGTH: u64 = 56;
 /// Read at once, bytes.
 const CHUNK: usize = 64 << 10;
 
@@ -89,6 +90,8 @@ impl Watch {
     /// What the file system says.
     pub(super) fn begin(store: &Path) -> io::Result<Self> {
         let notes = File::options().create(true).truncate(false).write(true).mode(0o600).open(path(store))?;
+        // Anything after the note would invalidate it.
+        notes.set_len(notes.metadata()?.len().min(LENGTH))?;
         let (number, manifest) = current(store)?.ok_or_else(|| io::Error::other("CURRENT names no manifest"))?;
         let manifest = File::open(manifest)?;
         let mut watch = Self { store: store.to_owned(), notes, manifest, number, length: 0, digest: Sha256::new() };

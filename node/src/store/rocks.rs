@@ -357,8 +357,9 @@ fn flush_loop(db: Arc<DB>, mut notes: Notes, renew: &AtomicBool, waiters: &mpsc:
 }
 
 fn flush(db: &DB, notes: &mut Notes, renew: bool) -> Result<(), StoreFault> {
-    if renew {
-        *notes = Notes::open(db.path()).map_err(|e| note_fault(&e))?;
+    // After a failure, the next scrub tries again.
+    if renew && let Ok(renewed) = Notes::open(db.path()) {
+        *notes = renewed;
     }
     // Read first: a write during the flush may not be covered by it.
     let end = db.latest_sequence_number();

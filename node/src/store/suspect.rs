@@ -38,10 +38,11 @@ pub(crate) fn verify_if_marked(store: &Path) -> Result<(), String> {
     if !marker.exists() {
         return Ok(());
     }
+    tracing::warn!(marker = %marker.display(), "the store is marked as suspect: reading all of it, which may take minutes");
     let opened = RocksStore::open_read_only(store).map_err(|fault| format!("{}: {fault}", store.display()))?;
     opened.verify_tables().map_err(|fault| {
         format!(
-            "{}: {fault}. Only if the cluster cannot do without it, delete {}: the node then runs until it reads the damage",
+            "{}: {fault}, with `--lost`. Only if the cluster cannot do without it, delete {}: the node then runs until it reads the damage",
             store.display(),
             marker.display()
         )

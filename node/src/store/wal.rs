@@ -4,6 +4,8 @@
 //! masked CRC-32C of its type and payload (u32), the payload's length (u16), its type (u8) and the payload. A batch
 //! begins with the sequence number of its first write (u64). Numbers are little-endian.
 
+use crc32c::crc32c;
+
 const BLOCK: usize = 32 << 10;
 const HEADER: usize = 7;
 
@@ -53,9 +55,4 @@ pub(super) fn batches_from(log: &[u8], from: usize) -> impl Iterator<Item = u64>
     beginnings
         .filter(|(kind, _)| matches!(*kind, FULL | FIRST))
         .filter_map(|(_, payload)| payload.first_chunk().copied().map(u64::from_le_bytes))
-}
-
-fn crc32c(bytes: &[u8]) -> u32 {
-    let step = |crc: u32| (crc >> 1) ^ (0x82f6_3b78 * (crc & 1));
-    !bytes.iter().fold(!0, |crc: u32, byte| (0..8).fold(crc ^ u32::from(*byte), |crc, _| step(crc)))
 }

@@ -188,7 +188,7 @@ pub enum PeerCall {
     #[doc(hidden)]
     Envelope(HolderCall),
     /// The leader stops, and names its successor. The bytes are Raft's own structure, as in a [`RaftCall`].
-    HandOver(Bytes),
+    TransferLeadership(Bytes),
 }
 
 const EVALUATE: u8 = 50;
@@ -198,7 +198,7 @@ const SESSION: u8 = 53;
 const CAPACITY: u8 = 54;
 const SET_UP_PAIR: u8 = 55;
 const ENVELOPE: u8 = 56;
-const HAND_OVER: u8 = 57;
+const TRANSFER_LEADERSHIP: u8 = 57;
 
 impl PeerCall {
     /// Whether an encoded call is a FROST round, a request for a nonce batch or an evaluation.
@@ -220,8 +220,8 @@ impl Wire for PeerCall {
                 ENVELOPE.put(w);
                 call.put(w);
             }
-            Self::HandOver(request) => {
-                HAND_OVER.put(w);
+            Self::TransferLeadership(request) => {
+                TRANSFER_LEADERSHIP.put(w);
                 request.put(w);
             }
             Self::Tick => TICK.put(w),
@@ -238,13 +238,13 @@ impl Wire for PeerCall {
         }
     }
     fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
-        if !(EVALUATE..=HAND_OVER).any(|tag| r.starts_with(tag)) {
+        if !(EVALUATE..=TRANSFER_LEADERSHIP).any(|tag| r.starts_with(tag)) {
             return WorkCall::take(r).map(Self::Work);
         }
         match u8::take(r)? {
             EVALUATE => Wire::take(r).map(Self::Evaluate),
             ENVELOPE => Wire::take(r).map(Self::Envelope),
-            HAND_OVER => Wire::take(r).map(Self::HandOver),
+            TRANSFER_LEADERSHIP => Wire::take(r).map(Self::TransferLeadership),
             TICK => Ok(Self::Tick),
             CAPACITY => Ok(Self::Capacity),
             SET_UP_PAIR => Wire::take(r).map(Self::SetUpPair),

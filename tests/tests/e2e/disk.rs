@@ -7,6 +7,7 @@ mod clock;
 mod erased;
 mod file;
 mod full;
+mod scrub;
 mod torn;
 
 use serde_json::Value;

@@ -133,6 +133,16 @@ fn a_cluster_grows_loses_a_node_for_good_and_has_it_replaced() {
     let fresh = stranger(&cluster, "fresh-home");
     assert_signs(&fresh, "release", &public, b"with genesis alone");
     assert_eq!(members(&fresh)["membership"], members(&fresh)["proved"]);
+    // The node that left still answers, and would tell a new client that it has no leader.
+    for round in 0..4 {
+        let new = |command: &str| {
+            stranger(&cluster, &format!("{command}{round}"))
+                .with("SYMBOLON_ENDPOINTS", "")
+                .call(&[command, "-o", "json"])
+        };
+        assert!(!new("status").json()["leader"].is_null());
+        assert!(round > 0 || !nodes_in(&new("doctor").json()).contains(&"node3"));
+    }
     let other = stranger(&cluster, "other-home");
     let newcomers = [fourth.client_address.clone(), fifth.client_address.clone()];
     assert_signs(&other.endpoints(&newcomers), "release", &public, b"of nodes that genesis does not name");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_files::secret::SecretFile;
 use symbolon_files::text;
 use symbolon_protocol::error::ErrorCode;
@@ -117,7 +117,7 @@ async fn list(context: &Context, args: List) -> Done {
             (Vec::new(), after)
         }
     };
-    let mut stream = client.event_stream(next, filter);
+    let mut stream = client.event_stream(next, filter.clone());
     if args.follow {
         print(context, &client, &shown, args.signed).await?;
         return follow(context, &client, stream, args.signed).await;
@@ -136,7 +136,30 @@ async fn list(context: &Context, args: List) -> Done {
         context.out.note("no matching events");
         return Ok(());
     }
-    context.out.table(&HEADINGS, all.iter().map(row).collect())
+    context.out.table(&HEADINGS, all.iter().map(row).collect())?;
+    if let (None, Some(first)) = (&args.after, all.first().filter(|_| all.len() >= args.limit as usize)) {
+        note_earlier_warnings(context, &client, filter, first).await;
+    }
+    Ok(())
+}
+
+/// Routine events can push an outage out of a list within seconds.
+async fn note_earlier_warnings(context: &Context, client: &Client, filter: Filter, first_shown: &Event) {
+    const RECENT_MS: u64 = 3_600_000;
+    const SHOWN: usize = 5;
+    if filter.severity != Severity::Info {
+        return;
+    }
+    let Ok(page) = client.events(None, 100, &Filter { severity: Severity::Warning, ..filter }).await else { return };
+    let since_ms = now_ms().saturating_sub(RECENT_MS);
+    let is_left_out = |event: &&Event| event.place < first_shown.place && event.time_ms >= since_ms;
+    let earlier = Vec::from_iter(page.events.iter().filter(is_left_out));
+    if !earlier.is_empty() {
+        context.out.note("the last hour also had these warnings; `--severity warning` lists all:");
+    }
+    for event in earlier.iter().skip(earlier.len().saturating_sub(SHOWN)) {
+        context.out.note(&row(event).join("  "));
+    }
 }
 
 /// Goes on for ever, also while no node answers.

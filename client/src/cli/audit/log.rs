@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Only requests refused by the cluster or by individual nodes
     #[arg(long)]
     refused: bool,
-    /// Include entries proposed by nodes: votes, ticks and anchors
+    /// Include entries proposed by nodes (votes, ticks and anchors), and in a table the backup service's routine entries
     #[arg(long)]
     all: bool,
     /// Maximum number of recent entries; 0 for all
@@ -48,6 +48,8 @@ pub(crate) struct Args {
     /// Follow new entries
     #[arg(long)]
     follow: bool,
+    #[arg(skip)]
+    hides_backup_parts: bool,
 }
 
 impl Args {
@@ -81,7 +83,13 @@ trait Line: Sized {
 impl Line for LogLine {
     const HEADINGS: &'static [&'static str] = &["INDEX", "TIME", "WHO", "ACTION", "ON", "DETAIL", "OUTCOME"];
     async fn page(client: &Client, args: &Args, page: Page) -> Done<(Vec<Self>, Option<u64>, u64)> {
-        let found = client.audit_log(page, &args.filter()).await?;
+        let mut found = client.audit_log(page, &args.filter()).await?;
+        if args.hides_backup_parts {
+            found.lines.retain(|line| {
+                let entry = json::LogEntry::new(client, &line.record, None, None);
+                entry.action != "record backup part" || entry.outcome != "done"
+            });
+        }
         Ok((found.lines, found.next, found.size))
     }
     fn row(&self, client: &Client) -> Vec<String> {
@@ -134,7 +142,9 @@ impl Line for UsageLine {
     }
 }
 
-pub(crate) async fn run(context: &Context, args: Args) -> Done {
+pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
+    // With a busy backup service, they are every second entry.
+    args.hides_backup_parts = !(args.all || args.action.is_some() || args.client.is_some() || context.out.is_json());
     let client = context.client(DEADLINE).await?;
     if let Some((role, _)) = args.client.as_ref().and_then(|client| client.split_once(':')) {
         warn_if_unknown_role(context, &client, role).await;

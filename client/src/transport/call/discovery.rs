@@ -64,10 +64,10 @@ impl Client {
     /// Asks every endpoint for membership changes, because a node that has left does not know of them. Returns whether
     /// there were any.
     pub(crate) async fn follow_at_all(&self) -> bool {
-        const LIMIT: Duration = Duration::from_secs(1);
         let known = self.members().version;
         let links = self.links();
-        futures::future::join_all(links.iter().map(|link| self.follow_at(link, LIMIT.min(self.deadline())))).await;
+        futures::future::join_all(links.iter().map(|link| self.follow_at(link, PROBE_TIMEOUT.min(self.deadline()))))
+            .await;
         self.members().version != known
     }
 

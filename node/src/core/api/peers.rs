@@ -170,9 +170,9 @@ impl<P: Platform> PeerRouter<P> {
                 charge(limits::PEER_CALLS)?;
                 Ok(encode(&CapacityAnswer::Capacity(self.usage.capacity())))
             }
-            PeerCall::HandOver(request) => {
+            PeerCall::TransferLeadership(request) => {
                 charge(limits::PEER_CALLS)?;
-                self.inbound.hand_over(from, &request.0).await.map(|()| encode(&WorkAnswer::Taken))
+                self.inbound.transfer_leadership(from, &request.0).await.map(|()| encode(&WorkAnswer::Taken))
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;

@@ -64,12 +64,13 @@ pub(super) fn awaited_scrub(after: &Bytes) -> Option<u64> {
 
 /// What the scrubs from the one with this number on have found.
 pub(super) fn disk_findings(health: DiskHealth, number: u64) -> Vec<Finding> {
-    let DiskHealth { damage, changed_files, last_repair, .. } = health;
+    let DiskHealth { damage, unfinished, changed_files, last_repair, .. } = health;
     let repaired = "was damaged, and is written again from memory: check the disk";
     let changed = "is changed or gone, and the next start needs it: put it back";
     (damage.into_iter().map(|damage| Finding::new("disk", "the store", damage)))
+        .chain(unfinished.map(|cause| Finding::new("disk", "the store", format!("could not be read whole: {cause}"))))
         .chain(changed_files.into_iter().map(|file| Finding::new("disk", file, changed)))
-        .chain(last_repair.filter(|it| it.scrub.number >= number).map(|it| Finding::new("repaired", it.what, repaired)))
+        .chain(last_repair.filter(|it| it.scrub >= number).map(|it| Finding::new("repaired", it.what, repaired)))
         .collect()
 }
 

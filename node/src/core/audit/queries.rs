@@ -258,18 +258,29 @@ impl<P: Platform> AuditQueries<P> {
         answer().or_stop(&self.cx)
     }
 
-    /// Examines one part of the store on a blocking thread, and again if a snapshot may have replaced the tables
-    /// meanwhile. Those reads may come from a cache, so the last part is a scrub of the disk.
+    /// Examines one part of the store. The first is a scrub of the disk: the others may be read from a cache, and reading a
+    /// damaged block would stop the node.
     async fn examine(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
-        if let Some(number) = awaited_scrub(&after) {
+        let surroundings = &self.cx.surroundings;
+        let number = match awaited_scrub(&after) {
+            Some(number) if number <= surroundings.disk_health().requested => number,
+            None if !after.0.is_empty() => return self.examine_records(after).await,
             // After a restart, scrubs are numbered anew.
-            let is_forgotten = number > self.cx.surroundings.disk_health().requested;
-            let number = if is_forgotten { self.cx.surroundings.request_scrub() } else { number };
-            return Ok(match self.cx.await_scrub(number).await {
-                Some(health) => Examined { findings: disk_findings(health, number), ..Examined::default() },
-                None => Examined { next: Some(scrub_cursor(number)), ..Examined::default() },
-            });
-        }
+            _ => surroundings.request_scrub(),
+        };
+        let Some(health) = self.cx.await_scrub(number).await else {
+            return Ok(Examined { next: Some(scrub_cursor(number)), ..Examined::default() });
+        };
+        let mut examined = match health.damage {
+            Some(_) => Examined::default(),
+            None => self.examine_records(Bytes::default()).await?,
+        };
+        examined.findings.extend(disk_findings(health, number).into_iter().chain(self.quarantine()?));
+        Ok(examined)
+    }
+
+    /// Examines some records on a blocking thread, and again if a snapshot may have replaced the tables meanwhile.
+    async fn examine_records(self: &Arc<Self>, after: Bytes) -> Result<Examined, Refusal> {
         let part = || {
             let this = Arc::clone(self);
             let after = after.clone();
@@ -288,12 +299,7 @@ impl<P: Platform> AuditQueries<P> {
             examined = part().await;
         }
         let examined = examined.map_err(|e| Refusal::new(ErrorCode::Internal, e.to_string()))?;
-        let mut examined = examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))?;
-        if after.0.is_empty() {
-            examined.findings.extend(self.quarantine()?);
-        }
-        examined.next.get_or_insert_with(|| scrub_cursor(self.cx.surroundings.request_scrub()));
-        Ok(examined)
+        examined.map_err(|e| Refusal::new(ErrorCode::StorageFailed, e.to_string()))
     }
 
     /// An older copy of a store is consistent in itself, so only the peers' refusal shows it. One alone may lie.

@@ -20,7 +20,7 @@ use crate::core::types::Surroundings;
 /// Voters with their public keys.
 pub(super) type Voters = BTreeMap<NodeId, PublicKey>;
 
-const HAND_OVER_INTERVAL_MS: u64 = 30_000;
+const TRANSFER_INTERVAL_MS: u64 = 30_000;
 
 type Reading = Box<dyn Fn() -> u64 + Send + Sync>;
 
@@ -38,7 +38,7 @@ pub(super) struct Elections {
     newer_votes: ClaimLimiter,
     /// Limits claims of unknown voters.
     new_voters: ClaimLimiter,
-    hand_overs: ClaimLimiter,
+    transfers: ClaimLimiter,
     /// Peers found to lack acknowledged entries during this boot. Their streams may still be open.
     rolled_back: Mutex<BTreeSet<NodeId>>,
 }
@@ -82,7 +82,7 @@ impl Elections {
             grants: Mutex::default(),
             newer_votes: ClaimLimiter::default(),
             new_voters: ClaimLimiter::default(),
-            hand_overs: ClaimLimiter::default(),
+            transfers: ClaimLimiter::default(),
             rolled_back: Mutex::default(),
         }
     }
@@ -156,10 +156,9 @@ impl Elections {
         self.new_voters.allows(peer, (self.boot_ms)())
     }
 
-    /// Whether to accept a leader's hand-over. Unlimited, two peers could keep leadership between them, and never be seen to
-    /// stall.
-    pub(super) fn accepts_hand_over(&self, peer: NodeId) -> bool {
-        self.hand_overs.allows_every(HAND_OVER_INTERVAL_MS, peer, (self.boot_ms)())
+    /// Whether to accept a leader's transfer of leadership. Each one pauses the cluster for an election.
+    pub(super) fn accepts_transfer(&self, peer: NodeId) -> bool {
+        self.transfers.allows_every(TRANSFER_INTERVAL_MS, peer, (self.boot_ms)())
     }
 
     /// Whether to accept a peer's claim of a newer vote. Unlimited, such claims could depose every leader.

@@ -68,9 +68,10 @@ impl<P: Platform> RaftInbound<P> {
                 self.append(from, unpack(&bytes).map_err(malformed)?, &grants).await
             }
             RaftCall::Vote(Bytes(bytes)) => {
-                let rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
+                let mut rpc: VoteRequest<P::Raft> = unpack(&bytes).map_err(malformed)?;
                 self.validate(from, |validator| validator.check_vote(from, &rpc))?;
                 self.check_progress(from, &rpc.vote)?;
+                rpc.leadership_transfer = self.replica.is_successor(from);
                 let vote = rpc.vote;
                 let answer = self.replica.raft().vote(rpc).await.map_err(stopped)?;
                 let bytes = pack(&answer).map_err(malformed)?;
@@ -113,14 +114,16 @@ impl<P: Platform> RaftInbound<P> {
 
     /// Lets an election begin before the leader's lease has run out. Only that leader can ask for this: Raft ignores the
     /// request unless it has the vote that this node follows.
-    pub(crate) async fn hand_over(&self, from: NodeId, request: &[u8]) -> Result<(), Refusal> {
+    pub(crate) async fn transfer_leadership(&self, from: NodeId, request: &[u8]) -> Result<(), Refusal> {
         let request: TransferLeaderRequest<P::Raft> = unpack(request).or_refuse(ErrorCode::InvalidArgument)?;
         self.validate(from, |validator| validator.check_sender(from, request.from_leader()))?;
-        if !request.from_leader().committed || !self.elections.accepts_hand_over(from) {
-            return Err(Refusal::new(
-                ErrorCode::WrongState,
-                format!("node {from} does not lead, or has just handed over"),
-            ));
+        let leader = request.from_leader();
+        let is_accepted = leader.committed
+            && *request.to_node_id() != leader.leader_id.voted_for
+            && self.elections.accepts_transfer(from)
+            && lock(&self.stalls).accepts_transfer(leader, self.cx.boot_ms());
+        if !is_accepted {
+            return Err(Refusal::new(ErrorCode::WrongState, format!("node {from} may not transfer leadership now")));
         }
         self.replica.raft().handle_transfer_leader(request).await.map_err(stopped)?.or_refuse(ErrorCode::WrongState)
     }

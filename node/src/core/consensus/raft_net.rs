@@ -35,8 +35,8 @@ use crate::core::timing::RoundTrips;
 use crate::core::types::{Lane, NodeTypes, RaftLogId, RaftVote, Transport};
 use crate::store::Store;
 
-/// The other voters hear of a hand-over this much earlier than the successor, which then asks for their votes.
-const HAND_OVER_LEAD: Duration = Duration::from_millis(20);
+/// The other voters hear of a transfer of leadership this much earlier than the successor, which then asks for their votes.
+const TRANSFER_LEAD: Duration = Duration::from_millis(20);
 
 /// Creates the Raft client for each peer.
 #[derive(Clone)]
@@ -252,9 +252,9 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let target = self.target.ok_or_else(|| failed("no such node"))?;
         if *request.to_node_id() == raft_id(target) {
-            C::sleep(HAND_OVER_LEAD).await;
+            C::sleep(TRANSFER_LEAD).await;
         }
-        let call = encode(&PeerCall::HandOver(Bytes(pack(&request).map_err(failed)?)));
+        let call = encode(&PeerCall::TransferLeadership(Bytes(pack(&request).map_err(failed)?)));
         let called = self.network.transport.call(target, Lane::Work, call);
         // The leader stops whatever the answer is.
         C::timeout(option.hard_ttl(), called).await.map_err(failed)?.map_err(failed)?;
@@ -262,7 +262,7 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
     }
 
     async fn vote(&mut self, mut rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
-        // No voter takes a candidate's word for a hand-over. Each has ended the lease when the leader told it.
+        // No voter takes a candidate's word for a transfer of leadership. Each has ended the lease when the leader told it.
         rpc.leadership_transfer = false;
         let term = rpc.vote.leader_id.term;
         let (answer, granted): (VoteResponse<C>, _) =

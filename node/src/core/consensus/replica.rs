@@ -1,7 +1,7 @@
 //! This node's replica of the log: proposing entries, and waiting for current state.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -31,8 +31,10 @@ use crate::core::types::{EntryBytes, Platform};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
-const HAND_OVER_POLL: Duration = Duration::from_millis(5);
+/// Nodes that know this state version can be asked to take over.
+const TRANSFER_SINCE: u32 = 4;
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+const TRANSFER_POLL: Duration = Duration::from_millis(5);
 /// Round trips of a commit or a read through the leader: forwarding, the append or heartbeat that is in flight, the next
 /// one, and the commit index.
 const LEADER_ROUND_TRIPS: u32 = 4;
@@ -72,6 +74,8 @@ pub(crate) struct Replica<P: Platform> {
     eligibility: Mutex<Eligibility>,
     /// The boot time at which a majority last confirmed the leader for this node.
     leader_confirmed_ms: Mutex<Option<u64>>,
+    /// The node that this one has asked to take over, before it stops.
+    successor: OnceLock<NodeId>,
     read_rounds: Rounds,
     unknown_client_rounds: Rounds,
     unknown_client_places: Semaphore,
@@ -96,6 +100,7 @@ impl<P: Platform> Replica<P> {
             state_time: Mutex::default(),
             eligibility: Mutex::new(Eligibility::Eligible),
             leader_confirmed_ms: Mutex::default(),
+            successor: OnceLock::new(),
             read_rounds: Rounds::default(),
             unknown_client_rounds: Rounds::default(),
             unknown_client_places: Semaphore::new(UNKNOWN_CLIENTS_WAITING),
@@ -378,24 +383,32 @@ impl<P: Platform> Replica<P> {
     }
 
     /// If this node leads, asks the reachable voter with the longest log to take over, and waits briefly until one has.
-    pub(crate) async fn hand_over(&self) {
-        let is_candidate =
-            |node: &NodeId| *node != self.cx.me && self.members.is_voter(*node) && self.peers.is_reachable(*node);
+    pub(crate) async fn transfer_leadership(&self) {
+        let understands =
+            |node| self.peers.last_report(node).is_some_and(|it| it.status.state_version >= TRANSFER_SINCE);
+        let is_candidate = |node: &NodeId| {
+            *node != self.cx.me && self.members.is_voter(*node) && self.peers.is_reachable(*node) && understands(*node)
+        };
         let matched = self.metrics(|m| m.replication.clone()).into_iter().flatten();
         let candidates = matched.filter_map(|(id, matched)| Some((matched?.index, node_id(id).filter(is_candidate)?)));
         let Some((_, successor)) = candidates.max() else { return };
+        let successor = *self.successor.get_or_init(|| successor);
         if self.raft.trigger().transfer_leader(raft_id(successor)).await.is_err() {
             return;
         }
         let taken_over = async {
             while self.leader().is_none_or(|leader| leader == self.cx.me) {
-                P::sleep(HAND_OVER_POLL).await;
+                P::sleep(TRANSFER_POLL).await;
             }
         };
-        match P::timeout(self.via_leader(HAND_OVER_TIMEOUT), taken_over).await {
-            Ok(()) => tracing::info!(%successor, "handed leadership over"),
+        match P::timeout(self.via_leader(TRANSFER_TIMEOUT), taken_over).await {
+            Ok(()) => tracing::info!(leader = self.leader().map(NodeId::get), "handed leadership over"),
             Err(_) => tracing::info!(%successor, "no node took over in time; the others will elect a leader"),
         }
+    }
+
+    pub(super) fn is_successor(&self, node: NodeId) -> bool {
+        self.successor.get() == Some(&node)
     }
 
     pub(crate) async fn shutdown(&self) {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_protocol::contribute::Clocks;
-use symbolon_protocol::limits::{HEARSAY_MS, IDLE_LEADER_MS, LEFT_LEADER_MS, VOTES_IN_VAIN};
+use symbolon_protocol::limits::{HEARSAY_MS, IDLE_LEADER_MS, LEFT_LEADER_MS, TICK_MS, VOTES_IN_VAIN};
 
 use crate::core::types::RaftVote;
 
@@ -32,6 +32,8 @@ struct Following {
     /// The start of the timeout, which moves forward with state time.
     since: u64,
     last_call: u64,
+    /// Whether it has named a successor, which then inherits its timeout.
+    is_leaving: bool,
 }
 
 impl StallDetector {
@@ -49,8 +51,12 @@ impl StallDetector {
 
     /// Whether to keep following a leader that just called. No ticks are due before the cluster has started.
     pub(super) fn follows(&mut self, leader: &RaftVote, now: u64, has_started: impl FnOnce() -> bool) -> bool {
-        let same = |last: &Following| last.leader == *leader && now.saturating_sub(last.last_call) < SILENCE_MS;
-        let since = self.following.take().filter(same).map_or(now, |following| following.since);
+        let same = |last: &Following| {
+            (last.leader == *leader || last.is_leaving) && now.saturating_sub(last.last_call) < SILENCE_MS
+        };
+        let last = self.following.take().filter(same);
+        let is_leaving = last.as_ref().is_some_and(|last| last.is_leaving && last.leader == *leader);
+        let since = last.map_or(now, |last| last.since);
         let stalled = now.saturating_sub(since) >= IDLE_LEADER_MS;
         if stalled && has_started() {
             let node = leader.leader_id.voted_for;
@@ -58,8 +64,18 @@ impl StallDetector {
             self.shunned = Some((node, now.saturating_add(LEFT_LEADER_MS)));
             return false;
         }
-        self.following = Some(Following { leader: *leader, since: if stalled { now } else { since }, last_call: now });
+        self.following =
+            Some(Following { leader: *leader, since: if stalled { now } else { since }, last_call: now, is_leaving });
         true
+    }
+
+    /// Whether a leader may name a successor. Otherwise two peers could keep leadership between them, and never be seen to
+    /// stall. An honest successor must have time for the tick that is due.
+    pub(super) fn accepts_transfer(&mut self, leader: &RaftVote, now: u64) -> bool {
+        let is_in_time = |following: &&mut Following| {
+            following.leader == *leader && now.saturating_sub(following.since) < TICK_MS + SILENCE_MS
+        };
+        self.following.as_mut().filter(is_in_time).map(|following| following.is_leaving = true).is_some()
     }
 
     pub(super) fn is_shunned(&self, node: u64, now: u64) -> bool {
@@ -109,6 +125,17 @@ mod tests {
         );
         let again = shunned_at(&mut detector, leader(1, 2), until, &[]);
         assert_eq!(again, until + IDLE_LEADER_MS, "it gets the full timeout again");
+    }
+
+    #[test]
+    fn a_successor_inherits_the_timeout_and_a_late_transfer_is_refused() {
+        let mut detector = StallDetector::default();
+        (0..=TICK_MS).step_by(1_000).for_each(|now| assert!(detector.follows(&leader(1, 2), now, || true)));
+        assert!(!detector.accepts_transfer(&leader(1, 3), TICK_MS), "it does not lead");
+        assert!(!detector.accepts_transfer(&leader(1, 2), TICK_MS + SILENCE_MS));
+        assert!(detector.accepts_transfer(&leader(1, 2), TICK_MS));
+        assert!(detector.follows(&leader(1, 2), TICK_MS, || true));
+        assert_eq!(shunned_at(&mut detector, leader(2, 3), TICK_MS, &[]), IDLE_LEADER_MS);
     }
 
     #[test]

@@ -54,8 +54,8 @@ fn damage(vitals: &Vitals) -> Option<Problem> {
 
 fn repair(vitals: &Vitals) -> Option<Problem> {
     let repair = vitals.disk.last_repair.as_ref()?;
-    let detail = format!("{} found damage on its disk, and wrote this again from memory: {}", vitals.name, repair.what);
-    (vitals.now_ms.saturating_sub(repair.scrub.finished_ms) < REPAIR_REPORTED_MS)
+    let detail = format!("{} found damage on its disk, and repaired it: {}", vitals.name, repair.what);
+    (vitals.now_ms.saturating_sub(repair.time_ms) < REPAIR_REPORTED_MS)
         .then(|| Problem { weight: vitals.disk.repairs, ..Problem::new(Condition::DiskRepaired, detail) })
 }
 

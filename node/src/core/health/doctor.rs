@@ -29,7 +29,7 @@ const READY: &str = "ready";
 const SYNC_SAMPLES: usize = 5;
 const SHARES_PER_PAUSE: usize = 64;
 /// A scrub that took less than this is repeated for every examination.
-const QUICK_SCRUB: Duration = Duration::from_secs(1);
+const QUICK_SCRUB: Duration = Duration::from_millis(500);
 
 pub(crate) struct Doctor<P: Platform> {
     cx: Arc<NodeContext<P>>,
@@ -286,7 +286,13 @@ fn freshness(vitals: &Vitals) -> Check {
 /// There is no such check before the first scrub has finished.
 fn store(vitals: &Vitals) -> Option<Check> {
     let age_ms = vitals.now_ms.saturating_sub(vitals.disk.last?.finished_ms);
-    Some(Check::ok("store", format!("read from the disk {} ago", span(age_ms))))
+    Some(match &vitals.disk.unfinished {
+        Some(cause) => {
+            let detail = format!("the last scrub could not finish: {cause}");
+            Check::new("store", Level::Warning, detail, "raise the limit on open files or memory")
+        }
+        None => Check::ok("store", format!("read from the disk {} ago", span(age_ms))),
+    })
 }
 
 /// A cluster without secrets has no such check.

@@ -3,6 +3,7 @@
 //! Only the thread that writes the slots may call this, between two batches. An erasure thus always wins: it is either in
 //! memory already, or written afterwards.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -25,16 +26,17 @@ fn read_or_zeros(file: &File, offset: u64, length: usize) -> Vec<u8> {
 }
 
 impl SlotFile {
-    /// Checks one part of the file: first its name, headers and sequence records, and then each segment. Returns how many
+    /// Checks one part of the file: first its headers and sequence records, then each segment, and last its name. Returns how many
     /// copies were damaged, or `None` after the last part. Damaged slots are on disk with the next [`super::Changes`].
     pub(in crate::seal) fn scrub(slots: &Mutex<Self>, part: u32) -> Result<Option<usize>, SealError> {
         let Some(segment) = part.checked_sub(1) else { return lock(slots).scrub_head().map(Some) };
         let file = {
-            let slots = lock(slots);
-            if segment >= slots.header.capacity / SLOTS_PER_SEGMENT {
-                return Ok(None);
+            let mut slots = lock(slots);
+            match segment.cmp(&(slots.header.capacity / SLOTS_PER_SEGMENT)) {
+                Ordering::Less => Arc::clone(&slots.file),
+                Ordering::Equal => return slots.restore_name().map(|was_lost| Some(was_lost.into())),
+                Ordering::Greater => return Ok(None),
             }
-            Arc::clone(&slots.file)
         };
         let mut damaged = 0;
         for side in Side::BOTH {
@@ -46,7 +48,7 @@ impl SlotFile {
 
     fn scrub_head(&mut self) -> Result<usize, SealError> {
         self.check_running()?;
-        let mut damaged = usize::from(self.restore_name()?);
+        let mut damaged = 0;
         evict(&self.file);
         for side in Side::BOTH {
             let header = self.keys.decode_header(side, &read_or_zeros(&self.file, side.header_offset(), PAGE_LEN))?;
@@ -96,6 +98,7 @@ impl SlotFile {
 
     /// If the open file was removed or replaced, continues in a copy of it under its name. Returns whether it did.
     fn restore_name(&mut self) -> Result<bool, SealError> {
+        self.check_running()?;
         let own = self.file.metadata().map_err(io_error("examine", &self.path))?;
         match fs::metadata(&self.path) {
             Ok(named) if (named.dev(), named.ino()) == (own.dev(), own.ino()) => return Ok(false),
@@ -103,7 +106,7 @@ impl SlotFile {
                 return Err(io_error("examine", &self.path)(error));
             }
             // Somebody has moved it or its directory, and a second file would keep keys that are erased in the first.
-            _ if own.nlink() > 0 => return Err(SealError::Missing { path: self.path.clone(), what: "key-slot file" }),
+            _ if own.nlink() > 0 => return Err(SealError::SlotFileMoved { path: self.path.clone() }),
             _ => {}
         }
         let bytes = self.read(0, usize::try_from(own.len()).unwrap_or(0))?;

@@ -1,5 +1,6 @@
 //! Tests of the slot file: real files, damaged byte by byte.
 
+mod scrub;
 mod torn;
 
 use std::os::unix::fs::PermissionsExt;

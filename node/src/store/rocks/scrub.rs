@@ -1,7 +1,9 @@
 //! Reads an open store back from the disk, past every cache.
 
+use std::collections::BTreeSet;
 use std::ffi::{CStr, c_char};
 use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,15 +11,22 @@ use futures::executor::block_on;
 use rocksdb::AsRawPtr as _;
 use symbolon_protocol::table::StoreFault;
 
-use super::{RocksStore, fault, open_read_only, options};
-use crate::host::evict;
-use crate::store::{COLUMNS, Store as _, manifest, mark};
+use super::{RocksStore, check_manifest, check_tail, fault, note_fault, open_read_only, options};
+use crate::host::{evict, is_shortage};
+use crate::store::{COLUMNS, Store as _, manifest, mark, wal};
 
 /// A check can see a file in the middle of a write. Damage fails every try.
 const TRIES: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Keeps the second view of the store from loading the index of every table.
 const OPEN_TABLES: i32 = 20;
+
+/// The files beside the store, each with a check that it is intact.
+type Note = (&'static str, fn(&Path) -> bool);
+const NOTES: [Note; 2] = [
+    ("store.manifest", manifest::is_noted),
+    ("store.synced", |store| mark::synced(store).is_ok_and(|synced| synced > 0)),
+];
 
 impl RocksStore {
     /// Verifies the checksum of every block of every table file.
@@ -49,40 +58,70 @@ impl RocksStore {
     /// [`StoreFault`] for damage that cannot be repaired.
     pub(crate) fn scrub(&self, repaired: &mut Vec<String>) -> Result<(), StoreFault> {
         let directory = self.db.path();
-        let has_notes = || manifest::is_noted(directory) && mark::synced(directory).is_ok_and(|synced| synced > 0);
-        let had_notes = persistently(|| if has_notes() { Ok(()) } else { Err(()) }).is_ok();
+        let is_missing =
+            |is_there: fn(&Path) -> bool| persistently(|| is_there(directory).then_some(()).ok_or(())).is_err();
+        let missing_notes = || NOTES.iter().filter(|(_, is_there)| is_missing(*is_there)).map(|(name, _)| *name);
+        let lost_notes = BTreeSet::from_iter(missing_notes());
         block_on(self.sync())?;
-        for file in fs::read_dir(directory).into_iter().flatten().flatten().flat_map(|entry| File::open(entry.path())) {
-            evict(&file);
+        for path in self.files() {
+            File::open(path).iter().for_each(evict);
         }
-        if self.check_restart().is_err() {
+        // First, because a flush can start a compaction, which stops the node if it reads damage.
+        self.verify_tables()?;
+        persistently(|| check_manifest(directory))?;
+        if let Err(damage) = persistently(|| self.check_restart()) {
+            if is_shortage(&damage.0) {
+                return Err(damage);
+            }
             // The write-ahead log holds only what the memtables do. Once those are flushed, it is not needed.
             for (column, _) in COLUMNS {
                 self.db.flush_cf(self.column(column)?).map_err(|e| fault(&e))?;
             }
-            self.check_restart()?;
+            persistently(|| self.check_restart())?;
             repaired.push("the write-ahead log".to_owned());
         }
-        self.verify_tables()?;
-        if !had_notes {
+        if !lost_notes.is_empty() {
             self.renew_notes.store(true, Ordering::Relaxed);
             block_on(self.sync())?;
-            repaired.push("store.synced or store.manifest".to_owned());
+            repaired.extend(lost_notes.difference(&missing_notes().collect()).map(|name| (*name).to_owned()));
         }
         Ok(())
+    }
+
+    fn files(&self) -> impl Iterator<Item = PathBuf> {
+        fs::read_dir(self.db.path()).into_iter().flatten().flatten().map(|entry| entry.path())
     }
 
     /// Opens the store a second time, as a start would, while none of its files is deleted.
     fn check_restart(&self) -> Result<(), StoreFault> {
         let mut options = options(false);
+        options.create_if_missing(false);
         options.set_max_open_files(OPEN_TABLES);
         self.db.disable_file_deletions().map_err(|e| fault(&e))?;
-        let checked = persistently(|| {
+        let check = || {
             let written = self.db.latest_sequence_number();
-            block_on(self.sync())?;
-            super::check_tail(&open_read_only(self.db.path(), &options, fault)?, written)
-        });
-        checked.and(self.db.enable_file_deletions().map_err(|e| fault(&e)))
+            self.check_logs()?;
+            check_tail(&open_read_only(self.db.path(), &options, fault)?, written)
+        };
+        check().and(self.db.enable_file_deletions().map_err(|e| fault(&e)))
+    }
+
+    /// Syncs, and checks every record of the write-ahead logs. RocksDB silently skips zeros, and a damaged length near an end.
+    fn check_logs(&self) -> Result<(), StoreFault> {
+        let logs = self.files().filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+        let lengths = Vec::from_iter(logs.filter_map(|path| Some((path.metadata().ok()?.len(), path))));
+        // This completes a record that was being written.
+        block_on(self.sync())?;
+        for (length, path) in lengths {
+            let log = fs::read(&path).map_err(|error| note_fault(&error))?;
+            if (wal::intact_length(&log) as u64) < length {
+                return Err(StoreFault(format!(
+                    "the write-ahead log {} is damaged. Replace this node (`symbolon member replace`)",
+                    path.display()
+                )));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ use symbolon_protocol::readiness::Impact;
 use symbolon_protocol::state::view::{BlamedView, Check, Level};
 
 use super::*;
-use crate::core::disk::{Repair, Scrub};
+use crate::core::disk::Repair;
 use crate::core::health::capacity::{self, Stopped};
 use crate::core::health::keys::{Expired, Upcoming};
 use crate::core::health::vitals::tests::{healthy, margin};
@@ -64,8 +64,8 @@ fn provoked(condition: Condition) -> Vitals {
         MemberDuplicated => peer.is_duplicated = true,
         StoreDamaged => vitals.disk.damage = Some("block checksum mismatch".to_owned()),
         DiskRepaired => {
-            let scrub = Scrub { number: 1, finished_ms: vitals.now_ms, took: Default::default() };
-            vitals.disk.last_repair = Some(Repair { scrub, what: "the write-ahead log".to_owned() });
+            vitals.disk.last_repair =
+                Some(Repair { scrub: 1, time_ms: vitals.now_ms, what: "the write-ahead log".to_owned() });
         }
         FilesChanged => vitals.disk.changed_files = vec!["identity".to_owned()],
         MlDsaKeysLost => keys.lacks_ml_dsa_keys = [key()].into(),
