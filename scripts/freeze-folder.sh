@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes the folder of a backup service, with a receipt and both kinds of indexed handover, into a fixture. A released fixture is
-# never made again.
+# Writes the folder of a backup service and a backup file, with a receipt and each kind of indexed handover, into a fixture. A
+# released fixture is never made again.
 #
 #   scripts/freeze-folder.sh FILE.tar.gz
 set -euo pipefail
@@ -41,7 +41,10 @@ trap 'rm -rf "$files"' EXIT
   symbolon login-role add hosts --method approle --broker admin --tenant acme --grant 'encrypter=*'
   symbolon client subjects admin alice@example.com
   symbolon key schedule data rotate --at 300d
+  symbolon custodian new carol
+  symbolon custodian set --threshold 2 ./*.custodian
   symbolon backup run --dir folder --once
+  symbolon backup create --out keys.backup
   symbolon backup verify folder --key alice.key --out alice.receipt
   kill_node 1 TERM
   cp -a "$CLUSTER/node1" .
@@ -52,6 +55,7 @@ trap 'rm -rf "$files"' EXIT
   fingerprint=$(symbolon restore begin --from folder --out invitation | sed -n 's/^fingerprint //p')
   terms=(--invitation invitation --fingerprint "$fingerprint")
   symbolon restore deal folder --key alice.key "${terms[@]}" --out alice.handover
+  symbolon restore deal keys.backup --key bob.key "${terms[@]}" --out bob.handover
   symbolond restore deal --config node1/symbolond.toml "${terms[@]}" --out node1.handover
 )
 rm -r "$files"/{node1,kms}

@@ -90,9 +90,9 @@ commands() {
 # deal BACKUP : begins a restore, and writes the handovers of alice and bob.
 deal() {
   local fingerprint name
-  fingerprint=$(symbolon restore begin --from "$1" --out invitation | sed -n 's/^fingerprint //p')
+  fingerprint=$(symbolon restore begin --from "$1" --out invitation ${STRICT:+--strict} | sed -n 's/^fingerprint //p')
   for name in alice bob; do
-    symbolon restore deal "$1" --key $name.key --invitation invitation --fingerprint "$fingerprint" --out $name.handover
+    symbolon restore deal "$1" --key $name.key --invitation invitation --fingerprint "$fingerprint" --out $name.handover "${@:2}"
   done
 }
 
@@ -418,6 +418,35 @@ guards() {
   save 14-guards
 }
 
+# A strict restore of an earlier state, with its steps.
+strict_restore() {
+  (
+    start_cluster 3
+    for name in alice bob; do symbolon custodian new "$name"; done
+    symbolon custodian set --threshold 2 ./*.custodian
+    symbolon identity new --file olga
+    symbolon client add olga --public-key olga.pub --role operator
+    symbolon key create paused --backup
+    symbolon key create loose
+    symbolon key schedule paused rotate --at 300d
+    symbolon cluster settings --enable backup-require
+    start_agent
+    vault POST sys/mounts/db '{"type":"database"}'
+    symbolon backup run --dir folder --once -o json | grep -o '"index":[0-9]*' | cut -d: -f2 >entry
+    symbolon key suspend paused
+    symbolon tenant add acme
+    symbolon backup run --dir folder --once
+  )
+  start_cluster 3
+  STRICT=1 deal folder --as-of "$(<entry)"
+  symbolon restore apply ./*.handover
+  fails restore confirm --all
+  symbolon restore dismiss --all
+  symbolon restore confirm --all --key paused --mount db --operator olga
+  symbolon backup run --dir next --once
+  save 15-strict-restore
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -425,7 +454,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

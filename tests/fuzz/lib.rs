@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use symbolon_protocol::audit::Record;
-use symbolon_protocol::backup::archive::Archive;
+use symbolon_protocol::backup::BackupFile;
 use symbolon_protocol::backup::file::File;
 use symbolon_protocol::backup::handover::{Handover, Invitation};
 use symbolon_protocol::blame::Proofs;
@@ -60,7 +60,7 @@ pub fn backup_file(bytes: &[u8]) -> bool {
     let _ = read::<StateFile>(bytes).map(|state| state.verify());
     let _ = read::<Handover>(bytes).map(|handover| handover.verify(&KEY.transcript, &KEY.cluster));
     let _ = (read::<Dealings>(bytes), read::<Receipts>(bytes), read::<Invitation>(bytes));
-    read::<Archive>(bytes).is_some_and(|archive| archive.verify(&mut || ()).is_ok())
+    read::<BackupFile>(bytes).is_some_and(|file| file.verify(&mut || ()).is_ok())
 }
 
 /// No payload of one type is also one of another. Returns whether it is one of this type.

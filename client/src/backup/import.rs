@@ -15,7 +15,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::internal::backup::{Provenance, SavedState, choose_state};
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{MessageDigest, RestoreCommand, RestoreStep, SecretId};
+use symbolon_protocol::request::{LostSchedule, MessageDigest, RestoreCommand, RestoreStep, SecretId};
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::suite::KeySuite;
@@ -203,7 +203,11 @@ impl Client {
         } else if is_first_format(&state) {
             warnings.push(FIRST_FORMAT.to_owned());
         }
-        fit_additions(&mut state, self.restore_steps().await?, evidence)?;
+        let steps = self.restore_steps().await?;
+        if !steps.as_ref().is_some_and(|steps| steps.is_strict) {
+            warnings.extend(lost_schedules(&state));
+        }
+        fit_additions(&mut state, steps, evidence)?;
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
         if fixed.is_some_and(|(_, digest)| digest != state.supplement.digest_with(&state.snapshot)) {
@@ -411,11 +415,18 @@ fn is_first_format(state: &SavedState) -> bool {
     matches!(state.provenance, Provenance::File { .. }) && !state.supplement.additions.has_all_rules
 }
 
+fn lost_schedules(state: &SavedState) -> impl Iterator<Item = String> {
+    state.supplement.additions.steps.iter().filter_map(|step| {
+        let RestoreStep::Schedule(LostSchedule { key, at_ms, planned, .. }) = step else { return None };
+        Some(format!("key `{key}` loses its scheduled action for {}: {}", rfc3339(*at_ms), planned.name()))
+    })
+}
+
 /// Adds the steps that follow from the kind of backup. A cluster below state version 4 has no `steps`, and takes no additions.
 fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, evidence: &Evidence) -> Result<(), Error> {
     let Some(steps) = steps else {
         if std::mem::take(&mut state.supplement.additions).is_needed() {
-            let message = "the backup has leases or restrictions that this cluster would drop";
+            let message = "the backup has restrictions that this cluster would drop";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }
         return Ok(());
@@ -425,7 +436,7 @@ fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, evidence: 
     }
     let is_uncertain = matches!(state.provenance, Provenance::File { .. }) && evidence.history.is_none();
     let unknown = format!(
-        "what the old cluster revoked, suspended, removed or deleted after {} is in force again, certificates included",
+        "whatever the old cluster revoked, suspended, removed or deleted after {} is valid again, certificates included",
         rfc3339(state.origin.time_ms)
     );
     let lost = [is_first_format(state).then(|| FIRST_FORMAT.to_owned()), is_uncertain.then_some(unknown)];

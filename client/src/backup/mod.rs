@@ -32,7 +32,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, KeyId, Name};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
 use symbolon_protocol::request::ServiceCommand;
-pub use symbolon_protocol::request::{LostSchedule, RestoreStep, UndoneFor};
+pub use symbolon_protocol::request::{LostSchedule, RestoreStep, RevertedFor};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 pub use symbolon_protocol::state::restore::RestoreSteps;
 use symbolon_protocol::suite::KeySuite;

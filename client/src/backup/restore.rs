@@ -7,7 +7,7 @@ use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::handover::{Invitation, Terms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name, NodeId};
-use symbolon_protocol::request::{RestoreCommand, RestoreStep};
+use symbolon_protocol::request::{RestoreCommand, RestoreStep, RevertedFor};
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::wire::Wire;
@@ -60,6 +60,14 @@ impl Client {
     /// `not_found` unless the step is open, and what the table has for ordered requests.
     pub async fn close_restore_step(&self, step: RestoreStep) -> Result<(), Error> {
         self.order_command(RestoreCommand::CloseStep(step)).await.map(drop)
+    }
+
+    /// Confirms a key or client that a strict restore would leave out, because the old cluster withdrew it later.
+    ///
+    /// # Errors
+    /// `wrong_state` or `not_found` unless it awaits confirmation, and what the table has for ordered requests.
+    pub async fn confirm_withdrawn(&self, subject: RevertedFor) -> Result<(), Error> {
+        self.order_command(RestoreCommand::ConfirmWithdrawn(subject)).await.map(drop)
     }
 
     /// Opens a restore, unless one with these terms is open, and returns the invitation for its dealers.

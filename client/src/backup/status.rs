@@ -70,10 +70,15 @@ impl Client {
 #[doc(hidden)]
 pub const STATUS_KEYS: usize = 1_024;
 
-/// The keys with a version that is neither written by the backup service nor in a good backup file.
+/// The keys with a version that is neither written by the backup service nor in a good backup file, unless they are excluded.
 #[doc(hidden)]
 pub fn keys_without_backup(status: &BackupStatus) -> Vec<&Name> {
-    status.exposures.iter().filter(|(_, key)| !key.unwritten.is_empty()).map(|(name, _)| name).collect()
+    status
+        .exposures
+        .iter()
+        .filter(|(_, key)| !key.is_excluded && !key.unwritten.is_empty())
+        .map(|(name, _)| name)
+        .collect()
 }
 
 /// Joins pages until they have about `limit` keys.

@@ -70,7 +70,7 @@ pub use self::login::{LoginCommand, LoginRole};
 pub use self::mount::MountCommand;
 pub use self::planned::Planned;
 pub use self::restore::RestoreCommand;
-pub use self::restore_step::{LostSchedule, RestoreStep, UndoneFor};
+pub use self::restore_step::{LostSchedule, RestoreStep, RevertedFor};
 pub use self::secret::{Availability, SecretCommand};
 pub use self::service::ServiceCommand;
 pub use self::session::{SessionCommand, SessionSelector};

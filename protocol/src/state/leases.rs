@@ -137,7 +137,7 @@ pub(super) fn import(tables: &mut Transaction<'_>, mount: &Name, lease: Lease) -
 }
 
 /// After a strict restore, refuses to read a connection until its mount is confirmed. No agent can reach the database then.
-pub(super) fn check_confirmed(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
+pub(crate) fn check_confirmed(tables: &impl Tables, path: &SecretPath) -> Result<(), Stop> {
     if path.as_str().contains("/config/")
         && steps::is_strict(tables)?
         && let Some((mount, _)) = connection_at(tables, path)?

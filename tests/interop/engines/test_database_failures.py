@@ -255,24 +255,62 @@ def test_with_a_node_down(cluster, shop):
         cluster.start(1)
 
 
-@pytest.mark.long
-def test_after_a_restore_users_without_a_lease_expire_or_are_revoked(postgres, name, monkeypatch, tmp_path):
+@pytest.fixture
+def world(monkeypatch, tmp_path):
     monkeypatch.syspath_prepend(ROOT / "tests/interop/model")
     with importlib.import_module("world").World(tmp_path, service=True) as world:
-        shop = Shop(world.agent, postgres, name)
-        shop.vault.write_data(f"db/rotate-root/{name}")
-        expired, valid, foreign = shop.lease(), shop.lease(), f"v-{name}-{'0' * 32}"
-        world.back_up()
-        assert "sys/leases/revoke-prefix/db include_unknown=true" in world.lose_every_node()
-        world.agent.stop()
-        shop.sql(f"""CREATE ROLE "{foreign}" VALID UNTIL '2001-01-01';
-                     ALTER ROLE "{expired["username"]}" VALID UNTIL '2001-01-01'""")
-        world.start_agent()
-        shop.vault = client_of(world.agent)
-        world.agent.wait_for("the drop", lambda: f"dropped {expired['username']}" in world.agent.log())
-        assert (shop.leases(), shop.users()) == (set(), {valid["username"], foreign})
-        assert shop.sql("SELECT item FROM orders", shop.lease()) == ["tea"]
-        with pytest.raises(VaultError, match=valid.id):
-            shop.vault.sys.revoke_prefix("db")
-        shop.vault.sys.revoke_lease(valid.id)
-        assert shop.users() == {foreign}
+        yield world
+
+
+@pytest.mark.long
+def test_after_a_restore_users_without_a_lease_expire_or_are_revoked(postgres, name, world):
+    shop = Shop(world.agent, postgres, name)
+    shop.vault.write_data(f"db/rotate-root/{name}")
+    world.back_up()
+    world.service.stop()
+    expired, valid, foreign = shop.lease(), shop.lease(), f"v-{name}-{'0' * 32}"
+    assert "sys/leases/revoke-prefix/db include_unknown=true" in world.lose_every_node()
+    world.agent.stop()
+    shop.sql(f"""CREATE ROLE "{foreign}" VALID UNTIL '2001-01-01';
+                 ALTER ROLE "{expired["username"]}" VALID UNTIL '2001-01-01'""")
+    world.start_agent()
+    shop.vault = client_of(world.agent)
+    world.agent.wait_for("the drop", lambda: f"dropped {expired['username']}" in world.agent.log())
+    assert (shop.leases(), shop.users()) == (set(), {valid["username"], foreign})
+    assert shop.sql("SELECT item FROM orders", shop.lease()) == ["tea"]
+    with pytest.raises(VaultError, match=valid.id):
+        shop.vault.sys.revoke_prefix("db")
+    shop.vault.sys.revoke_lease(valid.id)
+    assert shop.users() == {foreign}
+
+
+def test_a_strict_restore_touches_no_database_until_its_mount_is_confirmed(postgres, name, world):
+    shop = Shop(world.agent, postgres, name)
+    kept, revoked, stray = shop.lease(), shop.lease(), shop.add_stray()
+    assert shop.vault.write_data(f"db/rotate-root/{name}").status_code == 204
+    world.back_up()
+    world.lose_every_node(strict=True)
+    world.agent.stop()
+    shop.sql(f"""ALTER ROLE "{stray["username"]}" VALID UNTIL '2001-01-01'""")
+    world.start_agent()
+    world.agent.wait_for("the search for expired users", lambda: "may remain" in world.agent.log())
+    shop.vault = client_of(world.agent)
+    for call in (
+        shop.lease,
+        lambda: shop.vault.sys.revoke_lease(revoked.id),
+        lambda: shop.vault.write_data(f"db/rotate-root/{name}"),
+    ):
+        with pytest.raises(VaultError, match="not confirmed"):
+            call()
+    assert shop.users() == {one["username"] for one in (kept, revoked, stray)}
+
+    world.cli("restore", "confirm", "--mount", "db")
+    wait_for("the revoked user to be dropped", lambda: revoked["username"] not in shop.users())
+    with pytest.raises(VaultError, match="was restored"):
+        shop.vault.sys.renew_lease(kept.id)
+    assert shop.sql("SELECT item FROM orders", kept) == ["tea"]
+    shop.vault.sys.revoke_lease(kept.id)
+    assert kept["username"] not in shop.users()
+
+    world.service.stop()
+    assert "in no backup yet" in shop.vault.write_data(f"db/rotate-root/{name}")["warnings"][0]

@@ -71,6 +71,8 @@ class Relay:
 class World(ExitStack):
     """With `service`, `backup run` follows the cluster under `backup-require`. Otherwise backups are files."""
 
+    agent_args = ()
+
     def __init__(self, directory, service):
         super().__init__()
         self.directory, self.has_service, self._clusters = directory, service, 0
@@ -120,7 +122,7 @@ class World(ExitStack):
             self.back_up()
 
     def start_agent(self):
-        args = ("--endpoints", self.relay.endpoints)
+        args = ("--endpoints", self.relay.endpoints, *self.agent_args)
         self.agent = self.enter_context(Agent(self.cluster, self.path("agent"), args=args))
 
     def start_service(self):
@@ -145,22 +147,27 @@ class World(ExitStack):
         is_current = service.get("last_written") and not service["unwritten_changes"]
         return is_current and all(key["written"] for key in status["keys"])
 
-    def lose_every_node(self):
-        """Restores the newest backup into a new cluster. Returns the warnings of its confirmation."""
-        self.cluster.kill(*Cluster.NODES)
+    def lose_every_node(self, strict=False, from_directories=False):
+        """Restores the newest backup, or two nodes, into a new cluster. Returns the output of its confirmation."""
+        old = self.cluster
+        old.kill(*Cluster.NODES)
         self.close()
         self._found()
         invitation = self.path("invitation", self._clusters)
-        begun = self.cli("restore", "begin", "--from", self._backup, "--out", invitation)
+        source = old.genesis if from_directories else self._backup
+        begun = self.cli("restore", "begin", "--from", source, "--out", invitation, *["--strict"] * strict)
         terms = ("--invitation", invitation, "--fingerprint", begun.split("fingerprint ")[1].split()[0])
         handovers = [self.path(name, self._clusters, "handover") for name in CUSTODIANS]
-        for name, handover in zip(CUSTODIANS, handovers, strict=True):
-            self.cli("restore", "deal", self._backup, "--key", self.path(name, "key"), *terms, "--out", handover)
+        for node, (name, handover) in enumerate(zip(CUSTODIANS, handovers, strict=True), 1):
+            if from_directories:
+                run(BIN / "symbolond", "restore", "deal", "--config", old.config(node), *terms, "--out", handover)
+            else:
+                self.cli("restore", "deal", source, "--key", self.path(name, "key"), *terms, "--out", handover)
         self.cli("restore", "apply", *handovers)
-        confirmed = run(BIN / "symbolon", "restore", "confirm", "--all", env=self.cluster.env())
+        confirmed = self.cli("restore", "confirm", "--all")
         wait_for("the refresh after the restore", self._is_idle)
         self._serve()
-        return confirmed.stderr
+        return confirmed
 
     def _is_idle(self):
         """Release 0.2.0 refuses to rotate a key during its refresh."""

@@ -78,9 +78,9 @@ fn the_drill_restores_keys_clients_and_policies_into_a_larger_cluster() {
 
     let old_id = old.genesis().cluster_id();
     let (mut new, sh) = successor(old, &sh, 5);
-    let restore = blocks(Path::new(PAGE), "bash");
-    let steps: Vec<&str> = restore.split_inclusive('\n').take_while(|line| !line.starts_with("symbolond")).collect();
-    sh.ok(&format!("FINGERPRINT={}\n{}", new.genesis().cluster_id(), steps.concat()));
+    let drill = blocks(Path::new("docs/operating/drill.md"), "bash").replace("backups", "keys.backup");
+    let genesis = new.cli().path("SYMBOLON_GENESIS");
+    sh.ok(&format!("FINGERPRINT={}; cp {} spare.genesis\n{drill}", new.genesis().cluster_id(), genesis.display()));
     assert_signs(&sh, "release", "--identity app");
     assert_eq!(sh.ok("symbolon key show release -o json").json()["id"], id);
     sh.fails(3, "policy `keep`", "symbolon key destroy release --confirm release");
@@ -226,7 +226,7 @@ fn an_interrupted_restore_is_repeated_past_a_bad_dealer_and_applies_later_withdr
     sh.ok("symbolon key create data --backup --purpose encrypt");
     drop(old.new_client("gone", "signer", "*"));
     sh.ok("symbolon audit init; symbolon key rotate kept; symbolon key export-public kept --out kept.pem
-           symbolon backup create --out keys.backup; symbolon audit checkpoint --out stale
+           symbolon backup create --old-format --out keys.backup; symbolon audit checkpoint --out stale
            symbolon key revoke revoked --reason leaked; symbolon client remove gone; symbolon key rotate data
            symbolon key revoke destroyed --reason old; symbolon key destroy destroyed --confirm destroyed");
     wait_until("the key to be destroyed", PATIENCE, || old.cli().state("destroyed", 1) == "destroyed");

@@ -1,6 +1,7 @@
 //! End-to-end tests over real processes. They share one executable, so that clusters run side by side.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+mod alarms;
 mod approval;
 mod audit;
 mod backup;
@@ -45,6 +46,7 @@ mod refusals;
 mod released;
 mod reports;
 mod restart;
+mod restore;
 mod routine;
 mod rsa;
 mod rules;

@@ -152,6 +152,9 @@ fn json_fields_and_metrics_only_grow() {
             .map(|name| format!("{name}='{}'", empty.cli().path(name).display()))
             .join(" ");
         script += &format!("export {connect}\n{}", source("session-restore.sh", "json-0.2.0.txt"));
+        if sessions.len() == SESSIONS.len() {
+            script += &source("session-restore-next.sh", "json-next.txt");
+        }
     }
     let sh = Shell::new(cluster.cli());
     sh.ok(&script);

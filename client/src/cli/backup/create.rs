@@ -57,6 +57,9 @@ pub(super) async fn create(context: &Context, args: Create) -> Done {
             "once it is approved, repeat the command with --approved {proposal}; --unattended backs up every key that \
                  needs no approval, and names the others"
         )),
+        None if error.code() == ErrorCode::TooLarge && !args.old_format => {
+            error.with_hint("revoke leases or delete secrets; --old-format saves less, and says what it leaves out")
+        }
         None => error,
     })?;
     out.write(&file.to_file())

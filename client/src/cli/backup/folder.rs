@@ -16,7 +16,8 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{ClusterId, KeyVersion, NodeId};
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::backup::{
-    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, LaterChanges, Seat, StateFile,
+    Chain, CustodianKey, Dealer, Dealings, Dealt, HANDOVER_HEADER, HandoverWriter, INDEX_BYTES, LaterChanges, Seat,
+    StateFile,
 };
 use symbolon_protocol::membership::Followed;
 
@@ -228,7 +229,12 @@ impl<'a> Opened<'a> {
         let later = self.later_state()?;
         let changes = later.as_ref().map(|later| later.changes.clone());
         let dealer = Dealer::Custodian { name, identity: identity.public(), files, later: changes };
-        write(&writer.finish(&accepted, dealer, identity))?;
+        let index = writer.finish(&accepted, dealer, identity);
+        if index.len() as u64 > INDEX_BYTES {
+            let message = format!("the state and its later revocations exceed {} MiB", INDEX_BYTES >> 20);
+            return Err(Error::new(ErrorCode::TooLarge, message).with_hint("choose a later entry").into());
+        }
+        write(&index)?;
         file.commit().map_err(|error| out.failed(&error))?;
         show_dealt(self.context, &document, invitation, &out.path)?;
         let Origin { index, time_ms, .. } = self.chain.origin;

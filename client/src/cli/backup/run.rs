@@ -107,7 +107,13 @@ fn is_fatal(error: &Error) -> bool {
 }
 
 async fn run_once(context: &Context, mut service: Service<'_>, history: &mut History<'_>) -> Done {
-    while let Some(pause) = service.step().await?.filter(|_| service.has_work_within(ONCE_MAX_WAIT)) {
+    let advise = |error: Error| match error.code() {
+        ErrorCode::LocalFile => {
+            error.with_hint("the backup is incomplete: remove the cause, and run the command again")
+        }
+        _ => error,
+    };
+    while let Some(pause) = service.step().await.map_err(advise)?.filter(|_| service.has_work_within(ONCE_MAX_WAIT)) {
         sleep(pause).await;
     }
     history.update().await;

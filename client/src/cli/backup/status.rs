@@ -39,8 +39,12 @@ pub(super) async fn status(context: &Context, check: bool, verified: bool) -> Do
         None => return Ok(()),
     };
     let is_written = oldest_ms.is_none() && document.keys.iter().filter(is_checked).all(|key| key.written);
+    let unwritten = || document.keys.iter().filter(is_checked).filter(|key| !key.written);
     let hint = match status.backlog {
-        _ if document.keys.iter().filter(is_checked).any(|key| !key.included && !key.written) => {
+        _ if !is_written && oldest_ms.is_none() && unwritten().all(|key| key.included_from.is_some()) => {
+            "their inclusion waits out the custodians' delay: `symbolon backup status` says until when"
+        }
+        _ if unwritten().any(|key| !key.included && key.included_from.is_none()) => {
             "include each key with `symbolon backup include KEY`, or leave it out with `symbolon backup exclude KEY`, which \
              for the key of a mount needs state version 4"
         }

@@ -26,7 +26,6 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    client.refresh_members().await;
     let examined = client.doctor().await?;
     // When every node that answers refuses the question, the first reason is the answer.
     let refused = examined.iter().filter(|node| !node.is_silent()).find_map(|node| node.result.as_ref().err());

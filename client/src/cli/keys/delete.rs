@@ -190,7 +190,7 @@ impl Summary {
                 format!("pending deletion: `symbolon key undelete {name}` cancels it until {}", parse::rfc3339(at_ms))
             }
             None => {
-                format!("pending deletion without a date: run `symbolon key delete {name}` or `key undelete {name}`")
+                format!("pending deletion without a date: run `symbolon key delete {name} --confirm {name}` or `key undelete {name}`")
             }
         });
         let earliest = self.status.earliest_ms.filter(|at_ms| *at_ms > self.now_ms.saturating_add(min_wait_ms));

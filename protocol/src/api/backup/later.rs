@@ -6,7 +6,7 @@ use super::certificates;
 use super::folder::StateFile;
 use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
-use crate::command::request::{RestoreStep, UndoneFor};
+use crate::command::request::{RestoreStep, RevertedFor};
 use crate::format::v2::backup::{Origin, unverified};
 use crate::model::lifecycle::KeyState;
 use crate::model::secret::SecretPath;
@@ -137,13 +137,17 @@ impl LaterChanges {
         // What a full snapshot lacks is gone.
         let is_full = file.manifest.since.is_none();
         let revocations = certificates::Lists::of(restored);
-        for (name, old) in restored.catalog.iter().filter(|(name, old)| old.is_some() && !revocations.holds(name)) {
+        let listed = if is_full { &restored.catalog } else { &later.catalog };
+        let entries = listed.keys().filter_map(|name| restored.catalog.get_key_value(name));
+        for (name, old) in entries.filter(|(name, old)| old.is_some() && !revocations.holds(name)) {
             if let Some(new) = later.catalog.get(name).or(is_full.then_some(&None)) {
                 let content = |entry: &Option<Entry>| entry.clone().map(|entry| (entry.target, entry.labels));
                 mark(&mut self.changed_catalog, name, content(old) != content(new));
             }
         }
-        for (path, old) in &restored.secrets {
+        let listed = if is_full { &restored.secrets } else { &later.secrets };
+        let paths = listed.keys().chain(later.secret_metadata.keys());
+        for (path, old) in paths.filter_map(|path| restored.secrets.get_key_value(path)) {
             let SecretEntry::Saved(old) = old else { continue };
             let new = later.secrets.get(path).or(is_full.then_some(&SecretEntry::Deleted));
             let rules = |saved: Option<&Option<SecretMetadata>>| saved.into_iter().flatten().next().map(|it| it.rules);
@@ -235,13 +239,14 @@ impl LaterChanges {
     /// A step for each change of access that the state at `index` lacks.
     #[must_use]
     pub fn steps(&self, index: u64) -> Vec<RestoreStep> {
-        let undone = |subject, what: String| RestoreStep::Undone {
+        let reverted = |subject, what: String| RestoreStep::Reverted {
             subject,
             what: format!("{what} after entry {index}, which the restored state lacks"),
         };
-        let of_key = |name: &Name, what| undone(UndoneFor::Key(name.clone()), what);
-        let of_client =
-            |name: &Name| undone(UndoneFor::Client(name.clone()), format!("client `{name}` was changed or removed"));
+        let of_key = |name: &Name, what| reverted(RevertedFor::Key(name.clone()), what);
+        let of_client = |name: &Name| {
+            reverted(RevertedFor::Client(name.clone()), format!("client `{name}` was changed or removed"))
+        };
         let lost_role = |name| {
             RestoreStep::Lost(format!(
                 "login role `{name}` was changed or removed after entry {index}, and is not restored"
@@ -263,15 +268,15 @@ impl LaterChanges {
                 .chain(self.has_other_settings.then(|| {
                     "key classes, tenants, mounts, subjects of clients or cluster settings changed".to_owned()
                 }));
-        let gap = self.is_incomplete.then(|| RestoreStep::Undone {
-            subject: UndoneFor::Cluster,
+        let gap = self.is_incomplete.then(|| RestoreStep::Reverted {
+            subject: RevertedFor::Cluster,
             what: format!("a file after entry {index} is damaged or missing, so some later changes may not be named"),
         });
         (self.withdrawn_keys.iter().map(|(name, withdrawal)| of_key(name, withdrawal.describe(name))))
             .chain(self.changed_clients.iter().map(of_client))
             .chain(self.changed_login_roles.iter().map(lost_role))
             .chain(self.reconfigured_keys.iter().map(|name| of_key(name, format!("the rules of key `{name}` changed"))))
-            .chain(others.map(|what| undone(UndoneFor::Cluster, what)))
+            .chain(others.map(|what| reverted(RevertedFor::Cluster, what)))
             .chain(gap)
             .collect()
     }
@@ -280,10 +285,10 @@ impl LaterChanges {
     #[must_use]
     pub fn undone(&self, index: u64) -> Vec<String> {
         let warning = |step: RestoreStep| match &step {
-            RestoreStep::Undone { subject: UndoneFor::Key(name), .. } => {
+            RestoreStep::Reverted { subject: RevertedFor::Key(name), .. } => {
                 format!("{step}: `restore confirm --except-key {name}` keeps the key suspended")
             }
-            RestoreStep::Undone { subject: UndoneFor::Client(name), .. } => {
+            RestoreStep::Reverted { subject: RevertedFor::Client(name), .. } => {
                 format!("{step}: `restore confirm --except-client {name}` leaves it out")
             }
             _ => step.to_string(),

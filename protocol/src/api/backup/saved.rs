@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::certificates::Lists;
 use super::handover::Source;
 use super::later::LaterChanges;
-use crate::base::date::rfc3339;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion};
 use crate::command::request::{LostSchedule, RestoreStep};
@@ -83,7 +82,14 @@ impl SavedState {
         };
         let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
         let Additions { rules: added_rules, keys: mut added_keys, leases } = additions.unwrap_or_default();
-        let RuleAdditions { next_custodians, steps } = added_rules.unwrap_or_default();
+        let RuleAdditions { next_custodians, mut steps } = added_rules.unwrap_or_default();
+        steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
+        for step in &mut steps {
+            // That number is of the cluster before the saved one.
+            if let RestoreStep::Schedule(lost) = step {
+                lost.number = None;
+            }
+        }
         let leases = leases.into_iter().filter_map(|(place, lease)| Some((place, lease?))).collect();
         let additions = SupplementAdditions { has_all_rules: true, steps, leases, next_custodians, exposed: [].into() };
         let mut supplement =
@@ -92,9 +98,6 @@ impl SavedState {
         let mut losses = Vec::new();
         for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
             let name = &saved.record.name;
-            losses.extend(schedules.iter().map(|(at_ms, planned)| {
-                format!("key `{name}` loses its scheduled action for {}: {}", rfc3339(*at_ms), planned.name())
-            }));
             let KeyAdditions { schedules: detailed, exposed } = added_keys.remove(&id).unwrap_or_default();
             // Both lists are in the order of the actions' numbers.
             for (position, (at_ms, planned)) in schedules.into_iter().enumerate() {
@@ -157,6 +160,10 @@ impl SavedState {
         self.losses.extend(later.undone(index));
         self.supplement.additions.steps.extend(later.steps(index));
         self.has_outdated_custodians = later.has_other_custodians;
+        if later.has_other_custodians {
+            // It may have been cancelled.
+            self.supplement.additions.next_custodians = None;
+        }
         let lists = Lists::of_mounts(self.supplement.tenancy.mounts.values());
         match lists.carry_over(&later.revoking_states(), &mut self.snapshot.catalog) {
             0 => {}

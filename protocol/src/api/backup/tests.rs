@@ -20,8 +20,8 @@ use crate::base::wire::encode;
 use crate::command::entry::{Entry, LogEntry, Payload, Witness};
 use crate::command::record::Record;
 use crate::command::request::{
-    Action, BackupCommand, Command, KeyPolicy, RequestBody, RestoreCommand, ServiceCommand, SettingsCommand,
-    SignedRequest,
+    Action, BackupCommand, Command, KeyPolicy, RequestBody, RestoreCommand, RestoreStep, ServiceCommand,
+    SettingsCommand, SignedRequest,
 };
 use crate::crypto::group::Ed25519;
 use crate::format::schema::replicated as schema;
@@ -87,7 +87,9 @@ pub(crate) fn commands() -> Vec<Command> {
     let settings = [SettingsCommand::Show, SettingsCommand::Change { enable: [].into(), disable: [].into() }];
     (backups.map(Command::Backup).into_iter().chain(service.map(Command::Service)))
         .chain(settings.map(Command::Settings))
-        .chain([RestoreCommand::Finish.into()])
+        .chain(
+            [RestoreCommand::Finish, RestoreCommand::CloseStep(RestoreStep::DeletionSuspended)].map(Command::Restore),
+        )
         .collect()
 }
 

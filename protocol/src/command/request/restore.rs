@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::properties::{About, Access, Effect, Properties, row};
-use super::{Area, Description, Path, RestoreStep};
+use super::{Area, Description, Path, RestoreStep, RevertedFor};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, Name, NodeId};
 use crate::base::wire::Bytes;
@@ -12,7 +12,7 @@ use crate::format::v2::backup::{BATCH, CHUNK_BYTES, Origin, SNAPSHOT_BYTES, Term
 use crate::model::event_kind::Kind;
 
 /// A step of a restore. Administrators may run every step regardless of policies, because the policies are being
-/// restored too.
+/// restored too. Only lifting a hold is also subject to the policies on changing the settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreCommand {
@@ -85,6 +85,8 @@ pub enum RestoreCommand {
     ShowSteps,
     /// Closes a step without doing it, or lifts a hold.
     CloseStep(RestoreStep),
+    /// Confirms one key or client although the old cluster withdrew it later. Its steps stay open.
+    ConfirmWithdrawn(RevertedFor),
 }
 crate::wire_enum!(RestoreCommand {
     1 => Begin(terms),
@@ -104,6 +106,7 @@ crate::wire_enum!(RestoreCommand {
     15 => BeginStrict(terms),
     16 => ShowSteps,
     17 => CloseStep(step),
+    18 => ConfirmWithdrawn(subject),
 });
 
 impl Area for RestoreCommand {
@@ -112,6 +115,10 @@ impl Area for RestoreCommand {
         let (name, path) = match self {
             Self::Begin(_) | Self::BeginStrict(_) => ("begin restore", Ordered),
             Self::Show | Self::ShowSteps => ("show restore", Read),
+            Self::CloseStep(step) if step.is_hold() => {
+                return row("lift restore hold", Ordered, About::Cluster, Effect::Neutral, Access::Roles(&[]))
+                    .decided_as("change settings");
+            }
             Self::CloseStep(_) => ("close restore step", Ordered),
             Self::OneTimeKey { .. } => ("read restore key", Read),
             Self::Upload { .. } => ("upload snapshot", Ordered),
@@ -123,6 +130,7 @@ impl Area for RestoreCommand {
             Self::DropPolicy(_) => ("drop restored policy", Ordered),
             Self::ConfirmClients(_) => ("confirm restored clients", Ordered),
             Self::ConfirmKeys(_) => ("confirm restored keys", Ordered),
+            Self::ConfirmWithdrawn(_) => ("confirm withdrawn", Ordered),
             Self::Finish => ("finish restore", Ordered),
         };
         row(name, path, About::Cluster, Effect::Neutral, Access::Administrator)
@@ -158,6 +166,7 @@ impl Area for RestoreCommand {
             | Self::DropPolicy(_)
             | Self::ConfirmClients(_)
             | Self::ConfirmKeys(_)
+            | Self::ConfirmWithdrawn(_)
             | Self::Finish => return Ok(()),
         };
         Err(Refusal::new(ErrorCode::TooLarge, message))
@@ -176,6 +185,9 @@ impl Area for RestoreCommand {
             }
             Self::DropPolicy(name) | Self::ReleaseName(name) => format!("`{name}`"),
             Self::ConfirmClients(names) => names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "),
+            Self::ConfirmWithdrawn(RevertedFor::Key(name)) => format!("key `{name}`"),
+            Self::ConfirmWithdrawn(RevertedFor::Client(name)) => format!("client `{name}`"),
+            Self::ConfirmWithdrawn(RevertedFor::Cluster) => String::new(),
             Self::ConfirmKeys(ids) => format!("{} keys", ids.len()),
             Self::Show
             | Self::ShowSteps
@@ -192,6 +204,7 @@ impl Area for RestoreCommand {
             Self::Begin(_)
             | Self::BeginStrict(_)
             | Self::CloseStep(_)
+            | Self::ConfirmWithdrawn(_)
             | Self::Load { .. }
             | Self::LoadSupplemented { .. }
             | Self::ReleaseName(_)

@@ -57,15 +57,17 @@ pub enum RestoreStep {
     ApprovalsSuspended,
     /// No key version can be deleted, because the backup lacks deletion locks and waiting times.
     DeletionSuspended,
-    /// The old cluster changed a rule or withdrew something after the state that was restored.
-    Undone {
+    /// The old cluster changed a rule or withdrew something after the state that was restored, so the restore reverts that.
+    Reverted {
         /// What it concerns.
-        subject: UndoneFor,
+        subject: RevertedFor,
         /// The change, in words.
         what: String,
     },
     /// Something else that did not come back, in words.
     Lost(String),
+    /// A change to these custodians was pending, and takes effect after its delay. The old cluster may have cancelled it.
+    CustodyChange(Vec<Name>),
 }
 crate::wire_enum!(RestoreStep {
     1 => LogKey,
@@ -82,14 +84,15 @@ crate::wire_enum!(RestoreStep {
     12 => Database(mount),
     13 => ApprovalsSuspended,
     14 => DeletionSuspended,
-    15 => Undone { subject, what },
+    15 => Reverted { subject, what },
     16 => Lost(what),
+    17 => CustodyChange(custodians),
 });
 
-/// What an undone change concerns.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What a reverted change concerns.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum UndoneFor {
+pub enum RevertedFor {
     /// One key, which can be left suspended.
     Key(Name),
     /// One client, which can be left out.
@@ -97,7 +100,7 @@ pub enum UndoneFor {
     /// Anything else. A strict restore confirms nothing until this step is closed.
     Cluster,
 }
-crate::wire_enum!(UndoneFor { 1 => Key(name), 2 => Client(name), 3 => Cluster });
+crate::wire_enum!(RevertedFor { 1 => Key(name), 2 => Client(name), 3 => Cluster });
 
 /// An action that was scheduled in the old cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,9 +149,21 @@ impl RestoreStep {
         matches!(self, Self::Database(_) | Self::ApprovalsSuspended | Self::DeletionSuspended)
     }
 
+    /// The key or client that a strict restore does not confirm while this step is open, at a time.
+    #[must_use]
+    pub fn withdrawn(&self, now_ms: u64) -> Option<RevertedFor> {
+        match self {
+            Self::Reverted { subject, .. } if *subject != RevertedFor::Cluster => Some(subject.clone()),
+            Self::Schedule(lost) if lost.withdraws() && lost.at_ms <= now_ms => {
+                Some(RevertedFor::Key(lost.key.clone()))
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         let text = match self {
-            Self::Undone { what, .. } | Self::Lost(what) => what,
+            Self::Reverted { what, .. } | Self::Lost(what) => what,
             Self::Schedule(schedule) => schedule.planned.reason().unwrap_or_default(),
             _ => "",
         };
@@ -192,7 +207,11 @@ impl fmt::Display for RestoreStep {
             Self::DeletionSuspended => {
                 write!(f, "deleting keys is suspended: the backup lacks deletion locks and waiting times")
             }
-            Self::Undone { what, .. } | Self::Lost(what) => f.write_str(what),
+            Self::Reverted { what, .. } | Self::Lost(what) => f.write_str(what),
+            Self::CustodyChange(custodians) => {
+                let names = Vec::from_iter(custodians.iter().map(Name::as_str)).join(", ");
+                write!(f, "a change of the custodians to {names} was pending, and takes effect after its delay")
+            }
         }
     }
 }

@@ -193,8 +193,8 @@ impl Handler for ConfigCommand {
         }
         let mut parts = Edit::commands(&edits);
         if !change.uploaded.iter().all(|digest| updater.pieces.contains_key(digest)) {
-            let advice = "access was changed in ways that the export does not show: apply the configuration again";
-            updater.report_undone(advice.to_owned());
+            updater.report_reverted("access was changed in ways that the export does not show".to_owned());
+            updater.report_lost("the configuration changed: apply it again once the restore is finished".to_owned());
             // Half of a change can allow more than the states before and after it.
             parts = parts.into_iter().filter_map(withdrawal).collect();
         }

@@ -13,10 +13,9 @@ use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::decode;
-use crate::command::request::RestoreStep;
 use crate::command::request::{
-    Action, ClientCommand, Command, GrantCommand, LoginCommand, SecretCommand, SignedRequest, TenantCommand,
-    VerifiedRequest,
+    Action, ClientCommand, Command, GrantCommand, LoginCommand, RestoreCommand, RestoreStep, SecretCommand,
+    SignedRequest, TenantCommand, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
@@ -278,7 +277,7 @@ pub(crate) fn admit(
     if matches!(action, Command::Action(Action::Withdraw { .. })) {
         return Ok((proposal, record));
     }
-    if matches!(action, Command::Action(Action::Approve { .. })) {
+    if matches!(action, Command::Action(Action::Approve { .. })) && !helps_lift_approvals(&record)? {
         steps::check_lifted(tables, &RestoreStep::ApprovalsSuspended)??;
     }
     record.approvals = current_approvals(tables, time_ms, &record)?;
@@ -305,6 +304,16 @@ pub(crate) fn admit(
         return refuse(ErrorCode::AlreadyExists, format!("client `{}` has said so before", client.name));
     }
     Ok((proposal, record))
+}
+
+/// Whether a proposal may be approved while a restore has suspended approvals: under dual control, that hold could otherwise
+/// never be lifted. No session can make either request, so no subject matters.
+fn helps_lift_approvals(record: &ProposalRecord) -> Result<bool, StoreFault> {
+    Ok(matches!(
+        record.request.unverified_body()?.action,
+        Command::Login(LoginCommand::SetSubjects { .. })
+            | Command::Restore(RestoreCommand::CloseStep(RestoreStep::ApprovalsSuspended))
+    ))
 }
 
 /// The vote that a request casts.

@@ -10,6 +10,7 @@ use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
 use crate::format::v3::backup::{DealingsReceipt, WrittenDealings};
+use crate::model::lifecycle::KeyState;
 use crate::state::keys::staging;
 use crate::state::records::{self, ClusterRecord, KeyRecord};
 use crate::state::shares::upkeep;
@@ -185,7 +186,9 @@ impl Exposure {
         for version in due_records(tables, key)? {
             let set = last_set(tables, &(*key, version.number), custody)?;
             let is_in_file = saved.as_ref().is_some_and(|saved| saved.versions.contains(&version.number));
-            if is_in_file || set.as_ref().is_some_and(DealingsRecord::is_written) {
+            // Such a version is never reshared, so no more holders will deal it. Nor will it ever sign again.
+            let is_spent = version.state == KeyState::Revoked && !key.purpose().protects_data();
+            if is_in_file || set.as_ref().is_some_and(|set| set.is_written() || is_spent) {
                 exposure.written.insert(version.number);
             } else {
                 exposure.unwritten.insert(version.number, version.created_ms);

@@ -22,7 +22,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, Name, Threshold};
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::{DataGrant, RestoreCommand, RestoreStep};
+use crate::command::request::{DataGrant, RestoreCommand, RestoreStep, RevertedFor, Role};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Purpose;
 use crate::format::v2::backup::{Origin, Terms};
@@ -125,9 +125,15 @@ impl Handler for RestoreCommand {
                 tables.put(schema::strict_restore(), &true);
             }
             Self::CloseStep(step) => {
-                if record(tables)?.is_none_or(|record| record.stage == Stage::Importing) || !steps::close(tables, step)?
-                {
-                    return refuse(ErrorCode::NotFound, format!("the restore has not left this to do: {step}"));
+                // Policies can restrict the lifting of a hold, and permit it to nobody else.
+                if !cx.client.grants.iter().any(|grant| grant.role == Role::Admin) {
+                    return refuse(ErrorCode::PermissionDenied, "only an administrator can lift a hold of a restore");
+                }
+                if record(tables)?.is_some_and(|record| record.stage == Stage::Importing) {
+                    return refuse(ErrorCode::WrongState, "the import has not ended: run `symbolon restore apply`");
+                }
+                if !steps::close(tables, step)? {
+                    return refuse(ErrorCode::NotFound, format!("this is not an open step of the restore: {step}"));
                 }
             }
             Self::Upload { number, bytes } => {
@@ -165,12 +171,28 @@ impl Handler for RestoreCommand {
             Self::ConfirmClients(names) => {
                 at(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
+                steps::check_not_withdrawn(tables, cluster, names.iter().cloned().map(RevertedFor::Client))?;
                 names.iter().try_for_each(|name| confirm_client(tables, cluster, name))?;
             }
             Self::ConfirmKeys(ids) => {
                 at(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
+                let keys = ids.iter().filter_map(|id| read::<KeyRecord>(tables, &schema::key_record(id)).transpose());
+                let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
+                steps::check_not_withdrawn(tables, cluster, keys.into_iter().map(|key| RevertedFor::Key(key.name)))?;
                 ids.iter().try_for_each(|id| confirm_key(tables, cluster, id))?;
+            }
+            Self::ConfirmWithdrawn(subject) => {
+                at(tables, Stage::Confirming)?;
+                steps::check_decided(tables)?;
+                match subject {
+                    RevertedFor::Key(name) => {
+                        let missing = || Refusal::new(ErrorCode::NotFound, format!("no key `{name}` is restored"));
+                        confirm_key(tables, cluster, &records::key_named(tables, name)?.ok_or_else(missing)?.id)?;
+                    }
+                    RevertedFor::Client(name) => confirm_client(tables, cluster, name)?,
+                    RevertedFor::Cluster => return refuse(ErrorCode::InvalidArgument, "name a key or a client"),
+                }
             }
             Self::Finish => {
                 let record = at(tables, Stage::Confirming)?;
@@ -180,6 +202,7 @@ impl Handler for RestoreCommand {
                 for client in waiting_clients(tables)? {
                     unshare_all(tables, &client.record.key)?;
                 }
+                steps::note_forgotten(tables)?;
                 lost_names::reserve_missing(tables)?;
                 clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
                 clear(tables, &[schema::RESTORED_EXTRAS])?;
@@ -210,6 +233,7 @@ impl Handler for RestoreCommand {
             | Self::DropPolicy(_)
             | Self::ConfirmClients(_)
             | Self::ConfirmKeys(_)
+            | Self::ConfirmWithdrawn(_)
             | Self::Finish => cx.not_from_tables(),
         }
     }
@@ -229,6 +253,7 @@ impl Handler for RestoreCommand {
             | Self::DropPolicy(_)
             | Self::ConfirmClients(_)
             | Self::ConfirmKeys(_)
+            | Self::ConfirmWithdrawn(_)
             | Self::Finish => {}
             Self::Show | Self::ShowSteps | Self::OneTimeKey { .. } | Self::Stage { .. } => {}
         }
@@ -261,6 +286,11 @@ fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &store::TABLES)
 }
 
+/// One at a time: decoded, all of them take several times the memory of their rows.
+fn saved_keys(tables: &impl Tables) -> impl Iterator<Item = Result<SavedKey, StoreFault>> {
+    rows(tables, schema::RESTORED_KEYS).map(|row| Ok(decode(&row?.1)?))
+}
+
 fn waiting_clients(tables: &impl Tables) -> Result<Vec<SavedClient>, StoreFault> {
     rows(tables, schema::RESTORED_CLIENTS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
@@ -285,7 +315,10 @@ fn begin(tables: &mut Transaction<'_>, cluster: &ClusterRecord, id: Digest, term
         return refuse(ErrorCode::WrongState, "the roster cannot change once nodes have been given shares");
     }
     forget_snapshot(tables)?;
-    clear(tables, &[schema::STRICT_RESTORE])?;
+    // Other terms leave an open restore strict.
+    if !is_open {
+        clear(tables, &[schema::STRICT_RESTORE])?;
+    }
     tables.put(schema::restore(), &RestoreRecord { id, terms: terms.clone(), stage: Stage::Importing, loaded });
     Ok(())
 }

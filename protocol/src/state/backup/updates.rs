@@ -8,7 +8,7 @@ use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::command::entry::{Entry, Payload};
 use crate::command::record::Record;
 use crate::command::request::config::{ConfigCommand, Piece};
-use crate::command::request::{Action, Command, GrantCommand, LostSchedule, RequestBody, RestoreStep, UndoneFor};
+use crate::command::request::{Action, Command, GrantCommand, LostSchedule, RequestBody, RestoreStep, RevertedFor};
 use crate::format::v1::key::Purpose;
 use crate::format::v1::outcome::Outcome;
 use crate::model::lifecycle::KeyState;
@@ -140,7 +140,7 @@ impl<'a> Updater<'a> {
             }
             if body.is_some() && done.is_none() {
                 let index = record.index;
-                self.report_undone(format!(
+                self.report_reverted(format!(
                     "entry {index} approved a change that the export does not show: repeat it by hand"
                 ));
             }
@@ -271,9 +271,9 @@ impl<'a> Updater<'a> {
     }
 
     /// Reports a change that does not come back, and that may have been a restriction.
-    pub(crate) fn report_undone(&mut self, change: String) {
+    pub(crate) fn report_reverted(&mut self, change: String) {
         if !self.reported.contains(&change) {
-            self.report_step(change.clone(), RestoreStep::Undone { subject: UndoneFor::Cluster, what: change });
+            self.report_step(change.clone(), RestoreStep::Reverted { subject: RevertedFor::Cluster, what: change });
         }
     }
 

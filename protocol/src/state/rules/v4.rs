@@ -25,8 +25,8 @@ const TAGS: Tags = &[
     ("Edit", &[1..=5]),
     ("KeyCommand", &[9..=9]),
     ("LoginCommand", &[9..=9]),
-    ("RestoreCommand", &[15..=17]),
-    ("RestoreStep", &[1..=16]),
+    ("RestoreCommand", &[15..=18]),
+    ("RestoreStep", &[1..=17]),
+    ("RevertedFor", &[1..=3]),
     ("ServiceCommand", &[13..=14]),
-    ("UndoneFor", &[1..=3]),
 ];

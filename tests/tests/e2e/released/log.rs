@@ -79,7 +79,8 @@ const VERSION_3: Tags = &[
 ];
 
 /// The ordered commands that state version 4 adds.
-const VERSION_4: Tags = &[("LoginCommand", &[9..=9]), ("ConfigCommand", &[1..=2])];
+const VERSION_4: Tags =
+    &[("LoginCommand", &[9..=9]), ("ConfigCommand", &[1..=2]), ("RestoreCommand", &[15..=15, 17..=18])];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()

@@ -51,7 +51,7 @@ pub(crate) struct Key {
     pub(crate) name: String,
     pub(crate) included: bool,
     /// While its inclusion can be cancelled: when it takes effect.
-    included_from: Option<String>,
+    pub(crate) included_from: Option<String>,
     /// Whether a good backup of the present custodians holds every version.
     pub(crate) backed_up: bool,
     versions_without_backup: Vec<u32>,

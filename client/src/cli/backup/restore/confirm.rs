@@ -1,12 +1,13 @@
 //! `symbolon restore confirm`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::backup::{Confirmation, RestoreStep, RestoreSteps, UndoneFor};
+use symbolon_client::backup::{Confirmation, RestoreStep, RestoreSteps, RevertedFor};
 use symbolon_client::mounts::Engine;
 use symbolon_client::{Client, Error, Name, PlanOptions, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{Grant, Role, VersionSelector};
+use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::state::restore::Stage;
 use symbolon_protocol::state::restore::view::RestoreView;
 
@@ -56,27 +57,29 @@ pub(crate) struct Confirm {
 }
 
 /// The keys and clients that a strict restore confirms only by name.
-#[derive(Default)]
-struct Withdrawn<'a> {
-    keys: BTreeSet<&'a Name>,
-    clients: BTreeSet<&'a Name>,
+fn withdrawn(steps: &RestoreSteps) -> BTreeSet<RevertedFor> {
+    steps.open.iter().filter(|_| steps.is_strict).filter_map(|step| step.withdrawn(now_ms())).collect()
 }
 
-impl<'a> Withdrawn<'a> {
-    fn of(steps: &'a RestoreSteps) -> Self {
-        let mut withdrawn = Self::default();
-        for step in steps.open.iter().filter(|_| steps.is_strict) {
-            match step {
-                RestoreStep::Undone { subject: UndoneFor::Key(key), .. } => withdrawn.keys.insert(key),
-                RestoreStep::Undone { subject: UndoneFor::Client(client), .. } => withdrawn.clients.insert(client),
-                RestoreStep::Schedule(lost) if lost.withdraws() && lost.at_ms <= now_ms() => {
-                    withdrawn.keys.insert(&lost.key)
-                }
-                _ => false,
-            };
+/// Confirms those of them that are selected, one by one. Returns the rest of the selection.
+async fn confirm_withdrawn(
+    client: &Client,
+    view: &RestoreView,
+    steps: &RestoreSteps,
+    mut selected: Confirmation,
+) -> Result<Confirmation, Error> {
+    let ids = BTreeMap::from_iter(view.keys.iter().map(|key| (&key.name, key.id)));
+    for subject in withdrawn(steps) {
+        let is_selected = match &subject {
+            RevertedFor::Key(name) => ids.get(name).is_some_and(|id| selected.keys.remove(id)),
+            RevertedFor::Client(name) => selected.clients.remove(name),
+            _ => false,
+        };
+        if is_selected {
+            client.confirm_withdrawn(subject).await?;
         }
-        withdrawn
     }
+    Ok(selected)
 }
 
 /// What the arguments select. Names that were confirmed or dropped before are skipped, so the command can be repeated.
@@ -85,18 +88,27 @@ fn selection(args: &Confirm, view: &RestoreView, steps: &RestoreSteps) -> Done<C
     known("restored key", &[&args.keys[..], &args.except_key].concat(), view.keys.iter().map(|key| &key.name))?;
     known("restored client", &args.clients, waiting().chain(&view.registered))?;
     known("client that awaits confirmation", &args.except_client, waiting())?;
-    known("former operator", &args.operators, operators(steps).map(|(name, _)| name))?;
+    let was_operator = |client: &&ClientRecord| client.grants.iter().any(|grant| grant.role == Role::Operator);
+    let former = view.clients.iter().map(|(client, _)| &client.record).filter(was_operator).map(|client| &client.name);
+    // Only the end of the import adds their steps.
+    let former = former.filter(|_| view.record.stage == Stage::Importing);
+    known("former operator whose step is open", &args.operators, former.chain(operators(steps)))?;
+    if let Some(name) = args.clients.iter().chain(&args.operators).find(|name| args.except_client.contains(name)) {
+        return usage(format!("client `{name}` is both confirmed and left out"), "name it once");
+    }
     if let Some(key) = args.keys.iter().find(|key| args.except_key.contains(key)) {
         return usage(format!("key `{key}` is both confirmed and left out"), "name it once");
     }
-    let withdrawn = Withdrawn::of(steps);
+    let withdrawn = withdrawn(steps);
     let keys = view.keys.iter().filter(|key| {
-        let is_implied = args.all && !args.except_key.contains(&key.name) && !withdrawn.keys.contains(&key.name);
+        let needs_name = withdrawn.contains(&RevertedFor::Key(key.name.clone()));
+        let is_implied = args.all && !args.except_key.contains(&key.name) && !needs_name;
         key.awaits_confirmation && (is_implied || args.keys.contains(&key.name))
     });
     let clients = view.clients.iter().filter(|(client, conflict)| {
         let name = &client.record.name;
-        let needs_name = view.is_former_steward(&client.record) || withdrawn.clients.contains(name);
+        let needs_name =
+            view.is_former_steward(&client.record) || withdrawn.contains(&RevertedFor::Client(name.clone()));
         let is_implied = args.all && !args.except_client.contains(name) && !needs_name;
         conflict.is_none() && (is_implied || args.clients.contains(name) || args.operators.contains(name))
     });
@@ -107,9 +119,9 @@ fn selection(args: &Confirm, view: &RestoreView, steps: &RestoreSteps) -> Done<C
     Ok(confirmation)
 }
 
-fn operators(steps: &RestoreSteps) -> impl Iterator<Item = (&Name, &RestoreStep)> {
+fn operators(steps: &RestoreSteps) -> impl Iterator<Item = &Name> {
     steps.open.iter().filter_map(|step| match step {
-        RestoreStep::Steward { name, role: Role::Operator, .. } => Some((name, step)),
+        RestoreStep::Steward { name, role: Role::Operator, .. } => Some(name),
         _ => None,
     })
 }
@@ -162,7 +174,7 @@ pub(super) async fn run(context: &Context, args: Confirm) -> Done {
     let client = context.client(KEY_DEADLINE).await?;
     if !(args.all || args.none) && args.keys.is_empty() && args.clients.is_empty() {
         let holds = mount_holds(&args, &steps::required(&client).await?)?;
-        return steps::close(context, &client, holds, "lifted").await;
+        return steps::close(context, &client, holds, "lifted this hold").await;
     }
     let view = client.restore_status().await?;
     let is_incomplete = view.record.loaded.is_none() || view.keys.iter().any(|key| !key.missing.is_empty());
@@ -177,23 +189,32 @@ pub(super) async fn run(context: &Context, args: Confirm) -> Done {
             let error = Error::new(ErrorCode::WrongState, "some key versions are not restored yet");
             return Err(error.with_hint("run `symbolon restore apply`, or give them up, and any data that they protect, with --abandon-missing").into());
         }
-        // Former operators are listed only once the import has ended.
-        Stage::Importing if !args.operators.is_empty() => client.end_import().await?,
         _ => {}
     }
     let before = client.restore_steps().await?;
     let has_steps = before.is_some();
     let before = before.unwrap_or_default();
+    if !has_steps && !args.operators.is_empty() {
+        return usage("--operator needs state version 4", "confirm it with --client, then run `symbolon client add`");
+    }
     let confirmation = selection(&args, &view, &before)?;
     mount_holds(&args, &before)?;
-    let is_undecided = |step: &RestoreStep| matches!(step, RestoreStep::Undone { subject: UndoneFor::Cluster, .. });
-    client.finish_restore(&confirmation).await.map_err(|error| match error.code() {
+    if view.record.stage == Stage::Importing {
+        client.end_import().await?;
+    }
+    let is_undecided = |step: &&RestoreStep| {
+        matches!(step, RestoreStep::Reverted { subject: RevertedFor::Cluster, .. } | RestoreStep::CustodyChange(_))
+    };
+    if let Some(step) = before.open.iter().find(is_undecided).filter(|_| before.is_strict) {
+        let message = format!("the restore is strict, and confirms nothing until you have dealt with this: {step}");
+        let hint = "`symbolon restore status` lists such steps: close each with `symbolon restore dismiss ID`";
+        return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
+    }
+    let others = confirm_withdrawn(&client, &view, &before, confirmation.clone()).await?;
+    client.finish_restore(&others).await.map_err(|error| match error.code() {
         ErrorCode::LastAdministrator => {
             error.with_hint("the restored policies lock the administrators out: repeat with --drop-policy NAME")
         }
-        ErrorCode::WrongState if before.is_strict && before.open.iter().any(is_undecided) => error.with_hint(
-            "`symbolon restore status` lists them: repeat those that you want, and close each with `symbolon restore dismiss`",
-        ),
         _ => error,
     })?;
     if !has_steps {
@@ -205,7 +226,7 @@ pub(super) async fn run(context: &Context, args: Confirm) -> Done {
         match take(&client, step, &args, before.is_strict).await {
             Ok(done) => document.done.extend(done),
             Err(error) => {
-                context.out.warn(&format!("{step}, and that is still so: {}", error.message()));
+                context.out.warn(&format!("this step is still open: {step} ({})", error.message()));
                 let was_asked = matches!(step, RestoreStep::Steward { .. } | RestoreStep::Database(_));
                 failure = failure.or(was_asked.then_some(error));
             }

@@ -280,7 +280,7 @@ async fn warn_login_roles(context: &Context, client: &Client) {
 fn known<'a>(what: &str, given: &[Name], all: impl Iterator<Item = &'a Name>) -> Done {
     let all: BTreeSet<&Name> = all.collect();
     match given.iter().find(|name| !all.contains(name)) {
-        Some(name) => usage(format!("`{name}` is no {what}"), "nothing was changed; check the name"),
+        Some(name) => usage(format!("`{name}` is not a {what}"), "nothing was changed; check the name"),
         None => Ok(()),
     }
 }

@@ -72,8 +72,7 @@ pub(super) fn show(context: &Context, restore: &json::Restore) -> Done {
     }
     if !restore.clients.is_empty() {
         let rows = restore.clients.iter().map(|client| {
-            let awaits =
-                if client.only_by_name { "only with --client, and without that role" } else { "awaits confirmation" };
+            let awaits = if client.only_by_name { "only with --operator or --client" } else { "awaits confirmation" };
             let state = client.conflict.clone().unwrap_or_else(|| awaits.to_owned());
             vec![client.name.clone(), client.roles.join(", "), client.groups.join(", "), state]
         });
@@ -104,7 +103,10 @@ pub(super) fn show(context: &Context, restore: &json::Restore) -> Done {
         steps::show(context, left)?;
     }
     if restore.stage == Stage::Confirming.name() {
-        out.note("leave out what was withdrawn since, then run `symbolon restore confirm --all`");
+        let mut suggested = restore.steps.iter().flatten().map(|step| step.command.as_str());
+        let command = suggested.find(|command| command.contains("confirm --all"));
+        let command = command.unwrap_or("symbolon restore confirm --all");
+        out.note(&format!("leave out what was withdrawn since, then run `{command}`"));
     }
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! What a restore has left to do: the command for each step, `restore dismiss` and `restore lift`.
 
+use std::collections::BTreeSet;
+
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use symbolon_client::backup::{LostSchedule, RestoreStep, RestoreSteps, UndoneFor};
-use symbolon_client::{Client, Error, now_ms};
+use symbolon_client::backup::{LostSchedule, RestoreStep, RestoreSteps, RevertedFor};
+use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{Planned, Role, VersionSelector};
 use symbolon_protocol::state::restore::Stage;
@@ -22,7 +24,8 @@ pub(crate) struct Dismiss {
     /// Ids that `restore status` prints
     #[arg(value_name = "ID", required_unless_present = "all")]
     ids: Vec<String>,
-    /// Every step but the holds, which take `restore lift` or `restore confirm --mount`
+    /// Every step but the holds, which take `restore lift` or `restore confirm --mount`. Until the restore is
+    /// finished, only the later changes of the cluster's rules
     #[arg(long, conflicts_with = "ids")]
     all: bool,
 }
@@ -47,7 +50,28 @@ struct Advice {
     note: String,
 }
 
-fn advice(step: &RestoreStep, is_strict: bool, stage: Stage) -> Advice {
+fn was_withdrawn(open: &[RestoreStep], client: &Name) -> bool {
+    open.iter()
+        .any(|step| matches!(step, RestoreStep::Reverted { subject: RevertedFor::Client(name), .. } if name == client))
+}
+
+/// One command for all of them: it finishes the restore, which forgets the groups and second factors of the others.
+fn confirm_stewards(open: &[RestoreStep]) -> String {
+    let option = |flag: &str, wanted: Role| {
+        let names = open.iter().filter_map(|step| match step {
+            RestoreStep::Steward { name, role, .. } if *role == wanted && !was_withdrawn(open, name) => {
+                Some(name.as_str())
+            }
+            _ => None,
+        });
+        let names = Vec::from_iter(BTreeSet::from_iter(names)).join(",");
+        if names.is_empty() { names } else { format!(" {flag} {names}") }
+    };
+    format!("restore confirm --all{}{}", option("--operator", Role::Operator), option("--client", Role::Admin))
+}
+
+fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
+    let is_strict = steps.is_strict;
     let of =
         |kind, command: String, note: &str| Advice { kind, command: format!("symbolon {command}"), note: note.into() };
     let dismiss = format!("restore dismiss {}", id(step));
@@ -55,9 +79,14 @@ fn advice(step: &RestoreStep, is_strict: bool, stage: Stage) -> Advice {
     let automatic = if is_automatic { "`restore confirm` does this" } else { "" };
     match step {
         RestoreStep::LogKey => of("log_key", "audit init".into(), automatic),
-        RestoreStep::Steward { name, role: Role::Operator, .. } if stage != Stage::Finished => {
-            of("steward", format!("restore confirm --all --operator {name}"), "only if its identity is still safe")
+        RestoreStep::Steward { name, .. } if was_withdrawn(&steps.open, name) => {
+            of("steward", dismiss, "the old cluster changed or removed this client later")
         }
+        RestoreStep::Steward { .. } if stage != Stage::Finished => of(
+            "steward",
+            confirm_stewards(&steps.open),
+            "name only those whose identities are still safe; an administrator also needs `client add` afterwards",
+        ),
         RestoreStep::Steward { name, key, role } => of(
             "steward",
             format!("client add {name} --public-key {key} --role {role}"),
@@ -80,31 +109,44 @@ fn advice(step: &RestoreStep, is_strict: bool, stage: Stage) -> Advice {
                 "once the backup service runs"
             },
         ),
+        RestoreStep::Schedule(lost) if lacks_version(lost) => {
+            let command = if lost.at_ms <= now_ms() { overdue(lost) } else { schedule(lost) };
+            of("schedule", command, "the backup does not say which version; without --version it applies to all")
+        }
         RestoreStep::Schedule(lost) if lost.at_ms <= now_ms() => of("schedule", overdue(lost), "that time has passed"),
         RestoreStep::Schedule(lost) => of("schedule", schedule(lost), if is_renewed(lost) { automatic } else { "" }),
         RestoreStep::Deletion(key) => of(
             "deletion",
-            format!("key show {key}"),
+            format!("key delete {key} --confirm {key} --version NUMBER"),
             &format!(
-                "`symbolon key delete {key}`, with --version for one version, sets a date; `symbolon key undelete {key}` cancels"
+                "`symbolon key show {key}` names the versions; leave --version out only if the whole key was deleted. \
+                 `symbolon key undelete {key}` cancels instead"
             ),
         ),
         RestoreStep::HybridKey(key) => of("hybrid_key", format!("key rotate {key}"), "then publish its new public key"),
         RestoreStep::LostVersion(key) => of("lost_version", format!("key rotate {key}"), ""),
-        RestoreStep::LostKey(key) => {
-            of("lost_key", format!("restore release {key}"), &format!("`symbolon {dismiss}` keeps the name reserved"))
-        }
-        RestoreStep::MountKey { key, .. } => of(
-            "mount_key",
+        RestoreStep::LostKey(key) => of(
+            "lost_key",
             format!("restore release {key}"),
-            "then set the mount up with a new certificate authority, and have its clients trust that",
+            &format!("once the restore is finished; `symbolon {dismiss}` keeps the name reserved"),
+        ),
+        RestoreStep::MountKey { mount, .. } => Advice {
+            kind: "mount_key",
+            command: format!("vault secrets disable {mount}"),
+            note: "then set the mount up with a new certificate authority, and have its clients trust that".to_owned(),
+        },
+        RestoreStep::CustodyChange(_) => of(
+            "custodians",
+            dismiss,
+            "if the old cluster cancelled the change, first run `symbolon custodian cancel`, or after the delay `custodian set`",
         ),
         RestoreStep::Database(mount) => of(
             "database",
             format!("restore confirm --mount {mount}"),
             &format!(
                 "never in a drill. Then `vault write sys/leases/revoke-prefix/{mount} include_unknown=true` drops every user, \
-                 also those whose leases the backup lacks"
+                 also those whose leases the backup lacks{}",
+                if is_strict { "" } else { ". Without --strict, only the expiry of its leases waits for this" }
             ),
         ),
         RestoreStep::ApprovalsSuspended => of(
@@ -115,19 +157,21 @@ fn advice(step: &RestoreStep, is_strict: bool, stage: Stage) -> Advice {
         RestoreStep::DeletionSuspended => {
             of("hold", "restore lift deletion".into(), "first set locks and waiting times with `symbolon key policy`")
         }
-        RestoreStep::Undone { subject: UndoneFor::Cluster, .. } if is_automatic => {
-            of("undone", dismiss, "first repeat the change, if you want it; nothing can be confirmed before")
+        RestoreStep::Reverted { subject: RevertedFor::Cluster, .. } if is_automatic => of(
+            "reverted",
+            dismiss,
+            "repeat the change if you want it, now or after `restore confirm`, which waits for this",
+        ),
+        RestoreStep::Reverted { subject: RevertedFor::Key(_), .. } if is_automatic => {
+            of("reverted", dismiss, "first repeat the change, if you want it; until then only --key confirms this key")
         }
-        RestoreStep::Undone { subject: UndoneFor::Key(_), .. } if is_automatic => {
-            of("undone", dismiss, "first repeat the change, if you want it; until then only --key confirms this key")
-        }
-        RestoreStep::Undone { .. } if is_automatic => of(
-            "undone",
+        RestoreStep::Reverted { .. } if is_automatic => of(
+            "reverted",
             dismiss,
             "first repeat the change, if you want it; until then only --client confirms this client",
         ),
-        RestoreStep::Undone { .. } => of("undone", dismiss, "first repeat the change, if you want it"),
-        _ => of("lost", dismiss, "first set it up again, or repeat it, if you want it"),
+        RestoreStep::Reverted { .. } => of("reverted", dismiss, "first repeat the change, if you want it"),
+        _ => of("lost", dismiss, "first redo what you can and want to"),
     }
 }
 
@@ -138,9 +182,16 @@ pub(super) fn is_renewed(lost: &LostSchedule) -> bool {
         && matches!(lost.planned, Planned::Rotate | Planned::Refresh | Planned::Suspend)
 }
 
+/// Whether its command would apply to all versions, although the action may have applied to one.
+fn lacks_version(lost: &LostSchedule) -> bool {
+    matches!(lost.planned, Planned::Revoke { .. } | Planned::Destroy { .. })
+        && matches!(lost.version, None | Some(VersionSelector::Active))
+}
+
 /// The options that an action takes, scheduled or not.
-fn options(LostSchedule { key, planned, version, .. }: &LostSchedule) -> String {
+fn options(lost @ LostSchedule { key, planned, version, .. }: &LostSchedule) -> String {
     let version = match version {
+        _ if lacks_version(lost) => " --version NUMBER".to_owned(),
         Some(VersionSelector::Number(number)) => format!(" --version {number}"),
         _ => String::new(),
     };
@@ -162,7 +213,7 @@ fn overdue(lost: &LostSchedule) -> String {
 /// The place of a step in the list: what blocks comes first, and then what protects the cluster.
 const fn rank(step: &RestoreStep) -> u8 {
     match step {
-        RestoreStep::Undone { .. } => 0,
+        RestoreStep::Reverted { .. } | RestoreStep::CustodyChange(_) => 0,
         RestoreStep::LogKey | RestoreStep::Steward { .. } | RestoreStep::Custodians => 1,
         RestoreStep::Backup => 2,
         RestoreStep::BackupRequire => 3,
@@ -177,7 +228,7 @@ pub(super) fn documents(steps: &RestoreSteps, stage: Stage) -> Vec<json::Step> {
     let mut open = Vec::from_iter(&steps.open);
     open.sort_by_cached_key(|step| (rank(step), step.to_string()));
     let document = |step: &RestoreStep| {
-        let Advice { kind, command, note } = advice(step, steps.is_strict, stage);
+        let Advice { kind, command, note } = advice(step, steps, stage);
         json::Step { id: id(step), kind, what: step.to_string(), command, note: Some(note).filter(|it| !it.is_empty()) }
     };
     open.into_iter().map(document).collect()
@@ -209,19 +260,30 @@ pub(super) async fn required(client: &Client) -> Done<RestoreSteps> {
 
 pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
     let client = context.client(DEADLINE).await?;
-    let RestoreSteps { mut open, .. } = required(&client).await?;
+    let steps = required(&client).await?;
+    let stage = client.restore_status().await?.record.stage;
     for given in &args.ids {
-        match open.iter().find(|step| id(step) == *given) {
+        match steps.open.iter().find(|step| id(step) == *given) {
             None => return usage(format!("no open step has the id `{given}`"), "`symbolon restore status` lists them"),
             Some(step) if step.is_hold() => {
-                let Advice { command, .. } = advice(step, true, Stage::Finished);
+                let Advice { command, .. } = advice(step, &steps, Stage::Finished);
                 return usage(format!("{step}, which cannot be dismissed"), &format!("`{command}` lifts that"));
             }
             Some(_) => {}
         }
     }
-    open.retain(|step| !step.is_hold() && (args.all || args.ids.contains(&id(step))));
-    close(context, &client, open, "dismissed").await
+    // Until then, the other steps guard a key or client, or `restore confirm` may still take them.
+    let is_implied = |step: &RestoreStep| {
+        stage == Stage::Finished || matches!(step, RestoreStep::Reverted { subject: RevertedFor::Cluster, .. })
+    };
+    let is_chosen =
+        |step: &&RestoreStep| !step.is_hold() && (args.ids.contains(&id(step)) || (args.all && is_implied(step)));
+    if args.all && stage != Stage::Finished {
+        context
+            .out
+            .note("until the restore is finished, steps other than changes of the rules are dismissed only by id");
+    }
+    close(context, &client, steps.open.iter().filter(is_chosen).cloned().collect(), "dismissed").await
 }
 
 pub(super) async fn lift(context: &Context, hold: Hold) -> Done {
@@ -229,13 +291,16 @@ pub(super) async fn lift(context: &Context, hold: Hold) -> Done {
         Hold::Approvals => RestoreStep::ApprovalsSuspended,
         Hold::Deletion => RestoreStep::DeletionSuspended,
     };
-    close(context, &context.client(DEADLINE).await?, vec![step], "lifted").await
+    close(context, &context.client(DEADLINE).await?, vec![step], "lifted this hold").await
 }
 
 pub(super) async fn close(context: &Context, client: &Client, steps: Vec<RestoreStep>, done: &str) -> Done {
     let each = stream::iter(&steps).map(|step| client.close_restore_step(step.clone()));
     let closed = each.buffer_unordered(PARALLEL).try_collect::<()>().await;
-    closed.map_err(|error| error.with_hint("`symbolon restore status` lists what is left"))?;
+    closed.map_err(|error| match error.proposal() {
+        Some(_) => error,
+        None => error.with_hint("`symbolon restore status` lists what is left"),
+    })?;
     if context.out.is_json() {
         return context.out.json(&json::Closed { closed: steps.iter().map(id).collect() });
     }

@@ -49,6 +49,7 @@ pub(super) async fn checks(client: &Client, key_limit: usize) -> Vec<Check> {
         check("voters", members().map(|known| voters(known.voters().len()))),
         check("administrators", members().map(|known| administrators(known.administrators.len()))),
         check("operator", members().map(|known| operators(known.operators.len()))),
+        check("restore", restore(client).await),
         check("log_key", log_key(client).await),
         check("custodians", backups().map(custodians)),
         check("backup_service", backups().map(|status| backup_service(status.backlog, now_ms()))),
@@ -114,6 +115,23 @@ fn operators(count: usize) -> Verdict {
         ),
         _ => done("an operator can replace nodes"),
     }
+}
+
+async fn restore(client: &Client) -> Done<Verdict> {
+    let left = match client.restore_steps().await {
+        // The nodes tell auditors that a restore is incomplete.
+        Err(error) if error.code() == ErrorCode::PermissionDenied => {
+            let problems = client.health().await?.problems;
+            problems.iter().any(|problem| problem.code == "restore_incomplete")
+        }
+        steps => steps?.is_some_and(|steps| !steps.open.is_empty()),
+    };
+    Ok(match left {
+        true => {
+            open("a restore has left steps to do", "`symbolon restore status` lists them, with the command for each")
+        }
+        false => done("no restore has left anything to do"),
+    })
 }
 
 async fn log_key(client: &Client) -> Done<Verdict> {

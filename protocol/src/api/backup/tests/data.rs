@@ -8,6 +8,7 @@ mod identities;
 mod numbers;
 mod service;
 mod sessions;
+mod steps;
 mod tenants;
 mod upkeep;
 mod widening;

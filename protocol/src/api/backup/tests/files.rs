@@ -16,7 +16,7 @@ fn check<F: File + PartialEq + std::fmt::Debug>(value: &F) {
             assert!(F::from_file(damaged).unwrap_err().starts_with("is damaged"), "{} at {at}", F::KIND);
         }
     }
-    let newer = [format!("symbolon {} v2\n", F::KIND).as_bytes(), &file[body..]].concat();
+    let newer = [format!("symbolon {} v3\n", F::KIND).as_bytes(), &file[body..]].concat();
     assert!(F::from_file(&newer).unwrap_err().contains("newer"));
     assert!(F::from_file(b"").unwrap_err().starts_with("is not a Symbolon"));
     if F::IS_TEXT {

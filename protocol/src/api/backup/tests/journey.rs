@@ -9,6 +9,7 @@ use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::dealing::Target;
 use crate::sharing::escrow::envelope::OpeningKey;
 use crate::state::backup::restore;
+use crate::state::backup::restore::supplement::Supplement;
 use crate::state::backup::snapshot::Snapshot;
 
 fn opening_key(node: NodeId) -> OpeningKey {
@@ -17,9 +18,15 @@ fn opening_key(node: NodeId) -> OpeningKey {
 
 /// A new cluster of five with an open restore.
 pub(super) fn invite(source: ClusterId) -> (Cluster, Invitation) {
+    invite_with(source, RestoreCommand::Begin)
+}
+
+pub(super) type Begin = fn(Terms) -> RestoreCommand;
+
+fn invite_with(source: ClusterId, begin: Begin) -> (Cluster, Invitation) {
     let mut cluster = Cluster::new(5);
     let terms = cluster.terms(source);
-    let (restore, _) = cluster.ask(RestoreCommand::Begin(terms.clone())).unwrap();
+    let (restore, _) = cluster.ask(begin(terms.clone())).unwrap();
     let sign = |node: &NodeId| {
         OneTimeKey::new(opening_key(*node).public(), &cluster.id(), (&restore, &terms), &identity(node.get()))
     };
@@ -36,12 +43,21 @@ pub(super) fn deal(archive: &Archive, invitation: &Invitation, custodian: u16) -
 }
 
 pub(super) fn load(cluster: &mut Cluster, origin: Origin, snapshot: &Snapshot) -> Result<Target, Refusal> {
+    load_with(cluster, origin, snapshot, &Supplement::default())
+}
+
+fn load_with(cluster: &mut Cluster, origin: Origin, snapshot: &Snapshot, more: &Supplement) -> Result<Target, Refusal> {
+    let bytes = if more.is_empty() { encode(snapshot) } else { encode(&(snapshot.clone(), more.clone())) };
     let mut chunks = 0;
-    for (number, piece) in (0..).zip(encode(snapshot).chunks(CHUNK_BYTES)) {
+    for (number, piece) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
         cluster.ask(RestoreCommand::Upload { number, bytes: piece.to_vec().into() })?;
         chunks = number + 1;
     }
-    cluster.ask(RestoreCommand::Load { origin, snapshot: snapshot.digest(), chunks })?;
+    let snapshot = more.digest_with(snapshot);
+    cluster.ask(match more.is_empty() {
+        true => RestoreCommand::Load { origin, snapshot, chunks },
+        false => RestoreCommand::LoadSupplemented { origin, snapshot, chunks },
+    })?;
     let record = restore::record(&cluster.world.tables).unwrap().unwrap();
     let context = record.id;
     let epoch = record.loaded.unwrap().epoch;
@@ -71,11 +87,18 @@ fn import(archive: &Archive) -> Cluster {
 
 /// Restores with alice and carol the versions of a backup that a snapshot keeps, and ends the import.
 pub(super) fn import_as(archive: &Archive, snapshot: &Snapshot) -> Cluster {
-    let (mut new, invitation) = invite(archive.signed.manifest.origin.cluster);
+    import_with(archive, snapshot, &Supplement::default(), RestoreCommand::Begin)
+}
+
+/// Gives up the versions that the backup lacks.
+pub(super) fn import_with(archive: &Archive, snapshot: &Snapshot, more: &Supplement, begin: Begin) -> Cluster {
+    let (mut new, invitation) = invite_with(archive.signed.manifest.origin.cluster, begin);
     let handovers = [200, 202].map(|custodian| deal(archive, &invitation, custodian));
-    let target = load(&mut new, archive.signed.manifest.origin, snapshot).unwrap();
+    let target = load_with(&mut new, archive.signed.manifest.origin, snapshot, more).unwrap();
     for key in &snapshot.keys {
-        for (version, _) in key.versions.iter().filter(|(_, saved)| saved.is_restorable(true)) {
+        let is_dealt = |version: &&KeyVersion| archive.parts.iter().any(|part| part.id() == (key.record.id, **version));
+        let restorable = key.versions.iter().filter(|(_, saved)| saved.is_restorable(true));
+        for version in restorable.map(|(version, _)| version).filter(is_dealt) {
             let (core, activate) = stage(&mut new, &target, &Dealers::new(&handovers).choose(key, *version).unwrap());
             new.ask(activate).unwrap();
             new.witness(&core);

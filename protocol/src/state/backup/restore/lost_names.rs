@@ -8,8 +8,6 @@ use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
-use crate::state::backup::backups::by_key;
-use crate::state::backup::snapshot::SavedKey;
 use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
@@ -24,11 +22,14 @@ pub(super) fn reserve(tables: &mut Transaction<'_>, name: &Name) {
 /// Reserves the names of the snapshot's keys of which no version was restored.
 pub(super) fn reserve_missing(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     if Rules::in_force(tables)?.has_backup_service {
-        for (id, key) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
-            if !key.versions.is_empty() && tables.get(&schema::key_record(&id))?.is_none() {
-                reserve(tables, &key.record.name);
+        let mut lost = Vec::new();
+        for key in super::saved_keys(tables) {
+            let key = key?;
+            if !key.versions.is_empty() && tables.get(&schema::key_record(&key.record.id))?.is_none() {
+                lost.push(key.record.name);
             }
         }
+        lost.iter().for_each(|name| reserve(tables, name));
     }
     Ok(())
 }

@@ -4,22 +4,23 @@
 
 use std::collections::BTreeSet;
 
-use super::{Stage, gap, is_open, record, waiting_clients};
+use super::{Stage, gap, is_open, record, saved_keys, waiting_clients};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
-use crate::command::request::{LostSchedule, Planned, RestoreStep, UndoneFor, VersionSelector};
+use crate::command::request::{LostSchedule, Planned, RestoreStep, RevertedFor, VersionSelector};
 use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::KeyState;
 use crate::model::mount::Mount;
 use crate::model::settings::Setting;
 use crate::state::audit::log_key;
 use crate::state::backup::backups::{self, BackupRecord};
+use crate::state::backup::snapshot::{SavedClient, SavedKey, SavedVersion};
 use crate::state::backup::{custody, journal};
 use crate::state::cluster::settings;
 use crate::state::keys::controls::Controls;
-use crate::state::records::{self, ClientRecord, KeyRecord, VersionRecord};
+use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, mounts, refuse};
 
@@ -50,7 +51,7 @@ impl<'a> Scope<'a> {
     const fn of(step: &'a RestoreStep) -> Self {
         use RestoreStep as Step;
         match step {
-            Step::Undone { subject: UndoneFor::Cluster, .. } => Self::Decision,
+            Step::Reverted { subject: RevertedFor::Cluster, .. } | Step::CustodyChange(_) => Self::Decision,
             Step::LogKey | Step::Steward { .. } | Step::Custodians | Step::Backup | Step::BackupRequire => {
                 Self::Cluster
             }
@@ -58,7 +59,7 @@ impl<'a> Scope<'a> {
             Step::Schedule(LostSchedule { key, .. }) | Step::Deletion(key) => Self::Key(key),
             Step::HybridKey(key) | Step::LostVersion(key) => Self::Key(key),
             Step::ApprovalsSuspended | Step::DeletionSuspended => Self::Manual,
-            Step::LostKey(_) | Step::Undone { .. } | Step::Lost(_) => Self::Manual,
+            Step::LostKey(_) | Step::Reverted { .. } | Step::Lost(_) => Self::Manual,
         }
     }
 
@@ -139,10 +140,65 @@ pub(super) fn check_decided(tables: &impl Tables) -> Result<(), Stop> {
         && let Some((_, step)) = tables.scan(&Scope::Decision.prefix(), b"", 1)?.pop()
     {
         let step: RestoreStep = decode(&step).map_err(StoreFault::from)?;
-        let message = format!("the restore is strict, and has undone changes that need a decision, such as: {step}");
+        let message = format!("the restore is strict, and confirms nothing until you have dealt with this: {step}");
         return refuse(ErrorCode::WrongState, message);
     }
     Ok(())
+}
+
+/// In a strict restore, refuses to confirm a key or client that the old cluster withdrew later, among others.
+pub(super) fn check_not_withdrawn(
+    tables: &impl Tables,
+    cluster: &ClusterRecord,
+    confirmed: impl Iterator<Item = RevertedFor>,
+) -> Result<(), Stop> {
+    if !is_strict(tables)? {
+        return Ok(());
+    }
+    let confirmed = BTreeSet::from_iter(confirmed);
+    let is_about = |step: &&RestoreStep| step.withdrawn(cluster.time_ms).is_some_and(|it| confirmed.contains(&it));
+    match all(tables)?.iter().find(is_about) {
+        Some(step) => refuse(ErrorCode::WrongState, format!("a strict restore confirms this only by name: {step}")),
+        None => Ok(()),
+    }
+}
+
+/// When the restore finishes, settles the steps of the clients that it forgets.
+pub(super) fn note_forgotten(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
+    if !Rules::in_force(tables)?.has_restore_steps {
+        return Ok(());
+    }
+    let mut forgotten = BTreeSet::new();
+    for SavedClient { record, groups, .. } in waiting_clients(tables)? {
+        // Its step advises adding it again, and a policy may restrict it by either.
+        if record.is_steward() && !(groups.is_empty() && record.credentials.is_empty()) {
+            let what = format!("the groups and second factors of client `{}` are not restored", record.name);
+            add(tables, &RestoreStep::Lost(what));
+        }
+        // Beside that advice, the warning that it was removed must stay.
+        if !record.is_steward() && tables.get(&schema::client_name(&record.key))?.is_none() {
+            forgotten.insert(RevertedFor::Client(record.name));
+        }
+    }
+    for step in all(tables)? {
+        if matches!(&step, RestoreStep::Reverted { subject, .. } if forgotten.contains(subject)) {
+            tables.remove(row(&step));
+        }
+    }
+    Ok(())
+}
+
+/// The step for a saved key's versions that were given up, if there are any.
+fn abandoned(tables: &impl Tables, saved: SavedKey) -> Result<Option<RestoreStep>, StoreFault> {
+    let restored =
+        BTreeSet::from_iter(records::versions(tables, &saved.record.id)?.into_iter().map(|version| version.number));
+    let is_missing = |(number, version): &(_, &SavedVersion)| version.is_restorable(true) && !restored.contains(number);
+    let name = saved.record.name;
+    Ok(match saved.versions.iter().map(|(number, version)| (*number, version)).filter(is_missing).count() {
+        0 => None,
+        _ if restored.is_empty() => Some(RestoreStep::LostKey(name)),
+        count => Some(RestoreStep::Lost(format!("versions of key `{name}` were given up, with their data: {count}"))),
+    })
 }
 
 /// The refusal of what a hold suspends, for as long as it is not lifted.
@@ -183,8 +239,13 @@ pub(super) fn add_derived(tables: &mut Transaction<'_>) -> Result<(), StoreFault
         let ClientRecord { name, key, grants, .. } = &client.record;
         let roles = grants.iter().map(|grant| grant.role).filter(|role| role.is_steward());
         steps.extend(roles.map(|role| RestoreStep::Steward { name: name.clone(), key: *key, role }));
-        let conflict = super::conflict(tables, &client.record)?;
+        // An administrator or operator who has nothing else is covered by the step for that role.
+        let has_more = grants.iter().any(|grant| !grant.role.is_steward()) || !client.data_grants.is_empty();
+        let conflict = super::conflict(tables, &client.record)?.filter(|_| has_more || !client.record.is_steward());
         steps.extend(conflict.map(|why| RestoreStep::Lost(format!("client `{name}` is not restored: {why}"))));
+    }
+    for saved in saved_keys(tables) {
+        steps.extend(abandoned(tables, saved?)?);
     }
     let mut is_included = false;
     for row in rows(tables, schema::KEYS) {
@@ -261,7 +322,7 @@ fn is_done(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault>
             records::key_named(tables, key)?.map_or(Ok(true), |key| is_done_for(tables, &key, step))?
         }
         Step::ApprovalsSuspended | Step::DeletionSuspended => false,
-        Step::LostKey(_) | Step::Undone { .. } | Step::Lost(_) => false,
+        Step::LostKey(_) | Step::Reverted { .. } | Step::Lost(_) | Step::CustodyChange(_) => false,
     })
 }
 

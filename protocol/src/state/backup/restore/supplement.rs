@@ -78,13 +78,10 @@ impl SupplementAdditions {
         *self == Self::default()
     }
 
-    /// Whether a restore without it would drop a lease or a restriction.
+    /// Whether a restore without it would drop a restriction. Leases are none: their users expire in the database too.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        !self.leases.is_empty()
-            || self.next_custodians.is_some()
-            || !self.exposed.is_empty()
-            || self.steps.iter().any(RestoreStep::is_hold)
+        self.next_custodians.is_some() || !self.exposed.is_empty() || self.steps.iter().any(RestoreStep::is_hold)
     }
 
     /// Stores it, and imposes the holds of the restore.
@@ -103,7 +100,10 @@ impl SupplementAdditions {
         }
         self.leases.into_iter().try_for_each(|((mount, _), lease)| leases::import(tables, &mount, lease))?;
         self.exposed.iter().for_each(|(key, version)| tables.put(schema::restored_exposure(key, *version), &true));
-        self.next_custodians.map_or(Ok(()), |next| next.import(tables, cluster))
+        let Some(next) = self.next_custodians else { return Ok(()) };
+        let names = next.custody.custodians.iter().map(|(name, _)| name.clone());
+        steps::add(tables, &RestoreStep::CustodyChange(names.collect()));
+        next.import(tables, cluster)
     }
 }
 

@@ -10,9 +10,8 @@ use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::KeyState;
 use crate::sharing::escrow::custodian::Custody;
 use crate::state::access::policies;
-use crate::state::backup::backups::by_key;
 use crate::state::backup::custody;
-use crate::state::backup::snapshot::{SavedClient, SavedKey};
+use crate::state::backup::snapshot::SavedClient;
 use crate::state::keys::controls::Controls;
 use crate::state::records;
 use crate::state::secrets::store;
@@ -91,7 +90,9 @@ pub fn show(tables: &impl Tables) -> Result<Option<RestoreView>, StoreFault> {
     let cluster = records::cluster(tables)?;
     let mut keys = Vec::new();
     let mut clients = Vec::new();
-    for (id, saved) in by_key::<SavedKey>(tables, schema::RESTORED_KEYS)? {
+    for saved in super::saved_keys(tables) {
+        let saved = saved?;
+        let id = saved.record.id;
         let versions = records::versions(tables, &id)?;
         let current = current(tables, &id)?.map(|(_, version)| version);
         let restored: BTreeSet<KeyVersion> = versions.iter().map(|version| version.number).collect();

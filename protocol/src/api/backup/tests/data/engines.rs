@@ -17,11 +17,11 @@ use ErrorCode::{AlreadyExists, NotFound, PermissionDenied, TooLarge, WrongState}
 const OTHER: u16 = 140;
 const CHILD: u16 = 141;
 
-fn id(number: u16) -> LeaseId {
+pub(super) fn id(number: u16) -> LeaseId {
     LeaseId::from_bytes(u128::from(number).to_be_bytes())
 }
 
-fn enable(path: &str, engine: Engine, authority: Option<&str>) -> MountCommand {
+pub(super) fn enable(path: &str, engine: Engine, authority: Option<&str>) -> MountCommand {
     MountCommand::Put {
         mount: Mount { authority: authority.map(name), ..Mount::new(name(path), engine) },
         before: None,
@@ -30,10 +30,10 @@ fn enable(path: &str, engine: Engine, authority: Option<&str>) -> MountCommand {
 
 impl Cluster {
     /// With the database mount `db`, whose role `app` the client `app` and a session may use.
-    fn with_database() -> Self {
+    pub(super) fn with_database() -> Self {
         let (mut cluster, _) = Self::with_session();
         cluster.ask(enable("db", Engine::Database, None)).unwrap();
-        let key = cluster.create_for_data("secrets", false);
+        let key = cluster.create_for_data("secrets", true);
         cluster.put("@db/config/pg", key, 1);
         let grant = DataGrant { role: DataRole::SecretReader, pattern: "@db/creds/app".to_owned() };
         let role = LoginRole { data_grants: [grant.clone()].into(), ..role() };
@@ -52,18 +52,18 @@ impl Cluster {
         LeaseCommand::Open { mount: name("db"), id: id(number), holder: identity(holder).public(), terms }
     }
 
-    fn lease(&mut self, number: u16, holder: u16, role: &str) -> Result<(), ErrorCode> {
+    pub(super) fn lease(&mut self, number: u16, holder: u16, role: &str) -> Result<(), ErrorCode> {
         self.ask(self.opening(number, holder, role)).map(drop).map_err(|refusal| refusal.code)
     }
 
-    fn renew(&mut self, number: u16, holder: u16) -> Result<(), ErrorCode> {
+    pub(super) fn renew(&mut self, number: u16, holder: u16) -> Result<(), ErrorCode> {
         let mount = name("db");
         let holder = identity(holder).public();
         let renew = LeaseCommand::Renew { mount, id: id(number), holder, expires_ms: u64::MAX };
         self.ask(renew).map(drop).map_err(|refusal| refusal.code)
     }
 
-    fn close(&mut self, number: u16) {
+    pub(super) fn close(&mut self, number: u16) {
         self.ask(LeaseCommand::Revoke { mount: name("db"), ids: [id(number)].into(), holder: None }).unwrap();
         self.ask(LeaseCommand::Close(name("db"), [id(number)].into())).unwrap();
     }
@@ -75,7 +75,7 @@ impl Cluster {
         query.answer(&self.world.tables).unwrap().map_err(|refusal| refusal.code)
     }
 
-    fn leases(&mut self, only_ended: bool) -> Vec<Lease> {
+    pub(super) fn leases(&mut self, only_ended: bool) -> Vec<Lease> {
         let mut leases = Vec::new();
         let mut after = None;
         loop {
@@ -87,7 +87,7 @@ impl Cluster {
         }
     }
 
-    fn ended(&mut self) -> Vec<LeaseId> {
+    pub(super) fn ended(&mut self) -> Vec<LeaseId> {
         self.leases(true).iter().map(|lease| lease.id).collect()
     }
 }

@@ -126,6 +126,17 @@ fn receipts_do_not_verify_a_set_that_replaces_theirs() {
 }
 
 #[test]
+fn a_revoked_signing_version_needs_no_more_dealers_than_it_has() {
+    let mut cluster = Cluster::with_custodians();
+    let keys = [cluster.create("signing", true), cluster.create_for_data("data", true)];
+    let session = cluster.ask(ServiceCommand::Begin).unwrap().0;
+    cluster.report(session, &keys.map(|key| set(key, 1, false))).unwrap();
+    assert_eq!(keys.map(|key| cluster.exposure(key).degraded.len()), [1, 1]);
+    keys.into_iter().for_each(|key| drop(cluster.change(key, All, revoke())));
+    assert_eq!(keys.map(|key| cluster.exposure(key).unwritten.len()), [0, 1], "one that protects data can be reopened");
+}
+
+#[test]
 fn an_override_an_exclusion_and_disabling_the_setting_promote() {
     let overrides: [fn(&mut Cluster, KeyId); 3] = [
         |cluster, _| drop(cluster.ask(ServiceCommand::Promote(name("data"))).unwrap()),

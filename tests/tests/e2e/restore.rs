@@ -1,0 +1,146 @@
+//! What a restore leaves to do, and what a strict one keeps closed meanwhile.
+
+use std::path::Path;
+
+use serde_json::Value;
+use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until, workspace};
+
+use crate::backup::successor;
+use crate::backup_service::{ONCE, prepared};
+use crate::guides::blocks;
+
+/// Begins a strict restore, and applies the handovers of alice and bob.
+fn apply(new: &Cluster, from: &str, options: &str) -> String {
+    format!(
+        "symbolon restore begin --strict --from {from} --out invitation
+         for name in alice bob; do
+           symbolon restore deal {from} --key $name.key --invitation invitation --fingerprint {} --out $name.handover {options}
+         done
+         symbolon restore apply alice.handover bob.handover",
+        new.genesis().cluster_id()
+    )
+}
+
+fn steps(sh: &Shell) -> Vec<Value> {
+    sh.ok("symbolon restore status -o json").json()["steps"].as_array().unwrap().clone()
+}
+
+fn command_for(sh: &Shell, words: &str) -> String {
+    let open = steps(sh);
+    let step = open.iter().find(|step| step["what"].as_str().unwrap().contains(words));
+    step.unwrap_or_else(|| panic!("no step has `{words}`: {open:#?}"))["command"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn the_recovery_page_leads_from_a_folder_to_production_in_eight_commands() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    let service = sh.spawn("exec symbolon --identity job backup run --dir backups 2>service.log");
+    sh.ok("symbolon identity new --file olga; symbolon client add olga --public-key olga.pub --role operator
+           symbolon audit init; symbolon cluster settings --recommended; symbolon key create release --backup
+           symbolon key policy --all --min-deletion-wait 7d; symbolon key schedule release rotate --at 30d
+           symbolon encrypt data plain --out sealed");
+    drop(service);
+    sh.ok(&ONCE.replace("folder", "backups"));
+
+    let (new, sh) = successor(old, &sh, 3);
+    // Founding names two administrators.
+    let _ = new.new_client("second", "admin", "*");
+    let page = blocks(Path::new("docs/operating/restore.md"), "bash");
+    let commands = Vec::from_iter(page.lines().take_while(|line| !line.contains("restore lift")));
+    assert!(commands.len() <= 8 && commands.last() == Some(&"symbolon doctor --production"), "{commands:#?}");
+    sh.ok(&format!("FINGERPRINT={}\n{}", new.genesis().cluster_id(), commands.join("\n")))
+        .prints("nothing is left to do");
+    sh.ok("symbolon restore status --check; symbolon decrypt sealed | cmp - plain");
+    assert_eq!(sh.ok("symbolon key show release -o json").json()["scheduled"][0]["action"], "rotate");
+}
+
+#[test]
+fn the_commands_in_the_status_close_every_step() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon identity new --file olga; symbolon client add olga --public-key olga.pub --role operator
+           symbolon key create hybrid --suite ed25519-mldsa65 --backup; symbolon key create loose
+           symbolon key create release --backup; symbolon key rotate release
+           symbolon key schedule release revoke --version 1 --at 30d --reason \"it's old\"
+           symbolon key create deleted --purpose derive; symbolon key delete deleted --confirm deleted
+           symbolon backup create --out keys.backup");
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&apply(&new, "keys.backup", "")).prints("symbolon restore confirm --all --operator olga");
+    sh.fails(2, "not a former operator", "symbolon restore confirm --all --operator job");
+    sh.fails(2, "both confirmed and left out", "symbolon restore confirm --all --operator olga --except-client olga");
+    sh.ok("symbolon restore confirm --all");
+    sh.fails(5, "steps to do", "symbolon restore status --check");
+    sh.run("symbolon doctor --production").exits(4).prints("a restore has left steps to do");
+    sh.ok("symbolon status -o json").prints("ml_dsa_keys_lost").prints("restore_incomplete");
+
+    assert!(command_for(&sh, "scheduled action").contains("--version 1"));
+    for words in ["`olga`", "`hybrid`", "`loose`", "scheduled action", "is valid again"] {
+        sh.ok(&command_for(&sh, words));
+    }
+    sh.ok(&format!("symbolon key delete deleted --confirm deleted; {ONCE}"));
+    wait_until("no step to be left", PATIENCE, || steps(&sh).is_empty());
+    sh.ok("symbolon restore status --check; symbolon sign hybrid plain --out signature");
+}
+
+#[test]
+fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon key create stolen --backup; symbolon key create paused --backup");
+    sh.ok("symbolon identity new --file leaver; symbolon client add leaver --public-key leaver.pub --role operator");
+    let entry = sh.ok(&format!("{ONCE} -o json")).json()["index"].clone();
+    sh.ok(&format!(
+        "symbolon key revoke stolen --reason stolen; symbolon key suspend paused; symbolon client remove leaver
+         echo 'forbid (principal, action == Action::\"decrypt\", resource);' >quiet.cedar; symbolon policy put quiet quiet.cedar
+         {ONCE}"
+    ));
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&apply(&new, "folder", &format!("--as-of {entry}")));
+    sh.fails(5, "policy `quiet` changed", "symbolon restore confirm --all");
+    assert!(command_for(&sh, "`leaver` had the role").contains("restore dismiss"));
+    sh.ok("symbolon restore dismiss --all").says("only by id");
+    sh.ok("symbolon restore confirm --all --key paused")
+        .prints("still suspended: stolen")
+        .prints("forgotten: admin, leaver")
+        .prints("created the log key");
+    assert!(command_for(&sh, "key `paused` was suspended").contains("restore dismiss"), "it stays a step");
+    sh.ok("symbolon sign paused plain --out signature");
+    sh.fails(5, "suspended", "symbolon sign stolen plain --out other");
+}
+
+#[test]
+fn a_strict_restore_of_a_first_format_file_holds_deletion_until_it_is_lifted() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon key policy data --deletion-lock on; symbolon backup create --old-format --out keys.backup")
+        .says("deletion locks");
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&apply(&new, "keys.backup", ""));
+    sh.ok("symbolon restore confirm --all; symbolon restore dismiss --all");
+    sh.ok("symbolon cluster settings -o json").prints(r#"strict-mounts","enabled":true"#);
+    let delete = "symbolon key delete data --confirm data";
+    sh.fails(5, "deleting keys is suspended", delete);
+    sh.fails(5, "cannot hold", "symbolon backup create --old-format --out again.backup");
+    assert_eq!(steps(&sh).len(), 2);
+    sh.ok(&format!("{}; {}; {delete}", command_for(&sh, "approvals"), command_for(&sh, "deleting")));
+}
+
+#[test]
+fn the_frozen_file_and_folder_of_the_second_format_restore() {
+    let new = Cluster::start(3);
+    let files = Shell::new(new.cli());
+    files.ok(&format!("tar -xzf {}; chmod 600 *.key", workspace().join("tests/fixtures/backup-v2.tar.gz").display()));
+    let mut last = Some(new);
+    for from in ["keys.backup", "folder"] {
+        let (new, sh) = successor(last.take().unwrap(), &files, 3);
+        sh.ok(&format!("rm *.handover invitation; {}", apply(&new, from, "")))
+            .prints("the custodians to alice, bob, carol");
+        sh.ok("symbolon custodian cancel");
+        sh.ok(&command_for(&sh, "the custodians to"));
+        assert_eq!(sh.ok("symbolon restore confirm --all >&2; symbolon decrypt text.age").text(), "text");
+        sh.ok("symbolon tenant list").prints("acme");
+        assert_eq!(sh.ok("symbolon key show data -o json").json()["scheduled"][0]["action"], "rotate");
+        last = Some(new);
+    }
+}
