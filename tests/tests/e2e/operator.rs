@@ -13,7 +13,7 @@ use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
 /// What every node looks at; scripts rely on the names.
-const CHECKS: [&str; 26] = [
+const CHECKS: [&str; 27] = [
     "applied",
     "audit_retention",
     "backup",
@@ -38,6 +38,7 @@ const CHECKS: [&str; 26] = [
     "settings",
     "shares",
     "slot_file",
+    "store",
     "state_time",
     "usage_log",
 ];

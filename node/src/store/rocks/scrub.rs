@@ -133,3 +133,38 @@ fn persistently<E>(check: impl Fn() -> Result<(), E>) -> Result<(), E> {
         })
     })
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::store::Column;
+
+    /// RocksDB takes that record for a torn one, and finds the last write in the newer log.
+    #[test]
+    fn a_damaged_length_at_the_end_of_an_older_log_is_repaired() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("store");
+        let store = RocksStore::open(&directory).unwrap();
+        let write = |column, key: &[u8]| {
+            store.put(column, key, &true).unwrap();
+            block_on(store.sync()).unwrap();
+        };
+        let log = store.files().find(|path| path.extension().is_some_and(|it| it == "log")).unwrap();
+        write(Column::Usage, b"flushed");
+        let last_record = usize::try_from(log.metadata().unwrap().len()).unwrap();
+        write(Column::Private, b"only in the older log");
+        store.db.flush_cf(store.column(Column::Usage).unwrap()).unwrap();
+        write(Column::Usage, b"in the newer log");
+        let mut bytes = fs::read(&log).unwrap();
+        bytes[last_record + 5] ^= 0x10;
+        fs::write(&log, bytes).unwrap();
+
+        let mut repaired = Vec::new();
+        store.scrub(&mut repaired).unwrap();
+        assert_eq!(repaired, ["the write-ahead log"]);
+        drop(store);
+        let store = RocksStore::open(&directory).unwrap();
+        assert!(store.get(Column::Private, b"only in the older log").unwrap().is_some());
+    }
+}
