@@ -295,7 +295,8 @@ backups_into_released() (
   symbolon key create data --purpose encrypt --backup
   symbolon backup create --out plain.backup
   symbolon key rotate data --post-quantum
-  symbolon backup create --out post-quantum.backup
+  # The released client reads handovers of the first format only.
+  symbolon backup create --old-format --out post-quantum.backup
   symbolon tenant add acme
   symbolon identity new --file app
   symbolon client add app --public-key app.pub --tenant acme --role decrypter --key '*'
