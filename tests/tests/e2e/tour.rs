@@ -119,7 +119,11 @@ impl Shell {
         File::create(&log).unwrap();
         self.run(&format!("{command} >first-terminal 2>&1 &"));
         let read = || fs::read_to_string(&log).unwrap();
-        wait_until("the cluster to be ready", PATIENCE, || read().lines().any(|line| line == "ready"));
+        let began = std::time::Instant::now();
+        wait_until("the cluster to be ready", 2 * PATIENCE, || {
+            assert!(began.elapsed() < PATIENCE, "the cluster is not ready:\n{}", read());
+            read().lines().any(|line| line == "ready")
+        });
         read().lines().map(str::to_owned).collect()
     }
 }
