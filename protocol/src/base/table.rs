@@ -9,7 +9,7 @@ use std::mem::take;
 use sha2::{Digest as _, Sha256};
 
 use super::id::Digest;
-use super::wire::{Bytes, Wire, WireError, decode, encode};
+use super::wire::{Wire, WireError, Writer, decode, encode};
 
 /// The underlying store failed or holds corrupt data. The node must stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,12 +152,19 @@ impl<'a, T: Tables> Overlay<'a, T> {
     pub(crate) fn before_entry(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.batch.get(key).map_or_else(|| self.base.get(key), |written| Ok(written.clone()))
     }
-    /// SHA-256 over the writes of the current entry, in order.
+    /// SHA-256 over the writes of the current entry, encoded as a map.
     #[must_use]
     pub fn entry_digest(&self) -> Digest {
-        let list: BTreeMap<Bytes, Option<Bytes>> =
-            self.entry.iter().map(|(key, value)| (Bytes(key.clone()), value.clone().map(Bytes))).collect();
-        Digest::from_bytes(Sha256::digest(encode(&list)).into())
+        // Row by row, because one entry of a restore writes every key.
+        let mut hash = Sha256::new_with_prefix(encode(&u32::try_from(self.entry.len()).unwrap_or(u32::MAX)));
+        for (key, value) in &self.entry {
+            let mut row = Writer::default();
+            row.bytes(key);
+            value.is_some().put(&mut row);
+            value.iter().for_each(|value| row.bytes(value));
+            hash.update(row.finish());
+        }
+        Digest::from_bytes(hash.finalize().into())
     }
     /// Ends the current entry: its writes join the batch.
     pub fn seal_entry(&mut self) {
@@ -218,6 +225,7 @@ pub fn write_to(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, writes: OrderedWrites) {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::base::wire::Bytes;
     use proptest::prelude::*;
 
     #[test]
@@ -238,6 +246,14 @@ mod tests {
     type Script = Vec<(u8, Option<u8>, bool)>;
 
     proptest! {
+        #[test]
+        fn the_digest_of_an_entry_is_that_of_its_encoded_writes(entry: OrderedWrites) {
+            let map: BTreeMap<_, _> = entry.iter().map(|(k, v)| (Bytes(k.clone()), v.clone().map(Bytes))).collect();
+            let base = BTreeMap::new();
+            let overlay = Overlay { entry, ..Overlay::new(&base) };
+            prop_assert_eq!(overlay.entry_digest(), Digest::from_bytes(Sha256::digest(encode(&map)).into()));
+        }
+
         #[test]
         fn overlay_equals_map(below: BTreeMap<u8, u8>, script: Script, after: u8, limit in 0usize..6) {
             let base: BTreeMap<Vec<u8>, Vec<u8>> = below.into_iter().map(|(k, v)| (vec![b'p', k], encode(&v))).collect();
