@@ -153,6 +153,11 @@ fn a_leader_that_is_back_at_once_puts_nothing_in_the_place_of_what_it_lost() {
 }
 
 #[test]
+fn a_leader_hands_over_without_losing_a_request() {
+    succeeds(Scenario::Transfer, 4);
+}
+
+#[test]
 fn a_store_that_is_not_its_own_takes_no_part() {
     succeeds(Scenario::Stores, 2);
 }

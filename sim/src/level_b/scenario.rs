@@ -29,6 +29,7 @@ mod stores;
 mod story;
 mod suites;
 mod timing;
+mod transfer;
 mod upgrade;
 mod upkeep;
 mod withdrawals;
@@ -207,6 +208,8 @@ scenarios! {
     LeaksReplyKey("leaks-reply-key") => post_quantum::play(Some(Bug::LeaksReplyKey)), fails with "a reply key in a message";
     /// Planted bug: one node seals its shares, but not the PRF keys beside them.
     ExposesPrfKeys("exposes-prf-keys") => post_quantum::play(Some(Bug::ExposesPrfKeys)), fails with checks::PRF_SEALED;
+    /// Leaders hand over before they stop, also while they lose power or a link.
+    Transfer("transfer") => transfer::play();
 }
 
 impl Scenario {

@@ -66,7 +66,11 @@ async fn repeat_without_the_asked_node(world: &World) -> Result<(), String> {
 }
 
 /// A request to register somebody.
-fn guest(client: &Client, number: u64) -> Result<SignedRequest, String> {
-    let action = add_guest(&format!("guest-{number}"), &derive(number, "guest", &[]))?;
+pub(super) fn guest(client: &Client, number: u64) -> Result<SignedRequest, String> {
+    let action = add_guest(&format!("guest-{number}"), &guest_seed(number))?;
     Ok(client.request(action, None, &[]))
+}
+
+pub(super) fn guest_seed(number: u64) -> [u8; 32] {
+    derive(number, "guest", &[])
 }
