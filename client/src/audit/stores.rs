@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey};
 use symbolon_protocol::audit::question::{Examined, Finding, PlaceAnswer, Question};
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::wire::Bytes;
 use symbolon_rpc::convert::bounded;
+use tokio::time::Instant;
 
 use super::SignedCheckpoint;
 use crate::base::error::Error;
@@ -18,6 +19,8 @@ use crate::transport::link::Link;
 
 /// How long a node gets to list membership changes.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node gets to scrub its disk, unless the deadline of a call is longer.
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// What was found out about one node.
 #[derive(Debug)]
@@ -124,18 +127,35 @@ impl Client {
         let size = evidence.newest.as_ref().map_or(0, |newest| newest.size);
         let place: PlaceAnswer = self.ask_audit_at(link, Question::Place { size }).await?;
         gaps.clone_from(&place.gaps);
-        let mut findings = evidence.judge(&place);
-        let mut read = 0;
-        let mut after = Bytes::default();
-        loop {
-            let part: Examined = self.ask_audit_at(link, Question::Examine { after }).await?;
-            findings.extend(part.findings);
-            read += part.read;
-            match part.next {
-                Some(next) => after = next,
-                None => return Ok((findings, read)),
-            }
+        let ask = |after| self.ask_audit_at(link, Question::Examine { after });
+        let (examined, read) = examine_parts(ask, self.deadline().max(SCRUB_TIMEOUT)).await?;
+        Ok(([evidence.judge(&place), examined].concat(), read))
+    }
+}
+
+/// Asks for one part of a store after another. A node repeats its cursor until its scrub ends.
+async fn examine_parts<F: Future<Output = Result<Examined, Error>>>(
+    ask: impl Fn(Bytes) -> F,
+    timeout: Duration,
+) -> Result<(Vec<Finding>, u64), Error> {
+    let mut findings = Vec::new();
+    let mut read = 0u64;
+    let mut after = Bytes::default();
+    let mut advanced = Instant::now();
+    loop {
+        let part = ask(after.clone()).await?;
+        findings.extend(part.findings);
+        read = read.saturating_add(part.read);
+        let Some(next) = part.next else { return Ok((findings, read)) };
+        if next != after {
+            advanced = Instant::now();
+        } else if advanced.elapsed() >= timeout {
+            let message = format!("its scrub has not finished after {} s", timeout.as_secs());
+            return Err(
+                Error::new(ErrorCode::DeadlineExceeded, message).with_hint("check its disk, or increase --timeout")
+            );
         }
+        after = next;
     }
 }
 
@@ -183,6 +203,20 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_node_that_makes_no_progress_times_out() {
+        let examine = |step: u8| {
+            let ask = move |after: Bytes| async move {
+                tokio::time::sleep(SCRUB_TIMEOUT / 2).await;
+                let cursor = after.0.first().map_or(0, |cursor| cursor + step);
+                Ok(Examined { next: (cursor < 5).then(|| Bytes(vec![cursor])), read: 1, ..Examined::default() })
+            };
+            examine_parts(ask, SCRUB_TIMEOUT)
+        };
+        assert_eq!(examine(1).await.map(|(_, read)| read).ok(), Some(6));
+        assert_eq!(examine(0).await.err().map(|error| error.code()), Some(ErrorCode::DeadlineExceeded));
+    }
 
     #[test]
     fn a_gap_is_a_finding_where_nobody_can_fill_it() {
