@@ -100,6 +100,7 @@ fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name
     sh.fails(5, "policy `quiet` changed", "symbolon restore confirm --all");
     assert!(command_for(&sh, "`leaver` had the role").contains("restore dismiss"));
     sh.ok("symbolon restore dismiss --all").says("only by id");
+    assert_eq!(command_for(&sh, "key `paused` was suspended"), "symbolon restore confirm --all");
     sh.ok("symbolon restore confirm --all --key paused")
         .prints("still suspended: stolen")
         .prints("forgotten: admin, leaver")
@@ -107,6 +108,18 @@ fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name
     assert!(command_for(&sh, "key `paused` was suspended").contains("restore dismiss"), "it stays a step");
     sh.ok("symbolon sign paused plain --out signature");
     sh.fails(5, "suspended", "symbolon sign stolen plain --out other");
+}
+
+#[test]
+fn dismissing_all_steps_leaves_backup_require_to_come_back() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok(&format!("{ONCE}; symbolon cluster settings --enable backup-require; {ONCE}"));
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&apply(&new, "folder", ""));
+    sh.ok("symbolon restore confirm --all; symbolon restore dismiss --all").says("keeps the setting off");
+    sh.ok(&ONCE.replace("folder", "next"));
+    sh.ok("symbolon cluster settings -o json").prints(r#"backup-require","enabled":true"#);
 }
 
 #[test]

@@ -268,10 +268,7 @@ impl LaterChanges {
                 .chain(self.has_other_settings.then(|| {
                     "key classes, tenants, mounts, subjects of clients or cluster settings changed".to_owned()
                 }));
-        let gap = self.is_incomplete.then(|| RestoreStep::Reverted {
-            subject: RevertedFor::Cluster,
-            what: format!("a file after entry {index} is damaged or missing, so some later changes may not be named"),
-        });
+        let gap = self.is_incomplete.then_some(RestoreStep::UnknownChanges(index));
         (self.withdrawn_keys.iter().map(|(name, withdrawal)| of_key(name, withdrawal.describe(name))))
             .chain(self.changed_clients.iter().map(of_client))
             .chain(self.changed_login_roles.iter().map(lost_role))

@@ -115,7 +115,8 @@ impl Area for RestoreCommand {
         let (name, path) = match self {
             Self::Begin(_) | Self::BeginStrict(_) => ("begin restore", Ordered),
             Self::Show | Self::ShowSteps => ("show restore", Read),
-            Self::CloseStep(step) if step.is_hold() => {
+            // Closing the step for `backup-require` keeps that setting off.
+            Self::CloseStep(step) if step.is_hold() || *step == RestoreStep::BackupRequire => {
                 return row("lift restore hold", Ordered, About::Cluster, Effect::Neutral, Access::Roles(&[]))
                     .decided_as("change settings");
             }
@@ -201,6 +202,7 @@ impl Area for RestoreCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
+            Self::ConfirmClients(_) | Self::ConfirmWithdrawn(RevertedFor::Client(_)) => Some(Kind::ClientChanged),
             Self::Begin(_)
             | Self::BeginStrict(_)
             | Self::CloseStep(_)
@@ -211,7 +213,6 @@ impl Area for RestoreCommand {
             | Self::EndImport
             | Self::Finish => Some(Kind::ClusterChanged),
             Self::DropPolicy(_) => Some(Kind::PolicyChanged),
-            Self::ConfirmClients(_) => Some(Kind::ClientChanged),
             Self::Show
             | Self::ShowSteps
             | Self::OneTimeKey { .. }

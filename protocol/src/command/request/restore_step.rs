@@ -68,6 +68,8 @@ pub enum RestoreStep {
     Lost(String),
     /// A change to these custodians was pending, and takes effect after its delay. The old cluster may have cancelled it.
     CustodyChange(Vec<Name>),
+    /// A file of the backup folder after this entry is damaged or missing, so later withdrawals may be unknown.
+    UnknownChanges(u64),
 }
 crate::wire_enum!(RestoreStep {
     1 => LogKey,
@@ -87,6 +89,7 @@ crate::wire_enum!(RestoreStep {
     15 => Reverted { subject, what },
     16 => Lost(what),
     17 => CustodyChange(custodians),
+    18 => UnknownChanges(after),
 });
 
 /// What a reverted change concerns.
@@ -147,6 +150,15 @@ impl RestoreStep {
     #[must_use]
     pub const fn is_hold(&self) -> bool {
         matches!(self, Self::Database(_) | Self::ApprovalsSuspended | Self::DeletionSuspended)
+    }
+
+    /// Whether a strict restore confirms nothing while it is open.
+    #[must_use]
+    pub const fn needs_decision(&self) -> bool {
+        matches!(
+            self,
+            Self::Reverted { subject: RevertedFor::Cluster, .. } | Self::CustodyChange(_) | Self::UnknownChanges(_)
+        )
     }
 
     /// The key or client that a strict restore does not confirm while this step is open, at a time.
@@ -211,6 +223,9 @@ impl fmt::Display for RestoreStep {
             Self::CustodyChange(custodians) => {
                 let names = Vec::from_iter(custodians.iter().map(Name::as_str)).join(", ");
                 write!(f, "a change of the custodians to {names} was pending, and takes effect after its delay")
+            }
+            Self::UnknownChanges(after) => {
+                write!(f, "a file after entry {after} is damaged or missing, so some later changes may not be named")
             }
         }
     }

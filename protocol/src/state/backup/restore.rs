@@ -132,6 +132,7 @@ impl Handler for RestoreCommand {
                 if record(tables)?.is_some_and(|record| record.stage == Stage::Importing) {
                     return refuse(ErrorCode::WrongState, "the import has not ended: run `symbolon restore apply`");
                 }
+                steps::check_closable(tables, cluster, step)?;
                 if !steps::close(tables, step)? {
                     return refuse(ErrorCode::NotFound, format!("this is not an open step of the restore: {step}"));
                 }

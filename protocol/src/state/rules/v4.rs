@@ -26,7 +26,7 @@ const TAGS: Tags = &[
     ("KeyCommand", &[9..=9]),
     ("LoginCommand", &[9..=9]),
     ("RestoreCommand", &[15..=18]),
-    ("RestoreStep", &[1..=17]),
+    ("RestoreStep", &[1..=18]),
     ("RevertedFor", &[1..=3]),
     ("ServiceCommand", &[13..=14]),
 ];

@@ -24,8 +24,8 @@ pub(crate) struct Dismiss {
     /// Ids that `restore status` prints
     #[arg(value_name = "ID", required_unless_present = "all")]
     ids: Vec<String>,
-    /// Every step but the holds, which take `restore lift` or `restore confirm --mount`. Until the restore is
-    /// finished, only the later changes of the cluster's rules
+    /// Every step but the holds and that of `backup-require`. Until the restore is finished, only the known later
+    /// changes of the cluster's rules and custodians
     #[arg(long, conflicts_with = "ids")]
     all: bool,
 }
@@ -162,14 +162,17 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
             dismiss,
             "repeat the change if you want it, now or after `restore confirm`, which waits for this",
         ),
-        RestoreStep::Reverted { subject: RevertedFor::Key(_), .. } if is_automatic => {
-            of("reverted", dismiss, "first repeat the change, if you want it; until then only --key confirms this key")
+        RestoreStep::UnknownChanges(_) => {
+            of("reverted", dismiss, "first find out from your own records what was withdrawn after that entry")
         }
-        RestoreStep::Reverted { .. } if is_automatic => of(
+        RestoreStep::Reverted { subject: RevertedFor::Key(_), .. } if is_automatic => of(
             "reverted",
-            dismiss,
-            "first repeat the change, if you want it; until then only --client confirms this client",
+            confirm_stewards(&steps.open),
+            "that leaves this key suspended, unless you add --key; afterwards repeat the change, and dismiss this step",
         ),
+        RestoreStep::Reverted { .. } if is_automatic => {
+            of("reverted", confirm_stewards(&steps.open), "that leaves this client out, unless you add --client")
+        }
         RestoreStep::Reverted { .. } => of("reverted", dismiss, "first repeat the change, if you want it"),
         _ => of("lost", dismiss, "first redo what you can and want to"),
     }
@@ -213,7 +216,7 @@ fn overdue(lost: &LostSchedule) -> String {
 /// The place of a step in the list: what blocks comes first, and then what protects the cluster.
 const fn rank(step: &RestoreStep) -> u8 {
     match step {
-        RestoreStep::Reverted { .. } | RestoreStep::CustodyChange(_) => 0,
+        RestoreStep::Reverted { .. } | RestoreStep::CustodyChange(_) | RestoreStep::UnknownChanges(_) => 0,
         RestoreStep::LogKey | RestoreStep::Steward { .. } | RestoreStep::Custodians => 1,
         RestoreStep::Backup => 2,
         RestoreStep::BackupRequire => 3,
@@ -273,8 +276,10 @@ pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
         }
     }
     // Until then, the other steps guard a key or client, or `restore confirm` may still take them.
-    let is_implied = |step: &RestoreStep| {
-        stage == Stage::Finished || matches!(step, RestoreStep::Reverted { subject: RevertedFor::Cluster, .. })
+    let is_implied = |step: &RestoreStep| match step {
+        RestoreStep::Reverted { subject: RevertedFor::Cluster, .. } => true,
+        RestoreStep::BackupRequire => false,
+        _ => stage == Stage::Finished,
     };
     let is_chosen =
         |step: &&RestoreStep| !step.is_hold() && (args.ids.contains(&id(step)) || (args.all && is_implied(step)));
@@ -282,6 +287,8 @@ pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
         context
             .out
             .note("until the restore is finished, steps other than changes of the rules are dismissed only by id");
+    } else if args.all && steps.open.contains(&RestoreStep::BackupRequire) {
+        context.out.note("the step for `backup-require` is dismissed only by id, because that keeps the setting off");
     }
     close(context, &client, steps.open.iter().filter(is_chosen).cloned().collect(), "dismissed").await
 }

@@ -51,7 +51,9 @@ impl<'a> Scope<'a> {
     const fn of(step: &'a RestoreStep) -> Self {
         use RestoreStep as Step;
         match step {
-            Step::Reverted { subject: RevertedFor::Cluster, .. } | Step::CustodyChange(_) => Self::Decision,
+            Step::Reverted { subject: RevertedFor::Cluster, .. } | Step::CustodyChange(_) | Step::UnknownChanges(_) => {
+                Self::Decision
+            }
             Step::LogKey | Step::Steward { .. } | Step::Custodians | Step::Backup | Step::BackupRequire => {
                 Self::Cluster
             }
@@ -161,6 +163,17 @@ pub(super) fn check_not_withdrawn(
         Some(step) => refuse(ErrorCode::WrongState, format!("a strict restore confirms this only by name: {step}")),
         None => Ok(()),
     }
+}
+
+/// Until a strict restore is finished, refuses to close the step that keeps a withdrawn key or client out.
+pub(super) fn check_closable(tables: &impl Tables, cluster: &ClusterRecord, step: &RestoreStep) -> Result<(), Stop> {
+    if step.withdrawn(cluster.time_ms).is_some() && is_strict(tables)? && is_open(tables)? {
+        let message = format!(
+            "this step keeps a key or client out of `symbolon restore confirm --all`, so it stays until then: {step}"
+        );
+        return refuse(ErrorCode::WrongState, message);
+    }
+    Ok(())
 }
 
 /// When the restore finishes, settles the steps of the clients that it forgets.
@@ -322,7 +335,9 @@ fn is_done(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault>
             records::key_named(tables, key)?.map_or(Ok(true), |key| is_done_for(tables, &key, step))?
         }
         Step::ApprovalsSuspended | Step::DeletionSuspended => false,
-        Step::LostKey(_) | Step::Reverted { .. } | Step::Lost(_) | Step::CustodyChange(_) => false,
+        Step::LostKey(_) | Step::Reverted { .. } | Step::Lost(_) | Step::CustodyChange(_) | Step::UnknownChanges(_) => {
+            false
+        }
     })
 }
 

@@ -268,11 +268,38 @@ fn a_strict_restore_confirms_nothing_that_was_withdrawn_later_unless_it_is_named
         new.ask(CloseStep(new.step(decision).unwrap())).unwrap();
     }
     new.ask(root()).unwrap();
+    for guard in ["`data` was suspended", "`app`"] {
+        assert_eq!(code(new.ask(CloseStep(new.step(guard).unwrap()))), WrongState, "{guard}");
+    }
     assert_eq!([code(new.confirm(key)), code(new.ask(app()))], [WrongState; 2]);
     new.ask(RestoreCommand::ConfirmWithdrawn(RevertedFor::Key(name("data")))).unwrap();
     new.ask(Finish).unwrap();
     assert!(new.open_versions(key) == [1] && new.step("`data` was suspended").is_some());
     assert_eq!(new.step("`app`"), None, "it was left out, which repeats its removal");
+    new.ask(CloseStep(new.step("`data` was suspended").unwrap())).unwrap();
+}
+
+#[test]
+fn a_strict_restore_waits_for_a_decision_when_later_changes_are_unknown() {
+    let (mut old, _) = Cluster::with_data();
+    let backup = old.whole_backup();
+    let mut later = LaterChanges::default();
+    later.is_incomplete = true;
+    let mut new = backup.restore(Some(later), BeginStrict);
+    assert_eq!(code(new.ask(Finish)), WrongState);
+    new.ask(CloseStep(RestoreStep::UnknownChanges(backup.origin.index))).unwrap();
+    new.ask(Finish).unwrap();
+}
+
+#[test]
+fn giving_up_backup_require_is_decided_as_a_change_of_settings() {
+    let (mut old, _) = Cluster::with_data();
+    old.ask(SettingsCommand::Change { enable: [Setting::BackupRequire].into(), disable: [].into() }).unwrap();
+    old.policy("frozen", r#"forbid (principal, action == Action::"change settings", resource);"#);
+    let mut new = old.whole_backup().restore(None, BeginStrict);
+    new.confirm_everything();
+    assert_eq!(code(new.ask(CloseStep(RestoreStep::BackupRequire))), PermissionDenied);
+    new.ask(CloseStep(RestoreStep::Backup)).unwrap();
 }
 
 #[test]
