@@ -100,10 +100,10 @@ conditions! {
     // Other members.
     MemberUnreachable = "member_unreachable", Risk, "peers", MemberUnreachable "",
         "restart NODE or check the network; if it is lost, initialise a new node and run \
-         `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost`";
     MemberQuarantined = "member_quarantined", Risk, "peers", MemberQuarantined "",
         "stop it and put its current directory back; if that is lost, initialise a new node and run \
-         `symbolon member replace NODE ENROLMENT --id NUMBER --lost`";
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost`";
     MemberBlamed = "member_blamed", Risk, "peers", MemberBlamed "",
         "`symbolon blame show NODE` has the proof; check the node's release and hardware";
     MemberEquivocated = "member_equivocated", Risk, "freshness", MemberEquivocated "",
@@ -116,10 +116,10 @@ conditions! {
         "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
     MemberRestarting = "member_restarting", Risk, "peers", ClusterWarning "restarting",
         "read the last ERROR line in the log of NODE; if its store is damaged, initialise a new node and run \
-         `symbolon member replace NODE ENROLMENT --id NUMBER`";
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
     MemberDuplicated = "member_duplicated", Risk, "peers", ClusterWarning "duplicated",
         "find the copy of NODE, stop it and erase it; if it is not yours, treat NODE as stolen: \
-         `symbolon member replace NODE ENROLMENT --id NUMBER --lost --confirm NODE`";
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost --confirm NODE`";
     SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
         "repeat the replacement of NODE if one was cut off, or run `symbolon key reshare KEY --version N --roster NAMES`; a \
          revoked version of a signing key cannot be reshared, so run `symbolon key destroy KEY --version N --confirm KEY`";
@@ -128,10 +128,10 @@ conditions! {
     DiskLow = "disk_low", Risk, "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
     DiskFull = "disk_full", HolderStopped, "disk_space", ClusterWarning "not-ready/disk_full", DISK_ADVICE;
     StoreDamaged = "store_damaged", Risk, "store", ClusterWarning "store-damaged",
-        "do not restart NODE: initialise a new node, and run `symbolon member replace NODE ENROLMENT --id NUMBER`";
+        "do not restart NODE: initialise a new node, and run `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
     DiskRepaired = "disk_repaired", Risk, "store", ClusterWarning "disk-repaired",
         "check the disk of NODE; if it is failing, initialise a new node and run \
-         `symbolon member replace NODE ENROLMENT --id NUMBER`";
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
     FilesChanged = "files_changed", Risk, "store", ClusterWarning "files-changed",
         "put the files back before NODE restarts, and run `symbolon audit verify --cluster`";
     UsageLogFilling = "usage_log_filling", Risk, "usage_log", ClusterWarning "usage-log-80", TRIM_ADVICE;

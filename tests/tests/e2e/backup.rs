@@ -7,9 +7,12 @@ use std::path::Path;
 use serde_json::{Value, json};
 use symbolon_client::secrets::{PutOptions, SecretPath};
 use symbolon_protocol::backup::file::File as _;
-use symbolon_protocol::backup::handover::{Handover, Invitation};
+use symbolon_protocol::backup::handover::{Accepted, Handover, Invitation};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::identity::Identity;
+use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Places};
+use symbolon_protocol::wire::decode;
 use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, wait_until, workspace};
 
 use crate::guides::blocks;
@@ -199,21 +202,77 @@ fn a_backup_of_a_master_key_waits_for_approval() {
     let collect = format!("symbolon backup create --out keys.backup --approved {proposal}");
     sh.run(&collect).exits(5);
     erin.ok(&["approval", "approve", proposal]).prints("create backup");
-    sh.ok(&collect).prints("1 key versions");
+    sh.ok(&collect).prints("1 key version ");
 }
 
-/// Has a custodian seal the wrong subshare to node 2, and sign that.
-fn cheat(sh: &Shell, custodian: &str) {
-    let path = sh.path(&format!("{custodian}.handover"));
-    let mut content = Handover::from_file(&fs::read(&path).unwrap()).unwrap().content;
-    let [first, second] = [1, 2].map(|number| NodeId::new(number).unwrap());
-    for (_, dealing) in &mut content.dealings {
-        dealing.subshares.insert(second, dealing.subshares[&first].clone());
-    }
-    let invitation = Invitation::from_file(&fs::read(sh.path("invitation")).unwrap()).unwrap();
+/// A handover of the second format with each dealing altered, and signed again by its dealer.
+pub(crate) fn forge_handover(
+    sh: &Shell,
+    file: &str,
+    identity: &Identity,
+    alter: impl Fn(&Accepted<'_>, Dealt) -> Dealt,
+) -> Vec<u8> {
+    let read = |file: &str| fs::read(sh.path(file)).unwrap();
+    let invitation = Invitation::from_file(&read("invitation")).unwrap();
     let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source).unwrap();
+    let file = read(file);
+    // The file ends in its index, a signature, and the length of both.
+    let (rest, length) = file.split_last_chunk().unwrap();
+    let index = &rest[rest.len() - u64::from_be_bytes(*length) as usize..rest.len() - 64];
+    let (_, (source, places)): (Digest, (Dealer, Places)) = decode(index).unwrap();
+    let mut forged = HANDOVER_HEADER.to_vec();
+    let mut writer = HandoverWriter::default();
+    for place in places.into_values().flatten() {
+        let dealt = place.decode(&file[place.offset as usize..][..place.length as usize]).unwrap();
+        forged.append(&mut writer.push(&alter(&accepted, dealt)));
+    }
+    forged.append(&mut writer.finish(&accepted, source, identity));
+    forged
+}
+
+/// Has a custodian seal the wrong subshare to node 2, and sign that, in a handover of either format.
+fn cheat(sh: &Shell, custodian: &str) {
+    let file = format!("{custodian}.handover");
     let key = symbolon_client::keyfile::load(&sh.path(&format!("{custodian}.key"))).unwrap();
-    fs::write(path, accepted.handover(content.source, (content.dealer, &key), content.dealings).to_file()).unwrap();
+    let [first, second] = [1, 2].map(|number| NodeId::new(number).unwrap());
+    let forged = match Handover::from_file(&fs::read(sh.path(&file)).unwrap()) {
+        Ok(Handover { mut content, .. }) => {
+            for (_, dealing) in &mut content.dealings {
+                dealing.subshares.insert(second, dealing.subshares[&first].clone());
+            }
+            let invitation = Invitation::from_file(&fs::read(sh.path("invitation")).unwrap()).unwrap();
+            let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source).unwrap();
+            accepted.handover(content.source, (content.dealer, &key), content.dealings).to_file()
+        }
+        Err(_) => forge_handover(sh, &file, &key, |_, mut dealt| {
+            dealt.dealing.subshares.insert(second, dealt.dealing.subshares[&first].clone());
+            dealt
+        }),
+    };
+    fs::write(sh.path(&file), forged).unwrap();
+}
+
+#[test]
+fn a_custodian_who_cheats_with_a_file_of_the_second_format_is_named_and_left_out() {
+    let old = Cluster::start(3);
+    let sh = with_custodians(&old);
+    create(&sh, "kept", "--backup");
+    sh.ok("symbolon key export-public kept --out kept.pem; symbolon identity new --file service
+           symbolon client add service --public-key service.pub --role backup
+           symbolon backup create --out keys.backup");
+
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok("symbolon restore begin --strict --from keys.backup --out invitation");
+    for custodian in ["alice", "bob", "carol"] {
+        sh.ok(&deal(&new, custodian));
+    }
+    assert!(fs::read(sh.path("alice.handover")).unwrap().starts_with(HANDOVER_HEADER));
+    cheat(&sh, "alice");
+    let blame = "custodian `alice` (alice.handover) dealt an invalid subshare";
+    sh.fails(4, blame, "symbolon restore apply {alice,bob}.handover");
+    sh.ok("symbolon restore apply {alice,bob,carol}.handover").says("custodian `alice`").prints("backup on *");
+    sh.ok("symbolon restore confirm --all").prints("confirmed 1 key and 1 client\n");
+    assert_signs(&sh, "kept", "");
 }
 
 #[test]

@@ -182,7 +182,7 @@ async fn data_outlives_rotation_expiry_revocation_every_node_and_the_cluster() {
     let client = app(new.cli(), &sh).await;
     assert_eq!(open(&admin, &sh).await, [Err(WrongState); 5]);
     assert_eq!(open(&client, &sh).await, [Err(UnknownClient); 5]);
-    sh.ok("symbolon restore confirm --all").prints("3 keys and 1 clients");
+    sh.ok("symbolon restore confirm --all").prints("3 keys and 1 client\n");
     wait_until("every version to be refreshed", PATIENCE, || {
         KEYS.iter().flat_map(|(key, _)| of_versions(new.cli(), key, "epoch")).all(|epoch| epoch.as_u64() > Some(1))
     });

@@ -24,7 +24,7 @@ use symbolon_protocol::membership::Followed;
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
-use crate::cli::common::names::versioned;
+use crate::cli::common::names::{counted, versioned};
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::parse;
@@ -311,6 +311,10 @@ pub(super) fn show_dealt(context: &Context, dealt: &json::Dealt, invitation: &In
         return context.out.json(dealt);
     }
     let json::Dealt { custodian, versions, .. } = dealt;
-    context.out.line(&format!("custodian {custodian} dealt {versions} shares to {}", invitation.summary()))?;
+    context.out.line(&format!(
+        "custodian {custodian} dealt {} to {}",
+        counted(versions, "share"),
+        invitation.summary()
+    ))?;
     context.out.line(&format!("wrote {}", out.display()))
 }

@@ -8,6 +8,7 @@ use super::archive::{FIRST_FORMAT_LACKS, load, verified, warn_unreadable};
 use super::json;
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
+use crate::cli::common::names::counted;
 use crate::cli::common::out::Done;
 
 pub(super) fn inspect(context: &Context, path: &Path) -> Done {
@@ -22,10 +23,10 @@ pub(super) fn inspect(context: &Context, path: &Path) -> Done {
     out.line(&format!("cluster {} {}, entry {}", backup.cluster_name, backup.cluster, backup.index))?;
     out.line(&backup.summary())?;
     out.line(&format!(
-        "{} clients, {} policies, {} revocations",
-        backup.clients.len(),
-        backup.policies.len(),
-        backup.revocations
+        "{}, {}, {}",
+        counted(backup.clients.len(), "client"),
+        counted(backup.policies.len(), "policy"),
+        counted(backup.revocations, "revocation")
     ))?;
     out.line("")?;
     let rows = backup.versions.iter().map(|saved| {

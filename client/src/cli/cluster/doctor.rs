@@ -2,11 +2,14 @@
 
 mod production;
 
+use std::collections::BTreeSet;
+
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::view::Level;
 
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE};
+use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, Stop};
 
 /// The keys that are examined without `--production`, so that a health check stays quick.
@@ -66,6 +69,7 @@ fn rows(document: &json::Doctor, all: bool) -> Vec<Vec<String>> {
         checks: production.checks.clone(),
     });
     let mut rows = Vec::new();
+    let mut advised = BTreeSet::new();
     // What a node says must not look like another row.
     let mut add = |cells: [&str; 4]| rows.push(cells.map(|cell| cell.replace('\n', " ")).to_vec());
     for level in [Level::Failure, Level::Warning, Level::Ok] {
@@ -81,12 +85,13 @@ fn rows(document: &json::Doctor, all: bool) -> Vec<Vec<String>> {
             }
             let checks: Vec<_> = node.checks.iter().filter(|check| check.level == level.name()).collect();
             if level == Level::Ok && !all && !checks.is_empty() {
-                add([&node.node, &format!("{} checks", checks.len()), level.name(), "--all shows them"]);
+                add([&node.node, &counted(checks.len(), "check"), level.name(), "--all shows them"]);
                 continue;
             }
             for check in checks {
                 add([&node.node, &check.name, check.level, &check.detail]);
-                if let Some(advice) = &check.advice {
+                // Several nodes often report one cause.
+                if let Some(advice) = check.advice.as_ref().filter(|advice| advised.insert((&check.detail, *advice))) {
                     add(["", "", "", &format!("-> {advice}")]);
                 }
             }
@@ -115,7 +120,21 @@ mod tests {
         let document = json::Doctor::new(examined.as_slice());
         let [short, long] = [false, true].map(|all| rows(&document, all));
         let wrong = [["node1", "clock", "warning", "late keys  ok  well"], ["", "", "", "-> do this"]];
-        assert_eq!(short, [&wrong[..], &[["node1", "1 checks", "ok", "--all shows them"]]].concat());
+        assert_eq!(short, [&wrong[..], &[["node1", "1 check", "ok", "--all shows them"]]].concat());
         assert_eq!(long, [&wrong[..], &[["node1", "peers", "ok", "two"]]].concat());
+    }
+
+    #[test]
+    fn the_same_advice_is_given_once() {
+        let examine = |node: NodeId| {
+            let checks = vec![Check::new("peers", Level::Warning, "node3 is unreachable", "restart node3")];
+            Examination {
+                node: format!("node{node}"),
+                result: Ok(DoctorView { node, checks, spent: Default::default() }),
+            }
+        };
+        let examined = Vec::from_iter((1..=2).filter_map(NodeId::new).map(examine));
+        let found = rows(&json::Doctor::new(&examined), false).into_iter().filter_map(|mut row| row.pop());
+        assert_eq!(Vec::from_iter(found), ["node3 is unreachable", "-> restart node3", "node3 is unreachable"]);
     }
 }

@@ -4,6 +4,7 @@ use symbolon_client::format::parse_public;
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::files;
@@ -12,6 +13,11 @@ use super::out::Done;
 /// All clients, by name.
 pub(crate) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
     Ok(client.all_clients().await?)
+}
+
+/// The role of a grant. What `client add --role backup` gave is shown by that name.
+pub(crate) fn role_name(grant: &Grant, runs_backups: bool) -> &'static str {
+    if runs_backups && grant.role == Role::Auditor && grant.keys == "*" { "backup" } else { grant.role.name() }
 }
 
 /// A public key that was given as text or in a file.

@@ -6,6 +6,7 @@ use symbolon_client::{Client, Enforcement, Error};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
+use symbolon_protocol::id::NodeId;
 
 use super::names::node_names;
 use super::out::{Done, Out};
@@ -23,6 +24,10 @@ pub(crate) fn enforced(out: &Out, client: &Client, enforcement: Option<&Enforcem
             Enforced::Crash => "yes, unless a node is malicious",
             Enforced::No => "no",
         };
+        // A node that has left cannot confirm, and matters only while it weakens the guarantee.
+        let membership = client.members();
+        let matters = |node: &NodeId| *enforced != Enforced::Byzantine || membership.members.contains_key(node);
+        let names = node_names(client, &Vec::from_iter(missing.iter().copied().filter(matters))).join(", ");
         let unconfirmed = if names.is_empty() { String::new() } else { format!("; not confirmed by {names}") };
         out.line(&format!("enforced: {guarantee}{unconfirmed}"))?;
     }

@@ -4,18 +4,14 @@ use std::fs;
 
 use rand_core::OsRng;
 use serde_json::{Value, json};
-use symbolon_protocol::backup::file::File as _;
-use symbolon_protocol::backup::handover::Invitation;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::generate::ShareSecret;
-use symbolon_protocol::id::Digest;
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Places};
-use symbolon_protocol::wire::decode;
+use symbolon_protocol::internal::backup::Dealt;
 use symbolon_tests::{Cluster, PATIENCE, Shell, hurt, skip, stopped, wait_until};
 
 use super::start;
-use crate::backup::{GOOD_BACKUP, deal_directory, successor, with_custodians};
+use crate::backup::{GOOD_BACKUP, deal_directory, forge_handover, successor, with_custodians};
 
 const WRITE: &str = "echo text >plain; symbolon encrypt data plain --out file --context tenant=a
     symbolon datakey new data --out wrapped --key-out key; echo value | symbolon secret put db --key data
@@ -244,24 +240,13 @@ async fn the_prf_key_moves_with_the_shares_and_is_erased_with_them() {
 
 /// Writes the handover of an old node that deals its real shares with a false PRF key.
 fn deal_false_prf_keys(sh: &Shell, node: usize, identity: &Identity) {
-    let read = |file: &str| fs::read(sh.path(file)).unwrap();
-    let invitation = Invitation::from_file(&read("invitation")).unwrap();
-    let accepted = invitation.accept(&invitation.genesis.cluster_id(), &invitation.terms.source).unwrap();
-    let file = read(&format!("node{node}.handover"));
-    // The file ends in its index, a signature, and the length of both.
-    let (rest, length) = file.split_last_chunk().unwrap();
-    let index = &rest[rest.len() - u64::from_be_bytes(*length) as usize..rest.len() - 64];
-    let (_, (source, places)): (Digest, (Dealer, Places)) = decode(index).unwrap();
-    let mut forged = HANDOVER_HEADER.to_vec();
-    let mut writer = HandoverWriter::default();
-    for place in places.into_values().flatten() {
-        let Dealt { dealer, base, .. } = place.decode(&file[place.offset as usize..][..place.length as usize]).unwrap();
+    let forged = forge_handover(sh, &format!("node{node}.handover"), identity, |accepted, dealt| {
+        let Dealt { dealer, base, .. } = dealt;
         let share = stopped::share(&sh.path(&format!("node{node}/symbolond.toml")), &base).unwrap();
         let share = ShareSecret::from_bytes(&[*share.expose(), [9; 32]].concat()).unwrap();
         let (base, dealing) = accepted.deal(base.clone(), (dealer, &share), base.threshold, &mut OsRng).unwrap();
-        forged.append(&mut writer.push(&Dealt { dealer, base, dealing }));
-    }
-    forged.append(&mut writer.finish(&accepted, source, identity));
+        Dealt { dealer, base, dealing }
+    });
     fs::write(sh.path(&format!("false{node}.handover")), forged).unwrap();
 }
 

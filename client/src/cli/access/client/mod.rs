@@ -19,7 +19,7 @@ use symbolon_protocol::state::records::ClientRecord;
 
 use self::roles::Assignment;
 use super::{approvers, change, exact, json, side_effects, tenancy};
-use crate::cli::common::clients::{all, public_key};
+use crate::cli::common::clients::{all, public_key, role_name};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::{BARRIER_DEADLINE, enforced};
 use crate::cli::common::out::{Done, Stop, fail, usage};
@@ -357,11 +357,7 @@ async fn list(context: &Context) -> Done {
         let own = groups.iter().filter(|(_, members)| members.contains(&client.name));
         let runs_backups = own.clone().any(|(group, _)| group.as_str() == BACKUP_GROUP);
         let tenant = own.filter_map(|(group, _)| Tenant::of_group(group)).map(|name| format!("only in tenant {name}"));
-        let plain = client.grants.iter().map(|grant| {
-            // What `client add --role backup` gave is shown by that name.
-            let is_backup = runs_backups && grant.role == Role::Auditor && grant.keys == "*";
-            (if is_backup { Assignment::Backup.role() } else { grant.role.name() }, &grant.keys)
-        });
+        let plain = client.grants.iter().map(|grant| (role_name(grant, runs_backups), &grant.keys));
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
         let grants: Vec<String> =
             plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).chain(tenant).collect();

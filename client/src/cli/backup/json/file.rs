@@ -10,6 +10,7 @@ use symbolon_protocol::id::NodeId;
 
 use super::custodians::Custody;
 use super::texts;
+use crate::cli::common::names::counted;
 use crate::cli::common::parse::rfc3339;
 
 /// `backup create` and `backup inspect`.
@@ -93,8 +94,9 @@ impl Backup {
 
     pub(crate) fn summary(&self) -> String {
         let custody = self.custody.as_ref().map(Custody::summary).unwrap_or_default();
-        let secrets = if self.secrets == 0 { String::new() } else { format!(" and {} secrets", self.secrets) };
-        format!("{} key versions{secrets} as of {}, for {custody}", self.versions.len(), self.time)
+        let secrets =
+            if self.secrets == 0 { String::new() } else { format!(" and {}", counted(self.secrets, "secret")) };
+        format!("{}{secrets} as of {}, for {custody}", counted(self.versions.len(), "key version"), self.time)
     }
 }
 

@@ -1,10 +1,13 @@
 //! `restore`.
 
 use serde::Serialize;
+use symbolon_protocol::backup::snapshot::SavedClient;
+use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::state::restore::view::RestoreView;
 
 use super::custodians::Custody;
 use super::{numbers, texts};
+use crate::cli::common::clients::role_name;
 use crate::cli::common::parse::rfc3339;
 
 /// `restore begin`.
@@ -80,7 +83,10 @@ pub(crate) struct RestoredKey {
 pub(crate) struct RestoredClient {
     pub(crate) name: String,
     public_key: String,
-    pub(crate) roles: Vec<String>,
+    roles: Vec<String>,
+    /// As `client list` shows them.
+    #[serde(skip)]
+    pub(crate) shown_roles: Vec<String>,
     pub(crate) groups: Vec<String>,
     /// Whether `--all` leaves it out: it was an administrator or operator, and is none of the new cluster.
     pub(crate) only_by_name: bool,
@@ -99,12 +105,16 @@ impl Restore {
             restored: numbers(&key.restored),
             missing: numbers(&key.missing),
         });
+        let roles = |client: &SavedClient, runs_backups| {
+            let plain = client.record.grants.iter().map(|grant| (role_name(grant, runs_backups), &grant.keys));
+            let data = client.data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern));
+            plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).collect()
+        };
         let clients = view.clients.iter().map(|(client, conflict)| RestoredClient {
             name: client.record.name.to_string(),
             public_key: client.record.key.to_string(),
-            roles: (client.record.grants.iter().map(|grant| format!("{} on {}", grant.role, grant.keys)))
-                .chain(client.data_grants.iter().map(|grant| format!("{} on {}", grant.role, grant.pattern)))
-                .collect(),
+            roles: roles(client, false),
+            shown_roles: roles(client, client.groups.iter().any(|group| group.as_str() == BACKUP_GROUP)),
             groups: texts(&client.groups),
             only_by_name: view.is_former_steward(&client.record),
             conflict: conflict.clone(),

@@ -103,24 +103,28 @@ impl Key {
             (None, false) if self.excluded => "not included, by choice".to_owned(),
             (None, false) => "not included".to_owned(),
         };
-        let list = |numbers: &[u32]| texts(numbers).join(", ");
+        let list = |numbers: &[u32]| match numbers {
+            [only] => format!("version {only}"),
+            _ => format!("versions {}", texts(numbers).join(", ")),
+        };
         let backup = match &self.last_good_backup {
             Some(time) if self.backed_up => Some(format!("good backup of {time}")),
             None if self.backed_up => Some("written and verified".to_owned()),
             _ if self.written => {
-                Some(format!("written; version {} awaits verification", list(&self.versions_without_backup)))
+                let awaits = if self.versions_without_backup.len() == 1 { "awaits" } else { "await" };
+                Some(format!("written; {} {awaits} verification", list(&self.versions_without_backup)))
             }
             _ if self.included && self.last_good_backup.is_none() && matches!(*self.unwritten_versions, [] | [1]) => {
                 Some("no good backup yet".to_owned())
             }
             None if !self.included => None,
-            _ => Some(format!("no good backup of version {}", list(&self.unwritten_versions))),
+            _ => Some(format!("no good backup of {}", list(&self.unwritten_versions))),
         };
         let degraded = Some(&self.degraded_versions).filter(|versions| !versions.is_empty());
         let parts = [
             Some(place),
             backup,
-            degraded.map(|versions| format!("too few holders have dealt version {}", list(versions))),
+            degraded.map(|versions| format!("too few holders have dealt {}", list(versions))),
             self.staged_version.map(|version| format!("version {version} is staged")),
         ];
         let key = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");

@@ -14,6 +14,7 @@ use symbolon_protocol::state::restore::view::RestoreView;
 use super::{known, steps};
 use crate::cli::backup::json;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, first_of, usage};
 use crate::cli::common::parse;
 
@@ -202,10 +203,7 @@ pub(super) async fn run(context: &Context, args: Confirm) -> Done {
     if view.record.stage == Stage::Importing {
         client.end_import().await?;
     }
-    let is_undecided = |step: &&RestoreStep| {
-        matches!(step, RestoreStep::Reverted { subject: RevertedFor::Cluster, .. } | RestoreStep::CustodyChange(_))
-    };
-    if let Some(step) = before.open.iter().find(is_undecided).filter(|_| before.is_strict) {
+    if let Some(step) = before.open.iter().find(|step| step.needs_decision()).filter(|_| before.is_strict) {
         let message = format!("the restore is strict, and confirms nothing until you have dealt with this: {step}");
         let hint = "`symbolon restore status` lists such steps: close each with `symbolon restore dismiss ID`";
         return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
@@ -263,7 +261,8 @@ fn show(context: &Context, document: &json::Finished) -> Done {
         return out.json(document);
     }
     let json::Finished { keys, clients, suspended_keys, forgotten_clients, done, steps } = document;
-    out.line(&format!("the restore is finished: confirmed {} keys and {} clients", keys.len(), clients.len()))?;
+    let confirmed = format!("{} and {}", counted(keys.len(), "key"), counted(clients.len(), "client"));
+    out.line(&format!("the restore is finished: confirmed {confirmed}"))?;
     for (what, names) in [("still suspended", suspended_keys), ("forgotten", forgotten_clients)] {
         if !names.is_empty() {
             out.line(&format!("{what}: {}", first_of(names.iter())))?;

@@ -74,7 +74,7 @@ pub(super) fn show(context: &Context, restore: &json::Restore) -> Done {
         let rows = restore.clients.iter().map(|client| {
             let awaits = if client.only_by_name { "only with --operator or --client" } else { "awaits confirmation" };
             let state = client.conflict.clone().unwrap_or_else(|| awaits.to_owned());
-            vec![client.name.clone(), client.roles.join(", "), client.groups.join(", "), state]
+            vec![client.name.clone(), client.shown_roles.join(", "), client.groups.join(", "), state]
         });
         out.line("")?;
         out.table(&["CLIENT", "ROLES", "GROUPS", "STATE"], rows.collect())?;

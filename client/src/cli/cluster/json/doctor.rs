@@ -5,6 +5,7 @@ use symbolon_client::Examination;
 use symbolon_protocol::state::view::{Check, Level};
 
 use crate::cli::common::json::NodeError;
+use crate::cli::common::names::counted;
 
 /// `doctor`.
 #[derive(Debug, Serialize)]
@@ -72,7 +73,12 @@ impl Doctor {
     /// All of it in one line.
     pub(crate) fn summary(&self) -> String {
         let Self { failures, warnings, nodes, .. } = self;
-        format!("{} nodes asked: {failures} failures, {warnings} warnings", nodes.len())
+        format!(
+            "{} asked: {}, {}",
+            counted(nodes.len(), "node"),
+            counted(failures, "failure"),
+            counted(warnings, "warning")
+        )
     }
 }
 
@@ -143,7 +149,7 @@ mod tests {
         let both: Vec<Examination> = warned.into_iter().chain([silent]).collect();
         let unwell = Doctor::new(&both);
         assert!(!unwell.is_healthy());
-        assert_eq!(unwell.summary(), "2 nodes asked: 1 failures, 1 warnings");
+        assert_eq!(unwell.summary(), "2 nodes asked: 1 failure, 1 warning");
         let failed: Vec<Examination> =
             says("node1", vec![Check::new("clock", Level::Failure, "x", "y")]).into_iter().collect();
         assert!(!Doctor::new(&failed).is_healthy());

@@ -20,7 +20,7 @@ use super::wait::{Limit, leave};
 use crate::cli::access::approvers;
 use crate::cli::common::context::Context;
 use crate::cli::common::keys;
-use crate::cli::common::names::{node_names, versioned};
+use crate::cli::common::names::{counted, node_names, versioned};
 use crate::cli::common::out::{Done, NAMED, Stop, first_of};
 
 /// All keys are looked through again after so long: one may have been made with the node meanwhile.
@@ -274,7 +274,9 @@ impl Drain<'_> {
             if needed == 0 {
                 return Ok(true);
             }
-            let what = format!("{needed} key versions still need the shares of {}", self.client.node_name(self.from));
+            let node = self.client.node_name(self.from);
+            let what =
+                format!("waiting until the shares of {node} are obsolete: {} left", counted(needed, "key version"));
             if std::mem::replace(told, needed) != needed {
                 self.context.out.note(&what);
             }

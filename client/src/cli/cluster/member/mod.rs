@@ -24,6 +24,7 @@ use self::lost::check_loss;
 use self::wait::{Limit, leave};
 use super::json;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
+use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, fail, usage};
 use crate::cli::common::outputs::Output;
 use crate::cli::common::{self, enforcement, files, parse, post_quantum};
@@ -245,7 +246,8 @@ async fn remove(context: &Context, args: Remove) -> Done {
     let name = leaving.member.name.to_string();
     context.out.note(&format!("{name} left: membership {}", change.version));
     if args.lost && leaving.needed > 0 {
-        context.out.warn(&format!("{} key versions count a share of {name} as leaked: reshare them", leaving.needed));
+        let versions = counted(leaving.needed, "key version");
+        context.out.warn(&format!("the share of {name} counts as leaked in {versions}, until you reshare"));
     }
     if args.lost {
         post_quantum::warn_of_exposed(context, &client).await;
@@ -324,6 +326,9 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let moved = drain.move_shares().await;
     if moved.is_ok() {
         context.out.note(&format!("{} has replaced {}", enrolment.member.name, client.node_name(old)));
+        context.out.note(&format!(
+            "stop the old node (number {old}) if it still runs, erase its data unless you need it as evidence, and update SYMBOLON_ENDPOINTS"
+        ));
     }
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
