@@ -57,7 +57,8 @@ impl Client {
     /// Closes a step without doing it. For a [hold](RestoreStep::is_hold), that lifts it.
     ///
     /// # Errors
-    /// `not_found` unless the step is open, and what the table has for ordered requests.
+    /// `not_found` unless the step is open, `wrong_state` if it keeps a withdrawn key or client out of an unfinished strict
+    /// restore, and what the table has for ordered requests.
     pub async fn close_restore_step(&self, step: RestoreStep) -> Result<(), Error> {
         self.order_command(RestoreCommand::CloseStep(step)).await.map(drop)
     }

@@ -98,6 +98,7 @@ fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name
     let (new, sh) = successor(old, &sh, 3);
     sh.ok(&apply(&new, "folder", &format!("--as-of {entry}")));
     sh.fails(5, "policy `quiet` changed", "symbolon restore confirm --all");
+    assert_eq!(steps(&sh)[0]["what"].as_str().map(|what| what.contains("policy `quiet`")), Some(true), "it blocks");
     assert!(command_for(&sh, "`leaver` had the role").contains("restore dismiss"));
     sh.ok("symbolon restore dismiss --all").says("only by id");
     assert_eq!(command_for(&sh, "key `paused` was suspended"), "symbolon restore confirm --all");

@@ -18,6 +18,7 @@ use crate::cli::common::parse::rfc3339;
 const ID_DIGITS: usize = 12;
 /// Steps that are closed at once.
 const PARALLEL: usize = 16;
+const CONFIRM: &str = "restore confirm --all";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Dismiss {
@@ -67,7 +68,7 @@ fn confirm_stewards(open: &[RestoreStep]) -> String {
         let names = Vec::from_iter(BTreeSet::from_iter(names)).join(",");
         if names.is_empty() { names } else { format!(" {flag} {names}") }
     };
-    format!("restore confirm --all{}{}", option("--operator", Role::Operator), option("--client", Role::Admin))
+    format!("{CONFIRM}{}{}", option("--operator", Role::Operator), option("--client", Role::Admin))
 }
 
 fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
@@ -112,6 +113,9 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
         RestoreStep::Schedule(lost) if lacks_version(lost) => {
             let command = if lost.at_ms <= now_ms() { overdue(lost) } else { schedule(lost) };
             of("schedule", command, "the backup does not say which version; without --version it applies to all")
+        }
+        RestoreStep::Schedule(lost) if is_automatic && lost.planned == Planned::Suspend && lost.at_ms <= now_ms() => {
+            of("schedule", CONFIRM.into(), "that time has passed, so this leaves the key suspended")
         }
         RestoreStep::Schedule(lost) if lost.at_ms <= now_ms() => of("schedule", overdue(lost), "that time has passed"),
         RestoreStep::Schedule(lost) => of("schedule", schedule(lost), if is_renewed(lost) { automatic } else { "" }),
@@ -167,11 +171,11 @@ fn advice(step: &RestoreStep, steps: &RestoreSteps, stage: Stage) -> Advice {
         }
         RestoreStep::Reverted { subject: RevertedFor::Key(_), .. } if is_automatic => of(
             "reverted",
-            confirm_stewards(&steps.open),
+            CONFIRM.into(),
             "that leaves this key suspended, unless you add --key; afterwards repeat the change, and dismiss this step",
         ),
         RestoreStep::Reverted { .. } if is_automatic => {
-            of("reverted", confirm_stewards(&steps.open), "that leaves this client out, unless you add --client")
+            of("reverted", CONFIRM.into(), "that leaves this client out, unless you add --client")
         }
         RestoreStep::Reverted { .. } => of("reverted", dismiss, "first repeat the change, if you want it"),
         _ => of("lost", dismiss, "first redo what you can and want to"),
@@ -216,14 +220,15 @@ fn overdue(lost: &LostSchedule) -> String {
 /// The place of a step in the list: what blocks comes first, and then what protects the cluster.
 const fn rank(step: &RestoreStep) -> u8 {
     match step {
-        RestoreStep::Reverted { .. } | RestoreStep::CustodyChange(_) | RestoreStep::UnknownChanges(_) => 0,
+        _ if step.needs_decision() => 0,
         RestoreStep::LogKey | RestoreStep::Steward { .. } | RestoreStep::Custodians => 1,
-        RestoreStep::Backup => 2,
-        RestoreStep::BackupRequire => 3,
-        RestoreStep::Lost(_) | RestoreStep::LostKey(_) => 5,
+        RestoreStep::Reverted { .. } => 2,
+        RestoreStep::Backup => 3,
+        RestoreStep::BackupRequire => 4,
+        RestoreStep::Lost(_) | RestoreStep::LostKey(_) => 6,
         // A hold is lifted after what it waits for.
-        _ if step.is_hold() => 6,
-        _ => 4,
+        _ if step.is_hold() => 7,
+        _ => 5,
     }
 }
 
@@ -286,7 +291,7 @@ pub(super) async fn dismiss(context: &Context, args: Dismiss) -> Done {
     if args.all && stage != Stage::Finished {
         context
             .out
-            .note("until the restore is finished, steps other than changes of the rules are dismissed only by id");
+            .note("until the restore is finished, other steps are dismissed only by id, and a strict one keeps those of withdrawals");
     } else if args.all && steps.open.contains(&RestoreStep::BackupRequire) {
         context.out.note("the step for `backup-require` is dismissed only by id, because that keeps the setting off");
     }
