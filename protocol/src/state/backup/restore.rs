@@ -35,6 +35,7 @@ use crate::state::keys::controls::Controls;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{self, rotations};
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
+use crate::state::rules::Rules;
 use crate::state::secrets::sharing::unshare_all;
 use crate::state::secrets::store;
 use crate::state::shares::upkeep;
@@ -92,6 +93,10 @@ pub(crate) fn is_open(tables: &impl Tables) -> Result<bool, StoreFault> {
     Ok(record(tables)?.is_some_and(|record| record.stage != Stage::Finished))
 }
 
+pub(crate) fn is_importing(tables: &impl Tables) -> Result<bool, StoreFault> {
+    Ok(record(tables)?.is_some_and(|record| record.stage == Stage::Importing))
+}
+
 /// The restore, which must be at this stage.
 ///
 /// # Errors
@@ -129,7 +134,7 @@ impl Handler for RestoreCommand {
                 if !cx.client.grants.iter().any(|grant| grant.role == Role::Admin) {
                     return refuse(ErrorCode::PermissionDenied, "only an administrator can lift a hold of a restore");
                 }
-                if record(tables)?.is_some_and(|record| record.stage == Stage::Importing) {
+                if is_importing(tables)? {
                     return refuse(ErrorCode::WrongState, "the import has not ended: run `symbolon restore apply`");
                 }
                 steps::check_closable(tables, cluster, step)?;
@@ -334,8 +339,13 @@ fn current(tables: &impl Tables, id: &KeyId) -> Result<Option<(KeyRecord, Versio
 /// Schedules a refresh of every restored key. After it, the handovers and a leaked one-time key reveal nothing about
 /// the shares in use.
 fn schedule_refreshes(tables: &mut Transaction<'_>, cluster: &ClusterRecord) -> Result<(), StoreFault> {
+    let skips_due = Rules::of(cluster.state_version)?.has_refresh_on_restore;
     for id in backups::ids_in(tables, schema::RESTORED_KEYS)? {
-        upkeep::refresh_soon(tables, cluster, &id, None)?;
+        for version in records::versions(tables, &id)? {
+            if !skips_due || version.refresh_ms.is_none_or(|due| due > cluster.time_ms) {
+                upkeep::refresh_version_soon(tables, cluster, &id, version)?;
+            }
+        }
     }
     Ok(())
 }

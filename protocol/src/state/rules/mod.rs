@@ -110,6 +110,8 @@ pub(crate) struct Rules {
     pub(crate) has_atomic_changes: bool,
     /// Whether backups have their additions, such as leases, and a restore records the steps that it leaves to do.
     pub(crate) has_restore_steps: bool,
+    /// Whether a version's refresh is due from the entry that restores it, so that no single entry rewrites all versions.
+    pub(crate) has_refresh_on_restore: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -52,6 +52,7 @@ pub(super) const RULES: Rules = Rules {
     excludes_authorities: false,
     has_atomic_changes: false,
     has_restore_steps: false,
+    has_refresh_on_restore: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -16,6 +16,7 @@ pub(super) const RULES: Rules = Rules {
     excludes_authorities: true,
     has_atomic_changes: true,
     has_restore_steps: true,
+    has_refresh_on_restore: true,
     ..v3::RULES
 };
 

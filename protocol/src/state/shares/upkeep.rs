@@ -12,6 +12,7 @@ use crate::command::entry::Need;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::genesis::Member;
 use crate::format::v1::outcome::Outcome;
+use crate::state::backup::restore;
 use crate::state::keys::earlier;
 use crate::state::records::{self, ClusterRecord, KeyRecord, Trigger, VersionRecord};
 use crate::state::rules::Rules;
@@ -52,13 +53,20 @@ pub(crate) fn refresh_soon(
     key: &KeyId,
     except: Option<KeyVersion>,
 ) -> Result<(), StoreFault> {
-    for mut version in records::versions(tables, key)? {
-        if Some(version.number) != except
-            && earlier::is_maintained(tables, key, version.number, version.upkeep_state(cluster))?
-        {
-            shares::schedule(tables, key, &mut version, Some(cluster.time_ms));
-            tables.put(schema::version(key, version.number), &version);
-        }
+    let mut versions = records::versions(tables, key)?.into_iter().filter(|version| Some(version.number) != except);
+    versions.try_for_each(|version| refresh_version_soon(tables, cluster, key, version))
+}
+
+/// Makes a refresh of a version due now, if it is maintained.
+pub(crate) fn refresh_version_soon(
+    tables: &mut Transaction<'_>,
+    cluster: &ClusterRecord,
+    key: &KeyId,
+    mut version: VersionRecord,
+) -> Result<(), StoreFault> {
+    if earlier::is_maintained(tables, key, version.number, version.upkeep_state(cluster))? {
+        shares::schedule(tables, key, &mut version, Some(cluster.time_ms));
+        tables.put(schema::version(key, version.number), &version);
     }
     Ok(())
 }
@@ -198,5 +206,8 @@ pub(crate) fn version(tables: &impl Tables, key: &KeyId, number: KeyVersion) -> 
 /// # Errors
 /// [`StoreFault`] when the store cannot be read.
 pub fn due_refreshes(tables: &impl Tables, now_ms: u64, limit: usize) -> Result<Vec<(KeyId, KeyVersion)>, StoreFault> {
+    /// How long refreshes give way to the import of a restore.
+    const IMPORT_GRACE_MS: u64 = 3_600_000;
+    let now_ms = if restore::is_importing(tables)? { now_ms.saturating_sub(IMPORT_GRACE_MS) } else { now_ms };
     keys::due_in(tables, schema::REFRESHES, now_ms, limit.min(turns::room_for_schedules(tables)?))
 }

@@ -92,6 +92,12 @@ pub(super) fn import_as(archive: &Archive, snapshot: &Snapshot) -> Cluster {
 
 /// Gives up the versions that the backup lacks.
 pub(super) fn import_with(archive: &Archive, snapshot: &Snapshot, more: &Supplement, begin: Begin) -> Cluster {
+    let mut new = activate_with(archive, snapshot, more, begin);
+    new.ask(RestoreCommand::EndImport).unwrap();
+    new
+}
+
+fn activate_with(archive: &Archive, snapshot: &Snapshot, more: &Supplement, begin: Begin) -> Cluster {
     let (mut new, invitation) = invite_with(archive.signed.manifest.origin.cluster, begin);
     let handovers = [200, 202].map(|custodian| deal(archive, &invitation, custodian));
     let target = load_with(&mut new, archive.signed.manifest.origin, snapshot, more).unwrap();
@@ -104,8 +110,24 @@ pub(super) fn import_with(archive: &Archive, snapshot: &Snapshot, more: &Supplem
             new.witness(&core);
         }
     }
-    new.ask(RestoreCommand::EndImport).unwrap();
     new
+}
+
+#[test]
+fn refreshes_wait_for_the_end_of_the_import_which_rewrites_no_version() {
+    let mut old = Cluster::with_custodians();
+    let key = old.create("key", true);
+    let archive = old.backup();
+    let mut new = activate_with(&archive, &archive.snapshot, &Supplement::default(), RestoreCommand::Begin);
+    let due =
+        |new: &Cluster, after_ms| crate::state::due_refreshes(&new.world.tables, new.time_ms + after_ms, 8).unwrap();
+    assert_eq!(due(&new, 0), []);
+    assert_eq!(due(&new, 3_600_000), [(key, KeyVersion::FIRST)], "an import may never end");
+    let before = new.version(&key);
+    new.time_ms += 1_000;
+    new.ask(RestoreCommand::EndImport).unwrap();
+    assert_eq!(new.version(&key), before);
+    assert_eq!(due(&new, 0), [(key, KeyVersion::FIRST)]);
 }
 
 #[test]

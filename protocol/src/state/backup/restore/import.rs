@@ -266,6 +266,9 @@ pub(super) fn activate(
     tables.put(schema::key_name(&key.name), id);
     tables.put(schema::key_record(id), &key);
     tables.put(schema::version(id, number), &version);
+    if Rules::of(cluster.state_version)?.has_refresh_on_restore {
+        upkeep::refresh_version_soon(tables, cluster, id, version)?;
+    }
     // The key counts as exported, because the source of the restore still exists.
     tables.put(
         schema::inclusion(id),
