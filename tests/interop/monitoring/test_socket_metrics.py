@@ -15,7 +15,8 @@ from harness import BIN, PATIENCE_SECONDS, run
 def counts(agent, api):
     """The outcomes that have occurred."""
     with urlopen(f"{agent.address('metrics')}/metrics", timeout=PATIENCE_SECONDS) as response:
-        series = re.findall(rf'^symbolon_agent_calls_total{{api="{api}",outcome="(\w+)"}} (\d+)$', response.read().decode(), re.M)
+        page = response.read().decode()
+    series = re.findall(rf'^symbolon_agent_calls_total{{api="{api}",outcome="(\w+)"}} (\d+)$', page, re.MULTILINE)
     assert len(series) == 3
     return {outcome: int(count) for outcome, count in series if count != "0"}
 
