@@ -28,6 +28,17 @@ pub mod config {
     pub use crate::state::configuration::{Configuration, KeyConfiguration};
 }
 
+/// Owners, their records and their delegated sessions.
+pub mod delegation {
+    pub use crate::command::request::delegation::{Delegation, DelegationCommand, NewToken};
+    pub use crate::model::delegation::{
+        AclPolicy, AuthMethod, AuthMount, AuthRole, Collection, Delegate, LoggedIn, Record, RecordId, SecretId,
+        TokenDetails, TokenKind, login_name_hash,
+    };
+    pub use crate::state::access::delegation::Shown;
+    pub use crate::state::access::delegation::records::Stored;
+}
+
 /// Earlier versions that keep signing.
 pub mod earlier {
     pub use crate::state::keys::earlier::{covered, is_maintained, of};

@@ -244,6 +244,20 @@ pub const SESSION_DEPTH: usize = 4;
 pub const ENDED_SESSIONS: u64 = 50_000;
 /// How long that lasts at most, milliseconds.
 pub const ENDED_SESSION_MS: u64 = 30 * 24 * 3_600_000;
+/// The size of one ACL policy, auth mount, auth role or secret id.
+pub const DELEGATION_RECORD_BYTES: usize = 24 * 1024;
+/// The size of all of those that one owner has.
+pub const DELEGATION_BYTES_OF_OWNER: u64 = 8 << 20;
+/// The same in a cluster.
+pub const DELEGATION_BYTES: u64 = 32 << 20;
+/// The auth mounts of one owner.
+pub const AUTH_MOUNTS_OF_OWNER: usize = 256;
+/// The ACL policies of a delegated session.
+pub const POLICIES_OF_TOKEN: usize = 64;
+/// The size of a delegated session's networks, display name and metadata.
+pub const TOKEN_DETAILS_BYTES: usize = 2048;
+/// How long an agent uses an owner's records, from when it asked for them. A change returns this long after its barrier.
+pub const DELEGATION_CACHE_MS: u64 = 1_000;
 /// Expired request ids pruned per applied entry.
 pub const FORGET_PER_ENTRY: usize = 4;
 /// One log entry, bytes.

@@ -259,6 +259,15 @@ impl Wire for String {
     }
 }
 
+impl<T: Wire> Wire for Box<T> {
+    fn put(&self, w: &mut Writer) {
+        T::put(self, w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        T::take(r).map(Self::new)
+    }
+}
+
 impl<T: Wire> Wire for Option<T> {
     fn put(&self, w: &mut Writer) {
         self.is_some().put(w);

@@ -13,6 +13,7 @@ mod client;
 mod command;
 pub(crate) mod config;
 mod data_grant;
+pub(crate) mod delegation;
 mod deletion;
 mod description;
 mod door;

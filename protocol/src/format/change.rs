@@ -46,6 +46,7 @@ impl From<Change> for Outcome {
             | Change::Settings
             | Change::BansLifted
             | Change::Session
+            | Change::SecretId
             | Change::AccessPiece
             | Change::Mount
             | Change::CredentialLease

@@ -112,7 +112,7 @@ pub mod replicated {
         ENDED_SESSIONS = b'{', ended_session(identity: &PublicKey => identity.as_bytes());
         /// An index of those three tables, by table and by the time at which a row is removed.
         SESSION_EXPIRIES = b'}', session_expiry(table: &[u8] => table, at_ms: u64 => at_ms.to_be_bytes(), identity: &PublicKey => identity.as_bytes());
-        /// The number of rows in one of those tables, or of one login role's sessions.
+        /// The number of rows in one of those tables, or of the sessions of one login role or owner.
         SESSION_COUNTS = b'|', session_count(table: &[u8] => table, role: &str => role.as_bytes());
         /// The last entry that revoked a session (singleton).
         SESSION_REVOCATION = b';', session_revocation();
@@ -256,6 +256,16 @@ pub mod replicated {
         RESTORED_LEASES = 0x85, restored_lease(mount: &Name => mount.as_str().as_bytes(), id: &LeaseId => [&[0], id.as_bytes().as_slice()].concat());
         /// The restored post-quantum versions whose PRF key a lost node of an earlier cluster may know.
         RESTORED_EXPOSURES = 0x86, restored_exposure(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
+        /// A client with the role `delegator`, by its name.
+        OWNERS = 0x87, owner(client: &Name => client.as_str().as_bytes());
+        /// An ACL policy, auth mount, auth role or secret id, by its kind, its owner and its path.
+        DELEGATIONS = 0x88, delegation(kind: u8 => [kind], path: &[u8] => path);
+        /// An index of auth roles, by the hash of their name and of their role id, and by their owner and path.
+        AUTH_ROLE_NAMES = 0x89, auth_role_name(hash: &Digest => hash.as_bytes(), path: &[u8] => path);
+        /// The stored size of an owner's records, or under the empty name of all.
+        DELEGATION_SIZES = 0x8a, delegation_size(owner: &str => owner.as_bytes());
+        /// The records of an owner in [`RESTORED_CLIENTS`], until it is confirmed.
+        RESTORED_OWNERS = 0x8b, restored_owner(client: &Name => client.as_str().as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

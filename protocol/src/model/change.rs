@@ -73,6 +73,8 @@ pub(crate) enum Change {
     AccessPiece,
     /// A session was opened or renewed.
     Session,
+    /// An owner added a secret id.
+    SecretId,
     ProposalWaiting {
         proposal: Digest,
     },

@@ -295,6 +295,9 @@ impl Wanted {
         };
         Ok(match owner_of(tables, session)? {
             Some(Owner::Client { key, .. }) => is_wanted(&key)?,
+            Some(Owner::Delegate(delegate)) => {
+                self.filter.client == Some(delegate.label()) || is_wanted(&delegate.key)?
+            }
             Some(subject @ Owner::Subject { .. }) => self.filter.client == Some(subject.label()),
             None => is_wanted(session)?,
         })

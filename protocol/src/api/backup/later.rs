@@ -8,8 +8,10 @@ use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
 use crate::command::request::{RestoreStep, RevertedFor};
 use crate::format::v2::backup::{Origin, unverified};
+use crate::model::delegation::RecordId;
 use crate::model::lifecycle::KeyState;
 use crate::model::secret::SecretPath;
+use crate::state::backup::additions::Additions;
 use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry};
 use crate::state::backup::secrets::SavedSecret;
 use crate::state::catalog::Entry;
@@ -84,11 +86,13 @@ pub struct LaterChanges {
     pub changed_catalog: BTreeSet<Name>,
     /// Secrets that were deleted or disabled, lost a share, or got other rules.
     pub withdrawn_secrets: BTreeSet<SecretPath>,
+    /// Owners that lost their role, or whose ACL policies, auth methods or secret ids were changed or removed.
+    pub changed_owners: BTreeSet<Name>,
     /// The later files that show certificates as revoked which the restored state does not.
     revoking_files: Vec<StateFile>,
 }
 wire_extended!(LaterChanges {
-    0xfd => changed_catalog, 0xfe => withdrawn_secrets, 0xff => revoking_files;
+    0xfc => changed_owners, 0xfd => changed_catalog, 0xfe => withdrawn_secrets, 0xff => revoking_files;
     extended_keys,
     withdrawn_keys,
     changed_clients,
@@ -158,6 +162,9 @@ impl LaterChanges {
                 self.withdrawn_secrets.insert(path.clone());
             }
         }
+        if let Some((old, new)) = restored.additions.as_ref().zip(later.additions.as_ref()) {
+            self.compare_owners(old, new, is_full);
+        }
         self.revoking_files.push(file);
         self.revoking_files = revocations.needed_files(restored, std::mem::take(&mut self.revoking_files));
     }
@@ -179,6 +186,19 @@ impl LaterChanges {
         let mut files = Vec::from_iter(&self.revoking_files);
         files.sort_by_key(|file| std::cmp::Reverse(file.manifest.origin.index));
         files.into_iter().map(|file| &file.increment).collect()
+    }
+
+    fn compare_owners(&mut self, old: &Additions, new: &Additions, is_full: bool) {
+        let Some(owners) = old.rules.as_ref().map(|rules| &rules.owners) else { return };
+        self.changed_owners.extend(new.rules.iter().flat_map(|rules| owners.difference(&rules.owners)).cloned());
+        let listed = new.delegations.keys().chain(old.delegations.keys().filter(|_| is_full));
+        for place @ (owner, id) in listed.filter(|(owner, _)| owners.contains(owner)) {
+            let [before, after] = [old, new].map(|of| of.delegations.get(place).and_then(Option::as_ref));
+            // A new policy may deny, while any other new record only allows.
+            if before != after && (before.is_some() || matches!(id, RecordId::Policy(_))) {
+                self.changed_owners.insert(owner.clone());
+            }
+        }
     }
 
     fn compare_rules(&mut self, old: &RulesEntry, new: &RulesEntry) {
@@ -208,6 +228,7 @@ impl LaterChanges {
         self.has_other_settings |= other.has_other_settings;
         self.is_incomplete |= other.is_incomplete;
         self.changed_catalog.extend(other.changed_catalog);
+        self.changed_owners.extend(other.changed_owners);
         self.withdrawn_secrets.extend(other.withdrawn_secrets);
         self.revoking_files.extend(other.revoking_files);
         self
@@ -225,6 +246,7 @@ impl LaterChanges {
             &self.changed_policies,
             &self.changed_login_roles,
             &self.changed_catalog,
+            &self.changed_owners,
         ];
         if self.withdrawn_keys.len()
             + self.withdrawn_secrets.len()
@@ -246,6 +268,11 @@ impl LaterChanges {
         let of_key = |name: &Name, what| reverted(RevertedFor::Key(name.clone()), what);
         let of_client = |name: &Name| {
             reverted(RevertedFor::Client(name.clone()), format!("client `{name}` was changed or removed"))
+        };
+        let of_owner = |name: &Name| {
+            let what =
+                format!("the ACL policies, auth methods or secret ids of client `{name}` were changed or removed");
+            reverted(RevertedFor::Client(name.clone()), what)
         };
         let lost_role = |name| {
             RestoreStep::Lost(format!(
@@ -271,6 +298,7 @@ impl LaterChanges {
         let gap = self.is_incomplete.then_some(RestoreStep::UnknownChanges(index));
         (self.withdrawn_keys.iter().map(|(name, withdrawal)| of_key(name, withdrawal.describe(name))))
             .chain(self.changed_clients.iter().map(of_client))
+            .chain(self.changed_owners.iter().map(of_owner))
             .chain(self.changed_login_roles.iter().map(lost_role))
             .chain(self.reconfigured_keys.iter().map(|name| of_key(name, format!("the rules of key `{name}` changed"))))
             .chain(others.map(|what| reverted(RevertedFor::Cluster, what)))

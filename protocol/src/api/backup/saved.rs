@@ -81,8 +81,8 @@ impl SavedState {
             return unverified("its snapshot is incomplete");
         };
         let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
-        let Additions { rules: added_rules, keys: mut added_keys, leases } = additions.unwrap_or_default();
-        let RuleAdditions { next_custodians, mut steps } = added_rules.unwrap_or_default();
+        let Additions { rules: added_rules, keys: mut added_keys, leases, delegations } = additions.unwrap_or_default();
+        let RuleAdditions { next_custodians, mut steps, owners } = added_rules.unwrap_or_default();
         steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
         for step in &mut steps {
             // That number is of the cluster before the saved one.
@@ -91,7 +91,12 @@ impl SavedState {
             }
         }
         let leases = leases.into_iter().filter_map(|(place, lease)| Some((place, lease?))).collect();
-        let additions = SupplementAdditions { has_all_rules: true, steps, leases, next_custodians, exposed: [].into() };
+        let mut owners = BTreeMap::from_iter(owners.into_iter().map(|owner| (owner, BTreeMap::new())));
+        for ((owner, _), record) in delegations {
+            owners.entry(owner).and_modify(|saved| saved.extend(record.map(|record| (record.id(), record))));
+        }
+        let additions =
+            SupplementAdditions { has_all_rules: true, steps, leases, next_custodians, exposed: [].into(), owners };
         let mut supplement =
             Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata, additions };
         let mut all_staged = BTreeMap::new();
@@ -267,6 +272,9 @@ pub fn choose(
             let Supplement { keys, settings, tenancy, .. } = &chosen.supplement;
             if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy) {
                 differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
+            }
+            if chosen.supplement.additions.owners != supplement.additions.owners {
+                differences.push("ACL policies or auth methods".to_owned());
             }
             if !differences.is_empty() {
                 notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));

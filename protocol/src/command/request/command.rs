@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use super::config::ConfigCommand;
+use super::delegation::DelegationCommand;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
@@ -70,6 +71,9 @@ pub enum Command {
     /// The configuration as a whole, and atomic changes of access. Any release may change its Rust type.
     #[doc(hidden)]
     Config(ConfigCommand),
+    /// The ACL policies, auth methods and delegated sessions of an owner. Any release may change its Rust type.
+    #[doc(hidden)]
+    Delegation(DelegationCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -141,6 +145,7 @@ areas! {
     139 => Import,
     140 => Lease,
     141 => Config,
+    142 => Delegation,
 }
 
 impl Command {
@@ -260,7 +265,8 @@ from_areas!(
     Signing(SigningCommand),
     Import(ImportCommand),
     Lease(LeaseCommand),
-    Config(ConfigCommand)
+    Config(ConfigCommand),
+    Delegation(DelegationCommand)
 );
 
 mod sealed {

@@ -32,9 +32,12 @@ pub enum DataRole {
     SecretAdmin,
     /// Signs with ECDSA keys: messages, and also digests whose message the holders never see.
     DigestSigner,
+    /// Subdivides its other rights with Vault's policies and auth methods. Its pattern is `*`. From state version 4.
+    Delegator,
 }
 crate::wire_enum!(DataRole {
     1 => Encrypter, 2 => Decrypter, 3 => Deriver, 4 => SecretReader, 5 => SecretWriter, 6 => SecretAdmin, 7 => DigestSigner,
+    8 => Delegator,
 });
 impl_names!(DataRole {
     Encrypter => "encrypter",
@@ -44,10 +47,11 @@ impl_names!(DataRole {
     SecretWriter => "secret-writer",
     SecretAdmin => "secret-admin",
     DigestSigner => "digest-signer",
+    Delegator => "delegator",
 });
 
 impl DataRole {
-    /// Every role.
+    /// Every role on keys or secrets, which is all but [`Self::Delegator`].
     pub const ALL: [Self; 7] = [
         Self::Encrypter,
         Self::Decrypter,
@@ -68,7 +72,8 @@ impl DataRole {
 impl FromStr for DataRole {
     type Err = WireError;
     fn from_str(text: &str) -> Result<Self, WireError> {
-        Self::ALL.into_iter().find(|role| role.name() == text).ok_or(WireError::Invalid("a role"))
+        let mut roles = Self::ALL.into_iter().chain([Self::Delegator]);
+        roles.find(|role| role.name() == text).ok_or(WireError::Invalid("a role"))
     }
 }
 
@@ -83,6 +88,12 @@ pub struct DataGrant {
 crate::wire_struct!(DataGrant { role, pattern });
 
 impl DataGrant {
+    /// The grant that makes a client an owner.
+    #[must_use]
+    pub fn delegator() -> Self {
+        Self { role: DataRole::Delegator, pattern: "*".to_owned() }
+    }
+
     /// Whether the pattern covers a name or path.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
@@ -94,6 +105,9 @@ impl DataGrant {
     /// # Errors
     /// `invalid_argument` if it could match nothing.
     pub fn check(&self) -> Result<(), Refusal> {
+        if self.role == DataRole::Delegator && *self != Self::delegator() {
+            return Err(Refusal::new(ErrorCode::InvalidArgument, "the role `delegator` takes no pattern"));
+        }
         if !self.role.is_for_secrets() {
             return Grant { role: Role::Signer, keys: self.pattern.clone() }.check();
         }
@@ -116,19 +130,25 @@ pub enum GrantCommand {
         /// What it may do.
         grant: DataGrant,
     },
-    /// Asks for a [`crate::state::data_grants::GrantPage`].
+    /// Asks for a [`crate::state::data_grants::GrantPage`] without [`DataRole::Delegator`], which release 0.3.0 cannot
+    /// decode.
     List {
         /// Clients after this name.
         after: String,
     },
+    /// The same with every role. From state version 4.
+    ListAll {
+        /// Clients after this name.
+        after: String,
+    },
 }
-crate::wire_enum!(GrantCommand { 1 => Add { name, key, grant }, 2 => List { after } });
+crate::wire_enum!(GrantCommand { 1 => Add { name, key, grant }, 2 => List { after }, 3 => ListAll { after } });
 
 impl Area for GrantCommand {
     fn properties(&self) -> Properties {
         match self {
             Self::Add { .. } => row("add client", Path::Ordered, About::Cluster, Effect::Neutral, Access::Roles(&[])),
-            Self::List { .. } => {
+            Self::List { .. } | Self::ListAll { .. } => {
                 row("list clients", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
             }
         }
@@ -137,7 +157,7 @@ impl Area for GrantCommand {
     fn check(&self) -> Result<(), Refusal> {
         match self {
             Self::Add { grant, .. } => grant.check(),
-            Self::List { after } => super::check::check_page(limits::PAGE_ITEMS, after),
+            Self::List { after } | Self::ListAll { after } => super::check::check_page(limits::PAGE_ITEMS, after),
         }
     }
 
@@ -148,7 +168,7 @@ impl Area for GrantCommand {
                     .naming(name)
                     .with_summary(format!("{role} on {pattern}"))
             }
-            Self::List { .. } => Description::default(),
+            Self::List { .. } | Self::ListAll { .. } => Description::default(),
         }
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct LargeRequests {
     pub(crate) has_rsa: bool,
     /// Whether an atomic change of access is one.
     pub(crate) has_atomic_changes: bool,
+    /// Whether the commands of owners are.
+    pub(crate) has_delegation: bool,
 }
 
 /// A decoded request whose signatures are not yet verified.
@@ -100,17 +102,23 @@ impl SignedRequest {
     /// # Errors
     /// `too_large`.
     pub fn check_size(&self, secret_bytes: usize) -> Result<(), Refusal> {
-        self.check_size_with(LargeRequests { bytes: secret_bytes, has_rsa: true, has_atomic_changes: true })
+        self.check_size_with(LargeRequests {
+            bytes: secret_bytes,
+            has_rsa: true,
+            has_atomic_changes: true,
+            has_delegation: true,
+        })
     }
 
     /// Like [`SignedRequest::check_size`], for any state version.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
-        let LargeRequests { bytes, has_rsa, has_atomic_changes } = large;
+        let LargeRequests { bytes, has_rsa, has_atomic_changes, has_delegation } = large;
         let size = self.body.0.len();
         let stores = |body: RequestBody<Command>| match body.action {
             Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
             Command::Restore(RestoreCommand::Activate { core, .. }) => has_rsa && core.key.suite() == KeySuite::Rsa,
             Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => has_atomic_changes,
+            Command::Delegation(_) => has_delegation,
             _ => false,
         };
         if size <= limits::REQUEST_BODY_BYTES || (size <= bytes && self.unverified_body().is_ok_and(stores)) {

@@ -70,6 +70,8 @@ impl LoginRole {
             format!("the name of a login role has at most {} bytes, and no slash", limits::LOGIN_ROLE_BYTES)
         } else if self.grants.iter().any(|grant| grant.role.is_steward()) {
             "a session is never an administrator or operator".to_owned()
+        } else if self.data_grants.contains(&DataGrant::delegator()) {
+            "a login role cannot give the role `delegator`".to_owned()
         } else if let Some(group) = self.groups.iter().find(|group| group.as_str().starts_with(OWN_GROUPS)) {
             format!("a login role cannot give the built-in group `{group}`")
         } else if self.grants.len().max(self.data_grants.len()) > limits::GRANTS || self.groups.len() > limits::GROUPS {

@@ -56,7 +56,7 @@ pub enum SessionCommand {
     End,
     /// Revokes sessions.
     Revoke(SessionSelector),
-    /// Asks for a page of live sessions.
+    /// Asks for a page of live sessions. A delegated one appears as its owner's own, which release 0.3.0 can decode.
     List {
         /// Only those of this login role.
         role: Option<Name>,
@@ -80,6 +80,8 @@ pub enum SessionCommand {
         /// A key's name or a secret's path, which need not exist.
         target: String,
     },
+    /// Asks for a page of all live sessions after an identity, as they are. From state version 4.
+    ListAll(Option<PublicKey>),
 }
 crate::wire_enum!(SessionCommand {
     1 => Open { role, checked, sessions },
@@ -91,6 +93,7 @@ crate::wire_enum!(SessionCommand {
     7 => ShowOwn,
     8 => CheckOwn { actions, target },
     9 => Authorise { action, target },
+    10 => ListAll(after),
 });
 
 impl Area for SessionCommand {
@@ -104,7 +107,7 @@ impl Area for SessionCommand {
             Self::Renew(_) => row("renew session", Ordered, Neutral, Access::Session),
             Self::End => row("end session", Ordered, Withdraws, Access::Session),
             Self::Revoke(_) => row("revoke sessions", Ordered, Withdraws, Access::Roles(&[])),
-            Self::List { .. } => {
+            Self::List { .. } | Self::ListAll(_) => {
                 row("list sessions", Read, Neutral, Access::Roles(&[Role::Auditor])).decided_as("list clients")
             }
             Self::ShowOwn => row("show own identity", Read, Neutral, Access::Always),
@@ -129,7 +132,7 @@ impl Area for SessionCommand {
             Self::CheckOwn { actions, .. } if actions.len() > MAX_ACTIONS => {
                 Err(Refusal::new(ErrorCode::TooLarge, format!("at most {MAX_ACTIONS} actions are checked at once")))
             }
-            Self::End | Self::Revoke(_) | Self::List { .. } | Self::ShowOwn => Ok(()),
+            Self::End | Self::Revoke(_) | Self::List { .. } | Self::ListAll(_) | Self::ShowOwn => Ok(()),
             Self::CheckOwn { .. } | Self::Authorise { .. } => Ok(()),
         }
     }
@@ -148,9 +151,12 @@ impl Area for SessionCommand {
                 Description::new(format!("subject {subject:?} of login role `{role}`")).naming(role)
             }
             Self::Revoke(SessionSelector::Role(role)) => Description::new(format!("login role `{role}`")).naming(role),
-            Self::End | Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {
-                Description::default()
-            }
+            Self::End
+            | Self::List { .. }
+            | Self::ListAll(_)
+            | Self::ShowOwn
+            | Self::CheckOwn { .. }
+            | Self::Authorise { .. } => Description::default(),
         }
     }
 
@@ -158,7 +164,9 @@ impl Area for SessionCommand {
         match self {
             Self::End | Self::Revoke(_) => Some(Kind::ClientChanged),
             Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) => None,
-            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => None,
+            Self::List { .. } | Self::ListAll(_) | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {
+                None
+            }
         }
     }
 }

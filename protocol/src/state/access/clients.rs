@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::principals::Rights;
-use super::{consents, data_grants, identities, login_roles, policies, proposals, rights, seats, tenants};
+use super::{consents, data_grants, delegation, identities, login_roles, policies, proposals, rights, seats, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -67,6 +67,7 @@ pub(crate) fn add(
     tables.put(schema::client(name), &client);
     if grant.role.is_steward() {
         tenants::check_client(tables, name)?;
+        delegation::check_client(tables, name)?;
         return members::change(tables, cx);
     }
     Ok(Change::Client { name: name.clone() })
@@ -85,6 +86,7 @@ pub(crate) fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Na
         consents::forget(tables, &groups)?;
     }
     data_grants::forget(tables, name)?;
+    delegation::forget(tables, name)?;
     login_roles::forget(tables, &client)?;
     identities::forget(tables, name)?;
     proposals::expire_grants_to(tables, name, cx.cluster.time_ms)?;
@@ -158,6 +160,9 @@ fn remove_grants(
     }
     client.grants.retain(|grant| !grants.contains(grant));
     tables.put(schema::client(name), &client);
+    if data_grants.contains(&DataGrant::delegator()) {
+        delegation::forget(tables, name)?;
+    }
     match &held - data_grants {
         left if left.is_empty() => data_grants::forget(tables, name)?,
         left => tables.put(schema::data_grants(name), &left),
@@ -204,6 +209,9 @@ impl Handler for ClientCommand {
                 for saved in snapshot.clients.iter_mut().filter(|saved| saved.record.name == *name) {
                     saved.record.grants.retain(|grant| !grants.contains(grant));
                     saved.data_grants.retain(|grant| !data_grants.contains(grant));
+                }
+                if data_grants.contains(&DataGrant::delegator()) {
+                    delegation::restore::follow_dismissal(updater, name);
                 }
                 format!("client `{name}` lost a role")
             }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::clients;
 use super::policy::Subject;
 use super::principals::Rights;
+use super::{clients, delegation};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -48,7 +48,9 @@ pub(crate) struct DataGrants {
 }
 
 impl DataGrants {
-    pub(crate) const fn new(client: PublicKey, grants: BTreeSet<DataGrant>) -> Self {
+    pub(crate) fn new(client: PublicKey, mut grants: BTreeSet<DataGrant>) -> Self {
+        // It is no role on a key, so policies never see it.
+        grants.retain(|grant| grant.role != DataRole::Delegator);
         Self { client, grants }
     }
 
@@ -94,7 +96,7 @@ impl Handler for GrantCommand {
         let cluster = cx.cluster;
         let (name, key, grant) = match self {
             Self::Add { name, key, grant } => (name, key, grant),
-            Self::List { .. } => return cx.not_ordered(),
+            Self::List { .. } | Self::ListAll { .. } => return cx.not_ordered(),
         };
         let client = clients::register(tables, cluster, name, key)?;
         let mut grants = Rights::of(tables, &client)?.data_grants;
@@ -110,12 +112,20 @@ impl Handler for GrantCommand {
             );
         }
         tables.put(schema::data_grants(name), &grants);
+        if grant.role == DataRole::Delegator {
+            delegation::appoint(tables, cx.index, name)?;
+        }
         Ok(Change::Client { name: name.clone() })
     }
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
-            Self::List { after } => Ok(encode(&page(tables, after)?)),
+            Self::List { after } => {
+                let mut page = page(tables, after)?;
+                page.iter_mut().for_each(|(_, grants)| _ = grants.remove(&DataGrant::delegator()));
+                Ok(encode(&page))
+            }
+            Self::ListAll { after } => Ok(encode(&page(tables, after)?)),
             Self::Add { .. } => cx.not_from_tables(),
         }
     }
@@ -123,7 +133,7 @@ impl Handler for GrantCommand {
     fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
             // A role that was granted after the backup is not restored.
-            Self::Add { .. } | Self::List { .. } => {}
+            Self::Add { .. } | Self::List { .. } | Self::ListAll { .. } => {}
         }
     }
 }

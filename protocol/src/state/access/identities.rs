@@ -3,7 +3,7 @@
 //! One stays valid for an overlap. After that it signs nothing, but still names the client in the schedules, proposals
 //! and records that it made.
 
-use super::{clients, consents, login_roles, seats};
+use super::{clients, consents, delegation, login_roles, seats};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -56,7 +56,7 @@ pub(crate) fn check_current(tables: &impl Tables, client: &ClientRecord, signer:
     )
 }
 
-/// Gives a client an identity, and limits the overlap of all others. The sessions that it opened or brokered end.
+/// Gives a client an identity, and limits the overlap of all others. The sessions that it opened, brokered or delegated end.
 pub(super) fn set(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -92,6 +92,7 @@ pub(super) fn set(
     consents::forget(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?;
     login_roles::move_broker(tables, cx.index, &client.key, key)?;
     super::principals::end_sessions(tables, cx.index, &super::principals::Owner::client(&client))?;
+    delegation::end_sessions(tables, cx.index, name)?;
     tables.put(schema::former_identities(name), &former);
     tables.put(schema::client_name(key), name);
     tables.put(schema::client(name), &ClientRecord { key: *key, ..client });

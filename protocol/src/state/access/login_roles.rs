@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{clients, principals, proposals, sessions, tenants};
+use super::{clients, delegation, principals, proposals, sessions, tenants};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -90,6 +90,7 @@ pub(crate) fn store(tables: &mut Transaction<'_>, record: &LoginRoleRecord) -> R
             format!("a cluster has at most {} login roles", limits::LOGIN_ROLES),
         );
     }
+    delegation::records::check_login_role(tables, &record.role.name)?;
     if record.secret_ids.len() > limits::SECRET_IDS {
         return refuse(
             ErrorCode::InvalidArgument,

@@ -4,6 +4,7 @@ pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod consents;
 pub mod data_grants;
+pub(crate) mod delegation;
 pub(crate) mod evaluation;
 pub(crate) mod identities;
 pub mod login_roles;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::policy::{self, Approval, Asker, Policies, Subject};
 use super::rights::may_vote;
-use super::{consents, tenants};
+use super::{consents, delegation, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -14,6 +14,7 @@ use crate::base::wire::{decode, encode};
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::model::tenant::Tenant;
 use crate::state::handler::Execution;
 use crate::state::records::{ClientRecord, ClusterRecord, name_behind};
 use crate::state::rules::Rules;
@@ -142,6 +143,9 @@ pub(crate) fn regroup(
             tables.remove(schema::groups(client));
         } else {
             tables.put(schema::groups(client), &groups);
+        }
+        if Tenant::of_group(group).is_some() {
+            delegation::check_tenant_change(tables, client)?;
         }
         if joins {
             tenants::check_joined(tables, client, group)?;

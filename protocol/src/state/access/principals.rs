@@ -4,16 +4,17 @@
 
 use std::collections::BTreeSet;
 
-use super::identities;
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Asker;
 use super::sessions::store::{self, Expiring};
+use super::{delegation, identities};
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Wire as _, joined};
 use crate::command::request::{Credentials, DataGrant, LoginRole};
 use crate::format::schema::replicated as schema;
+use crate::model::delegation::Delegate;
 use crate::model::login::{SESSIONS_GROUP, login_group};
 use crate::model::tenant::Tenant;
 use crate::state::records::{self, ClientRecord};
@@ -40,8 +41,15 @@ pub enum Owner {
         /// When it was registered. Its sessions do not return if it is removed and added again.
         added_ms: u64,
     },
+    /// A client with the role `delegator`, within some of its ACL policies. Any release may change its Rust type.
+    #[doc(hidden)]
+    Delegate(Box<Delegate>),
 }
-crate::wire_enum!(Owner { 1 => Subject { role, role_index, subject }, 2 => Client { name, key, added_ms } });
+crate::wire_enum!(Owner {
+    1 => Subject { role, role_index, subject },
+    2 => Client { name, key, added_ms },
+    3 => Delegate(delegate),
+});
 
 impl Owner {
     pub(crate) fn subject(record: &LoginRoleRecord, subject: &str) -> Self {
@@ -65,16 +73,46 @@ impl Owner {
     pub const fn role(&self) -> Option<&Name> {
         match self {
             Self::Subject { role, .. } => Some(role),
-            Self::Client { .. } => None,
+            Self::Client { .. } | Self::Delegate(_) => None,
         }
     }
 
-    /// A client's name, or `ROLE:SUBJECT`, which no client can be called.
+    /// The client whose rights it has, unless it is the subject of a login role.
+    #[must_use]
+    pub fn client_name(&self) -> Option<&Name> {
+        match self {
+            Self::Subject { .. } => None,
+            Self::Client { name, .. } => Some(name),
+            Self::Delegate(delegate) => Some(&delegate.owner),
+        }
+    }
+
+    /// Who logged in, or the name of a delegated token.
+    #[must_use]
+    pub fn subject_name(&self) -> Option<&str> {
+        match self {
+            Self::Subject { subject, .. } => Some(subject),
+            Self::Client { .. } => None,
+            Self::Delegate(delegate) => Some(&delegate.subject),
+        }
+    }
+
+    /// The identity of that client, whose limits its uses count against.
+    pub(crate) fn client_key(&self) -> Option<PublicKey> {
+        match self {
+            Self::Subject { .. } => None,
+            Self::Client { key, .. } => Some(*key),
+            Self::Delegate(delegate) => Some(delegate.key),
+        }
+    }
+
+    /// A client's name, or else a text with a colon such as `ROLE:SUBJECT`, which no client can be called.
     #[must_use]
     pub fn label(&self) -> String {
         match self {
             Self::Subject { role, subject, .. } => format!("{role}:{subject}"),
             Self::Client { name, .. } => name.to_string(),
+            Self::Delegate(delegate) => delegate.label(),
         }
     }
 
@@ -83,6 +121,7 @@ impl Owner {
         match self {
             Self::Subject { role, subject, .. } => Name::sanitised(&format!("login/{role}/{subject}")),
             Self::Client { name, .. } => name.clone(),
+            Self::Delegate(delegate) => Name::sanitised(&format!("login/{}", delegate.label().replacen(':', "/", 1))),
         }
     }
 
@@ -95,6 +134,7 @@ impl Owner {
             Self::Client { key, added_ms, .. } => records::client_of(tables, key)?
                 .filter(|now| (now.key, now.added_ms) == (*key, *added_ms))
                 .map(RightsSource::Client),
+            Self::Delegate(delegate) => delegation::tokens::owner_of(tables, delegate)?.map(RightsSource::Client),
         })
     }
 
@@ -129,6 +169,14 @@ crate::wire_struct!(PrincipalRecord { owner, sessions, valid_after, needed_until
 
 pub(super) fn record(tables: &impl Tables, id: &PublicKey) -> Result<Option<PrincipalRecord>, StoreFault> {
     read(tables, &schema::principal(id))
+}
+
+/// The delegate that a principal is, if it is one.
+pub(crate) fn delegate(tables: &impl Tables, id: &PublicKey) -> Result<Option<Delegate>, StoreFault> {
+    Ok(match record(tables, id)?.map(|principal| principal.owner) {
+        Some(Owner::Delegate(delegate)) => Some(*delegate),
+        _ => None,
+    })
 }
 
 /// Writes a principal, or removes it if nothing needs it.
@@ -174,15 +222,22 @@ pub(crate) fn stored_requester(tables: &impl Tables, key: &PublicKey) -> Result<
     Ok(owner.source(tables)?.map(|_| owner.as_client(*key)))
 }
 
-/// Whether a requester's requests count as those of `client`: it is that client, a session of it, one of its subjects, or
-/// any subject of a role that it brokers.
+/// Whether a requester's requests count as those of `client`: it is that client, a session of it or delegated by it, one of
+/// its subjects, or any subject of a role that it brokers.
 pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &PublicKey) -> Result<bool, StoreFault> {
+    let logs_in_as = |subject: &String| {
+        let name: Option<Name> = read(tables, &schema::client_name(client))?;
+        let subjects = name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))?;
+        Ok::<_, StoreFault>(subjects.contains(subject))
+    };
     Ok(match record(tables, requester)?.map(|principal| principal.owner) {
         None => identities::current(tables, requester)? == *client,
         Some(Owner::Client { key, .. }) => identities::current(tables, &key)? == *client,
+        Some(Owner::Delegate(delegate)) => {
+            identities::current(tables, &delegate.key)? == *client || logs_in_as(&delegate.subject)?
+        }
         Some(Owner::Subject { role, subject, .. }) => {
-            let name: Option<Name> = read(tables, &schema::client_name(client))?;
-            name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))?.contains(&subject)
+            logs_in_as(&subject)?
                 || login_roles::record(tables, &role)?.is_some_and(|record| record.valid_after.contains_key(client))
         }
     })

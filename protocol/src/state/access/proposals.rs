@@ -19,6 +19,7 @@ use crate::command::request::{
 };
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::model::delegation::Delegate;
 use crate::model::secret::SecretPath;
 use crate::model::tenant::Tenant;
 use crate::state::audit::log_key;
@@ -192,6 +193,7 @@ pub(super) fn expire_grants_to(tables: &mut Transaction<'_>, client: &Name, time
         | Command::Secret(SecretCommand::Share { client: name, .. }) => name == client,
         Command::Action(Action::AddToGroup { clients, .. }) => clients.contains(client),
         Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.contains(client),
+        Command::Delegation(command) => command.owner == *client,
         _ => false,
     })
 }
@@ -209,6 +211,22 @@ pub(super) fn expire_admissions_to(
         ) => role == login_role,
         _ => false,
     })
+}
+
+/// Ends the proposals of some delegated sessions.
+pub(super) fn expire_of_delegates(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    matches: impl Fn(&Delegate) -> bool,
+) -> Result<(), StoreFault> {
+    for (row, record) in all(tables)? {
+        if record.state_at(time_ms) == ProposalState::Waiting
+            && principals::delegate(tables, &record.client)?.is_some_and(|delegate| matches(&delegate))
+        {
+            tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
+        }
+    }
+    Ok(())
 }
 
 fn expire_grants(

@@ -14,7 +14,7 @@ pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
 use super::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject, is_about_secret, verb};
 use super::principals::Rights;
-use super::{changes, evaluation, login_roles, proposals, sessions};
+use super::{changes, delegation, evaluation, login_roles, proposals, sessions};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
@@ -360,7 +360,7 @@ pub(crate) fn check_right(
         (_, Command::Action(Action::ShowCeremony { name })) if ceremonies::concerns(tables, client, name)? => {
             Ok(BTreeSet::new())
         }
-        (Access::Roles(_) | Access::DataRoles(..) | Access::Anybody, _) => {
+        (Access::Roles(_) | Access::DataRoles(..) | Access::Anybody | Access::Owner, _) => {
             let mut circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
             // Reads carry no second factor. One that precedes a use or a change leaves that check to it.
             circumstances.with_factor |= body.properties().path == Path::Read;
@@ -391,6 +391,9 @@ fn check_policies(
     let mut approvals = BTreeSet::new();
     if let Command::Evaluate(_) = command {
         return evaluation::approvals_of(tables, client, body, circumstances);
+    }
+    if let Command::Delegation(_) = command {
+        return delegation::approvals(tables, client, body, circumstances);
     }
     for case in find_cases(tables, client, body, circumstances.time_ms)? {
         approvals.append(&mut case.judge_at(circumstances, command.policy_path())?);

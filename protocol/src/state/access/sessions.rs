@@ -113,7 +113,7 @@ pub fn requester(tables: &impl Tables, identity: &PublicKey, time_ms: u64) -> Re
         return Ok(ends_ms.map(|ends_ms| Requester { term: Some(SessionTerm { ends_ms, payer: client.key }), client }));
     }
     Ok(valid(tables, identity, time_ms)?.map(|(SessionRecord { principal, .. }, Session { owner, ends_ms, .. })| {
-        let payer = if let Owner::Client { key, .. } = owner { key } else { principal };
+        let payer = owner.client_key().unwrap_or(principal);
         Requester { client: owner.as_client(principal), term: Some(SessionTerm { ends_ms, payer }) }
     }))
 }
@@ -123,7 +123,7 @@ pub(crate) fn opened_ms(tables: &impl Tables, identity: &PublicKey, time_ms: u64
     Ok(valid(tables, identity, time_ms)?.map(|(record, _)| record.opened_ms))
 }
 
-fn valid(
+pub(super) fn valid(
     tables: &impl Tables,
     identity: &PublicKey,
     time_ms: u64,
@@ -212,7 +212,7 @@ pub(crate) fn admit(
     }
 }
 
-fn open(
+pub(super) fn open(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     key: &SessionKey,
@@ -244,6 +244,38 @@ fn open(
     store::insert(tables, &session, owner).map(|()| Change::Session)
 }
 
+/// Opens a session that ends with its parent.
+pub(super) fn open_child(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    key: &SessionKey,
+    owner: Owner,
+    parent: &Session,
+    ttl_ms: u64,
+    max_ttl_ms: u64,
+) -> Result<Change, Stop> {
+    if usize::from(parent.depth) >= limits::SESSION_DEPTH {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            format!("a session has at most {} ancestors", limits::SESSION_DEPTH),
+        );
+    }
+    let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(max_ttl_ms);
+    open(tables, cx, key, owner, Origin::Parent(parent.identity), ttl_ms, max_ttl_ms)
+}
+
+pub(super) fn renew(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    record: SessionRecord,
+    session: &Session,
+    ttl_ms: u64,
+) -> Result<Change, Stop> {
+    let expires_ms = time_ms.saturating_add(ttl_ms).min(session.limit_ms);
+    store::extend(tables, record, expires_ms.max(record.expires_ms))?;
+    Ok(Change::Session)
+}
+
 /// Removes the invalid sessions of one page, so that revoked ones do not keep a quota full. Identities are random, so
 /// each login looks at another page.
 fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64) -> Result<(), StoreFault> {
@@ -256,6 +288,14 @@ fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64)
         }
     }
     Ok(())
+}
+
+pub(super) fn revoke_one(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    identity: &PublicKey,
+) -> Result<Change, Stop> {
+    revoke(tables, cx, &SessionSelector::One(*identity))
 }
 
 fn revoke(tables: &mut Transaction<'_>, cx: &Execution<'_>, selector: &SessionSelector) -> Result<Change, Stop> {
@@ -280,22 +320,32 @@ fn revoke(tables: &mut Transaction<'_>, cx: &Execution<'_>, selector: &SessionSe
     Ok(Change::Access { name: Name::constant("sessions") })
 }
 
-fn page(
+pub(super) fn page(
     tables: &impl Tables,
-    role: Option<&Name>,
     after: Option<&PublicKey>,
     now_ms: u64,
+    is_wanted: impl Fn(&Session) -> bool,
 ) -> Result<Vec<Session>, StoreFault> {
     let start = after.map(schema::session).unwrap_or_default();
     let mut sessions = Vec::new();
     for row in paged(|last| tables.scan(schema::SESSIONS, last.max(start.as_slice()), PAGE)) {
         let session = valid(tables, &decode::<SessionRecord>(&row?.1)?.identity, now_ms)?.map(|(_, session)| session);
-        sessions.extend(session.filter(|session| role.is_none() || session.owner.role() == role));
+        sessions.extend(session.filter(&is_wanted));
         if sessions.len() == PAGE {
             break;
         }
     }
     Ok(sessions)
+}
+
+/// A session as release 0.3.0 can decode it.
+fn as_released(tables: &impl Tables, session: Session) -> Result<Session, StoreFault> {
+    Ok(match (&session.owner, session.owner.source(tables)?) {
+        (Owner::Delegate(_), Some(RightsSource::Client(client))) => {
+            Session { owner: Owner::client(&client), ..session }
+        }
+        _ => session,
+    })
 }
 
 fn caller(tables: &impl Tables, cx: &Query<'_>) -> Result<Caller, StoreFault> {
@@ -326,31 +376,33 @@ impl Handler for SessionCommand {
                 }
                 Ok(Change::Session)
             }
-            (Self::OpenChild { .. }, Some((_, parent))) if usize::from(parent.depth) >= limits::SESSION_DEPTH => {
-                refuse(ErrorCode::InvalidArgument, format!("a session has at most {} ancestors", limits::SESSION_DEPTH))
-            }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((_, parent))) => {
-                let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(*max_ttl_ms);
-                open(tables, cx, identity, parent.owner, Origin::Parent(parent.identity), *ttl_ms, max_ttl_ms)
+                open_child(tables, cx, identity, parent.owner.clone(), &parent, *ttl_ms, *max_ttl_ms)
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, None) => {
                 open(tables, cx, identity, Owner::client(cx.client), Origin::Owner, *ttl_ms, *max_ttl_ms)
             }
             (Self::Renew(ttl_ms), Some((record, session))) => {
-                let expires_ms = cx.cluster.time_ms.saturating_add(*ttl_ms).min(session.limit_ms);
-                store::extend(tables, record, expires_ms.max(record.expires_ms))?;
-                Ok(Change::Session)
+                renew(tables, cx.cluster.time_ms, record, &session, *ttl_ms)
             }
-            (Self::End, Some((record, _))) => revoke(tables, cx, &SessionSelector::One(record.identity)),
+            (Self::End, Some((record, _))) => revoke_one(tables, cx, &record.identity),
             (Self::Renew(_) | Self::End, None) => no_session(cx.client),
             (Self::Revoke(selector), _) => revoke(tables, cx, selector),
-            (Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. }, _) => cx.not_ordered(),
+            (
+                Self::List { .. } | Self::ListAll(_) | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. },
+                _,
+            ) => cx.not_ordered(),
         }
     }
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
-            Self::List { role, after } => Ok(encode(&page(tables, role.as_ref(), after.as_ref(), cx.now_ms)?)),
+            Self::List { role, after } => {
+                let is_wanted = |session: &Session| role.is_none() || session.owner.role() == role.as_ref();
+                let found = page(tables, after.as_ref(), cx.now_ms, is_wanted)?.into_iter();
+                Ok(encode(&found.map(|session| as_released(tables, session)).collect::<Result<Vec<_>, _>>()?))
+            }
+            Self::ListAll(after) => Ok(encode(&page(tables, after.as_ref(), cx.now_ms, |_| true)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
                 cx.viewer(tables)?.authorise(tables, action, target, cx.now_ms)?;
@@ -375,7 +427,7 @@ impl Handler for SessionCommand {
         match self {
             // No session is restored.
             Self::Open { .. } | Self::OpenChild { .. } | Self::Renew(_) | Self::End | Self::Revoke(_) => {}
-            Self::List { .. } | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {}
+            Self::List { .. } | Self::ListAll(_) | Self::ShowOwn | Self::CheckOwn { .. } | Self::Authorise { .. } => {}
         }
     }
 }

@@ -7,8 +7,10 @@ use super::restore::steps;
 use crate::base::id::{KeyId, KeyVersion, LeaseId, Name};
 use crate::base::table::{StoreFault, Tables, Transaction};
 use crate::command::request::RestoreStep;
+use crate::model::delegation::{Record, RecordId};
 use crate::sharing::escrow::custodian::{Custodian, Custody};
 use crate::state::Stop;
+use crate::state::access::delegation;
 use crate::state::keys::post_quantum;
 use crate::state::keys::schedules::Scheduled;
 use crate::state::leases::Lease;
@@ -40,8 +42,10 @@ pub(crate) struct RuleAdditions {
     pub(crate) next_custodians: Option<NextCustodians>,
     /// What a restore into the saved cluster had left to do.
     pub(crate) steps: Vec<RestoreStep>,
+    /// The clients with the role `delegator`.
+    pub(crate) owners: BTreeSet<Name>,
 }
-crate::wire_struct!(RuleAdditions { next_custodians, steps });
+crate::wire_struct!(RuleAdditions { next_custodians, steps, owners });
 
 impl RuleAdditions {
     pub(super) fn of(tables: &impl Tables) -> Result<Self, StoreFault> {
@@ -49,7 +53,11 @@ impl RuleAdditions {
         let with_keys = |(_, custody): (u64, Custody)| {
             Ok::<_, StoreFault>(NextCustodians { custodians: custody::custodians(tables, &custody)?, custody })
         };
-        Ok(Self { next_custodians: next.map(with_keys).transpose()?, steps: steps::all(tables)? })
+        Ok(Self {
+            next_custodians: next.map(with_keys).transpose()?,
+            steps: steps::all(tables)?,
+            owners: delegation::restore::owners(tables)?,
+        })
     }
 }
 
@@ -81,8 +89,10 @@ pub struct Additions {
     pub(crate) keys: BTreeMap<KeyId, KeyAdditions>,
     /// `None` for a lease that was closed.
     pub(crate) leases: Leases<Option<Lease>>,
+    /// The records of owners; `None` for one that was removed.
+    pub(crate) delegations: BTreeMap<(Name, RecordId), Option<Record>>,
 }
-crate::wire_struct!(Additions { rules, keys, leases });
+crate::wire_struct!(Additions { rules, keys, leases, delegations });
 
 impl Additions {
     /// Adds those of a later increment, which has these keys.
@@ -90,6 +100,7 @@ impl Additions {
         keys.for_each(|id| drop(self.keys.remove(id)));
         self.keys.extend(later.keys);
         self.leases.extend(later.leases);
+        self.delegations.extend(later.delegations);
         Self { rules: later.rules.or(self.rules), ..self }
     }
 

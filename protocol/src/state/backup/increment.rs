@@ -18,8 +18,11 @@ use crate::base::table::{StoreFault, Tables, read, rows};
 use crate::base::wire::{decode, encode};
 use crate::command::request::Planned;
 use crate::format::schema::replicated as schema;
+use crate::model::delegation::Record;
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
+use crate::state::access::delegation;
+use crate::state::access::delegation::records::Stored;
 use crate::state::cluster::settings;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::keys::{post_quantum, staging};
@@ -150,6 +153,9 @@ impl Increment {
         };
         if let Some(additions) = &mut full.additions {
             additions.leases = leases::all(tables)?.into_iter().map(|(place, lease)| (place, Some(lease))).collect();
+            for Stored { owner, record, .. } in delegation::records::all(tables)? {
+                additions.delegations.extend(record.is_saved().then(|| ((owner, record.id()), Some(record))));
+            }
         }
         Ok(full)
     }
@@ -189,6 +195,10 @@ impl Increment {
                 Item::Lease(mount, id) => {
                     let lease = read(tables, &schema::credential_lease(&mount, &id))?;
                     additions.leases.insert((mount, id), lease);
+                }
+                Item::Delegation(owner, id) => {
+                    let record = delegation::records::get(tables, &owner, &id)?.map(|stored| stored.record);
+                    additions.delegations.insert((owner, id), record.filter(Record::is_saved));
                 }
                 Item::Secret(path) => {
                     let bucket = store::bucket(&path);

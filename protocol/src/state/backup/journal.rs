@@ -13,8 +13,10 @@ use crate::base::table::{StoreFault, Tables, Transaction, paged, read};
 use crate::base::wire::{decode, encode};
 use crate::format::schema::replicated::{self as schema, Table};
 use crate::format::v1::key::Purpose;
+use crate::model::delegation::RecordId;
 use crate::model::purpose::KeyPurpose;
 use crate::model::secret::SecretPath;
+use crate::state::access::delegation::records::Stored;
 use crate::state::leases;
 use crate::state::records::{self, KeyRecord};
 use crate::state::rules::Rules;
@@ -36,6 +38,8 @@ pub(crate) enum Item {
     CatalogEntry(Name),
     SecretMetadata(SecretPath),
     Lease(Name, LeaseId),
+    /// A record of an owner.
+    Delegation(Name, RecordId),
 }
 crate::wire_enum!(Item {
     1 => Rules,
@@ -44,6 +48,7 @@ crate::wire_enum!(Item {
     4 => CatalogEntry(name),
     5 => SecretMetadata(path),
     6 => Lease(mount, id),
+    7 => Delegation(owner, id),
 });
 
 /// A row of the journal.
@@ -191,9 +196,11 @@ fn changed_items(tables: &Transaction<'_>) -> Result<BTreeSet<Item>, StoreFault>
             if unit == Unit::Lease && !Rules::in_force(tables)?.has_restore_steps {
                 break;
             }
-            if saved_part(table, tables.before_entry(&row)?)? != saved_part(table, tables.get(&row)?)? {
+            let before = saved_part(table, tables.before_entry(&row)?)?;
+            let after = saved_part(table, tables.get(&row)?)?;
+            if before != after {
                 let damaged = || StoreFault(format!("row {} is damaged", schema::row_name(&row)));
-                items.insert(item_of(unit, &row).ok_or_else(damaged)?);
+                items.insert(item_of(unit, &row, &after.or(before).unwrap_or_default()).ok_or_else(damaged)?);
             }
         }
     }
@@ -214,11 +221,12 @@ fn saved_part(table: &[u8], value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, S
     Ok(match (table, value) {
         (schema::VERSIONS, Some(value)) => SavedVersion::of(decode(&value)?).as_ref().map(encode),
         (schema::INCLUSIONS, Some(value)) => decode::<Inclusion>(&value)?.from_ms.as_ref().map(encode),
+        (schema::DELEGATIONS, Some(value)) => decode::<Stored>(&value)?.record.is_saved().then_some(value),
         (_, value) => value,
     })
 }
 
-fn item_of(unit: Unit, row: &[u8]) -> Option<Item> {
+fn item_of(unit: Unit, row: &[u8], value: &[u8]) -> Option<Item> {
     let (_prefix, rest) = row.split_first()?;
     let text = |skipped: usize| std::str::from_utf8(rest.get(skipped..)?).ok();
     Some(match unit {
@@ -232,6 +240,10 @@ fn item_of(unit: Unit, row: &[u8]) -> Option<Item> {
             let (mount, id) = leases::place_of(row)?;
             Item::Lease(mount, id)
         }
+        Unit::Delegation => {
+            let Stored { owner, record, .. } = decode(value).ok()?;
+            Item::Delegation(owner, record.id())
+        }
     })
 }
 
@@ -239,7 +251,7 @@ fn item_of(unit: Unit, row: &[u8]) -> Option<Item> {
 /// full snapshot makes up for.
 fn includes_older_secrets(tables: &Transaction<'_>) -> Result<bool, StoreFault> {
     for row in tables.written(schema::INCLUSIONS) {
-        let Some(Item::Key(id)) = item_of(Unit::Key, &row) else { continue };
+        let Some(Item::Key(id)) = item_of(Unit::Key, &row, &[]) else { continue };
         if id.purpose() == KeyPurpose::Encrypt
             && saved_part(schema::INCLUSIONS, tables.before_entry(&row)?)?.is_none()
             && saved_part(schema::INCLUSIONS, tables.get(&row)?)?.is_some()

@@ -29,7 +29,7 @@ use crate::format::v2::backup::{Origin, Terms};
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
 use crate::model::roster::RosterPlan;
-use crate::state::access::policies;
+use crate::state::access::{delegation, policies};
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::keys::controls::Controls;
 use crate::state::keys::deletion::DeletionStatus;
@@ -178,7 +178,7 @@ impl Handler for RestoreCommand {
                 at(tables, Stage::Confirming)?;
                 steps::check_decided(tables)?;
                 steps::check_not_withdrawn(tables, cluster, names.iter().cloned().map(RevertedFor::Client))?;
-                names.iter().try_for_each(|name| confirm_client(tables, cluster, name))?;
+                names.iter().try_for_each(|name| confirm_client(tables, cx, name))?;
             }
             Self::ConfirmKeys(ids) => {
                 at(tables, Stage::Confirming)?;
@@ -196,7 +196,7 @@ impl Handler for RestoreCommand {
                         let missing = || Refusal::new(ErrorCode::NotFound, format!("no key `{name}` is restored"));
                         confirm_key(tables, cluster, &records::key_named(tables, name)?.ok_or_else(missing)?.id)?;
                     }
-                    RevertedFor::Client(name) => confirm_client(tables, cluster, name)?,
+                    RevertedFor::Client(name) => confirm_client(tables, cx, name)?,
                     RevertedFor::Cluster => return refuse(ErrorCode::InvalidArgument, "name a key or a client"),
                 }
             }
@@ -211,7 +211,7 @@ impl Handler for RestoreCommand {
                 steps::note_forgotten(tables)?;
                 lost_names::reserve_missing(tables)?;
                 clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
-                clear(tables, &[schema::RESTORED_EXTRAS])?;
+                clear(tables, &[schema::RESTORED_EXTRAS, schema::RESTORED_OWNERS])?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
                 steps::remove_done(tables, schema::RESTORE_STEPS)?;
             }
@@ -285,6 +285,7 @@ fn clear(tables: &mut Transaction<'_>, prefixes: &[&[u8]]) -> Result<(), StoreFa
 fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
     clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES, schema::RESTORE_STEPS, schema::RESTORED_EXPOSURES])?;
+    clear(tables, &[schema::RESTORED_OWNERS])?;
     // Below state version 4, no lease is restored, and so none can be forgotten.
     if !tables.scan(schema::RESTORED_LEASES, b"", 1)?.is_empty() {
         clear(tables, &[schema::CREDENTIAL_LEASES, schema::CREDENTIAL_LEASE_COUNTS, schema::RESTORED_LEASES])?;
@@ -397,7 +398,7 @@ fn conflict(tables: &impl Tables, saved: &ClientRecord) -> Result<Option<String>
     Ok(other.map(|other| format!("its identity is registered as `{}`", other.name)))
 }
 
-fn confirm_client(tables: &mut Transaction<'_>, cluster: &ClusterRecord, name: &Name) -> Result<(), Stop> {
+fn confirm_client(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
     let Some(SavedClient { mut record, mut groups, mut data_grants }) = read(tables, &schema::restored_client(name))?
     else {
         return refuse(ErrorCode::NotFound, format!("no restored client `{name}` waits for confirmation"));
@@ -415,7 +416,7 @@ fn confirm_client(tables: &mut Transaction<'_>, cluster: &ClusterRecord, name: &
         data_grants.extend(read::<BTreeSet<DataGrant>>(tables, &schema::data_grants(name))?.into_iter().flatten());
     }
     tables.put(schema::client_name(&record.key), name);
-    tables.put(schema::client(name), &ClientRecord { added_ms: cluster.time_ms, ..record });
+    tables.put(schema::client(name), &ClientRecord { added_ms: cx.cluster.time_ms, ..record });
     if !groups.is_empty() {
         tables.put(schema::groups(name), &groups);
     }
@@ -423,5 +424,5 @@ fn confirm_client(tables: &mut Transaction<'_>, cluster: &ClusterRecord, name: &
         tables.put(schema::data_grants(name), &data_grants);
     }
     tables.remove(schema::restored_client(name));
-    Ok(())
+    delegation::restore::confirm(tables, cx, name)
 }

@@ -253,9 +253,12 @@ impl Snapshot {
         let mut clients = Vec::new();
         for row in rows(tables, schema::CLIENTS) {
             let record: ClientRecord = decode(&row?.1)?;
+            let mut data_grants: BTreeSet<_> = read(tables, &schema::data_grants(&record.name))?.unwrap_or_default();
+            // This format is released. The additions of a backup name the owners.
+            data_grants.remove(&DataGrant::delegator());
             clients.push(SavedClient {
                 groups: read(tables, &schema::groups(&record.name))?.unwrap_or_default(),
-                data_grants: read(tables, &schema::data_grants(&record.name))?.unwrap_or_default(),
+                data_grants,
                 record,
             });
         }

@@ -15,6 +15,8 @@ pub(crate) enum Unit {
     SecretMetadata,
     CatalogEntry,
     Lease,
+    /// One record of an owner.
+    Delegation,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,14 +60,17 @@ impl Table {
             Self::SECRET_METADATA => Saved(Unit::SecretMetadata),
             Self::CATALOG => Saved(Unit::CatalogEntry),
             Self::CREDENTIAL_LEASES => Saved(Unit::Lease),
+            Self::DELEGATIONS => Saved(Unit::Delegation),
 
             Self::CUSTODIANS => SavedWith(Self::CUSTODY),
             Self::SECRET_GENERATIONS => SavedWith(Self::SECRETS),
+            Self::OWNERS => SavedWith(Self::DATA_GRANTS),
 
             Self::CLIENT_NAMES | Self::POLICY_SET | Self::MOUNT_COUNT | Self::KEY_NAMES => Rebuilt,
             Self::REFRESHES | Self::ROTATIONS | Self::VERSION_FLOORS => Rebuilt,
             Self::SECRET_COUNTS | Self::SECRET_SHARES | Self::SECRETS_SIZE | Self::CATALOG_SIZE => Rebuilt,
             Self::CREDENTIAL_LEASE_COUNTS | Self::RESTORED_LEASES => Rebuilt,
+            Self::AUTH_ROLE_NAMES | Self::DELEGATION_SIZES => Rebuilt,
 
             Self::ADMINISTRATORS | Self::OPERATORS | Self::SCHEDULES | Self::DESTRUCTIONS => Dropped(BecomesSteps),
 
@@ -95,6 +100,7 @@ impl Table {
             Self::JOURNAL_HEAD | Self::JOURNAL | Self::JOURNAL_PLACES => Dropped(OfOldCluster),
             Self::RESTORE | Self::STRICT_RESTORE | Self::RESTORE_CHUNKS => Dropped(OfOldCluster),
             Self::RESTORED_KEYS | Self::RESTORED_CLIENTS | Self::RESTORED_EXTRAS => Dropped(OfOldCluster),
+            Self::RESTORED_OWNERS => Dropped(OfOldCluster),
         }
     }
 }

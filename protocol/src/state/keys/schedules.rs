@@ -124,6 +124,10 @@ pub(crate) fn schedule(
     if let VersionSelector::Number(_) = body.version {
         keys::select(tables, &key, body.version)?;
     }
+    // No agent would check the action against its policies when it is due.
+    if principals::delegate(tables, &client.key)?.is_some() {
+        return refuse(ErrorCode::PermissionDenied, "a delegated session schedules nothing");
+    }
     let quota = Rules::of(cluster.state_version)?.quotas.schedules;
     if key.schedules.list.len() >= quota {
         let message = format!("{quota} actions are scheduled for key `{}`: cancel one", key.name);

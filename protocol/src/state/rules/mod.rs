@@ -112,6 +112,8 @@ pub(crate) struct Rules {
     pub(crate) has_restore_steps: bool,
     /// Whether a version's refresh is due from the entry that restores it, so that no single entry rewrites all versions.
     pub(crate) has_refresh_on_restore: bool,
+    /// Whether a client can subdivide its rights.
+    pub(crate) has_delegation: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -182,6 +184,7 @@ impl Rules {
             bytes: self.request_bytes,
             has_rsa: self.has_import,
             has_atomic_changes: self.has_atomic_changes,
+            has_delegation: self.has_delegation,
         }
     }
 

@@ -17,17 +17,27 @@ pub(super) const RULES: Rules = Rules {
     has_atomic_changes: true,
     has_restore_steps: true,
     has_refresh_on_restore: true,
+    has_delegation: true,
     ..v3::RULES
 };
 
 const TAGS: Tags = &[
-    ("Action", &[141..=141]),
+    ("Action", &[141..=142]),
+    ("AuthMethod", &[1..=4]),
+    ("Collection", &[1..=4]),
     ("ConfigCommand", &[1..=5]),
+    ("DataRole", &[8..=8]),
+    ("Delegation", &[1..=11]),
     ("Edit", &[1..=5]),
+    ("GrantCommand", &[3..=3]),
     ("KeyCommand", &[9..=9]),
     ("LoginCommand", &[9..=9]),
+    ("Record", &[1..=4]),
+    ("RecordId", &[1..=4]),
     ("RestoreCommand", &[15..=18]),
     ("RestoreStep", &[1..=18]),
     ("RevertedFor", &[1..=3]),
     ("ServiceCommand", &[13..=14]),
+    ("SessionCommand", &[10..=10]),
+    ("TokenKind", &[1..=4]),
 ];

@@ -73,6 +73,8 @@ pub(crate) enum Access {
     Ceremony,
     /// A broker of the login role, or whoever the session belongs to.
     Session,
+    /// A client with the role `delegator`, or its own child session. Policies can only forbid.
+    Owner,
 }
 
 /// One row of the table.

@@ -102,8 +102,13 @@ pub(crate) fn session(tables: &impl Tables, identity: &PublicKey) -> Result<Opti
     read(tables, &schema::session(identity))
 }
 
+/// The row that counts a login role's sessions, or an owner's delegated ones.
 fn role_count(owner: &Owner) -> Option<Vec<u8>> {
-    owner.role().map(|role| schema::session_count(schema::SESSIONS, role.as_str()))
+    match owner {
+        Owner::Subject { role, .. } => Some(schema::session_count(schema::SESSIONS, role.as_str())),
+        Owner::Delegate(delegate) => Some(schema::session_count(schema::OWNERS, delegate.owner.as_str())),
+        Owner::Client { .. } => None,
+    }
 }
 
 /// The quota that leaves no room for another session of a principal, and whose it is.
@@ -117,7 +122,7 @@ pub(super) fn full_quota(
     let own_quota = if of_role.is_some() { limits::SESSIONS_OF_SUBJECT } else { limits::SESSIONS_OF_CLIENT };
     let counts = [
         ("this subject or client", own, own_quota),
-        ("its login role", of_role.map_or(Ok(0), |row| counter(tables, &row))?, limits::SESSIONS_OF_ROLE),
+        ("its login role or owner", of_role.map_or(Ok(0), |row| counter(tables, &row))?, limits::SESSIONS_OF_ROLE),
         ("the cluster", counter(tables, &Expiring::Session.count())?, limits::SESSIONS),
     ];
     Ok(counts.into_iter().find(|(_, count, quota)| count >= quota).map(|(whose, _, quota)| (whose, quota)))

@@ -14,6 +14,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::KeyState;
 use crate::model::mount::Mount;
 use crate::model::settings::Setting;
+use crate::state::access::delegation::restore::waiting_owners;
 use crate::state::audit::log_key;
 use crate::state::backup::backups::{self, BackupRecord};
 use crate::state::backup::snapshot::{SavedClient, SavedKey, SavedVersion};
@@ -91,11 +92,13 @@ pub struct RestoreSteps {
     pub is_strict: bool,
     /// What is left to do.
     pub open: Vec<RestoreStep>,
+    /// The clients that get the role `delegator` back, with their ACL policies and auth methods, when they are confirmed.
+    pub waiting_owners: BTreeSet<Name>,
 }
-crate::wire_struct!(RestoreSteps { is_strict, open });
+crate::wire_struct!(RestoreSteps { is_strict, open, waiting_owners });
 
 pub(super) fn show(tables: &impl Tables) -> Result<RestoreSteps, StoreFault> {
-    Ok(RestoreSteps { is_strict: is_strict(tables)?, open: all(tables)? })
+    Ok(RestoreSteps { is_strict: is_strict(tables)?, open: all(tables)?, waiting_owners: waiting_owners(tables)? })
 }
 
 pub(crate) fn is_strict(tables: &impl Tables) -> Result<bool, StoreFault> {
@@ -123,7 +126,7 @@ pub(crate) fn is_left(tables: &impl Tables, step: &RestoreStep) -> Result<bool, 
     Ok(tables.get(&row(step))?.is_some())
 }
 
-pub(super) fn add(tables: &mut Transaction<'_>, step: &RestoreStep) {
+pub(crate) fn add(tables: &mut Transaction<'_>, step: &RestoreStep) {
     tables.put(row(step), step);
 }
 

@@ -15,6 +15,7 @@ use crate::model::earlier::{EarlierSigning, EarlierVersions};
 use crate::model::mount::Engine;
 use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
+use crate::state::access::delegation;
 use crate::state::backup::additions::{Leases, NextCustodians};
 use crate::state::backup::snapshot::Snapshot;
 use crate::state::backup::tenancy::Tenancy;
@@ -70,18 +71,22 @@ pub struct SupplementAdditions {
     pub(crate) next_custodians: Option<NextCustodians>,
     /// The post-quantum versions whose PRF key a lost node may know.
     pub(crate) exposed: BTreeSet<VersionId>,
+    pub(crate) owners: delegation::restore::Owners,
 }
-crate::wire_struct!(SupplementAdditions { has_all_rules, steps, leases, next_custodians, exposed });
+crate::wire_struct!(SupplementAdditions { has_all_rules, steps, leases, next_custodians, exposed, owners });
 
 impl SupplementAdditions {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether a restore without it would drop a restriction. Leases are none: their users expire in the database too.
+    /// Whether a restore without it would drop a restriction, or owners. Leases are none: their users expire in the database too.
     #[must_use]
     pub fn is_needed(&self) -> bool {
-        self.next_custodians.is_some() || !self.exposed.is_empty() || self.steps.iter().any(RestoreStep::is_hold)
+        self.next_custodians.is_some()
+            || !self.exposed.is_empty()
+            || !self.owners.is_empty()
+            || self.steps.iter().any(RestoreStep::is_hold)
     }
 
     /// Stores it, and imposes the holds of the restore.
@@ -98,6 +103,7 @@ impl SupplementAdditions {
             steps::add(tables, &RestoreStep::DeletionSuspended);
             enable(tables, [Setting::StrictMounts].into())?;
         }
+        delegation::restore::stage(tables, self.owners)?;
         self.leases.into_iter().try_for_each(|((mount, _), lease)| leases::import(tables, &mount, lease))?;
         self.exposed.iter().for_each(|(key, version)| tables.put(schema::restored_exposure(key, *version), &true));
         let Some(next) = self.next_custodians else { return Ok(()) };

@@ -1,0 +1,209 @@
+//! The commands with which an owner subdivides its rights (`docs/spec/delegation.md`).
+
+use std::collections::BTreeSet;
+
+use super::login::check_lifetime;
+use super::properties::{About, Access, Effect, Properties, row};
+use super::{Area, Description, Path};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, Name};
+use crate::base::identity::PublicKey;
+use crate::base::limits;
+use crate::base::wire::encode;
+use crate::model::delegation::{Collection, Record, RecordId, TokenDetails, check_policy_count, listed};
+use crate::model::event_kind::Kind;
+use crate::model::login::{SessionKey, check_subject};
+
+/// A delegated session that is to be opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewToken {
+    /// The key that signs its requests.
+    pub identity: SessionKey,
+    /// Who it is for. The child of a delegated session keeps its parent's.
+    pub subject: String,
+    /// How long it lasts unless it is renewed, in milliseconds.
+    pub ttl_ms: u64,
+    /// How long it lasts with renewals, in milliseconds.
+    pub max_ttl_ms: u64,
+    /// What agents enforce or show.
+    pub details: TokenDetails,
+}
+crate::wire_struct!(NewToken { identity, subject, ttl_ms, max_ttl_ms, details });
+
+impl NewToken {
+    fn check(&self) -> Result<(), Refusal> {
+        if encode(&self.details).len() > limits::TOKEN_DETAILS_BYTES {
+            let message = format!("a token's metadata and networks have at most {} bytes", limits::TOKEN_DETAILS_BYTES);
+            return Err(Refusal::new(ErrorCode::TooLarge, message));
+        }
+        check_subject(&self.subject).and(check_lifetime(self.ttl_ms)).and(check_lifetime(self.max_ttl_ms))
+    }
+
+    fn describe(&self) -> String {
+        format!("session {} for subject {:?}", self.identity.public, self.subject)
+    }
+}
+
+/// A command about one owner's records or sessions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DelegationCommand {
+    /// The owner. Only it, and its own child sessions, change anything.
+    pub owner: Name,
+    /// What is asked for.
+    pub operation: Delegation,
+}
+crate::wire_struct!(DelegationCommand { owner, operation });
+
+/// The operations of a [`DelegationCommand`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Delegation {
+    /// Stores a record, if it and its parent are still as the requester has read them.
+    Put {
+        /// The new record.
+        record: Record,
+        /// The digest of the record that it replaces.
+        replaces: Option<Digest>,
+        /// The digest of its parent.
+        parent: Option<Digest>,
+    },
+    /// Removes a record with all below it. The sessions of a removed role end.
+    Remove(RecordId),
+    /// Opens a session with the policies of a role, for a credential that the requester has checked.
+    LogIn {
+        /// The path of the auth mount.
+        mount: Name,
+        /// The role.
+        role: Name,
+        /// The digest of the mount and role against which it checked, which must still be in force.
+        checked: Digest,
+        /// For AppRole, the hash of the secret id. It loses one use.
+        secret_id: Option<Digest>,
+        /// The session.
+        token: NewToken,
+    },
+    /// Opens a session with policies. A delegated session may ask too, for a child with a subset of its own.
+    CreateToken {
+        /// The names of the policies, which need not exist.
+        policies: BTreeSet<Name>,
+        /// Whether it outlives the session that asks.
+        is_orphan: bool,
+        /// The session.
+        token: NewToken,
+    },
+    /// Extends one of the owner's sessions to this many milliseconds from now, within its limits.
+    RenewToken(PublicKey, u64),
+    /// Revokes one of the owner's sessions, and its children.
+    RevokeToken(PublicKey),
+    /// Asks for those of some records that exist.
+    Show(BTreeSet<RecordId>),
+    /// Asks for a page of records.
+    List {
+        /// Which ones.
+        collection: Collection,
+        /// Records after this one.
+        after: Option<RecordId>,
+    },
+    /// Asks for a mount's role, by the hash of what a login calls it.
+    FindRole(Name, Digest),
+    /// Asks for one of the owner's sessions.
+    ShowToken(PublicKey),
+    /// Asks for a page of the owner's sessions, after an identity.
+    ListTokens(Option<PublicKey>),
+}
+crate::wire_enum!(Delegation {
+    1 => Put { record, replaces, parent },
+    2 => Remove(id),
+    3 => LogIn { mount, role, checked, secret_id, token },
+    4 => CreateToken { policies, is_orphan, token },
+    5 => RenewToken(identity, ttl_ms),
+    6 => RevokeToken(identity),
+    7 => Show(ids),
+    8 => List { collection, after },
+    9 => FindRole(mount, login_name),
+    10 => ShowToken(identity),
+    11 => ListTokens(after),
+});
+
+impl Area for DelegationCommand {
+    fn properties(&self) -> Properties {
+        use Effect::{Neutral, Withdraws};
+        let change = |name, effect| row(name, Path::Ordered, About::Cluster, effect, Access::Owner);
+        let put = |name, effect| change(name, effect).decided_as("add client");
+        let remove = |name| change(name, Withdraws).decided_as("remove client");
+        match &self.operation {
+            Delegation::Put { record: Record::Policy(_), .. } => put("put acl policy", Withdraws),
+            Delegation::Put { record: Record::Mount(_), .. } => put("put auth mount", Withdraws),
+            Delegation::Put { record: Record::Role(_), .. } => put("put auth role", Withdraws),
+            Delegation::Put { record: Record::SecretId(_), .. } => put("add auth secret id", Neutral),
+            // The policy may be one that denies.
+            Delegation::Remove(RecordId::Policy(_)) => put("remove acl policy", Withdraws),
+            Delegation::Remove(RecordId::Mount(_)) => remove("remove auth mount"),
+            Delegation::Remove(RecordId::Role(..)) => remove("remove auth role"),
+            Delegation::Remove(RecordId::SecretId(..)) => remove("remove auth secret id"),
+            Delegation::LogIn { .. } | Delegation::CreateToken { .. } => {
+                change("open delegated session", Neutral).decided_as("open session")
+            }
+            Delegation::RenewToken(..) => change("renew delegated session", Neutral),
+            Delegation::RevokeToken(_) => change("revoke delegated session", Withdraws),
+            Delegation::Show(_)
+            | Delegation::List { .. }
+            | Delegation::FindRole(..)
+            | Delegation::ShowToken(_)
+            | Delegation::ListTokens(_) => row("show delegation", Path::Read, About::Cluster, Neutral, Access::Always),
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        match &self.operation {
+            Delegation::Put { record, .. } => record.check(),
+            Delegation::LogIn { token, .. } => token.check(),
+            Delegation::CreateToken { policies, token, .. } => check_policy_count(policies).and(token.check()),
+            Delegation::RenewToken(_, ttl_ms) => check_lifetime(*ttl_ms),
+            Delegation::Show(ids) if ids.len() > limits::POLICIES_OF_TOKEN => Err(Refusal::new(
+                ErrorCode::TooLarge,
+                format!("at most {} records are shown at once", limits::POLICIES_OF_TOKEN),
+            )),
+            Delegation::Remove(_) | Delegation::RevokeToken(_) | Delegation::Show(_) | Delegation::List { .. } => {
+                Ok(())
+            }
+            Delegation::FindRole(..) | Delegation::ShowToken(_) | Delegation::ListTokens(_) => Ok(()),
+        }
+    }
+
+    fn describe(&self) -> Description {
+        let of_owner = |what: String| Description::new(format!("owner `{}`: {what}", self.owner)).naming(&self.owner);
+        match &self.operation {
+            Delegation::Put { record, .. } => {
+                of_owner(format!("{}: {}", record.id(), record.describe())).with_summary(record.id().to_string())
+            }
+            Delegation::Remove(id) => of_owner(id.to_string()),
+            Delegation::LogIn { mount, role, token, .. } => {
+                of_owner(format!("{} under role `{role}` of auth mount `{mount}`", token.describe()))
+            }
+            Delegation::CreateToken { policies, token, .. } => {
+                of_owner(format!("{} with policies {}", token.describe(), listed(policies)))
+            }
+            Delegation::RenewToken(identity, _) | Delegation::RevokeToken(identity) => {
+                of_owner(format!("session {identity}"))
+            }
+            Delegation::Show(_)
+            | Delegation::List { .. }
+            | Delegation::FindRole(..)
+            | Delegation::ShowToken(_)
+            | Delegation::ListTokens(_) => Description::default(),
+        }
+    }
+
+    fn event(&self) -> Option<Kind> {
+        match &self.operation {
+            Delegation::Put { record: Record::SecretId(_), .. }
+            | Delegation::Remove(RecordId::SecretId(..))
+            | Delegation::RevokeToken(_) => Some(Kind::ClientChanged),
+            Delegation::Put { .. } | Delegation::Remove(_) => Some(Kind::PolicyChanged),
+            Delegation::LogIn { .. } | Delegation::CreateToken { .. } | Delegation::RenewToken(..) => None,
+            Delegation::Show(_) | Delegation::List { .. } | Delegation::FindRole(..) => None,
+            Delegation::ShowToken(_) | Delegation::ListTokens(_) => None,
+        }
+    }
+}

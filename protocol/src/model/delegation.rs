@@ -1,0 +1,343 @@
+//! What an owner stores to subdivide its rights: ACL policies, auth mounts, their roles and secret ids
+//! (`docs/spec/delegation.md`).
+//!
+//! Agents interpret the text of a policy and all `settings`. The cluster reads only the typed fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::login::check_subject;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, Name};
+use crate::base::identity::{PublicKey, tagged_hash};
+use crate::base::limits;
+use crate::base::wire::encode;
+
+/// The first segments of paths below `auth/` that the agent serves itself.
+const RESERVED_MOUNTS: [&str; 2] = ["token", "symbolon"];
+
+/// The credential that an auth mount takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AuthMethod {
+    /// A role id and a secret id.
+    AppRole,
+    /// The token of a service account.
+    Kubernetes,
+    /// A JSON Web Token, or a sign-in by browser.
+    Jwt,
+    /// The same under Vault's other name for it.
+    Oidc,
+}
+crate::wire_enum!(AuthMethod { 1 => AppRole, 2 => Kubernetes, 3 => Jwt, 4 => Oidc });
+impl_names!(AuthMethod { AppRole => "approle", Kubernetes => "kubernetes", Jwt => "jwt", Oidc => "oidc" });
+
+impl AuthMethod {
+    /// The method with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::AppRole, Self::Kubernetes, Self::Jwt, Self::Oidc].into_iter().find(|method| method.name() == name)
+    }
+}
+
+/// A Vault ACL policy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AclPolicy {
+    /// Its name.
+    pub name: Name,
+    /// HCL or JSON, as it was written.
+    pub text: String,
+}
+crate::wire_struct!(AclPolicy { name, text });
+
+/// An enabled auth method.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuthMount {
+    /// Its path below `auth/`, without the tenant.
+    pub path: Name,
+    /// Its method, which never changes.
+    pub method: AuthMethod,
+    /// Its tuning and configuration, in JSON.
+    pub settings: String,
+}
+crate::wire_struct!(AuthMount { path, method, settings });
+
+/// A role of an auth mount.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuthRole {
+    /// The path of its mount.
+    pub mount: Name,
+    /// Its name.
+    pub name: Name,
+    /// For AppRole, what a login gives in place of the name.
+    pub role_id: Option<String>,
+    /// The policies of its sessions.
+    pub policies: BTreeSet<Name>,
+    /// What a login must show, and the lifetimes of sessions, in JSON.
+    pub settings: String,
+}
+crate::wire_struct!(AuthRole { mount, name, role_id, policies, settings });
+
+impl AuthRole {
+    /// What a login calls it.
+    #[must_use]
+    pub fn login_name(&self) -> &str {
+        self.role_id.as_deref().unwrap_or(self.name.as_str())
+    }
+}
+
+/// How nodes learn a role's name or role id from a login. One that is mistyped may be a secret.
+#[must_use]
+pub fn login_name_hash(name: &str) -> Digest {
+    tagged_hash("symbolon/login-name/v1", name.as_bytes())
+}
+
+/// A secret id of an AppRole.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SecretId {
+    /// The path of its mount.
+    pub mount: Name,
+    /// Its role.
+    pub role: Name,
+    /// Its hash, which is also its accessor.
+    pub hash: Digest,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: Option<u64>,
+    /// The logins that are left, if they are counted.
+    pub uses_left: Option<u32>,
+    /// Its metadata and networks, in JSON.
+    pub settings: String,
+}
+crate::wire_struct!(SecretId { mount, role, hash, expires_ms, uses_left, settings });
+
+/// One record of an owner.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Record {
+    /// An ACL policy.
+    Policy(AclPolicy),
+    /// An auth mount.
+    Mount(AuthMount),
+    /// A role.
+    Role(AuthRole),
+    /// A secret id.
+    SecretId(SecretId),
+}
+crate::wire_enum!(Record { 1 => Policy(policy), 2 => Mount(mount), 3 => Role(role), 4 => SecretId(secret_id) });
+
+/// Identifies a record among its owner's. A record sorts after its parent.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RecordId {
+    /// The name of a policy.
+    Policy(Name),
+    /// The path of a mount.
+    Mount(Name),
+    /// A mount, and the name of a role.
+    Role(Name, Name),
+    /// A mount, a role, and the hash of a secret id.
+    SecretId(Name, Name, Digest),
+}
+crate::wire_enum!(RecordId {
+    1 => Policy(name),
+    2 => Mount(path),
+    3 => Role(mount, name),
+    4 => SecretId(mount, role, hash),
+});
+
+/// The records of one kind that have the same parent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Collection {
+    /// All policies.
+    Policies,
+    /// All mounts.
+    Mounts,
+    /// The roles of a mount.
+    Roles(Name),
+    /// The secret ids of a mount's role.
+    SecretIds(Name, Name),
+}
+crate::wire_enum!(Collection { 1 => Policies, 2 => Mounts, 3 => Roles(mount), 4 => SecretIds(mount, role) });
+
+impl RecordId {
+    /// The record without which this one cannot exist.
+    #[must_use]
+    pub fn parent(&self) -> Option<Self> {
+        match self {
+            Self::Policy(_) | Self::Mount(_) => None,
+            Self::Role(mount, _) => Some(Self::Mount(mount.clone())),
+            Self::SecretId(mount, role, _) => Some(Self::Role(mount.clone(), role.clone())),
+        }
+    }
+
+    /// Whether it is `other`, or lies below it.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self == other || self.parent().is_some_and(|parent| parent.is_within(other))
+    }
+}
+
+impl fmt::Display for RecordId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Policy(name) => write!(f, "ACL policy `{name}`"),
+            Self::Mount(path) => write!(f, "auth mount `{path}`"),
+            Self::Role(mount, name) => write!(f, "role `{name}` of auth mount `{mount}`"),
+            Self::SecretId(mount, role, hash) => write!(f, "secret id {hash} of role `{role}` of auth mount `{mount}`"),
+        }
+    }
+}
+
+fn invalid(message: String) -> Result<(), Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
+pub(crate) fn check_policy_count(policies: &BTreeSet<Name>) -> Result<(), Refusal> {
+    if policies.len() > limits::POLICIES_OF_TOKEN {
+        return invalid(format!("a token has at most {} policies", limits::POLICIES_OF_TOKEN));
+    }
+    Ok(())
+}
+
+impl Record {
+    /// Its id.
+    #[must_use]
+    pub fn id(&self) -> RecordId {
+        match self {
+            Self::Policy(policy) => RecordId::Policy(policy.name.clone()),
+            Self::Mount(mount) => RecordId::Mount(mount.path.clone()),
+            Self::Role(role) => RecordId::Role(role.mount.clone(), role.name.clone()),
+            Self::SecretId(secret) => RecordId::SecretId(secret.mount.clone(), secret.role.clone(), secret.hash),
+        }
+    }
+
+    /// Whether backups hold it. A restore would give a counted secret id its uses back.
+    pub(crate) const fn is_saved(&self) -> bool {
+        !matches!(self, Self::SecretId(SecretId { uses_left: Some(_), .. }))
+    }
+
+    /// Checks its limits.
+    ///
+    /// # Errors
+    /// `invalid_argument` or `too_large`, naming the first one that is broken.
+    pub fn check(&self) -> Result<(), Refusal> {
+        if encode(self).len() > limits::DELEGATION_RECORD_BYTES {
+            let message = format!("{} has more than {} bytes", self.id(), limits::DELEGATION_RECORD_BYTES);
+            return Err(Refusal::new(ErrorCode::TooLarge, message));
+        }
+        match self {
+            Self::Policy(_) => Ok(()),
+            Self::Mount(AuthMount { path, .. }) => match path.as_str().split('/').collect::<Vec<_>>().as_slice() {
+                [first, ..] if RESERVED_MOUNTS.contains(first) => {
+                    invalid(format!("path is already in use at {first}/"))
+                }
+                segments if segments.iter().any(|segment| matches!(*segment, "" | "." | "..")) => {
+                    invalid("no segment of a mount's path is empty, `.` or `..`".to_owned())
+                }
+                _ => Ok(()),
+            },
+            Self::Role(role) if role.name.as_str().contains('/') => invalid("a role's name has no slash".to_owned()),
+            Self::Role(role) if check_subject(role.login_name()).is_err() => {
+                invalid(format!("a role id has 1 to {} bytes, and no control characters", limits::SUBJECT_BYTES))
+            }
+            Self::Role(role) => check_policy_count(&role.policies),
+            Self::SecretId(SecretId { uses_left: Some(0), .. }) => invalid("the secret id has no use".to_owned()),
+            Self::SecretId(_) => Ok(()),
+        }
+    }
+
+    /// Everything but its id, for approvers.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Policy(policy) => format!("{:?}", policy.text),
+            Self::Mount(mount) => format!("{}, settings {:?}", mount.method, mount.settings),
+            Self::Role(AuthRole { role_id, policies, settings, .. }) => {
+                let role_id = role_id.as_ref().map(|id| format!("role id {id:?}, ")).unwrap_or_default();
+                format!("{role_id}policies {}, settings {settings:?}", listed(policies))
+            }
+            Self::SecretId(SecretId { expires_ms, uses_left, settings, .. }) => {
+                let expiry = expires_ms.map_or_else(|| "never".to_owned(), crate::base::date::rfc3339);
+                let uses = uses_left.map_or_else(|| "unlimited".to_owned(), |uses| uses.to_string());
+                format!("expires {expiry}, {uses} uses, settings {settings:?}")
+            }
+        }
+    }
+}
+
+pub(crate) fn listed(policies: &BTreeSet<Name>) -> String {
+    format!("[{}]", Vec::from_iter(policies.iter().map(Name::as_str)).join(", "))
+}
+
+/// The role under which a delegated session, or its first ancestor, has logged in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LoggedIn {
+    /// The path of the auth mount.
+    pub mount: Name,
+    /// The role.
+    pub role: Name,
+    /// Distinguishes it from other roles that had this name.
+    pub(crate) role_index: u64,
+}
+crate::wire_struct!(LoggedIn { mount, role, role_index });
+
+/// Vault's kinds of tokens.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TokenKind {
+    /// A renewal says by how much.
+    #[default]
+    Renewable,
+    /// Each renewal gives it its first lifetime again.
+    Periodic,
+    /// It is never renewed.
+    Fixed,
+    /// It is never renewed, and has no children.
+    Batch,
+}
+crate::wire_enum!(TokenKind { 1 => Renewable, 2 => Periodic, 3 => Fixed, 4 => Batch });
+
+/// What agents enforce or show for a delegated session, beside its policies.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TokenDetails {
+    /// The networks from which it may be used, in CIDR notation; empty for all. Its children inherit them.
+    pub networks: BTreeSet<String>,
+    /// How it is renewed.
+    pub kind: TokenKind,
+    /// Whether it has no parent token. A child of the owner's own token has one, though the cluster does not know it.
+    pub is_orphan: bool,
+    /// Vault's `display_name`.
+    pub display_name: String,
+    /// Vault's `meta`.
+    pub metadata: BTreeMap<String, String>,
+}
+crate::wire_struct!(TokenDetails { networks, kind, is_orphan, display_name, metadata });
+
+/// Whom a delegated session acts for: an owner, within some of its policies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delegate {
+    /// The owner's name.
+    pub owner: Name,
+    /// The owner's identity.
+    pub(crate) key: PublicKey,
+    /// The entry since which the owner has had its role and that identity.
+    pub(crate) owner_index: u64,
+    /// `None` for a token that was created.
+    pub login: Option<LoggedIn>,
+    /// Who logged in, or else the display name of the first token.
+    pub subject: String,
+    /// The names of its policies. They never change, though their texts may.
+    pub policies: BTreeSet<Name>,
+    /// The rest of what it was opened with.
+    pub details: TokenDetails,
+}
+crate::wire_struct!(Delegate { owner, key, owner_index, login, subject, policies, details });
+
+impl Delegate {
+    /// `OWNER/MOUNT/ROLE:SUBJECT`, or `OWNER/token:SUBJECT`. No client and no login role's subject is called so.
+    #[must_use]
+    pub fn label(&self) -> String {
+        match &self.login {
+            Some(LoggedIn { mount, role, .. }) => format!("{}/{mount}/{role}:{}", self.owner, self.subject),
+            None => format!("{}/token:{}", self.owner, self.subject),
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The rows of an owner's records, their quotas, and the index of the names by which logins find roles.
+
+use std::collections::BTreeMap;
+
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, Name};
+use crate::base::identity::tagged_hash;
+use crate::base::limits;
+use crate::base::table::{StoreFault, Tables, Transaction, paged, read, rows};
+use crate::base::wire::{Wire as _, decode, encode, joined};
+use crate::format::schema::replicated as schema;
+use crate::model::delegation::{AuthMethod, AuthMount, AuthRole, Collection, Record, RecordId, login_name_hash};
+use crate::state::access::clients;
+use crate::state::access::principals::Rights;
+use crate::state::counters::{add, counter};
+use crate::state::handler::Execution;
+use crate::state::{Stop, refuse};
+
+const POLICIES: u8 = 1;
+const MOUNTS: u8 = 2;
+const ROLES: u8 = 3;
+const SECRET_IDS: u8 = 4;
+/// A page ends once it has this size.
+const PAGE_BYTES: usize = 256 * 1024;
+/// How many secret ids each new one checks for expiry.
+const SWEPT: usize = 16;
+
+/// A record in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stored {
+    /// Its owner.
+    pub owner: Name,
+    /// What the owner stored.
+    pub record: Record,
+    /// The entry that created it, which distinguishes it from earlier records with its id.
+    pub created_index: u64,
+    /// The state time of that entry.
+    pub created_ms: u64,
+}
+crate::wire_struct!(Stored { owner, record, created_index, created_ms });
+
+impl Stored {
+    /// What a request that replaces it, or adds a record below it, names it by.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        tagged_hash("symbolon/delegation-record/v1", &encode(self))
+    }
+
+    /// What a login under a role of this mount names as checked. So a node that lies about either admits nobody.
+    #[must_use]
+    pub fn requirements(&self, role: &Self) -> Digest {
+        tagged_hash("symbolon/auth-requirements/v1", &joined!(self, role))
+    }
+}
+
+/// Each name ends with a zero, so that one path is a prefix of another only if that lies below it.
+fn path(names: &[&Name]) -> Vec<u8> {
+    names.iter().flat_map(|name| name.as_str().bytes().chain([0])).collect()
+}
+
+fn row(owner: &Name, id: &RecordId) -> Vec<u8> {
+    match id {
+        RecordId::Policy(name) => schema::delegation(POLICIES, &path(&[owner, name])),
+        RecordId::Mount(mount) => schema::delegation(MOUNTS, &path(&[owner, mount])),
+        RecordId::Role(mount, role) => schema::delegation(ROLES, &path(&[owner, mount, role])),
+        RecordId::SecretId(mount, role, hash) => {
+            schema::delegation(SECRET_IDS, &[&path(&[owner, mount, role]), hash.as_bytes().as_slice()].concat())
+        }
+    }
+}
+
+fn prefix(owner: &Name, collection: &Collection) -> Vec<u8> {
+    match collection {
+        Collection::Policies => schema::delegation(POLICIES, &path(&[owner])),
+        Collection::Mounts => schema::delegation(MOUNTS, &path(&[owner])),
+        Collection::Roles(mount) => schema::delegation(ROLES, &path(&[owner, mount])),
+        Collection::SecretIds(mount, role) => schema::delegation(SECRET_IDS, &path(&[owner, mount, role])),
+    }
+}
+
+pub(crate) fn get(tables: &impl Tables, owner: &Name, id: &RecordId) -> Result<Option<Stored>, StoreFault> {
+    read(tables, &row(owner, id))
+}
+
+pub(super) fn existing(tables: &impl Tables, owner: &Name, id: &RecordId) -> Result<Stored, Stop> {
+    Ok(get(tables, owner, id)?.ok_or_else(|| Refusal::new(ErrorCode::NotFound, format!("there is no {id}")))?)
+}
+
+fn below(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<Stored>, StoreFault> {
+    rows(tables, prefix).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// Every owner's records.
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Stored>, StoreFault> {
+    below(tables, schema::DELEGATIONS)
+}
+
+/// An empty page is the last.
+pub(super) fn page(
+    tables: &impl Tables,
+    owner: &Name,
+    collection: &Collection,
+    after: Option<&RecordId>,
+) -> Result<Vec<Stored>, StoreFault> {
+    let prefix = prefix(owner, collection);
+    let start = after.map(|id| row(owner, id)).filter(|row| row.starts_with(&prefix)).unwrap_or_default();
+    let mut page = Vec::new();
+    let mut bytes = 0;
+    for found in paged(|last| tables.scan(&prefix, last.max(start.as_slice()), 32)) {
+        let (_, value) = found?;
+        page.push(decode(&value)?);
+        bytes += value.len();
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Ok(page)
+}
+
+/// The rows of the index for a role, each with whether a login may use that name.
+fn index_rows(owner: &Name, role: &AuthRole) -> BTreeMap<Vec<u8>, Option<Name>> {
+    let row = |name| schema::auth_role_name(&login_name_hash(name), &path(&[owner, &role.mount, &role.name]));
+    BTreeMap::from([(row(role.name.as_str()), None), (row(role.login_name()), Some(role.name.clone()))])
+}
+
+pub(super) fn find_role(
+    tables: &impl Tables,
+    owner: &Name,
+    mount: &Name,
+    login_name: &Digest,
+) -> Result<Option<Stored>, StoreFault> {
+    for found in rows(tables, &schema::auth_role_name(login_name, &path(&[owner, mount]))) {
+        if let Some(role) = decode::<Option<Name>>(&found?.1)? {
+            return get(tables, owner, &RecordId::Role(mount.clone(), role));
+        }
+    }
+    Ok(None)
+}
+
+/// Refuses the name of a login role that an auth role has. A login role works at every mount, and Vault ignores case.
+pub(crate) fn check_login_role(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
+    for spelling in [name.to_string(), name.as_str().to_ascii_lowercase()] {
+        if !tables.scan(&schema::auth_role_name(&login_name_hash(&spelling), b""), b"", 1)?.is_empty() {
+            let message = format!("`{name}` is the name or role id of a role in an auth mount: choose another name");
+            return refuse(ErrorCode::AlreadyExists, message);
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_unchanged(
+    tables: &impl Tables,
+    owner: &Name,
+    id: &RecordId,
+    digest: Option<Digest>,
+) -> Result<(), Stop> {
+    if get(tables, owner, id)?.map(|stored| stored.digest()) == digest {
+        return Ok(());
+    }
+    refuse(ErrorCode::WrongState, format!("{id} was changed meanwhile"))
+}
+
+fn check_new_mount(tables: &impl Tables, owner: &Name, mount: &AuthMount) -> Result<(), Stop> {
+    let tenant_of = |owner| Ok::<_, Stop>(Rights::of(tables, &clients::named(tables, owner)?)?.tenant());
+    let contains = |outer: &Name, inner: &Name| format!("{inner}/").starts_with(&format!("{outer}/"));
+    let all = below(tables, &schema::delegation(MOUNTS, b""))?;
+    for other in &all {
+        if let Record::Mount(AuthMount { path, .. }) = &other.record
+            && (contains(path, &mount.path) || contains(&mount.path, path))
+            && tenant_of(&other.owner)? == tenant_of(owner)?
+        {
+            return refuse(ErrorCode::AlreadyExists, format!("path is already in use at {path}/"));
+        }
+    }
+    if all.iter().filter(|other| other.owner == *owner).count() >= limits::AUTH_MOUNTS_OF_OWNER {
+        return refuse(
+            ErrorCode::TooLarge,
+            format!("an owner has at most {} auth mounts", limits::AUTH_MOUNTS_OF_OWNER),
+        );
+    }
+    Ok(())
+}
+
+fn check_role(tables: &impl Tables, owner: &Name, role: &AuthRole) -> Result<(), Stop> {
+    for found in rows(tables, schema::LOGIN_ROLES) {
+        let (row, _) = found?;
+        let other = row.get(schema::LOGIN_ROLES.len()..).unwrap_or_default();
+        if other.eq_ignore_ascii_case(role.name.as_str().as_bytes()) || other == role.login_name().as_bytes() {
+            let message = format!("the name or role id of role `{}` is that of a login role", role.name);
+            return refuse(ErrorCode::AlreadyExists, message);
+        }
+    }
+    let namesake = find_role(tables, owner, &role.mount, &login_name_hash(role.login_name()))?;
+    if namesake.is_some_and(|other| other.record.id() != RecordId::Role(role.mount.clone(), role.name.clone())) {
+        return refuse(ErrorCode::AlreadyExists, "role_id already in use");
+    }
+    Ok(())
+}
+
+/// Checks a record against its parent, the one that it replaces, and those of other owners.
+pub(super) fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), Stop> {
+    let id = record.id();
+    let parent = id.parent().map(|parent| existing(tables, owner, &parent)).transpose()?.map(|parent| parent.record);
+    match (record, get(tables, owner, &id)?.map(|before| before.record), parent) {
+        (Record::Policy(_), ..) => Ok(()),
+        (Record::Mount(mount), None, _) => check_new_mount(tables, owner, mount),
+        (Record::Mount(mount), Some(Record::Mount(before)), _) if mount.method == before.method => Ok(()),
+        (Record::Role(role), _, Some(Record::Mount(mount)))
+            if role.role_id.is_some() == (mount.method == AuthMethod::AppRole) =>
+        {
+            check_role(tables, owner, role)
+        }
+        (Record::SecretId(_), Some(_), _) => refuse(ErrorCode::AlreadyExists, "the secret id is already registered"),
+        (Record::SecretId(_), None, Some(Record::Role(AuthRole { role_id: Some(_), .. }))) => Ok(()),
+        _ => refuse(ErrorCode::InvalidArgument, format!("{id} does not fit the method of its mount")),
+    }
+}
+
+/// Stores a record, within the quotas.
+pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
+    check_fit(tables, owner, record)?;
+    let id = record.id();
+    if let RecordId::SecretId(mount, role, _) = &id {
+        let prefix = prefix(owner, &Collection::SecretIds(mount.clone(), role.clone()));
+        sweep(tables, &prefix, &row(owner, &id), cx.cluster.time_ms)?;
+    }
+    let new = Stored {
+        owner: owner.clone(),
+        record: record.clone(),
+        created_index: cx.index,
+        created_ms: cx.cluster.time_ms,
+    };
+    let before = get(tables, owner, &id)?;
+    write(tables, &before.map_or(new, |before| Stored { record: record.clone(), ..before }))?;
+    let quotas =
+        [(owner.as_str(), "an owner", limits::DELEGATION_BYTES_OF_OWNER), ("", "a cluster", limits::DELEGATION_BYTES)];
+    for (of, whose, quota) in quotas {
+        if counter(tables, &schema::delegation_size(of))? > quota {
+            let message = format!("the policies, auth roles and secret ids of {whose} have at most {quota} bytes");
+            return refuse(ErrorCode::TooLarge, message);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the expired among a few secret ids. Their hashes are random, so each call looks at others.
+fn sweep(tables: &mut Transaction<'_>, prefix: &[u8], after: &[u8], time_ms: u64) -> Result<(), StoreFault> {
+    let mut found = tables.scan(prefix, after, SWEPT)?;
+    found.extend(tables.scan(prefix, b"", SWEPT - found.len())?);
+    for (_, value) in found {
+        let Stored { owner, record, .. } = decode(&value)?;
+        if matches!(&record, Record::SecretId(secret) if secret.expires_ms.is_some_and(|end_ms| end_ms <= time_ms)) {
+            erase(tables, &owner, &record.id())?;
+        }
+    }
+    Ok(())
+}
+
+fn resize(tables: &mut Transaction<'_>, stored: &Stored, sign: i64) -> Result<(), StoreFault> {
+    let bytes = row(&stored.owner, &stored.record.id()).len() + encode(stored).len();
+    let change = sign * i64::try_from(bytes).unwrap_or(i64::MAX);
+    ["", stored.owner.as_str()].into_iter().try_for_each(|of| add(tables, schema::delegation_size(of), change))
+}
+
+/// Writes one row, with its index and its size.
+pub(super) fn write(tables: &mut Transaction<'_>, stored: &Stored) -> Result<(), StoreFault> {
+    let id = stored.record.id();
+    erase(tables, &stored.owner, &id)?;
+    if let Record::Role(role) = &stored.record {
+        index_rows(&stored.owner, role).into_iter().for_each(|(row, name)| tables.put(row, &name));
+    }
+    tables.put(row(&stored.owner, &id), stored);
+    resize(tables, stored, 1)
+}
+
+fn erase(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<(), StoreFault> {
+    let Some(stored) = get(tables, owner, id)? else { return Ok(()) };
+    if let Record::Role(role) = &stored.record {
+        index_rows(owner, role).into_keys().for_each(|row| tables.remove(row));
+    }
+    tables.remove(row(owner, id));
+    resize(tables, &stored, -1)
+}
+
+/// Removes a record, and all below it.
+pub(super) fn remove(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<(), StoreFault> {
+    match id {
+        RecordId::Mount(mount) => clear(tables, owner, &Collection::Roles(mount.clone()))?,
+        RecordId::Role(mount, role) => clear(tables, owner, &Collection::SecretIds(mount.clone(), role.clone()))?,
+        RecordId::Policy(_) | RecordId::SecretId(..) => {}
+    }
+    erase(tables, owner, id)
+}
+
+fn clear(tables: &mut Transaction<'_>, owner: &Name, collection: &Collection) -> Result<(), StoreFault> {
+    below(tables, &prefix(owner, collection))?.iter().try_for_each(|stored| remove(tables, owner, &stored.record.id()))
+}
+
+pub(super) fn remove_all(tables: &mut Transaction<'_>, owner: &Name) -> Result<(), StoreFault> {
+    [Collection::Policies, Collection::Mounts].iter().try_for_each(|collection| clear(tables, owner, collection))
+}

@@ -1,0 +1,107 @@
+//! Owners in backups and restores.
+//!
+//! The released formats hold neither the role `delegator` nor the records. Both come back together, when an administrator
+//! confirms the owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{appoint, records};
+use crate::base::id::Name;
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
+use crate::command::request::{DataGrant, RestoreStep};
+use crate::format::schema::replicated as schema;
+use crate::model::delegation::{Record, RecordId};
+use crate::state::access::clients;
+use crate::state::access::principals::Rights;
+use crate::state::backup::restore::steps;
+use crate::state::backup::updates::Updater;
+use crate::state::handler::Execution;
+use crate::state::{Stop, split_stop};
+
+/// The saved records of each owner.
+pub(crate) type Owners = BTreeMap<Name, BTreeMap<RecordId, Record>>;
+
+/// The names of the owners.
+pub(crate) fn owners(tables: &impl Tables) -> Result<BTreeSet<Name>, StoreFault> {
+    names_in(tables, schema::OWNERS)
+}
+
+/// The restored clients that become owners when they are confirmed.
+pub(crate) fn waiting_owners(tables: &impl Tables) -> Result<BTreeSet<Name>, StoreFault> {
+    names_in(tables, schema::RESTORED_OWNERS)
+}
+
+fn names_in(tables: &impl Tables, table: &[u8]) -> Result<BTreeSet<Name>, StoreFault> {
+    let name = |row: &[u8]| Name::new(&String::from_utf8_lossy(row.get(table.len()..).unwrap_or_default()));
+    rows(tables, table).map(|row| Ok(name(&row?.0)?)).collect()
+}
+
+/// Keeps the records until their owners are confirmed.
+pub(crate) fn stage(tables: &mut Transaction<'_>, owners: Owners) -> Result<(), Stop> {
+    for (owner, saved) in owners {
+        let saved = Vec::from_iter(saved.into_values());
+        saved.iter().try_for_each(Record::check)?;
+        tables.put(schema::restored_owner(&owner), &saved);
+    }
+    Ok(())
+}
+
+/// Gives a client that was just confirmed its role and its records. What no longer fits becomes a step.
+pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), Stop> {
+    let Some(saved) = read::<Vec<Record>>(tables, &schema::restored_owner(owner))? else { return Ok(()) };
+    tables.remove(schema::restored_owner(owner));
+    let client = clients::named(tables, owner)?;
+    let mut grants = Rights::of(tables, &client)?.data_grants;
+    if client.is_steward() || !grants.insert(DataGrant::delegator()) {
+        let what = format!("what `{owner}` had delegated is not restored: it is a steward or an owner in this cluster");
+        steps::add(tables, &RestoreStep::Lost(what));
+        return Ok(());
+    }
+    tables.put(schema::data_grants(owner), &grants);
+    appoint(tables, cx.index, owner)?;
+    let mut lost: Vec<RecordId> = Vec::new();
+    for record in saved {
+        let id = record.id();
+        if lost.iter().any(|parent| id.is_within(parent)) {
+            continue;
+        }
+        if let Err(refusal) = split_stop(records::check_fit(tables, owner, &record))? {
+            steps::add(tables, &RestoreStep::Lost(format!("{id} of `{owner}` is not restored: {}", refusal.message)));
+            lost.push(id);
+        } else {
+            records::put(tables, cx, owner, &record)?;
+        }
+    }
+    Ok(())
+}
+
+/// A later record replaces the saved one, since it may be stricter. Of new ones only a policy comes back, which may deny.
+pub(super) fn follow_put(updater: &mut Updater<'_>, owner: &Name, record: &Record) {
+    let id = record.id();
+    let is_followed = updater.change_supplement(|supplement| {
+        let saved = supplement.additions.owners.get_mut(owner)?;
+        (matches!(id, RecordId::Policy(_)) || saved.contains_key(&id)).then(|| saved.insert(id.clone(), record.clone()))
+    });
+    match (is_followed.flatten(), &id) {
+        (Some(_), _) => updater.report_once(format!("{id} of `{owner}` was written")),
+        (None, RecordId::SecretId(..)) => {
+            updater.report_lost(format!("`{owner}` issued secret ids, which are not restored"));
+        }
+        (None, _) => updater.report_lost(format!("{id} of `{owner}` was written, and is not restored")),
+    }
+}
+
+pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &RecordId) {
+    let was_saved = updater.change_supplement(|supplement| {
+        let saved = supplement.additions.owners.get_mut(owner);
+        saved.is_some_and(|saved| saved.extract_if(.., |id, _| id.is_within(removed)).count() > 0)
+    });
+    if was_saved == Some(true) {
+        updater.report_once(format!("{removed} of `{owner}` was removed"));
+    }
+}
+
+/// The client has lost the role, or was removed.
+pub(crate) fn follow_dismissal(updater: &mut Updater<'_>, owner: &Name) {
+    updater.change_supplement(|supplement| supplement.additions.owners.remove(owner));
+}

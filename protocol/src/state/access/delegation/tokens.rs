@@ -1,0 +1,163 @@
+//! Opens delegated sessions, and tells whether one still has its owner and its role.
+
+use std::collections::BTreeSet;
+
+use super::records::{self, Stored};
+use super::{existing_owner, owner_record};
+use crate::base::error::ErrorCode;
+use crate::base::id::{Digest, Name};
+use crate::base::identity::PublicKey;
+use crate::base::table::{StoreFault, Tables, Transaction, read};
+use crate::command::request::delegation::NewToken;
+use crate::format::schema::replicated as schema;
+use crate::model::change::Change;
+use crate::model::delegation::{Delegate, LoggedIn, Record, RecordId, TokenDetails};
+use crate::state::access::clients;
+use crate::state::access::principals::Owner;
+use crate::state::access::sessions::store::{Origin, SessionRecord};
+use crate::state::access::sessions::{self, Session};
+use crate::state::handler::Execution;
+use crate::state::records::ClientRecord;
+use crate::state::{Stop, refuse};
+
+/// The owner as which a delegate is decided; `None` once that has lost its role or identity, or the auth role is removed.
+pub(in crate::state::access) fn owner_of(
+    tables: &impl Tables,
+    delegate: &Delegate,
+) -> Result<Option<ClientRecord>, StoreFault> {
+    let Delegate { owner, key, owner_index, login, .. } = delegate;
+    if owner_record(tables, owner)?.is_none_or(|now| now.since_index != *owner_index) {
+        return Ok(None);
+    }
+    if let Some(LoggedIn { mount, role, role_index }) = login {
+        let role = records::get(tables, owner, &RecordId::Role(mount.clone(), role.clone()))?;
+        if role.is_none_or(|now| now.created_index != *role_index) {
+            return Ok(None);
+        }
+    }
+    Ok(read::<ClientRecord>(tables, &schema::client(owner))?.filter(|client| client.key == *key))
+}
+
+/// A valid session that acts for an owner, delegated or not.
+pub(super) fn existing(
+    tables: &impl Tables,
+    owner: &Name,
+    identity: &PublicKey,
+    time_ms: u64,
+) -> Result<(SessionRecord, Session), Stop> {
+    match sessions::valid(tables, identity, time_ms)? {
+        Some(found) if found.1.owner.client_name() == Some(owner) => Ok(found),
+        _ => refuse(ErrorCode::NotFound, format!("client `{owner}` has no session {identity}")),
+    }
+}
+
+/// A role, if it and its mount are what a login was checked against.
+pub(super) fn checked_role(
+    tables: &impl Tables,
+    owner: &Name,
+    mount: &Name,
+    role: &Name,
+    checked: &Digest,
+) -> Result<Stored, Stop> {
+    let id = RecordId::Role(mount.clone(), role.clone());
+    match records::get(tables, owner, &RecordId::Mount(mount.clone()))?.zip(records::get(tables, owner, &id)?) {
+        Some((mount, role)) if mount.requirements(&role) == *checked => Ok(role),
+        _ => refuse(ErrorCode::WrongState, format!("{id} was changed meanwhile")),
+    }
+}
+
+/// Takes one use of a secret id.
+fn spend(tables: &mut Transaction<'_>, owner: &Name, id: Option<RecordId>, time_ms: u64) -> Result<(), Stop> {
+    let invalid = || refuse(ErrorCode::NotFound, "invalid role or secret ID");
+    let Some(mut stored) = id.map_or(Ok(None), |id| records::get(tables, owner, &id))? else { return invalid() };
+    match &mut stored.record {
+        Record::SecretId(secret) if secret.expires_ms.is_none_or(|end_ms| time_ms < end_ms) => {
+            match &mut secret.uses_left {
+                None => {}
+                Some(0 | 1) => records::remove(tables, owner, &stored.record.id())?,
+                Some(left) => {
+                    *left -= 1;
+                    records::write(tables, &stored)?;
+                }
+            }
+            Ok(())
+        }
+        _ => invalid(),
+    }
+}
+
+fn new_delegate(
+    tables: &impl Tables,
+    owner: &Name,
+    policies: &BTreeSet<Name>,
+    token: &NewToken,
+) -> Result<Delegate, Stop> {
+    Ok(Delegate {
+        owner: owner.clone(),
+        key: clients::named(tables, owner)?.key,
+        owner_index: existing_owner(tables, owner)?.since_index,
+        login: None,
+        subject: token.subject.clone(),
+        policies: policies.clone(),
+        details: token.details.clone(),
+    })
+}
+
+fn open_orphan(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    delegate: Delegate,
+    token: &NewToken,
+) -> Result<Change, Stop> {
+    let owner = Owner::Delegate(Box::new(delegate));
+    sessions::open(tables, cx, &token.identity, owner, Origin::Owner, token.ttl_ms, token.max_ttl_ms)
+}
+
+pub(super) fn log_in(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    owner: &Name,
+    stored: Stored,
+    secret_id: Option<Digest>,
+    token: &NewToken,
+) -> Result<Change, Stop> {
+    let Record::Role(role) = stored.record else { return Err(StoreFault("a role is damaged".to_owned()).into()) };
+    if role.role_id.is_some() {
+        let id = secret_id.map(|hash| RecordId::SecretId(role.mount.clone(), role.name.clone(), hash));
+        spend(tables, owner, id, cx.cluster.time_ms)?;
+    }
+    let login = Some(LoggedIn { mount: role.mount, role: role.name, role_index: stored.created_index });
+    let delegate = Delegate { login, ..new_delegate(tables, owner, &role.policies, token)? };
+    open_orphan(tables, cx, delegate, token)
+}
+
+pub(super) fn create(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    owner: &Name,
+    policies: &BTreeSet<Name>,
+    is_orphan: bool,
+    token: &NewToken,
+) -> Result<Change, Stop> {
+    let parent = sessions::valid(tables, &cx.body().client, cx.cluster.time_ms)?.map(|(_, session)| session);
+    let delegate = match parent.as_ref().map(|parent| &parent.owner) {
+        Some(Owner::Delegate(_)) if is_orphan => {
+            return refuse(ErrorCode::PermissionDenied, "only the owner creates an orphan token");
+        }
+        Some(Owner::Delegate(parent)) if !policies.is_subset(&parent.policies) => {
+            return refuse(ErrorCode::InvalidArgument, "child policies must be subset of parent");
+        }
+        Some(Owner::Delegate(parent)) => {
+            let details = TokenDetails { networks: parent.details.networks.clone(), ..token.details.clone() };
+            Delegate { policies: policies.clone(), details, ..Delegate::clone(parent) }
+        }
+        _ => new_delegate(tables, owner, policies, token)?,
+    };
+    match parent.filter(|_| !is_orphan) {
+        Some(parent) => {
+            let owner = Owner::Delegate(Box::new(delegate));
+            sessions::open_child(tables, cx, &token.identity, owner, &parent, token.ttl_ms, token.max_ttl_ms)
+        }
+        None => open_orphan(tables, cx, delegate, token),
+    }
+}
