@@ -138,9 +138,9 @@ pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingK
 
 // Shared with the command line and the agent. Any release may change these.
 #[doc(hidden)]
-pub use self::access::oidc;
-#[doc(hidden)]
 pub use self::access::registry::Registered;
+#[doc(hidden)]
+pub use self::access::{delegation, oidc};
 #[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]

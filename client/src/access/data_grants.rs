@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{DataGrant, GrantCommand};
@@ -28,11 +29,23 @@ impl Client {
     /// # Errors
     /// What the table has for reads; `invalid_argument` from a cluster at state version 1, which has no such roles.
     pub async fn list_data_grants(&self) -> Result<BTreeMap<Name, BTreeSet<DataGrant>>, Error> {
+        match self.grant_pages(|after| GrantCommand::ListAll { after }).await {
+            // Below state version 4.
+            Err(error) if error.code() == ErrorCode::InvalidArgument => {
+                self.grant_pages(|after| GrantCommand::List { after }).await
+            }
+            all => all,
+        }
+    }
+
+    async fn grant_pages(
+        &self,
+        command: fn(String) -> GrantCommand,
+    ) -> Result<BTreeMap<Name, BTreeSet<DataGrant>>, Error> {
         let mut all = BTreeMap::new();
         let mut after = String::new();
         loop {
-            let page: GrantPage =
-                self.query_any("list of grants", self.prepare(GrantCommand::List { after: after.clone() })?).await?;
+            let page: GrantPage = self.query_any("list of grants", self.prepare(command(after.clone()))?).await?;
             let next = page_end(&after, page.last().map(|(name, _)| name.to_string()).unwrap_or_default())?;
             all.extend(page);
             let Some(next) = next else { return Ok(all) };

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::secret_id_hash;
@@ -195,18 +196,16 @@ impl Client {
         after: Option<PublicKey>,
         limit: usize,
     ) -> Result<Vec<Session>, Error> {
-        let mut all: Vec<Session> = Vec::new();
-        while all.len() <= limit {
-            let after = all.last().map(|last| last.identity).or(after);
-            let request = self.prepare(SessionCommand::List { role: role.cloned(), after })?;
-            let page: Vec<Session> = self.query_any("list of sessions", request).await?;
-            let text = |identity: Option<PublicKey>| identity.map(|identity| identity.to_string()).unwrap_or_default();
-            if page_end(&text(after), text(page.last().map(|last| last.identity)))?.is_none() {
-                break;
+        let list =
+            |command: SessionCommand| async move { self.query_any("list of sessions", self.prepare(command)?).await };
+        if role.is_none() {
+            match session_pages(after, limit, |after| list(SessionCommand::ListAll(after))).await {
+                // Below state version 4.
+                Err(error) if error.code() == ErrorCode::InvalidArgument => {}
+                all => return all,
             }
-            all.extend(page);
         }
-        Ok(all)
+        session_pages(after, limit, |after| list(SessionCommand::List { role: role.cloned(), after })).await
     }
 
     /// Who this client or session is, according to one node.
@@ -229,6 +228,17 @@ impl Client {
         self.ask_majority("this client's tenant", ask).await
     }
 
+    /// Whom this session acts for, according to a majority of the voters. `None` for a client.
+    #[doc(hidden)]
+    pub async fn session_owner(&self) -> Result<Option<Owner>, Error> {
+        let ask = |client: Self, node: Name| async move {
+            let request = client.prepare(SessionCommand::ShowOwn)?;
+            let caller = client.query_node::<Caller>(&node, "own identity", request, Vec::new()).await?;
+            Ok(caller.session.map(|session| session.owner))
+        };
+        self.ask_majority("whom this session acts for", ask).await
+    }
+
     /// Those of some actions that this client or session may take on a key or secret, at once or with approvals. The answer is one
     /// node's, and advisory.
     ///
@@ -248,4 +258,23 @@ impl Client {
         let command = SessionCommand::Authorise { action: action.to_owned(), target: target.to_owned() };
         self.by_majority().query_any("permission", self.prepare(command)?).await
     }
+}
+
+/// The sessions on the pages after an identity, until there are more than `limit`.
+pub(super) async fn session_pages<F: Future<Output = Result<Vec<Session>, Error>>>(
+    after: Option<PublicKey>,
+    limit: usize,
+    page_after: impl Fn(Option<PublicKey>) -> F,
+) -> Result<Vec<Session>, Error> {
+    let mut all: Vec<Session> = Vec::new();
+    while all.len() <= limit {
+        let after = all.last().map(|last| last.identity).or(after);
+        let page = page_after(after).await?;
+        let text = |identity: Option<PublicKey>| identity.map(|identity| identity.to_string()).unwrap_or_default();
+        if page_end(&text(after), text(page.last().map(|last| last.identity)))?.is_none() {
+            break;
+        }
+        all.extend(page);
+    }
+    Ok(all)
 }

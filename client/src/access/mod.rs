@@ -17,6 +17,8 @@ pub(crate) mod approvals;
 pub(crate) mod clients;
 mod configuration;
 pub(crate) mod data_grants;
+#[doc(hidden)]
+pub mod delegation;
 pub(crate) mod policies;
 pub(crate) mod registry;
 pub mod tenants;
@@ -24,3 +26,4 @@ pub mod tenants;
 pub mod mounts;
 
 pub mod leases;
+mod web;

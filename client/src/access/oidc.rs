@@ -1,29 +1,27 @@
 //! The client side of OpenID Connect, for `symbolon login` and the agent. Any release may change this module.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use rand_core::{OsRng, RngCore as _};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use symbolon_files::escape::excerpt;
+use symbolon_files::escape::{self, excerpt};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_rpc::http::post::{Receiver, ReceiverError};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use zeroize::Zeroizing;
 
+use super::web::failed;
+pub use super::web::{Web, origin};
 use crate::base::error::Error;
 
 /// The scopes that are asked for unless others are named.
 pub const DEFAULT_SCOPE: &str = "openid email profile";
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-const RESPONSE_BYTES: usize = 1 << 20;
+const DESCRIPTION_CHARS: usize = 300;
 const FORM: &str = "application/x-www-form-urlencoded";
 const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
 /// RFC 8628's pause between two polls, and what `slow_down` adds to it.
@@ -51,75 +49,6 @@ pub fn nonce_for(identity: &PublicKey) -> String {
 /// What [`nonce_for`] starts with. Such a token opens no other session.
 pub const NONCE_PREFIX: &str = "symbolon.";
 
-/// Calls that answer in JSON.
-#[derive(Clone, Default)]
-pub struct Web {
-    /// The CA certificates to trust, in place of the system's.
-    pub authorities: Option<PathBuf>,
-    /// The value of the `Authorization` header.
-    pub authorization: Option<Zeroizing<String>>,
-}
-
-impl Web {
-    /// A client without credentials.
-    #[must_use]
-    pub fn trusting(authorities: Option<&Path>) -> Self {
-        Self { authorities: authorities.map(Path::to_owned), authorization: None }
-    }
-
-    /// Sends a GET, or a POST of a content type and a body. Returns the status, and the body or else null.
-    ///
-    /// # Errors
-    /// `invalid_argument` unless the URL is https or on loopback; `unreachable` without an answer.
-    pub async fn call(&self, url: &str, body: Option<(&'static str, String)>) -> Result<(u16, Value), Error> {
-        let (status, json) = self.fetch(url, body).await?;
-        Ok((status, json.unwrap_or_default()))
-    }
-
-    async fn fetch(
-        &self,
-        url: &str,
-        body: Option<(&'static str, String)>,
-    ) -> Result<(u16, serde_json::Result<Value>), Error> {
-        let receiver = check_url(url, self.authorities.as_deref())?;
-        let headers = self.authorization.iter().map(|value| ("authorization", value.to_string()));
-        let fetch = receiver.fetch(headers.chain([("accept", "*/*".to_owned())]), body, RESPONSE_BYTES);
-        let answer = timeout(TIMEOUT, fetch).await.unwrap_or_else(|_| Err("no answer in time".to_owned()));
-        let (status, body) = answer.map_err(|why| failed(url, &why))?;
-        Ok((status, serde_json::from_slice(&Zeroizing::new(body))))
-    }
-
-    /// Fetches a document.
-    ///
-    /// # Errors
-    /// As [`Self::call`], also for another status than 200 or another form.
-    pub async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, Error> {
-        match self.fetch(url, None).await? {
-            (200, Err(error)) => Err(failed(url, &format!("the answer is not JSON: {error}"))),
-            (200, Ok(document)) => {
-                serde_json::from_value(document).map_err(|_| failed(url, "this is not the expected document"))
-            }
-            (status, _) => Err(failed(url, &format!("status {status}"))),
-        }
-    }
-}
-
-fn check_url(url: &str, authorities: Option<&Path>) -> Result<Receiver, Error> {
-    Receiver::parse(url, authorities, false).map_err(|error| {
-        let why = match error {
-            ReceiverError::Unencrypted => "http is for loopback only".to_owned(),
-            other => other.to_string(),
-        };
-        Error::new(ErrorCode::InvalidArgument, format!("cannot use {}: {why}", excerpt(url)))
-            .with_hint("use an https URL")
-    })
-}
-
-fn failed(url: &str, why: &str) -> Error {
-    Error::new(ErrorCode::Unreachable, format!("{}: {why}", excerpt(url)))
-        .with_hint("check the URL, and that its CA certificate is trusted")
-}
-
 /// What an issuer publishes about itself.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Discovery {
@@ -129,6 +58,19 @@ pub struct Discovery {
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
     device_authorization_endpoint: Option<String>,
+    userinfo_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// How an application sends its secret. RFC 6749 allows only one way in a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub enum ClientAuth {
+    /// In the `Authorization` header.
+    #[serde(rename = "client_secret_basic")]
+    Basic,
+    /// In the form.
+    #[serde(rename = "client_secret_post")]
+    Post,
 }
 
 impl Discovery {
@@ -144,6 +86,16 @@ impl Discovery {
         }
         Ok(found)
     }
+
+    /// The header, unless the issuer offers only the form.
+    fn client_auth(&self) -> ClientAuth {
+        let offers = |method| self.token_endpoint_auth_methods_supported.iter().flatten().any(|one| one == method);
+        if offers("client_secret_post") && !offers("client_secret_basic") {
+            ClientAuth::Post
+        } else {
+            ClientAuth::Basic
+        }
+    }
 }
 
 /// An application that is registered with an issuer.
@@ -151,7 +103,40 @@ pub struct SignIn {
     web: Web,
     discovery: Discovery,
     client_id: String,
+    client_secret: Option<Zeroizing<String>>,
+    /// How the secret is sent, if the issuer's document is not to decide.
+    pub client_auth: Option<ClientAuth>,
     scope: String,
+}
+
+/// What an issuer gives for a sign-in.
+pub struct Tokens {
+    /// The ID token.
+    pub id: Zeroizing<String>,
+    access: Option<Zeroizing<String>>,
+}
+
+/// An issuer's error, as RFC 6749 has it.
+struct IssuerError {
+    code: String,
+    description: Option<String>,
+}
+
+impl IssuerError {
+    fn of(answer: &Value) -> Self {
+        let text = |name| answer.get(name).and_then(Value::as_str).map(str::to_owned);
+        let code = text("error").unwrap_or_else(|| "the issuer's answer is incomplete".to_owned());
+        Self { code, description: text("error_description") }
+    }
+}
+
+impl From<IssuerError> for Error {
+    fn from(IssuerError { code, description }: IssuerError) -> Self {
+        let error = refused(&code);
+        let Some(description) = description else { return error };
+        let description = String::from_iter(escape::line(&description).chars().take(DESCRIPTION_CHARS));
+        Self::new(error.code(), format!("{}: {description}", error.message())).with_hint(error.hint())
+    }
 }
 
 /// What a person is asked to do on another device.
@@ -181,17 +166,16 @@ impl Attempt {
 impl SignIn {
     /// The application with this client id, and its secret if the issuer requires one.
     #[must_use]
-    pub fn new(
-        mut web: Web,
-        discovery: Discovery,
-        (client_id, client_secret): (&str, Option<&str>),
-        scope: &str,
-    ) -> Self {
-        let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-        let basic =
-            |secret| format!("Basic {}", STANDARD.encode(format!("{}:{}", encoded(client_id), encoded(secret))));
-        web.authorization = client_secret.map(basic).map(Zeroizing::new);
-        Self { web, discovery, client_id: client_id.to_owned(), scope: scope.to_owned() }
+    pub fn new(web: Web, discovery: Discovery, (client_id, client_secret): (&str, Option<&str>), scope: &str) -> Self {
+        let client_secret = client_secret.map(|secret| Zeroizing::new(secret.to_owned()));
+        Self {
+            web,
+            discovery,
+            client_id: client_id.to_owned(),
+            client_secret,
+            client_auth: None,
+            scope: scope.to_owned(),
+        }
     }
 
     fn endpoint<'a>(&self, url: Option<&'a String>, flow: &str) -> Result<&'a str, Error> {
@@ -205,6 +189,29 @@ impl SignIn {
             .append_pair("client_id", &self.client_id)
             .extend_pairs(pairs)
             .finish()
+    }
+
+    /// Posts a form as this application.
+    async fn post(&self, url: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
+        let mut web = self.web.clone();
+        let form = match (&self.client_secret, self.client_auth.unwrap_or_else(|| self.discovery.client_auth())) {
+            (None, _) => self.form(pairs),
+            (Some(secret), ClientAuth::Post) => self.form(&[pairs, &[("client_secret", secret.as_str())]].concat()),
+            (Some(secret), ClientAuth::Basic) => {
+                let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+                let credentials = Zeroizing::new(format!("{}:{}", encoded(&self.client_id), encoded(secret)));
+                web.authorization = Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(&credentials))));
+                form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+            }
+        };
+        let (_, mut answer) = web.call(url, Some((FORM, form))).await?;
+        // Errors reach whoever signs in, and some issuers repeat what they were sent.
+        if let Some((Value::String(text), secret)) =
+            answer.get_mut("error_description").zip(self.client_secret.as_ref())
+        {
+            *text = text.replace(secret.as_str(), "(hidden)");
+        }
+        Ok(answer)
     }
 
     /// Where to send the browser.
@@ -228,7 +235,7 @@ impl SignIn {
     ) -> Result<String, Error> {
         let endpoint = self.endpoint(self.discovery.authorization_endpoint.as_ref(), "sign-in by browser")?;
         // A program opens it.
-        check_url(endpoint, self.web.authorities.as_deref())?;
+        self.web.receiver(endpoint)?;
         let query = self.form(&[
             ("response_type", "code"),
             ("scope", &self.scope),
@@ -251,11 +258,14 @@ impl SignIn {
     ///
     /// # Errors
     /// `permission_denied` if the query belongs to another attempt or the issuer refuses; otherwise as [`Web::call`].
-    pub async fn finish(&self, attempt: &Attempt, redirect_uri: &str, query: &str) -> Result<Zeroizing<String>, Error> {
+    pub async fn finish(&self, attempt: &Attempt, redirect_uri: &str, query: &str) -> Result<Tokens, Error> {
         let code = match parameter(query, "code") {
             _ if !Self::is_answer(attempt, query) => return Err(refused("the answer belongs to another sign-in")),
             Some(code) => code,
-            None => return Err(refused(&parameter(query, "error").unwrap_or_default())),
+            None => {
+                let code = parameter(query, "error").unwrap_or_default();
+                return Err(IssuerError { code, description: parameter(query, "error_description") }.into());
+            }
         };
         self.exchange(attempt, redirect_uri, &code).await
     }
@@ -264,19 +274,26 @@ impl SignIn {
     ///
     /// # Errors
     /// As [`SignIn::finish`].
-    pub async fn exchange(
-        &self,
-        attempt: &Attempt,
-        redirect_uri: &str,
-        code: &str,
-    ) -> Result<Zeroizing<String>, Error> {
+    pub async fn exchange(&self, attempt: &Attempt, redirect_uri: &str, code: &str) -> Result<Tokens, Error> {
         let grant = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", redirect_uri),
             ("code_verifier", &attempt.0),
         ];
-        self.id_token(&grant).await?.map_err(|error| refused(&error))
+        Ok(self.tokens(&grant).await??)
+    }
+
+    /// The claims from the issuer's UserInfo endpoint, if it has one.
+    ///
+    /// # Errors
+    /// As [`Web::get`].
+    pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<Value>, Error> {
+        let Some((url, token)) = self.discovery.userinfo_endpoint.as_ref().zip(tokens.access.as_ref()) else {
+            return Ok(None);
+        };
+        let authorization = Some(Zeroizing::new(format!("Bearer {}", token.as_str())));
+        Web { authorization, ..self.web.clone() }.get(url).await.map(Some)
     }
 
     /// Begins a sign-in on another device.
@@ -285,8 +302,8 @@ impl SignIn {
     /// `unsupported` if the issuer does not offer that; otherwise as [`Self::finish`].
     pub async fn device_code(&self) -> Result<DeviceCode, Error> {
         let url = self.endpoint(self.discovery.device_authorization_endpoint.as_ref(), "the device flow")?;
-        let (_, answer) = self.web.call(url, Some((FORM, self.form(&[("scope", &self.scope)])))).await?;
-        DeviceCode::deserialize(&answer).map_err(|_| refused(error_of(&answer)))
+        let answer = self.post(url, &[("scope", &self.scope)]).await?;
+        DeviceCode::deserialize(&answer).map_err(|_| IssuerError::of(&answer).into())
     }
 
     /// Waits until the person has entered the code, and returns the ID token.
@@ -299,31 +316,28 @@ impl SignIn {
         let mut pause = code.interval.map_or(POLL, |seconds| Duration::from_secs(seconds.clamp(1, 60)));
         while started.elapsed() < lifetime {
             sleep(pause).await;
-            match self.id_token(&[("grant_type", DEVICE_GRANT), ("device_code", &code.device_code)]).await? {
-                Ok(token) => return Ok(token),
-                Err(error) if error == "authorization_pending" => {}
-                Err(error) if error == "slow_down" => pause += POLL,
-                Err(error) => return Err(refused(&error)),
+            match self.tokens(&[("grant_type", DEVICE_GRANT), ("device_code", &code.device_code)]).await? {
+                Ok(tokens) => return Ok(tokens.id),
+                Err(error) if error.code == "authorization_pending" => {}
+                Err(error) if error.code == "slow_down" => pause += POLL,
+                Err(error) => return Err(error.into()),
             }
         }
         Err(refused("the code has expired"))
     }
 
-    /// The inner error is the issuer's error code.
-    async fn id_token(&self, grant: &[(&str, &str)]) -> Result<Result<Zeroizing<String>, String>, Error> {
-        let url = self.endpoint(self.discovery.token_endpoint.as_ref(), "a token endpoint")?;
-        let (_, answer) = self.web.call(url, Some((FORM, self.form(grant)))).await?;
-        let token = answer.get("id_token").and_then(Value::as_str).map(|token| Zeroizing::new(token.to_owned()));
-        Ok(token.ok_or_else(|| error_of(&answer).to_owned()))
+    async fn tokens(&self, grant: &[(&str, &str)]) -> Result<Result<Tokens, IssuerError>, Error> {
+        let answer =
+            self.post(self.endpoint(self.discovery.token_endpoint.as_ref(), "a token endpoint")?, grant).await?;
+        let token = |name| answer.get(name).and_then(Value::as_str).map(|token| Zeroizing::new(token.to_owned()));
+        Ok(token("id_token")
+            .map(|id| Tokens { id, access: token("access_token") })
+            .ok_or_else(|| IssuerError::of(&answer)))
     }
 }
 
 fn parameter(query: &str, name: &str) -> Option<String> {
     form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
-}
-
-fn error_of(answer: &Value) -> &str {
-    answer.get("error").and_then(Value::as_str).unwrap_or("the issuer's answer is incomplete")
 }
 
 fn refused(why: &str) -> Error {

@@ -34,6 +34,13 @@ pub fn fit_name(text: &str) -> Result<Name, Error> {
     Ok(Name::new(text).or_else(shortened).map_err(Refusal::from)?)
 }
 
+/// Whether a text ends as the names do that [`fit_name`] has shortened.
+#[must_use]
+pub fn looks_shortened(text: &str) -> bool {
+    text.rsplit_once('.')
+        .is_some_and(|(_, hash)| hash.len() == HASH_DIGITS && hash.bytes().all(|c| c.is_ascii_hexdigit()))
+}
+
 /// What [`fit_name`] keeps of a text that it shortens.
 #[must_use]
 pub fn name_prefix(text: &str) -> String {

@@ -1,5 +1,5 @@
-//! What a change of access does beyond what it names: whose access it widens, which login roles it disables, and
-//! which data a new tenant takes over.
+//! What a change of access does beyond what it names: whose access it widens, which login roles and delegations it
+//! ends, and which data a new tenant takes over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,11 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::internal::config::{AtomicChange, ConfigCommand};
 use symbolon_protocol::internal::widening::{AccessRules, Grantee, Widened};
 use symbolon_protocol::limits::PAGE_ITEMS;
-use symbolon_protocol::request::{Action, Command, LoginCommand, Tenant, TenantCommand};
+use symbolon_protocol::request::{Action, ClientCommand, Command, DataGrant, LoginCommand, Tenant, TenantCommand};
 use symbolon_protocol::table::StoreFault;
 
 use super::names::first_of;
+use crate::access::delegation::{Collection, Delegations};
 use crate::access::registry::{Registered, if_supported};
 use crate::base::error::Error;
 use crate::transport::client::Client;
@@ -19,7 +20,16 @@ use crate::transport::client::Client;
 /// The warnings about a command that has not run yet.
 pub async fn of(client: &Client, command: &Command) -> Vec<String> {
     let found = match command {
-        Command::Action(Action::RemoveClient { name }) => disabled_roles(client, name).await,
+        Command::Action(Action::RemoveClient { name }) => {
+            tokio::try_join!(disabled_roles(client, name), lost_delegations(client, name))
+                .map(|(roles, delegations)| [roles, delegations].concat())
+        }
+        Command::Client(ClientCommand::RemoveGrants { name, data_grants, .. })
+            if data_grants.contains(&DataGrant::delegator()) =>
+        {
+            tokio::try_join!(widened(client, command), lost_delegations(client, name))
+                .map(|(widened, delegations)| [widened, delegations].concat())
+        }
         Command::Tenant(TenantCommand::Add(tenant)) => taken_over(client, tenant).await,
         Command::Config(ConfigCommand::Apply(change)) => of_atomic_change(client, change).await,
         _ if AccessRules::can_be_widened_by(command) => widened(client, command).await,
@@ -100,6 +110,20 @@ async fn disabled_roles(client: &Client, broker: &Name) -> Result<Vec<String>, E
         warnings.push(format!("the sessions that {broker} has opened under these login roles end: {roles}"));
     }
     Ok(warnings)
+}
+
+/// What ends with an owner.
+async fn lost_delegations(client: &Client, owner: &Name) -> Result<Vec<String>, Error> {
+    if !client.owners().await?.contains(owner) {
+        return Ok(Vec::new());
+    }
+    let delegations = Delegations::new(client.twin(), owner.clone());
+    let policies = delegations.list(&Collection::Policies).await?.len();
+    let mounts = delegations.list(&Collection::Mounts).await?.len();
+    Ok(vec![format!(
+        "the delegated sessions of {owner} end, and its ACL policies ({policies}) and auth mounts ({mounts}) are deleted. \
+         Giving the role again does not bring them back. To change only an owner's key, use `symbolon client set-identity`"
+    )])
 }
 
 /// The keys, secrets and mounts that lie in a tenant before it exists. Only the first page of each is read.

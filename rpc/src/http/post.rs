@@ -1,4 +1,4 @@
-//! One HTTP request, to a webhook or an identity provider. Redirects are not followed.
+//! One HTTP request, to a webhook or an identity provider. Redirects are left to the caller.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http_body_util::{BodyExt as _, Limited};
+pub use hyper::Uri;
 use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION, RETRY_AFTER, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::http::uri::Authority;
-use hyper::{Method, Request, Response, Uri};
+use hyper::upgrade::Upgraded;
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -19,7 +21,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use symbolon_files::{input, text};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::lookup_host;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
 use crate::connect::race;
@@ -41,6 +43,8 @@ pub struct Receiver {
     path: String,
     /// None in the clear.
     tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// The host and port of an HTTP proxy.
+    proxy: Option<(String, u16)>,
 }
 
 /// What is read of a response.
@@ -50,6 +54,17 @@ pub struct Reply {
     pub status: u16,
     /// The `Retry-After` header.
     pub retry_after: Option<String>,
+}
+
+/// A response with its body.
+#[non_exhaustive]
+pub struct Answer {
+    /// The status code.
+    pub status: u16,
+    /// The `Location` header of a redirect.
+    pub location: Option<String>,
+    /// The body, which may hold secrets.
+    pub body: Vec<u8>,
 }
 
 /// Why a [`Receiver`] cannot be made. It never holds the URL.
@@ -93,6 +108,18 @@ impl Receiver {
     /// # Errors
     /// What is wrong, without the URL.
     pub fn parse(url: &str, authorities: Option<&Path>, allow_http: bool) -> Result<Self, ReceiverError> {
+        Self::parse_with(url, || tls_config(authorities), allow_http)
+    }
+
+    /// The same with a TLS client of the caller's, which is made only for HTTPS.
+    ///
+    /// # Errors
+    /// What is wrong, without the URL.
+    pub fn parse_with(
+        url: &str,
+        tls: impl FnOnce() -> Result<ClientConfig, String>,
+        allow_http: bool,
+    ) -> Result<Self, ReceiverError> {
         use ReceiverError::{Invalid, Unencrypted};
         let wrong = || Invalid("the URL must begin with https:// and name a host".to_owned());
         let uri: Uri = url.parse().map_err(|_| wrong())?;
@@ -109,14 +136,26 @@ impl Receiver {
         }
         let tls = if is_tls {
             let name = ServerName::try_from(host.clone()).map_err(|_| wrong())?;
-            Some((TlsConnector::from(Arc::new(tls_config(authorities).map_err(Invalid)?)), name))
+            Some((TlsConnector::from(Arc::new(tls().map_err(Invalid)?)), name))
         } else {
             None
         };
         let port = port(authority).map_err(Invalid)?.unwrap_or(if is_tls { 443 } else { 80 });
         // Unlike `path_and_query`, `path` is never empty.
         let path = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
-        Ok(Self { address: (host, port), host: authority.as_str().to_owned(), path, tls })
+        Ok(Self { address: (host, port), host: authority.as_str().to_owned(), path, tls, proxy: None })
+    }
+
+    /// The same receiver, reached through a tunnel of the proxy at `http://HOST:PORT`. Without TLS it is reached directly,
+    /// since the proxy would see everything.
+    ///
+    /// # Errors
+    /// If that is not the proxy's URL.
+    pub fn through(self, proxy: &str) -> Result<Self, ReceiverError> {
+        let wrong = || "a proxy is given as http://HOST:PORT, without a name or password".to_owned();
+        let proxy = Self::parse_with(proxy, || Err(wrong()), true).ok().filter(|proxy| proxy.path == "/");
+        let proxy = proxy.ok_or_else(|| ReceiverError::Invalid(wrong()))?;
+        Ok(Self { proxy: self.tls.is_some().then_some(proxy.address), ..self })
     }
 
     /// Sends a body. The caller sets the timeout.
@@ -145,12 +184,28 @@ impl Receiver {
         body: Option<(&'static str, String)>,
         limit: usize,
     ) -> Result<(u16, Vec<u8>), String> {
+        let answer = self.call(headers, body, limit).await?;
+        Ok((answer.status, answer.body))
+    }
+
+    /// [`Receiver::fetch`], with the target of a redirect.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub async fn call(
+        &self,
+        headers: impl Iterator<Item = (&'static str, String)>,
+        body: Option<(&'static str, String)>,
+        limit: usize,
+    ) -> Result<Answer, String> {
         let (request, body) = match body {
             Some((kind, body)) => (self.request(Method::POST, headers).header(CONTENT_TYPE, kind), body),
             None => (self.request(Method::GET, headers), String::new()),
         };
         let answer = self.send(request, body, Some(limit)).await?;
-        Ok((answer.status().as_u16(), answer.into_body()))
+        let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
+        let location = location.and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Ok(Answer { status: answer.status().as_u16(), location, body: answer.into_body() })
     }
 
     fn request(&self, method: Method, headers: impl Iterator<Item = (&'static str, String)>) -> Builder {
@@ -165,8 +220,38 @@ impl Receiver {
 
     async fn send(&self, request: Builder, body: String, limit: Option<usize>) -> Result<Response<Vec<u8>>, String> {
         let request = request.body(body).map_err(|error| error.to_string())?;
-        let stream = async { race(lookup_host(self.address.clone()).await?.collect()).await }.await;
-        let stream = stream.map_err(|error| format!("the receiver cannot be reached: {error}"))?;
+        let dial = |address: (String, u16)| async { race(lookup_host(address).await?.collect()).await };
+        let Some(proxy) = &self.proxy else {
+            let stream = dial(self.address.clone()).await;
+            let stream = stream.map_err(|error| format!("the receiver cannot be reached: {error}"))?;
+            return self.send_over(stream, request, limit).await;
+        };
+        let stream = dial(proxy.clone()).await.map_err(|error| format!("the proxy cannot be reached: {error}"))?;
+        let tunnel = self.tunnel(stream).await.map_err(|why| format!("the proxy opens no tunnel: {why}"))?;
+        self.send_over(tunnel, request, limit).await
+    }
+
+    async fn tunnel(&self, proxy: TcpStream) -> Result<TokioIo<Upgraded>, Box<dyn std::error::Error + Send + Sync>> {
+        let target = match &self.address {
+            (host, port) if host.contains(':') => format!("[{host}]:{port}"),
+            (host, port) => format!("{host}:{port}"),
+        };
+        let (mut sender, connection) = http1::handshake(TokioIo::new(proxy)).await?;
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(connection.with_upgrades());
+        let answer = sender.send_request(Request::connect(&target).header(HOST, &target).body(String::new())?).await?;
+        if !answer.status().is_success() {
+            return Err(format!("status {}", answer.status().as_u16()).into());
+        }
+        Ok(TokioIo::new(hyper::upgrade::on(answer).await?))
+    }
+
+    async fn send_over(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        request: Request<String>,
+        limit: Option<usize>,
+    ) -> Result<Response<Vec<u8>>, String> {
         match &self.tls {
             Some((connector, name)) => {
                 let stream = connector.connect(name.clone(), stream).await.map_err(|error| tls_failure(&error))?;

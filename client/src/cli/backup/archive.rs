@@ -17,8 +17,8 @@ use crate::cli::common::meter::Meter;
 use crate::cli::common::out::{Done, Stop, first_of, usage};
 
 pub(super) const FIRST_FORMAT_LACKS: &str = "this file has the first format, which leaves out tenants, login roles, the \
-    subjects of clients, mounts, leases, settings, schedules, deletion locks and waiting times, the rule for earlier \
-    versions, and the rules and labels of secrets";
+    subjects of clients, owners with their ACL policies and auth methods, mounts, leases, settings, schedules, \
+    deletion locks and waiting times, the rule for earlier versions, and the rules and labels of secrets";
 
 pub(super) fn cluster_id(text: &str) -> Result<ClusterId, &'static str> {
     // It may have been dictated in groups.

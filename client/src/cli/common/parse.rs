@@ -92,10 +92,9 @@ pub(crate) fn any_role(text: &str) -> Result<AnyRole, String> {
         "broker" => return Ok(AnyRole::Broker),
         _ => {}
     }
-    text.parse()
-        .map(AnyRole::Data)
-        .or_else(|_| role(text).map(AnyRole::Plain))
-        .map_err(|plain| format!("{plain}, backup, broker, {}", DataRole::ALL.map(DataRole::name).join(", ")))
+    text.parse().map(AnyRole::Data).or_else(|_| role(text).map(AnyRole::Plain)).map_err(|plain| {
+        format!("{plain}, backup, broker, delegator, {}", DataRole::ALL.map(DataRole::name).join(", "))
+    })
 }
 
 pub(crate) fn tenant(text: &str) -> Result<symbolon_client::tenants::Tenant, String> {

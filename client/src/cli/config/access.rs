@@ -129,7 +129,11 @@ fn role_texts(grants: &BTreeSet<Grant>, data_grants: &BTreeSet<DataGrant>) -> Ve
         true => role.to_string(),
         false => format!("{role}={keys}"),
     });
-    on_keys.chain(data_grants.iter().map(|DataGrant { role, pattern }| format!("{role}={pattern}"))).collect()
+    let on_data = data_grants.iter().map(|grant| match *grant == DataGrant::delegator() {
+        true => grant.role.to_string(),
+        false => format!("{}={}", grant.role, grant.pattern),
+    });
+    on_keys.chain(on_data).collect()
 }
 
 fn client(stated: &file::Client, place: &Place, present: Option<&ClientEntry>) -> Checked<ClientEntry> {

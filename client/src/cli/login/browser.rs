@@ -46,7 +46,7 @@ pub(super) async fn sign_in(
     let Ok(query) = timeout(WAIT, redirected(&listener, &attempt)).await else {
         return fail(ErrorCode::DeadlineExceeded, "nobody signed in within five minutes");
     };
-    Ok(issuer.finish(&attempt, &redirect_uri, &query).await?)
+    Ok(issuer.finish(&attempt, &redirect_uri, &query).await?.id)
 }
 
 /// The address is printed too, so a failure needs no message.

@@ -66,6 +66,9 @@ pub(crate) struct Args {
     /// CA certificates of the issuer, in place of the system's
     #[arg(long, value_name = "FILE")]
     issuer_ca_file: Option<PathBuf>,
+    /// HTTP proxy through which the issuer is reached, such as http://proxy:3128
+    #[arg(long, value_name = "URL")]
+    issuer_proxy: Option<String>,
     /// Name of the profile to save; the first profile becomes the default [default: the login role's]
     #[arg(long, value_name = "PROFILE", value_parser = parse::name)]
     save_as: Option<Name>,
@@ -177,7 +180,7 @@ fn read_secret(file: &SecretFile) -> Done<Zeroizing<String>> {
 async fn sign_in(context: &Context, args: &Args, nonce: &str) -> Done<Zeroizing<String>> {
     let secret = args.client_secret_file.as_ref().map(read_secret).transpose()?;
     let SignInDetails { issuer, client_id } = ask_agent(args, &format!("role/{}", args.role), None).await?;
-    let web = Web::trusting(args.issuer_ca_file.as_deref());
+    let web = Web { proxy: args.issuer_proxy.clone(), ..Web::trusting(args.issuer_ca_file.as_deref()) };
     let discovery = Discovery::fetch(&web, &issuer).await?;
     let issuer = SignIn::new(web, discovery, (&client_id, secret.as_ref().map(|secret| secret.as_str())), &args.scope);
     if !args.device {

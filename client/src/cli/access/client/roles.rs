@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use symbolon_client::{DataGrant, Name};
+use symbolon_client::{DataGrant, DataRole, Name};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{Action, Command, Grant, GrantCommand};
 
@@ -13,7 +13,8 @@ use crate::cli::common::parse::{self, AnyRole};
 pub(crate) struct Args {
     /// Roles, separated by commas: admin (everything), key-admin (create and manage keys), signer (sign), digest-signer
     /// (also sign digests, with ECDSA and RSA keys only), auditor (read), operator (manage nodes and shares), backup (read,
-    /// and run backups), broker (nothing, until a login role names it), encrypter, decrypter, deriver (derived keys and
+    /// and run backups), broker (nothing, until a login role names it), delegator (subdivide its other rights with Vault's
+    /// policies and auth methods), encrypter, decrypter, deriver (derived keys and
     /// MACs), secret-reader, secret-writer or secret-admin (share, roll back and delete secrets)
     #[arg(long = "role", value_name = "ROLE", required = true, value_delimiter = ',', value_parser = parse::any_role)]
     roles: Vec<AnyRole>,
@@ -47,7 +48,9 @@ impl Args {
             }
         }
         let is_for_secrets = |role: &AnyRole| matches!(role, AnyRole::Data(role) if role.is_for_secrets());
-        let is_for_keys = |role: &AnyRole| !is_for_secrets(role) && !matches!(role, AnyRole::Broker);
+        let is_for_keys = |role: &AnyRole| {
+            !is_for_secrets(role) && !matches!(role, AnyRole::Broker | AnyRole::Data(DataRole::Delegator))
+        };
         for (flag, patterns, is_used) in [
             ("--key", &self.keys, self.roles.iter().any(is_for_keys)),
             ("--secret", &self.secrets, self.roles.iter().any(is_for_secrets)),
@@ -62,6 +65,7 @@ impl Args {
     fn of_role(&self, role: AnyRole) -> Done<Vec<Assignment>> {
         Ok(match role {
             AnyRole::Broker => vec![Assignment::Broker],
+            AnyRole::Data(DataRole::Delegator) => vec![Assignment::Data(DataGrant::delegator())],
             AnyRole::Backup if self.keys.iter().all(|pattern| pattern == "*") => vec![Assignment::Backup],
             AnyRole::Backup => return usage("role `backup` is for the whole cluster", "leave --key and --secret out"),
             AnyRole::Plain(role) if role.is_steward() => match self.keys.iter().all(|pattern| pattern == "*") {
@@ -105,6 +109,7 @@ impl Assignment {
 
     pub(super) fn pattern(&self) -> Option<&str> {
         match self {
+            Self::Data(grant) if grant.role == DataRole::Delegator => None,
             Self::Plain(Grant { keys: pattern, .. }) | Self::Data(DataGrant { pattern, .. }) => Some(pattern),
             Self::Backup => Some("*"),
             Self::Broker => None,

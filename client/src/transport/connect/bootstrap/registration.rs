@@ -49,7 +49,8 @@ impl FromStr for RequestedRole {
         let pattern = parts.next().map(str::to_owned);
         let plain = Role::ALL.into_iter().find(|role| role.name() == name);
         let needed = || pattern.clone().ok_or_else(|| format!("say what this role covers, as in '{name}=app-*'"));
-        if COMPOSITE_ROLES.contains(&name) || plain.is_some_and(Role::is_steward) {
+        if COMPOSITE_ROLES.contains(&name) || name == DataRole::Delegator.name() || plain.is_some_and(Role::is_steward)
+        {
             if pattern.is_some() {
                 return Err(format!("role `{name}` is for the whole cluster, and takes no pattern"));
             }
@@ -60,7 +61,7 @@ impl FromStr for RequestedRole {
         } else {
             let plain = Role::ALL.map(|role| role.name()).join(", ");
             let data = DataRole::ALL.map(DataRole::name).join(", ");
-            return Err(format!("the roles are {plain}, {}, {data}", COMPOSITE_ROLES.join(", ")));
+            return Err(format!("the roles are {plain}, {}, delegator, {data}", COMPOSITE_ROLES.join(", ")));
         }
         Ok(Self { name: name.to_owned(), pattern })
     }

@@ -1,0 +1,165 @@
+//! An owner's ACL policies, auth methods and delegated sessions (`docs/spec/delegation.md`), for the agent and the command
+//! line. They need state version 4. Any release may change this module.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::{Digest, Name};
+use symbolon_protocol::identity::PublicKey;
+pub use symbolon_protocol::internal::delegation::{
+    AclPolicy, AuthMethod, AuthMount, AuthRole, Collection, Delegate, LoggedIn, NewToken, Record, RecordId, SecretId,
+    Shown, Stored, TokenDetails, TokenKind,
+};
+use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, login_name_hash};
+use symbolon_protocol::limits::DELEGATION_CACHE_MS;
+use symbolon_protocol::request::DataGrant;
+use symbolon_protocol::state::sessions::Session;
+use symbolon_protocol::wire::Wire;
+
+use crate::access::logins::session_pages;
+use crate::access::policies::AccessChange;
+use crate::base::clock::millis;
+use crate::base::error::Error;
+use crate::transport::client::Client;
+
+/// What one owner has delegated. Reads are one node's word, unless the client [asks a majority](Client::by_majority).
+///
+/// Every method fails with `permission_denied` unless the owner has the role `delegator`, and otherwise as the table has it.
+pub struct Delegations {
+    client: Client,
+    owner: Name,
+}
+
+impl Client {
+    /// The clients with the role `delegator`.
+    #[doc(hidden)]
+    pub async fn owners(&self) -> Result<Vec<Name>, Error> {
+        let grants = super::registry::if_supported(self.list_data_grants().await)?.into_iter();
+        Ok(grants.filter(|(_, grants)| grants.contains(&DataGrant::delegator())).map(|(name, _)| name).collect())
+    }
+}
+
+#[expect(clippy::missing_errors_doc, reason = "the type states them")]
+impl Delegations {
+    /// Changes take the identity of the owner, or of its own child session. Whoever may list clients can read.
+    #[must_use]
+    pub const fn new(client: Client, owner: Name) -> Self {
+        Self { client, owner }
+    }
+
+    fn command(&self, operation: Delegation) -> DelegationCommand {
+        DelegationCommand { owner: self.owner.clone(), operation }
+    }
+
+    async fn ask<A: Wire>(&self, what: &str, operation: Delegation) -> Result<A, Error> {
+        self.client.query_any(what, self.client.prepare(self.command(operation))?).await
+    }
+
+    async fn order(&self, operation: Delegation) -> Result<(), Error> {
+        self.client.order_command(self.command(operation)).await.map(drop)
+    }
+
+    /// Returns once no agent uses what it has read before.
+    async fn change(&self, operation: Delegation) -> Result<AccessChange, Error> {
+        let change = self.client.change_access(&self.owner, self.command(operation)).await?;
+        tokio::time::sleep(Duration::from_millis(DELEGATION_CACHE_MS)).await;
+        Ok(change)
+    }
+
+    /// Those of up to 64 records that exist, and the revision of the policies.
+    pub async fn show(&self, ids: BTreeSet<RecordId>) -> Result<Shown, Error> {
+        self.ask("records of an owner", Delegation::Show(ids)).await
+    }
+
+    /// One record.
+    pub async fn get(&self, id: &RecordId) -> Result<Option<Stored>, Error> {
+        let shown = self.show([id.clone()].into()).await?;
+        Ok(shown.records.into_iter().find(|stored| stored.record.id() == *id))
+    }
+
+    /// The records of a collection, in order.
+    pub async fn list(&self, collection: &Collection) -> Result<Vec<Stored>, Error> {
+        let mut all: Vec<Stored> = Vec::new();
+        loop {
+            let after = all.last().map(|last| last.record.id());
+            let operation = Delegation::List { collection: collection.clone(), after: after.clone() };
+            let page: Vec<Stored> = self.ask("list of an owner's records", operation).await?;
+            match page.last() {
+                None => return Ok(all),
+                Some(last) if Some(last.record.id()) <= after => {
+                    return Err(Error::new(ErrorCode::VerificationFailed, "a node's list does not advance"));
+                }
+                Some(_) => all.extend(page),
+            }
+        }
+    }
+
+    /// The role that a login names: by its role id for AppRole, and else by its name. Only a hash of that is sent.
+    pub async fn find_role(&self, mount: &Name, login_name: &str) -> Result<Option<Stored>, Error> {
+        self.ask("auth role", Delegation::FindRole(mount.clone(), login_name_hash(login_name))).await
+    }
+
+    /// Stores a policy, mount or role. It fails with `wrong_state` unless `before` and `parent` are still in force.
+    pub async fn put(
+        &self,
+        record: Record,
+        before: Option<&Stored>,
+        parent: Option<&Stored>,
+    ) -> Result<AccessChange, Error> {
+        let replaces = before.map(Stored::digest);
+        self.change(Delegation::Put { record, replaces, parent: parent.map(Stored::digest) }).await
+    }
+
+    /// Adds a secret id to a role. No agent caches those.
+    pub async fn add_secret_id(&self, secret_id: SecretId, role: &Stored) -> Result<(), Error> {
+        let record = Record::SecretId(secret_id);
+        self.order(Delegation::Put { record, replaces: None, parent: Some(role.digest()) }).await
+    }
+
+    /// Removes a record and all below it, or fails with `not_found`.
+    pub async fn remove(&self, id: RecordId) -> Result<AccessChange, Error> {
+        self.change(Delegation::Remove(id)).await
+    }
+
+    /// Opens a session for a credential that meets the requirements with the digest `checked`. It fails with `wrong_state`
+    /// if those have changed, and with `not_found` for a secret id that is not valid.
+    pub async fn log_in(
+        &self,
+        role: &AuthRole,
+        checked: Digest,
+        secret_id: Option<Digest>,
+        token: NewToken,
+    ) -> Result<(), Error> {
+        self.order(Delegation::LogIn { mount: role.mount.clone(), role: role.name.clone(), checked, secret_id, token })
+            .await
+    }
+
+    /// Opens a session with policies. A delegated session may do that too, with a subset of its own.
+    pub async fn create_token(&self, policies: BTreeSet<Name>, is_orphan: bool, token: NewToken) -> Result<(), Error> {
+        self.order(Delegation::CreateToken { policies, is_orphan, token }).await
+    }
+
+    /// One of the owner's sessions.
+    pub async fn token(&self, identity: PublicKey) -> Result<Option<Session>, Error> {
+        match self.ask("session", Delegation::ShowToken(identity)).await {
+            Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The owner's sessions after an identity. It stops once it has more than `limit`.
+    pub async fn tokens(&self, after: Option<PublicKey>, limit: usize) -> Result<Vec<Session>, Error> {
+        session_pages(after, limit, |after| self.ask("list of sessions", Delegation::ListTokens(after))).await
+    }
+
+    /// Extends one of them to `ttl` from now, or as far as its limits allow.
+    pub async fn renew_token(&self, identity: PublicKey, ttl: Duration) -> Result<(), Error> {
+        self.order(Delegation::RenewToken(identity, millis(ttl))).await
+    }
+
+    /// Revokes one of them and its children, or fails with `not_found`.
+    pub async fn revoke_token(&self, identity: PublicKey) -> Result<AccessChange, Error> {
+        self.client.change_access(&self.owner, self.command(Delegation::RevokeToken(identity))).await
+    }
+}
