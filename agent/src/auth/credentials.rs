@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use symbolon_client::Error;
+use symbolon_client::delegation::Delegate;
 use symbolon_client::logins::Session;
 use symbolon_files::secret::show_path;
 use symbolon_protocol::error::ErrorCode;
 
 use super::aws_file::{self, AccessKey};
+use super::delegator::Delegator;
 use super::login::Broker;
 use super::sessions::{Minter, Purpose, Sessions};
 use super::token_file::{self, SHORT_TOKEN, Token};
@@ -28,6 +30,7 @@ pub(crate) struct Credentials {
     access_keys: HashMap<String, (AccessKey, Arc<Backend>)>,
     sessions: Sessions,
     broker: Option<Broker>,
+    delegators: Vec<Arc<Delegator>>,
 }
 
 /// Whoever showed a valid token.
@@ -37,13 +40,33 @@ pub(crate) struct Bearer {
     pub(crate) minter: Arc<Minter>,
     /// `None` for a token from a file.
     pub(crate) session: Option<Session>,
+    /// For a delegated session.
+    pub(crate) delegate: Option<Arc<Delegate>>,
+}
+
+impl Bearer {
+    /// The owner whose root token it has: one from a file, or a child without policies.
+    pub(crate) fn as_owner(&self) -> Option<&Arc<Delegator>> {
+        self.minter.delegator.as_ref().filter(|_| self.delegate.is_none())
+    }
 }
 
 impl Credentials {
     pub(crate) fn add(&mut self, client: &ClientSettings, backend: &Arc<Backend>) -> Result<(), Error> {
+        let delegator = client.delegator.then(|| Delegator::new(backend, client.issuers.clone())).transpose()?;
+        if let Some(delegator) = &delegator {
+            let identity = backend.client().identity();
+            if self.delegators.iter().any(|other| other.backend().client().identity() == identity) {
+                let problem = "two clients with `delegator = true` have the same identity";
+                return Err(misconfigured(problem, "put all of an owner's tokens into one file"));
+            }
+            self.sessions.accept(&Minter::of_orphans(delegator));
+            self.delegators.push(Arc::clone(delegator));
+        }
         if let Some(file) = &client.token_file {
             let path = file.existing()?;
-            self.add_tokens(path, &read_secret(path)?, backend).map_err(|problem| unusable(path, &problem))?;
+            self.add_tokens(path, &read_secret(path)?, backend, delegator.as_ref())
+                .map_err(|problem| unusable(path, &problem))?;
         }
         if let Some(file) = &client.aws_credentials {
             let path = file.existing()?;
@@ -52,7 +75,13 @@ impl Credentials {
         Ok(())
     }
 
-    fn add_tokens(&mut self, path: &Path, text: &str, backend: &Arc<Backend>) -> Result<(), String> {
+    fn add_tokens(
+        &mut self,
+        path: &Path,
+        text: &str,
+        backend: &Arc<Backend>,
+        delegator: Option<&Arc<Delegator>>,
+    ) -> Result<(), String> {
         // A public key has the form of a token from `--init`, so only its file's name or its value can give it away.
         let is_public = path.extension() == Some("pub".as_ref());
         let public_key = backend.client().identity().to_string();
@@ -73,7 +102,7 @@ impl Credentials {
                 );
             }
             let hash: [u8; 32] = Sha256::digest(token).into();
-            let minter = Minter::new(backend, &hash);
+            let minter = Minter::new(backend, &hash, delegator.cloned());
             self.sessions.accept(&minter);
             if self.tokens.insert(hash, minter).is_some_and(|before| !Arc::ptr_eq(before.owner(), backend)) {
                 return Err(format!("another identity has one of its tokens, that of line {number}"));
@@ -106,12 +135,25 @@ impl Credentials {
         self.broker.as_ref()
     }
 
+    pub(crate) fn delegators(&self) -> &[Arc<Delegator>] {
+        &self.delegators
+    }
+
+    /// Like [`Self::by_token`], and also for a delegated session, whose policies the caller must enforce.
+    pub(crate) async fn by_any_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
+        let Some(bearer) = self.by_session(Purpose::Delegated, token).await? else { return self.by_token(token).await };
+        Ok(Some(Bearer { delegate: Some(bearer.backend.delegate().await?), ..bearer }))
+    }
+
     /// `None` unless the token is in a file, or belongs to a session that the cluster still knows.
     pub(crate) async fn by_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
         match self.tokens.get(&<[u8; 32]>::from(Sha256::digest(token))) {
-            Some(minter) => {
-                Ok(Some(Bearer { backend: Arc::clone(minter.owner()), minter: Arc::clone(minter), session: None }))
-            }
+            Some(minter) => Ok(Some(Bearer {
+                backend: Arc::clone(minter.owner()),
+                minter: Arc::clone(minter),
+                session: None,
+                delegate: None,
+            })),
             None => self.by_session(Purpose::Token, token).await,
         }
     }
@@ -123,24 +165,25 @@ impl Credentials {
     pub(crate) async fn by_session(&self, purpose: Purpose, token: &str) -> Result<Option<Bearer>, Error> {
         let Some((minter, backend)) = self.sessions.find(purpose, token) else { return Ok(None) };
         let session = Box::pin(backend.session(Age::Recent)).await?;
-        Ok(session.is_some().then_some(Bearer { backend, minter, session }))
+        Ok(session.is_some().then_some(Bearer { backend, minter, session, delegate: None }))
     }
 
     pub(crate) fn by_access_key(&self, id: &str) -> Option<(&AccessKey, &Arc<Backend>)> {
         self.access_keys.get(id).map(|(key, backend)| (key, backend))
     }
 
-    /// The identities that have a token, and the broker.
+    /// The identities that have a token, the broker and the owners.
     pub(crate) fn token_holders(&self) -> Vec<&Arc<Backend>> {
         let mut backends: Vec<_> =
             self.tokens.values().chain(self.broker.as_ref().map(Broker::minter)).map(|one| one.owner()).collect();
+        backends.extend(self.delegators.iter().map(|delegator| delegator.backend()));
         backends.sort_by_key(|backend| Arc::as_ptr(backend));
         backends.dedup_by_key(|backend| Arc::as_ptr(backend));
         backends
     }
 
     pub(crate) fn require_token(&self, flag: &str) -> Result<(), Error> {
-        if self.tokens.is_empty() && self.broker.is_none() {
+        if self.token_holders().is_empty() {
             return Err(misconfigured(format!("{flag} needs a token: give --token-file, --config or --broker"), HINT));
         }
         Ok(())

@@ -12,6 +12,7 @@ use symbolon_protocol::identity::Identity;
 use symbolon_protocol::wire::{Bytes, encode};
 use zeroize::Zeroizing;
 
+use super::delegator::Delegator;
 use crate::backend::Backend;
 use crate::base::fields::{URL_SAFE, decode};
 use crate::base::random::random;
@@ -27,11 +28,13 @@ type Hint = [u8; HINT_BYTES];
 type Secret = Zeroizing<[u8; 32]>;
 
 /// Where a token is valid. AWS sends its session token beside a signature, so that one must not be a bearer token.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Token,
     Aws,
     Console,
+    /// A delegated session. Only the Vault API of an agent that enforces its policies takes it.
+    Delegated,
 }
 
 impl Purpose {
@@ -40,6 +43,7 @@ impl Purpose {
             Self::Token => "token",
             Self::Aws => "aws",
             Self::Console => "console",
+            Self::Delegated => "delegated",
         }
     }
 }
@@ -52,20 +56,27 @@ fn mac(key: &[u8; 32], parts: &[&[u8]]) -> Secret {
     Zeroizing::new(Hmac::<Sha256>::new((&*block).into()).chain_update(&*message).finalize().into_bytes().into())
 }
 
-/// Issues the tokens of a broker, or the children of one token from a file.
+/// Issues the tokens of a broker or of an owner's logins, or the children of one token from a file.
 pub(crate) struct Minter {
     owner: Arc<Backend>,
     key: Secret,
     /// Names it in its tokens.
     hint: Hint,
+    /// If the configuration marks the identity as an owner.
+    pub(crate) delegator: Option<Arc<Delegator>>,
 }
 
 impl Minter {
     /// `parent` is the hash of a token from a file, whose children thus end with it; or nothing for a broker.
-    pub(crate) fn new(owner: &Arc<Backend>, parent: &[u8]) -> Arc<Self> {
+    pub(crate) fn new(owner: &Arc<Backend>, parent: &[u8], delegator: Option<Arc<Delegator>>) -> Arc<Self> {
         let key = mac(owner.token_secret(), &[owner.client().trust().cluster().as_bytes(), parent]);
         let hint = mac(&key, &[b"hint"]).first_chunk().copied().unwrap_or_default();
-        Arc::new(Self { owner: Arc::clone(owner), key, hint })
+        Arc::new(Self { owner: Arc::clone(owner), key, hint, delegator })
+    }
+
+    /// Issues the tokens of an owner that have no parent.
+    pub(crate) fn of_orphans(delegator: &Arc<Delegator>) -> Arc<Self> {
+        Self::new(delegator.backend(), b"orphans", Some(Arc::clone(delegator)))
     }
 
     pub(crate) const fn owner(&self) -> &Arc<Backend> {
@@ -115,13 +126,15 @@ impl Sessions {
 
     /// Whether a token looks like a session's, but is none that this agent accepts as a bearer token.
     pub(crate) fn is_foreign(&self, token: &str) -> bool {
-        token.starts_with(PREFIX) && self.find(Purpose::Token, token).is_none()
+        token.starts_with(PREFIX)
+            && [Purpose::Token, Purpose::Delegated].into_iter().all(|purpose| self.find(purpose, token).is_none())
     }
 
     pub(crate) fn find(&self, purpose: Purpose, token: &str) -> Option<(Arc<Minter>, Arc<Backend>)> {
         let bytes = decode(&URL_SAFE, token.strip_prefix(PREFIX)?)?;
         let (hint, rest) = bytes.split_first_chunk::<HINT_BYTES>()?;
-        let minter = self.minters.get(hint)?;
+        let minter =
+            self.minters.get(hint).filter(|minter| purpose != Purpose::Delegated || minter.delegator.is_some())?;
         let nonce = rest.get(..NONCE_BYTES)?;
         if !bool::from(minter.token(purpose, nonce).as_bytes().ct_eq(token.as_bytes())) {
             return None;

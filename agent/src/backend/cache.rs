@@ -7,9 +7,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use symbolon_client::Error;
+use symbolon_protocol::limits::DELEGATION_CACHE_MS;
 
-/// How long a change that another client made can go unnoticed.
-const TTL: Duration = Duration::from_secs(1);
+/// How long a change that another client made can go unnoticed. A change of an owner's records waits as long.
+const TTL: Duration = Duration::from_millis(DELEGATION_CACHE_MS);
 /// From this age one caller renews an entry while the others still use it. Otherwise all of them would ask when it expires.
 const RENEWAL_AGE: Duration = Duration::from_millis(900);
 const CAPACITY: usize = 4096;
@@ -21,7 +22,7 @@ static CHANGES: AtomicU64 = AtomicU64::new(0);
 static LOGOUTS: AtomicU64 = AtomicU64::new(0);
 
 /// Awaits a logout, and then invalidates the caches of [`Cache::about_session`].
-pub(super) async fn logging_out<T>(logout: impl Future<Output = T>) -> T {
+pub(crate) async fn logging_out<T>(logout: impl Future<Output = T>) -> T {
     let result = logout.await;
     LOGOUTS.fetch_add(1, Ordering::SeqCst);
     result

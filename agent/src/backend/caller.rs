@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use symbolon_client::logins::{Caller, Session};
+use symbolon_client::delegation::Delegate;
+use symbolon_client::logins::{Caller, Owner, Session};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
@@ -43,6 +44,15 @@ impl Backend {
             Some(session) if session.ends_ms <= now_ms() => ask(Age::Fresh).await,
             session => Ok(session),
         }
+    }
+
+    /// The owner and policies of a delegated session. A majority of the voters must agree, or one node could add a policy.
+    pub(crate) async fn delegate(&self) -> Result<Arc<Delegate>, Error> {
+        let ask = async || match Box::pin(self.client().session_owner()).await? {
+            Some(Owner::Delegate(delegate)) => Ok(Arc::from(delegate)),
+            _ => Err(Error::new(ErrorCode::UnknownClient, "this is no delegated session")),
+        };
+        self.known.delegate.get_or_try_init(ask).await.cloned()
     }
 
     /// The tenant that names are relative to.

@@ -31,6 +31,10 @@ use crate::base::fields::Bytes;
 /// A change may wait for a key generation, or for a lost node's lease to end.
 const CHANGE_TIMEOUT_FACTOR: f32 = 2.5;
 
+fn patient(client: &Client) -> Client {
+    client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR))
+}
+
 fn token_secret(identity: &Identity) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(*tagged_hash("symbolon/agent-tokens/v1", identity.expose_seed()).as_bytes())
 }
@@ -80,8 +84,17 @@ impl Backend {
         Self::new(client, self.new_keys, self.token_secret.clone(), Known::default())
     }
 
+    /// The same access, whose reads a majority of the voters confirms.
+    pub(crate) fn by_majority(&self) -> Arc<Self> {
+        Self::new(self.client.by_majority(), self.new_keys, self.token_secret.clone(), Known::default())
+    }
+
+    /// A client that waits as long as a change may take.
+    pub(crate) fn patient_client(&self) -> Client {
+        patient(&self.client)
+    }
+
     fn new(client: Client, new_keys: NewKeys, token_secret: Zeroizing<[u8; 32]>, known: Known) -> Arc<Self> {
-        let patient = || client.with_deadline(client.deadline().mul_f32(CHANGE_TIMEOUT_FACTOR));
         Arc::new(Self {
             new_keys,
             token_secret,
@@ -94,8 +107,8 @@ impl Backend {
             encryptions: Batcher::new(&client),
             decryptions: Batcher::new(&client),
             signatures: BatchSigner::new(&client),
-            generator: Generator::new(patient(), new_keys),
-            lifecycle: Lifecycle::new(patient()),
+            generator: Generator::new(patient(&client), new_keys),
+            lifecycle: Lifecycle::new(patient(&client)),
             client,
         })
     }

@@ -3,8 +3,10 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use symbolon_client::delegation::Delegate;
 use symbolon_client::logins::Caller;
 use symbolon_client::tenants::Tenant;
+use tokio::sync::OnceCell;
 
 use super::cache::Cache;
 
@@ -16,6 +18,8 @@ pub(super) struct Known {
     pub(super) caller: Cache<(), Arc<Caller>>,
     /// The tenant that a majority of the voters last confirmed.
     pub(super) tenant: Mutex<Option<Option<Tenant>>>,
+    /// Whom a delegated session acts for, which never changes.
+    pub(super) delegate: OnceCell<Arc<Delegate>>,
 }
 
 impl Known {

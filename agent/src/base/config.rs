@@ -4,9 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
+use symbolon_client::oidc::{ClientAuth, Web};
 use symbolon_client::{Error, Name};
 use symbolon_files::config::read_toml;
 use symbolon_files::secret::{SecretFile, show_path};
+use symbolon_protocol::payload::Pattern;
 
 use super::error::misconfigured;
 
@@ -86,20 +88,84 @@ pub(crate) struct LoginSettings {
     pub(crate) console: Option<ConsoleSettings>,
 }
 
-/// Where an issuer's public keys are, unless its discovery document and the system's CA certificates will do.
+/// How an issuer is reached, unless its discovery document and the system's CA certificates will do.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct IssuerSettings {
-    /// As login roles name it.
+    /// As login roles or auth mounts name it.
     pub(crate) url: String,
     pub(crate) keys_file: Option<PathBuf>,
     pub(crate) keys_url: Option<String>,
     pub(crate) ca_file: Option<PathBuf>,
-    /// A bearer token for fetching the keys.
+    /// The CA certificates that an auth mount gives.
+    #[serde(skip)]
+    pub(crate) ca_pem: Option<String>,
+    pub(crate) proxy: Option<String>,
+    /// A bearer token for fetching the keys, or for the reviews of a Kubernetes auth mount.
     pub(crate) token_file: Option<SecretFile>,
     /// The application's secret for `vault login -method=oidc`, if the issuer requires one.
     pub(crate) client_secret_file: Option<SecretFile>,
+    pub(crate) client_auth: Option<ClientAuth>,
+    /// For an owner: the only application that it may name, and so the one that the secret belongs to.
+    pub(crate) client_id: Option<String>,
+    /// Patterns of the login roles that this entry is for. Without any, it is for all that no other entry names.
+    #[serde(default)]
+    pub(crate) roles: Vec<String>,
+    /// The only path below `auth/` at which those roles take Vault's logins.
+    pub(crate) mount: Option<String>,
+    /// The role of a login that names none.
+    pub(crate) default_role: Option<String>,
+    pub(crate) scope: Option<String>,
+    /// Audiences that count as that of a role.
+    #[serde(default)]
+    pub(crate) other_audiences: Vec<String>,
     pub(crate) token_review: Option<TokenReviewSettings>,
+}
+
+impl IssuerSettings {
+    /// A client that trusts the issuer's CA.
+    pub(crate) fn web(&self) -> Web {
+        let trusting = Web::trusting(self.ca_file.as_deref());
+        Web { authorities_pem: self.ca_pem.clone(), proxy: self.proxy.clone(), ..trusting }
+    }
+
+    fn is_for_login_roles(&self) -> bool {
+        !self.roles.is_empty()
+            || !self.other_audiences.is_empty()
+            || self.token_review.is_some()
+            || [&self.mount, &self.default_role, &self.scope].into_iter().any(Option::is_some)
+    }
+
+    fn problem(&self) -> Option<&'static str> {
+        let proxies = [self.proxy.as_ref(), self.token_review.as_ref().and_then(|review| review.proxy.as_ref())];
+        // Nothing is sent.
+        let is_proxy =
+            |proxy: &String| Web { proxy: Some(proxy.clone()), ..Web::default() }.receiver("http://localhost").is_ok();
+        Some(match self {
+            Self { keys_file: Some(_), keys_url: Some(_), .. } => "has both `keys_file` and `keys_url`",
+            _ if !proxies.into_iter().flatten().all(is_proxy) => {
+                "has a `proxy` that is not http://HOST:PORT, without a name or password"
+            }
+            _ if self.roles.iter().any(|pattern| Pattern::new(pattern).is_err()) => "has an invalid pattern in `roles`",
+            Self { scope: Some(scope), .. } if !scope.split_whitespace().any(|one| one == "openid") => {
+                "has a `scope` without openid"
+            }
+            _ => return None,
+        })
+    }
+
+    fn public_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let of_review = self.token_review.as_mut().and_then(|review| review.ca_file.as_mut());
+        [self.keys_file.as_mut(), self.ca_file.as_mut(), of_review].into_iter().flatten()
+    }
+
+    fn secret_files(&mut self) -> [(&'static str, Option<&mut SecretFile>); 3] {
+        [
+            ("token_file", self.token_file.as_mut()),
+            ("client_secret_file", self.client_secret_file.as_mut()),
+            ("token_review.token_file", self.token_review.as_mut().map(|review| &mut review.token_file)),
+        ]
+    }
 }
 
 /// The Kubernetes API server that confirms each of an issuer's tokens. In managed clusters it is not the issuer's host.
@@ -108,6 +174,7 @@ pub(crate) struct IssuerSettings {
 pub(crate) struct TokenReviewSettings {
     pub(crate) url: String,
     pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) proxy: Option<String>,
     /// A bearer token that may create reviews.
     pub(crate) token_file: SecretFile,
 }
@@ -126,11 +193,23 @@ pub(crate) struct ConsoleSettings {
 impl LoginSettings {
     fn problem(&self) -> Option<String> {
         let of_issuer = self.issuers.iter().zip(1..).find_map(|(issuer, number): (_, usize)| {
-            if issuer.keys_file.is_some() && issuer.keys_url.is_some() {
-                return Some(format!("issuer {number} has both `keys_file` and `keys_url`"));
-            }
-            let is_repeated = self.issuers.iter().take(number - 1).any(|earlier| earlier.url == issuer.url);
-            is_repeated.then(|| format!("issuer {number} has the `url` of an earlier one"))
+            let earlier = || self.issuers.iter().take(number - 1);
+            let problem = match issuer.problem() {
+                Some(problem) => problem,
+                None if issuer.client_id.is_some() => "has a `client_id`, which for a login role is its audience",
+                None if issuer.roles.is_empty()
+                    && earlier().any(|one| one.url == issuer.url && one.roles.is_empty()) =>
+                {
+                    "has the `url` of an earlier one: say in `roles` which login roles it is for"
+                }
+                None if issuer.default_role.is_some()
+                    && earlier().any(|one| one.default_role.is_some() && one.mount == issuer.mount) =>
+                {
+                    "has a second `default_role`: give each a `mount` of its own"
+                }
+                None => return None,
+            };
+            Some(format!("issuer {number} {problem}"))
         });
         of_issuer.or_else(|| match self.console.as_ref()? {
             console if Name::new(&console.role).is_err() => Some("the console's `role` is no name".to_owned()),
@@ -150,11 +229,34 @@ pub(crate) struct ClientSettings {
     pub(crate) second_factor: Option<SecretFile>,
     pub(crate) token_file: Option<SecretFile>,
     pub(crate) aws_credentials: Option<SecretFile>,
+    /// Whether the identity is an owner, whose tokens act as Vault's root token.
+    pub(crate) delegator: bool,
+    /// The only servers that its auth mounts may name.
+    #[serde(rename = "issuer")]
+    pub(crate) issuers: Vec<IssuerSettings>,
 }
 
 impl ClientSettings {
     pub(crate) const fn has_credentials(&self) -> bool {
         self.token_file.is_some() || self.aws_credentials.is_some()
+    }
+
+    fn problem(&self) -> Option<String> {
+        let of_issuer = |(issuer, number): (&IssuerSettings, usize)| {
+            let problem = issuer.problem().or_else(|| {
+                issuer
+                    .is_for_login_roles()
+                    .then_some("has a setting that only [[login.issuer]] takes; the owner sets it")
+            })?;
+            Some(format!("has an issuer {number} that {problem}"))
+        };
+        let problem = match self {
+            _ if !self.has_credentials() && !self.delegator => "has no `token_file` or `aws_credentials`",
+            Self { identity: None, second_factor: Some(_), .. } => "has a `second_factor` but no `identity`",
+            _ if !self.issuers.is_empty() && !self.delegator => "has an issuer, but not `delegator = true`",
+            _ => return self.issuers.iter().zip(1..).find_map(of_issuer),
+        };
+        Some(problem.to_owned())
     }
 }
 
@@ -191,10 +293,8 @@ impl Settings {
 
     fn public_files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let issuers = self.login.iter_mut().flat_map(|login| &mut login.issuers);
-        let of_issuers = issuers.flat_map(|issuer| {
-            let of_review = issuer.token_review.as_mut().and_then(|review| review.ca_file.as_mut());
-            [issuer.keys_file.as_mut(), issuer.ca_file.as_mut(), of_review].into_iter().flatten()
-        });
+        let issuers = issuers.chain(self.clients.iter_mut().flat_map(|client| &mut client.issuers));
+        let of_issuers = issuers.flat_map(IssuerSettings::public_files);
         self.tls.iter_mut().map(|tls| &mut tls.certificate).chain(of_issuers)
     }
 
@@ -214,15 +314,17 @@ impl Settings {
             add(&table, "second_factor", client.second_factor.as_mut());
             add(&table, "token_file", client.token_file.as_mut());
             add(&table, "aws_credentials", client.aws_credentials.as_mut());
+            for (number, issuer) in (1_usize..).zip(&mut client.issuers) {
+                let table = format!("issuer {number} of {table}");
+                issuer.secret_files().into_iter().for_each(|(field, file)| add(&table, field, file));
+            }
         }
         if let Some(LoginSettings { identity, issuers, console, .. }) = &mut self.login {
             add("[login]", "identity", identity.as_mut());
             add("the console", "client_secret_file", console.as_mut().and_then(|one| one.client_secret_file.as_mut()));
             for (number, issuer) in (1_usize..).zip(issuers) {
                 let table = format!("issuer {number}");
-                add(&table, "token_file", issuer.token_file.as_mut());
-                add(&table, "client_secret_file", issuer.client_secret_file.as_mut());
-                add(&table, "token_review.token_file", issuer.token_review.as_mut().map(|one| &mut one.token_file));
+                issuer.secret_files().into_iter().for_each(|(field, file)| add(&table, field, file));
             }
         }
         files
@@ -235,13 +337,8 @@ impl Settings {
         if let Some(problem) = self.login.as_ref().and_then(LoginSettings::problem) {
             return Some(problem);
         }
-        self.clients.iter().zip(1..).find_map(|(client, number): (_, usize)| match client {
-            _ if !client.has_credentials() => Some(format!("client {number} has no `token_file` or `aws_credentials`")),
-            ClientSettings { identity: None, second_factor: Some(_), .. } => {
-                Some(format!("client {number} has a `second_factor` but no `identity`"))
-            }
-            _ => None,
-        })
+        let mut clients = self.clients.iter().zip(1_usize..);
+        clients.find_map(|(client, number)| Some(format!("client {number} {}", client.problem()?)))
     }
 
     /// The deadline of one request to the cluster.

@@ -69,6 +69,14 @@ impl Mounted<'_> {
     /// A key that the caller names.
     pub(super) async fn existing_key(&self, name: &str) -> Result<Key> {
         let missing = || Error::bad(format!("there is no signing key {:?} in the cluster", excerpt(name)));
+        // Its policies speak only of this mount, and the owner may control other keys.
+        let is_own = name.starts_with(&format!("{}/", self.mount.path))
+            || self.mount.authority.as_ref().is_some_and(|own| own.as_str() == name);
+        if self.delegated.is_some() && !is_own {
+            let message =
+                format!("permission denied: a token with policies names only keys below {}/", self.mount.path);
+            return Err(Error::new(super::error::ErrorKind::Denied, message));
+        }
         let key = Box::pin(self.caller.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
         key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
     }

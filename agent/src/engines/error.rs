@@ -49,7 +49,7 @@ impl Error {
         Self { kind, message: message.into() }
     }
 
-    pub(super) fn bad(message: impl Into<String>) -> Self {
+    pub(crate) fn bad(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 

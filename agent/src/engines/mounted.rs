@@ -5,7 +5,7 @@ use symbolon_client::mounts::Mount;
 use super::error::{Error, Result};
 use super::lifetimes::lifetimes;
 use super::state::Engines;
-use crate::backend::{Age, Backend};
+use crate::backend::{Age, Backend, Writes};
 use crate::base::fields::Fields;
 
 /// A call in a mount.
@@ -16,6 +16,8 @@ pub(crate) struct Mounted<'a> {
     pub(crate) fields: &'a Fields,
     pub(crate) engines: &'a Engines,
     pub(crate) mount: Mount,
+    /// What the policies of a delegated session leave it of this call.
+    pub(crate) delegated: Option<Writes>,
 }
 
 impl<'a> Mounted<'a> {
@@ -25,12 +27,17 @@ impl<'a> Mounted<'a> {
         fields: &'a Fields,
         mount: &str,
     ) -> Result<Self> {
-        Ok(Self { caller, fields, engines, mount: engines.mount(mount, Age::Recent).await? })
+        Ok(Self { caller, fields, engines, mount: engines.mount(mount, Age::Recent).await?, delegated: None })
     }
 
     /// The same call, with the mount as it is now.
     pub(crate) async fn refreshed(&self) -> Result<Self> {
         Ok(Self { mount: self.engines.mount(self.mount.path.as_str(), Age::Fresh).await?, ..*self })
+    }
+
+    /// Checks that the caller may create what it writes, or update it.
+    pub(super) fn check_write(&self, exists: bool) -> Result<()> {
+        Ok(self.delegated.map_or(Ok(()), |writes| writes.check(exists))?)
     }
 
     /// A lifetime in seconds and its upper limit: as asked or else by default, within the maximum. A role's zeros mean

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use symbolon_files::escape::excerpt;
 
 use super::error::{Error, Result, bad};
+pub(super) use crate::auth::methods::settings::matches;
 use crate::base::fields::{Fields, PADDED, decode};
 
 pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
@@ -30,12 +31,13 @@ pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         for (name, value) in record.iter_mut().filter(|(name, _)| fields.get(name).is_some()) {
             *value = match value {
                 Value::Bool(_) => json!(fields.flag(name)?),
-                Value::Number(_) if name.ends_with("_bits") || name.ends_with("_connections") => {
+                Value::Number(_) if ["_bits", "_connections", "_uses"].iter().any(|end| name.ends_with(end)) => {
                     json!(count(fields, name)?)
                 }
                 Value::Number(_) => json!(fields.duration(name)?.unwrap_or_default().as_secs()),
                 Value::Array(_) if name.ends_with("_statements") => json!(statements(fields, name)?),
                 Value::Array(_) => json!(list(fields, name)?),
+                Value::Object(_) if name == "bound_claims" => object(fields, name)?,
                 Value::Object(_) => json!(map(fields, name)?),
                 _ if fields.get(name).is_some_and(Value::is_array) => json!(list(fields, name)?.join(",")),
                 _ => json!(fields.text(name)?),
@@ -76,7 +78,7 @@ fn strings(fields: &Fields, name: &str) -> Result<Vec<String>> {
 }
 
 /// A list of strings, or one with commas.
-pub(super) fn list(fields: &Fields, name: &str) -> Result<Vec<String>> {
+pub(crate) fn list(fields: &Fields, name: &str) -> Result<Vec<String>> {
     match fields.get(name) {
         Some(Value::String(text)) => Ok(split(text).map(str::to_owned).collect()),
         _ => strings(fields, name),
@@ -99,8 +101,18 @@ fn from_base64(encoded: &str) -> Option<String> {
     text.chars().all(|c| !c.is_control() || c.is_ascii_whitespace()).then_some(text)
 }
 
+/// An object with any values, which may come in JSON text.
+fn object(fields: &Fields, name: &str) -> Result<Value> {
+    let given = match fields.get(name) {
+        Some(Value::String(text)) if text.trim().is_empty() => Some(json!({})),
+        Some(Value::String(text)) => serde_json::from_str(text).ok(),
+        other => other.cloned(),
+    };
+    given.filter(Value::is_object).ok_or_else(|| Error::bad(format!("`{name}` must be an object")))
+}
+
 /// An object of strings, or a list of such objects, as HCL encodes a block. Either may come in JSON text.
-pub(super) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String>> {
+pub(crate) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String>> {
     #[derive(serde::Deserialize)]
     #[serde(untagged)]
     enum Given {
@@ -129,16 +141,11 @@ pub(super) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String
 }
 
 /// Refuses a default lifetime above the longest one.
-pub(super) fn check_lifetimes(default: u64, max: u64) -> Result<()> {
+pub(crate) fn check_lifetimes(default: u64, max: u64) -> Result<()> {
     if max > 0 && default > max {
         return bad("\"ttl\" value must be less than \"max_ttl\" value");
     }
     Ok(())
-}
-
-/// Whether a pattern with `*` matches a text.
-pub(super) fn matches(pattern: &str, text: &str) -> bool {
-    pattern == text || symbolon_protocol::payload::Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(text))
 }
 
 #[cfg(test)]

@@ -22,7 +22,9 @@ pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result
     };
     let mut credentials = Credentials::default();
     let settings = Arc::clone(&identities.settings);
-    for client in [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials()) {
+    for client in
+        [&flags].into_iter().chain(&settings.clients).filter(|client| client.has_credentials() || client.delegator)
+    {
         credentials.add(client, &identities.of(client).await?)?;
         let identity = match client.identity.clone() {
             Some(identity) => identity,

@@ -117,6 +117,8 @@ async fn log_in(credentials: &Credentials, request: &Request, fields: Fields) ->
         role,
         credential: text("WebIdentityToken")?.trim(),
         nonce: Nonce::None,
+        mount: None,
+        user_info: None,
         web_identity: Some(WebIdentity { role_arn, session_name: given("RoleSessionName")?, duration }),
     };
     let (token, identity) = broker.minter().mint(Purpose::Aws);

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hyper::header::{HeaderValue, LOCATION, SET_COOKIE};
 use symbolon_client::logins::SessionKey;
-use symbolon_client::oidc::{Attempt, DEFAULT_SCOPE, NONCE_PREFIX, SignIn, random_text};
+use symbolon_client::oidc::{Attempt, NONCE_PREFIX, SignIn, random_text};
 use zeroize::Zeroizing;
 
 use super::response::Failure;
 use crate::auth::credentials::{Bearer, Credentials};
-use crate::auth::login::{Broker, ConsoleLogin, Login, Nonce};
+use crate::auth::login::{self, Broker, ConsoleLogin, Login, Nonce};
 use crate::auth::sessions::Purpose;
 use crate::http::{Request, Response, respond};
 
@@ -62,12 +62,7 @@ impl Flow<'_> {
     }
 
     async fn issuer(&self) -> Result<SignIn, Failure> {
-        let ConsoleLogin { settings, client_secret } = self.console;
-        let rule = self.broker.token_rule(self.request.peer(), &settings.role).await?;
-        let (web, discovery) = self.broker.discover(&rule.issuer).await?;
-        let secret = client_secret.as_ref().map(|secret| secret.as_str());
-        let scope = settings.scope.as_deref();
-        Ok(SignIn::new(web, discovery, (&rule.audience, secret), scope.unwrap_or(DEFAULT_SCOPE)))
+        Ok(self.broker.console_sign_in(self.request.peer(), self.console).await?)
     }
 
     fn with_cookie(&self, mut response: Response, name: &str, value: &str, lifetime: Duration) -> Response {
@@ -100,10 +95,11 @@ impl Flow<'_> {
         let role = self.console.settings.role.as_str();
         let issuer = self.issuer().await?;
         let redirect_uri = self.redirect_uri();
-        let id_token = self.broker.exchange(peer, role, issuer.finish(&attempt, &redirect_uri, query)).await?;
+        let tokens = self.broker.exchange(peer, role, issuer.finish(&attempt, &redirect_uri, query)).await?;
         let (token, identity) = self.broker.minter().mint(Purpose::Console);
         let nonce = nonce(&attempt);
-        let login = Login { peer, role, credential: &id_token, nonce: Nonce::Required(&nonce), web_identity: None };
+        let user_info = login::user_info(&issuer, &tokens).await;
+        let login = Login { nonce: Nonce::Required(&nonce), user_info, ..Login::new(peer, role, &tokens.id) };
         let opened = self.broker.open(&login, SessionKey::of(&identity)).await?;
         Ok(self.with_cookie(redirect("/")?, SESSION, &token, opened.ttl))
     }

@@ -49,7 +49,13 @@ impl<'a> Admission<'a> {
         let mut admitted = parameters::admit(VAULT, method, path, call.fields.clone())?;
         admitted.unknown.retain(|name| call.verb != Verb::List || name != "list");
         let always_warns = call.verb == Verb::Write
-            && matches!(path, ["pki" | "ssh" | "database", ..] | ["sys", "mounts", _, .., "tune"]);
+            && matches!(
+                path,
+                ["pki" | "ssh" | "database", ..]
+                    | ["sys", "mounts", _, .., "tune"]
+                    | ["sys", "auth" | "policy" | "policies", ..]
+                    | ["auth", _, "role" | "config", ..]
+            );
         Ok(Self { call: Call { fields: admitted.fields.clone(), ..*call }, admitted, always_warns })
     }
 

@@ -1,8 +1,12 @@
 //! Logins: the calls below `auth/` that need no token.
+//!
+//! A role of an owner's mount at that path comes first. A login role works at any path, and no two have the same name.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use serde_json::json;
+use symbolon_client::delegation::AuthMethod;
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::nonce_for;
 use symbolon_protocol::wire::decode;
@@ -10,19 +14,20 @@ use symbolon_protocol::wire::decode;
 use super::call::Verb;
 use super::error::{Error, Result, bad};
 use super::reply::{Reply, data};
-use super::token::log_in;
+use super::token::Terms;
 use super::{admission, sign_in};
 use crate::auth::credentials::Credentials;
-use crate::auth::login::{Broker, Login, NO_BROKER, Nonce};
+use crate::auth::login::{Broker, Failure, Login, NO_BROKER, Nonce};
+use crate::auth::methods::{Mount, Role};
+use crate::auth::sessions::{Minter, Purpose};
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::logins;
 use crate::http::Request;
 
 const LOGIN_BYTES: usize = 48 * 1024;
 
-/// A call that needs no token.
-pub(super) enum Anonymous<'a> {
-    /// Vault's login, at any mount: the role decides what it takes.
+enum Step<'a> {
+    /// Vault's login.
     Login,
     /// `symbolon login`, which brings the session's public key.
     LoginWithKey,
@@ -33,67 +38,154 @@ pub(super) enum Anonymous<'a> {
     FinishSignIn,
 }
 
+/// A call that needs no token.
+pub(super) struct Anonymous<'a> {
+    step: Step<'a>,
+    /// From the header or the path; empty for the root.
+    namespace: String,
+    /// The path below `auth/`.
+    mount: String,
+}
+
+/// Where a login arrives.
+pub(super) struct Entrance<'a> {
+    pub(super) peer: IpAddr,
+    path: &'a str,
+    mount: Option<Mount>,
+    broker: Option<&'a Broker>,
+}
+
+/// The role that a login names.
+pub(super) enum Found<'a> {
+    Delegated(&'a Mount, Box<Role>),
+    /// A login role, if it is any.
+    Brokered(&'a Broker),
+}
+
 impl<'a> Anonymous<'a> {
-    pub(super) fn of(verb: Verb, path: &[&'a str]) -> Option<Self> {
-        match (verb, path) {
-            (Verb::Write, ["auth", "symbolon", "login"]) => Some(Self::LoginWithKey),
-            (Verb::Read, ["auth", "symbolon", "role", role]) => Some(Self::Issuer(role)),
-            (Verb::Write, ["auth", _, .., "login"]) => Some(Self::Login),
-            (Verb::Write, ["auth", _, .., "oidc", "auth_url"]) => Some(Self::BeginSignIn),
-            (Verb::Read, ["auth", _, .., "oidc", "callback"]) => Some(Self::FinishSignIn),
-            _ => None,
-        }
+    pub(super) fn of(verb: Verb, path: &[&'a str], header: Option<&str>, has_token: bool) -> Option<Self> {
+        let (tenant, below) = match path {
+            ["auth", below @ ..] => (None, below),
+            // With a token, such a path may lie in a mount.
+            [tenant, "auth", below @ ..] if !has_token => (Some(*tenant), below),
+            _ => return None,
+        };
+        let (step, mount) = match (verb, below) {
+            (Verb::Write, ["symbolon", "login"]) => (Step::LoginWithKey, &[][..]),
+            (Verb::Read, ["symbolon", "role", role]) => (Step::Issuer(role), &[][..]),
+            (Verb::Write, [mount @ .., "login"]) if !mount.is_empty() => (Step::Login, mount),
+            (Verb::Write, [mount @ .., "oidc", "auth_url"]) if !mount.is_empty() => (Step::BeginSignIn, mount),
+            (Verb::Read, [mount @ .., "oidc", "callback"]) if !mount.is_empty() => (Step::FinishSignIn, mount),
+            _ => return None,
+        };
+        let given = header.unwrap_or_default().split('/').filter(|one| !matches!(*one, "" | "root"));
+        Some(Self { step, namespace: Vec::from_iter(given.chain(tenant)).join("/"), mount: mount.join("/") })
     }
 
     pub(super) async fn handle(self, credentials: &Credentials, request: &mut Request) -> Result<Reply> {
-        let broker = credentials.broker().ok_or_else(|| Error::bad(NO_BROKER))?;
+        let tenant = Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+        let mount = Mount::find(credentials.delegators(), tenant, &self.mount).await?;
+        let entrance = Entrance { peer: request.peer(), path: &self.mount, mount, broker: credentials.broker() };
+        match (&entrance.mount, entrance.broker, credentials.delegators()) {
+            (None, None, []) => return bad(NO_BROKER),
+            (None, None, _) => {
+                return Err(Error::new(403, "permission denied: no auth method is enabled at this path"));
+            }
+            _ => {}
+        }
         let body = Fields::parse(&request.body(LOGIN_BYTES).await?)?;
-        let admitted = match self {
-            Self::Login if body.get("role_id").is_some() => logins::WITH_SECRET_ID.admit(body),
-            Self::Login => logins::WITH_TOKEN.admit(body),
-            Self::LoginWithKey => logins::WITH_KEY.admit(body),
-            Self::Issuer(_) => logins::ISSUER.admit(request.query()),
-            Self::BeginSignIn => logins::BEGIN_SIGN_IN.admit(body),
-            Self::FinishSignIn => logins::FINISH_SIGN_IN.admit(request.query()),
+        let admitted = match self.step {
+            Step::Login if body.get("role_id").is_some() => logins::WITH_SECRET_ID.admit(body),
+            Step::Login => logins::WITH_TOKEN.admit(body),
+            Step::LoginWithKey => logins::WITH_KEY.admit(body),
+            Step::Issuer(_) => logins::ISSUER.admit(request.query()),
+            Step::BeginSignIn => logins::BEGIN_SIGN_IN.admit(body),
+            Step::FinishSignIn => logins::FINISH_SIGN_IN.admit(request.query()),
         };
         let admitted = admitted.map_err(Malformed::from)?;
-        let mut reply = self.answer(broker, request.peer(), &admitted.fields).await?;
+        let mut reply = self.answer(&entrance, &admitted.fields).await?;
         reply.warnings.extend(admission::warning(&admitted));
         Ok(reply)
     }
 
-    async fn answer(self, broker: &Broker, peer: IpAddr, fields: &Fields) -> Result<Reply> {
+    async fn answer(&self, entrance: &Entrance<'_>, fields: &Fields) -> Result<Reply> {
+        let peer = entrance.peer;
+        let broker = || entrance.broker.ok_or_else(|| Error::bad(NO_BROKER));
         let text = |name: &str| match fields.text(name)?.map(str::trim) {
             None | Some("") => bad(format!("missing {name}")),
             Some(text) => Ok(text),
         };
-        match self {
-            Self::Issuer(role) => {
-                let rule = broker.token_rule(peer, role).await?;
+        match self.step {
+            Step::Issuer(role) => {
+                let rule = broker()?.token_rule(peer, role).await?;
                 data(json!({"issuer": rule.issuer, "client_id": rule.audience}))
             }
-            Self::LoginWithKey => {
+            Step::LoginWithKey => {
                 let key = hex::decode(text("session_key")?).ok().and_then(|bytes| decode::<SessionKey>(&bytes).ok());
                 let key = key.filter(|key| key.check().is_ok()).ok_or_else(|| Error::bad("invalid session_key"))?;
                 let nonce = nonce_for(&key.public);
-                let login = Login {
-                    peer,
-                    role: text("role")?,
-                    credential: text("credential")?,
-                    nonce: Nonce::IfAny(&nonce),
-                    web_identity: None,
-                };
-                broker.open(&login, key).await?;
-                data(json!({"genesis": broker.minter().owner().client().trust().genesis().to_file()}))
+                let login =
+                    Login { nonce: Nonce::IfAny(&nonce), ..Login::new(peer, text("role")?, text("credential")?) };
+                broker()?.open(&login, key).await?;
+                data(json!({"genesis": broker()?.minter().owner().client().trust().genesis().to_file()}))
             }
-            Self::Login => {
+            Step::Login => {
                 let is_app_role = fields.get("role_id").is_some();
-                let role = text(if is_app_role { "role_id" } else { "role" })?;
+                let role = if is_app_role { text("role_id")?.to_owned() } else { entrance.role_name(fields)? };
                 let credential = text(if is_app_role { "secret_id" } else { "jwt" })?;
-                log_in(broker, &Login { peer, role, credential, nonce: Nonce::None, web_identity: None }).await
+                entrance.log_in(&entrance.find(&role).await?, Login::new(peer, &role, credential)).await
             }
-            Self::BeginSignIn => sign_in::begin(broker, peer, fields).await,
-            Self::FinishSignIn => sign_in::finish(broker, peer, fields).await,
+            Step::BeginSignIn => sign_in::begin(entrance, fields).await,
+            Step::FinishSignIn => sign_in::finish(entrance, fields).await,
+        }
+    }
+}
+
+impl Entrance<'_> {
+    /// The parameter `role`, or else the default one.
+    pub(super) fn role_name(&self, fields: &Fields) -> Result<String> {
+        let given = fields.text("role")?.map(str::trim).filter(|role| !role.is_empty()).map(str::to_owned);
+        let role = given.or_else(|| self.mount.as_ref()?.default_role());
+        let role = role.or_else(|| self.broker?.default_role(self.path).map(str::to_owned));
+        role.ok_or_else(|| Error::bad("missing role"))
+    }
+
+    pub(super) async fn find(&self, name: &str) -> Result<Found<'_>> {
+        let Some(mount) = &self.mount else {
+            return self.broker.map(Found::Brokered).ok_or_else(|| Error::bad(NO_BROKER));
+        };
+        match (mount.role(self.peer, name).await?, self.broker) {
+            (Some(role), _) => Ok(Found::Delegated(mount, Box::new(role))),
+            (None, Some(broker)) if broker.has_role(name).await => Ok(Found::Brokered(broker)),
+            (None, _) => Err(mount.unknown_role(self.peer).into()),
+        }
+    }
+
+    /// Opens a session, and replies with its token.
+    pub(super) async fn log_in(&self, found: &Found<'_>, login: Login<'_>) -> Result<Reply> {
+        match found {
+            Found::Delegated(mount, role) => match mount.log_in(role, &login).await {
+                Ok(granted) => Ok(Terms::of_login(&granted).grant(&granted.text, &granted.token.identity.public)),
+                Err(failure @ Failure::Refused(_)) if mount.method() == AuthMethod::Kubernetes => {
+                    Err(Error::from(failure).with_status(403))
+                }
+                Err(failure) => Err(failure.into()),
+            },
+            Found::Brokered(broker) => {
+                let (token, identity) = broker.minter().mint(Purpose::Token);
+                let opened = broker.open(&Login { mount: Some(self.path), ..login }, SessionKey::of(&identity)).await?;
+                Ok(Terms::of_login_role(&opened.role.role, &opened.subject, opened.ttl)
+                    .grant(&token, &identity.public()))
+            }
+        }
+    }
+}
+
+impl Found<'_> {
+    pub(super) fn minter(&self) -> Arc<Minter> {
+        match self {
+            Self::Delegated(mount, _) => mount.minter(),
+            Self::Brokered(broker) => Arc::clone(broker.minter()),
         }
     }
 }

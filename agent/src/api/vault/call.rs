@@ -1,7 +1,8 @@
 //! What every handler works with.
 
 use super::error::{Error, Result};
-use crate::backend::Backend;
+use super::guard::Permit;
+use crate::backend::{Backend, Writes};
 use crate::base::fields::Fields;
 use crate::engines::mounted::Mounted;
 use crate::engines::state::Engines;
@@ -31,6 +32,17 @@ impl Verb {
             _ => return Err(Error::unsupported_operation()),
         })
     }
+
+    /// What policies call it.
+    pub(super) const fn capability(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::List => "list",
+            Self::Write => "update",
+            Self::Patch => "patch",
+            Self::Delete => "delete",
+        }
+    }
 }
 
 /// An authenticated request.
@@ -40,12 +52,21 @@ pub(super) struct Call<'a> {
     pub(super) verb: Verb,
     /// Of the body, or for a read of the query.
     pub(super) fields: Fields,
+    /// For a delegated session.
+    pub(super) permit: Option<Permit<'a>>,
+    /// Whether the token is an owner's, or delegated by one. Policies reach no mount that is not recorded.
+    pub(super) records_mounts: bool,
 }
 
 impl Call<'_> {
     /// The same call in a PKI, SSH or database mount.
     pub(super) async fn in_mount(&self, mount: &str) -> Result<Mounted<'_>> {
         let engines = self.engines.ok_or_else(|| Error::bad(NO_IDENTITY))?;
-        Ok(Mounted::new(engines, self.backend, &self.fields, mount).await?)
+        let delegated = self.permit.map(|permit| permit.writes);
+        Ok(Mounted { delegated, ..Mounted::new(engines, self.backend, &self.fields, mount).await? })
+    }
+
+    pub(super) fn writes(&self) -> Writes {
+        self.permit.map_or(Writes::Both, |permit| permit.writes)
     }
 }

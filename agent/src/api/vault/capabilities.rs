@@ -1,19 +1,26 @@
-//! `sys/capabilities-self`: what the cluster would let the caller do at a path.
+//! `sys/capabilities`: what a token may do at a path. That is what its policies say, and without any what the cluster would
+//! let it do.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use symbolon_client::logins::Owner;
 
+use super::access;
 use super::call::{Call, Verb};
 use super::engine_routes::rights;
-use super::error::{Result, bad};
+use super::error::{Error, Result, bad};
 use super::kv::lookup::secret_path;
 use super::mounts;
 use super::namespace::Namespace;
 use super::need::Need;
-use super::reply::{Reply, data};
+use super::reply::Reply;
 use super::route::{Endpoint, KeyAction, Route};
-use crate::backend::Scope;
+use super::token::{Caller, by_accessor};
+use crate::auth::acl::{self, Acl};
+use crate::auth::credentials::Bearer;
+use crate::backend::{Backend, Scope};
 
 const MAX_PATHS: usize = 32;
 const VERBS: [(Verb, &[&str]); 5] = [
@@ -29,10 +36,12 @@ async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
     let mount = route.mount.join("/");
     let (action, target) = match (verb, route.endpoint) {
         // Lists show only what the caller may see.
-        (List, Endpoint::Kv("metadata", _) | Endpoint::ListKeys)
+        (List, Endpoint::Kv("metadata", _) | Endpoint::KvV1(_) | Endpoint::ListKeys)
         | (Read, Endpoint::KvConfig | Endpoint::KeysConfig)
         | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Ok(Need::Nothing),
         (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), secret_path(route.mount, path)),
+        (Verb::Patch, Endpoint::KvV1(_)) => return Ok(Need::Impossible),
+        (_, Endpoint::KvV1(path)) => (on_secret(verb, "data"), secret_path(route.mount, path)),
         (_, Endpoint::Key(id, action)) => (on_key(action), Scope::new(&mount, "transit").name(id)?.to_string()),
         (_, Endpoint::Engine(path)) => return Box::pin(rights::need(call, verb, &mount, path)).await,
         _ => return Ok(Need::Impossible),
@@ -94,7 +103,49 @@ async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BT
     Ok(if capabilities.is_empty() { BTreeSet::from(["deny"]) } else { capabilities })
 }
 
-pub(super) async fn own(call: &Call<'_>, namespace: &Namespace<'_>) -> Result<Reply> {
+/// What decides for a token.
+enum Decider {
+    Policies(Arc<Acl>),
+    /// It is an owner's.
+    Root,
+    Cluster(Arc<Backend>),
+}
+
+impl Decider {
+    async fn of(bearer: &Bearer) -> Result<Self> {
+        Ok(match (&bearer.minter.delegator, &bearer.delegate) {
+            (Some(delegator), Some(delegate)) => Self::Policies(delegator.acl(&delegate.policies).await?),
+            (Some(_), None) => Self::Root,
+            (None, _) => Self::Cluster(Arc::clone(&bearer.backend)),
+        })
+    }
+
+    async fn named(call: &Call<'_>, caller: Caller<'_>, endpoint: &str) -> Result<Self> {
+        match endpoint {
+            "capabilities-self" => Self::of(caller.bearer).await,
+            "capabilities" => {
+                let token = call.fields.text("token")?.filter(|token| !token.is_empty());
+                let token = token.ok_or_else(|| Error::bad("no token found"))?;
+                Self::of(&caller.credentials.by_any_token(token).await?.ok_or_else(|| Error::bad("invalid token"))?)
+                    .await
+            }
+            _ => {
+                let delegator = access::owner(caller.bearer)?;
+                match by_accessor(call, delegator).await?.owner {
+                    Owner::Delegate(delegate) => Ok(Self::Policies(delegator.acl(&delegate.policies).await?)),
+                    _ => Ok(Self::Root),
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn answer(
+    call: &Call<'_>,
+    caller: Caller<'_>,
+    namespace: &Namespace<'_>,
+    endpoint: &str,
+) -> Result<Reply> {
     let paths: Vec<&str> = match call.fields.get("paths").or_else(|| call.fields.get("path")) {
         Some(Value::String(paths)) => paths.split(',').collect(),
         Some(Value::Array(paths)) => paths.iter().filter_map(Value::as_str).collect(),
@@ -103,11 +154,19 @@ pub(super) async fn own(call: &Call<'_>, namespace: &Namespace<'_>) -> Result<Re
     if !(1..=MAX_PATHS).contains(&paths.len()) || paths.iter().any(|path| path.len() > 1024) {
         return bad(format!("paths must be supplied: at most {MAX_PATHS}, of 1024 bytes each"));
     }
+    let decider = Decider::named(call, caller, endpoint).await?;
     let mut answers = Map::new();
     for path in &paths {
-        let capabilities: Value = at(call, namespace, path).await?.into_iter().collect();
+        let capabilities: Value = match &decider {
+            Decider::Policies(acl) => acl.for_list(path.trim_start_matches('/')).names().into(),
+            Decider::Root => [acl::ROOT].as_slice().into(),
+            Decider::Cluster(backend) => {
+                let call = Call { backend, fields: call.fields.clone(), permit: None, ..*call };
+                at(&call, namespace, path).await?.into_iter().collect()
+            }
+        };
         answers.extend((paths.len() == 1).then(|| ("capabilities".to_owned(), capabilities.clone())));
         answers.insert((*path).to_owned(), capabilities);
     }
-    data(answers.into())
+    Ok(Reply::flat(answers.into()))
 }

@@ -102,7 +102,9 @@ async fn open(backend: &Backend, key: &Key, item: &Fields, ciphertext: Ciphertex
 
 pub(super) async fn encrypt(call: &Call<'_>, named: &Named<'_>) -> Result<Reply> {
     batch::check_contexts(call)?;
-    let key = match named.find(Age::Recent).await? {
+    let found = named.find(Age::Recent).await?;
+    call.writes().check(found.is_some())?;
+    let key = match found {
         Some(key) => key,
         None => Box::pin(upsert(&call.fields, named)).await?,
     };

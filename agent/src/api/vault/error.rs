@@ -31,6 +31,10 @@ impl Error {
         Self::new(400, message)
     }
 
+    pub(super) fn with_status(self, status: u16) -> Self {
+        Self { status, ..self }
+    }
+
     pub(super) fn absent() -> Self {
         Self::new(404, "")
     }

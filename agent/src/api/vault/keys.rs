@@ -21,6 +21,7 @@ use symbolon_protocol::state::view::VersionView;
 
 use super::call::Call;
 use super::error::{Error, Result, bad};
+use super::guard::denied;
 use super::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
@@ -181,6 +182,8 @@ pub(super) struct Named<'a> {
     scope: &'a Scope,
     id: &'a str,
     name: Name,
+    /// Whether policies decide its path, which must then be the key's only one.
+    is_confined: bool,
 }
 
 impl<'a> Named<'a> {
@@ -192,7 +195,11 @@ impl<'a> Named<'a> {
         {
             return Err(Error::new(404, "unsupported path"));
         }
-        Ok(Self { backend, scope, id, name: scope.name(id)? })
+        Ok(Self { backend, scope, id, name: scope.name(id)?, is_confined: false })
+    }
+
+    pub(super) fn confined(self, is_confined: bool) -> Self {
+        Self { is_confined, ..self }
     }
 
     /// The last key that had this name, deleted or not. An earlier one that is brought back does not regain it.
@@ -202,8 +209,15 @@ impl<'a> Named<'a> {
             Some(key) if key.is_enabled() => self.backend.successor(&self.name, age).await?,
             _ => self.backend.alias(&self.name, age).await?,
         };
-        let Some(successor) = successor else { return Ok(first) };
-        Ok(self.backend.key(&successor, age).await?.or(first))
+        let last = match successor {
+            Some(successor) => self.backend.key(&successor, age).await?.or(first),
+            None => first,
+        };
+        let is_elsewhere = |key: &Key| is_companion(key) || Scope::of(key) != (self.scope.clone(), self.id);
+        if self.is_confined && last.as_ref().is_some_and(is_elsewhere) {
+            return Err(denied("this name stands for a key that has another path"));
+        }
+        Ok(last)
     }
 
     pub(super) async fn find(&self, age: Age) -> Result<Option<Key>> {

@@ -1,8 +1,10 @@
-//! Vault's HTTP API: the Transit and KV version 2 engines, and in [`engine_routes`] those that hand out credentials (`docs/compatibility.md`).
+//! Vault's HTTP API: the Transit and KV engines, in [`engine_routes`] those that hand out credentials, and in [`access`]
+//! policies and auth methods (`docs/compatibility.md`).
 //!
 //! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
 //! where any other ends.
 
+mod access;
 mod admission;
 mod auth;
 mod batch;
@@ -11,6 +13,7 @@ mod capabilities;
 mod crypto;
 mod engine_routes;
 mod error;
+mod guard;
 mod keys;
 mod kv;
 mod mounts;
@@ -30,11 +33,12 @@ use self::admission::Admission;
 use self::call::{Call, Verb};
 use self::engine_routes::leases;
 use self::error::{Error, Result, bad};
+use self::guard::Permit;
 use self::kv::lookup::secret_path;
 use self::namespace::Namespace;
 use self::reply::{Reply, data};
 use self::route::{Endpoint, KeyAction, Route};
-use crate::auth::credentials::{Bearer, Credentials};
+use self::token::Caller;
 use crate::backend::Scope;
 use crate::base::fields::Fields;
 use crate::base::parameters::system;
@@ -68,50 +72,48 @@ impl http::Api for Api {
         }
         admission::check_request(request, &query)?;
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
-        // The login role decides the tenant. With a token, such a path may lie in a mount.
-        let in_namespace = || auth::Anonymous::of(verb, segments.get(1..).filter(|_| token.is_empty())?);
-        if let Some(login) = auth::Anonymous::of(verb, &segments).or_else(in_namespace) {
+        let header = request.header("x-vault-namespace").map(str::to_owned);
+        if let Some(login) = auth::Anonymous::of(verb, &segments, header.as_deref(), !token.is_empty()) {
             return Box::pin(login.handle(credentials, request)).await?.send();
         }
         let engines = engines.as_deref();
-        let Some(bearer) = credentials.by_token(&token).await? else {
-            let (namespace, own) = Namespace::of(None, request.header("x-vault-namespace"), &segments)?;
-            let engines = engines.filter(|_| verb == Verb::Read).ok_or_else(Error::invalid_token)?;
-            return Box::pin(engine_routes::published(engines, &namespace.with(own)))
-                .await?
-                .ok_or_else(Error::invalid_token)?
-                .send();
+        let published = async |tenant, refusal: Error| {
+            let (namespace, own) = Namespace::of(tenant, header.as_deref(), &segments)?;
+            let Some(engines) = engines.filter(|_| verb == Verb::Read) else { return Err(refusal) };
+            Box::pin(engine_routes::published(engines, &namespace.with(own))).await?.ok_or(refusal)?.send()
+        };
+        let Some(bearer) = credentials.by_any_token(&token).await? else {
+            return published(None, Error::invalid_token()).await;
         };
         if verb == Verb::Patch && !request.header("content-type").is_some_and(|kind| kind.starts_with(MERGE_PATCH)) {
             return Err(Error::new(415, format!("PATCH requires Content-Type of {MERGE_PATCH}")));
         }
         let body = request.body(BODY_BYTES).await?;
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
-        let call = Call { backend: &bearer.backend, engines, verb, fields };
+        let records_mounts = bearer.minter.delegator.is_some();
+        let mut call = Call { backend: &bearer.backend, engines, verb, fields, permit: None, records_mounts };
+        let caller = Caller { credentials, bearer: &bearer, token: &token };
+        let delegated = bearer.minter.delegator.as_deref().zip(bearer.delegate.as_deref());
         // These need no name, and so work while the cluster is down.
         if let ["auth", "token", "lookup" | "lookup-self" | "renew" | "renew-self" | "revoke" | "revoke-self"]
         | ["sys", "tools", ..] = segments.as_slice()
+            && delegated.is_none()
         {
-            let admission = Admission::new(&call, &segments)?;
-            let reply = match (verb, segments.as_slice()) {
-                (_, ["auth", _, action]) => {
-                    Box::pin(token::handle(&admission.call, credentials, (&bearer, &token), action)).await
-                }
-                (Verb::Write, [_, _, "random", rest @ ..]) => tools::random(&admission.call, rest),
-                (Verb::Write, [_, _, "hash", rest @ ..]) => tools::hash(&admission.call, rest),
-                _ => Err(Error::new(404, "unsupported path")),
-            };
-            return admission.finish(reply?).send();
+            return Box::pin(use_system(&call, caller, &Namespace::root(), &segments)).await?.send();
         }
-        let tenant = call.backend.tenant().await?;
-        let (namespace, own) = Namespace::of(tenant.as_ref(), request.header("x-vault-namespace"), &segments)?;
-        match (verb, own) {
-            (_, ["auth", "token", _] | ["sys", ..]) => {
-                let admission = Admission::new(&call, own)?;
-                let reply =
-                    Box::pin(use_system(&admission.call, credentials, (&bearer, &token), &namespace, own)).await;
-                reply.map(|reply| admission.finish(reply))
+        let tenant = delegated.map_or(call.backend, |(delegator, _)| &delegator.majority).tenant().await?;
+        let (namespace, own) = Namespace::of(tenant.as_ref(), header.as_deref(), &segments)?;
+        let acl;
+        if let Some((delegator, delegate)) = delegated {
+            acl = guard::acl(delegator, delegate, request.peer()).await?;
+            match Permit::new(delegator, &acl, verb, &namespace, own, path.ends_with('/')) {
+                Ok(permit) => call.permit = Some(permit),
+                Err(refusal) => return published(tenant.as_ref(), refusal).await,
             }
+        }
+        match (verb, own) {
+            _ if access::is_served(own) => Box::pin(access::dispatch(&call, &bearer, &namespace, own)).await,
+            (_, ["auth", "token", ..] | ["sys", ..]) => Box::pin(use_system(&call, caller, &namespace, own)).await,
             (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
             (Verb::Write | Verb::Patch | Verb::Delete, _) if path.ends_with('/') => {
                 bad("cannot write to a path ending in '/'")
@@ -127,29 +129,42 @@ impl http::Api for Api {
 }
 
 /// The calls below `sys/` and `auth/token/` of a namespace.
-async fn use_system(
-    call: &Call<'_>,
-    credentials: &Credentials,
-    caller: (&Bearer, &str),
-    namespace: &Namespace<'_>,
-    own: &[&str],
-) -> Result<Reply> {
+async fn use_system(call: &Call<'_>, caller: Caller<'_>, namespace: &Namespace<'_>, own: &[&str]) -> Result<Reply> {
+    let admission = Admission::new(call, own)?;
+    let call = &admission.call;
     let below = own.get(1..).unwrap_or_default();
-    match (call.verb, own) {
-        (Verb::Write, ["auth", "token", "create"]) => Box::pin(token::create(call, caller.0, namespace)).await,
-        (_, ["auth", "token", action]) => Box::pin(token::handle(call, credentials, caller, action)).await,
-        (Verb::Write, ["sys", "capabilities-self"]) => Box::pin(capabilities::own(call, namespace)).await,
+    let reply = match (call.verb, own) {
+        (_, ["auth", "token", rest @ ..]) => Box::pin(token::dispatch(call, caller, namespace, rest)).await,
+        (Verb::Write, ["sys", "tools", "random", rest @ ..]) => tools::random(call, rest),
+        (Verb::Write, ["sys", "tools", "hash", rest @ ..]) => tools::hash(call, rest),
+        (_, ["sys", "tools", ..]) => error::unsupported_path(),
+        (Verb::Write, ["sys", whose @ ("capabilities" | "capabilities-self" | "capabilities-accessor")]) => {
+            Box::pin(capabilities::answer(call, caller, namespace, whose)).await
+        }
         (_, ["sys", "leases", rest @ ..]) => Box::pin(leases::dispatch(call, namespace, rest)).await,
         (_, ["sys", "renew" | "revoke" | "revoke-prefix" | "revoke-force", ..]) => {
             Box::pin(leases::dispatch(call, namespace, below)).await
         }
         _ => Box::pin(mounts::system(call, namespace, below)).await,
-    }
+    };
+    Ok(admission.finish(reply?))
 }
 
 async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], body: &[u8]) -> Result<Reply> {
     let segments = namespace.with(own);
-    let route = mounts::route(call.backend, call.verb, namespace, &segments).await?;
+    let route = match call.permit {
+        None => mounts::route(call.backend, call.verb, namespace, &segments).await?,
+        Some(permit) => {
+            let mount = mounts::certain(&permit.delegator.majority, namespace, &segments).await?;
+            let route = Route::within(call.verb, &segments, &mount)?;
+            permit.check_route(call.verb, &mount, &route, own)?;
+            route
+        }
+    };
+    // Any field of such a body is the secret's own.
+    if let Endpoint::KvV1(path) = route.endpoint {
+        return Box::pin(kv::unversioned::route(call, &secret_path(route.mount, path), body)).await;
+    }
     // The table of such a call depends on the mount's engine, which is looked up there.
     if matches!(route.endpoint, Endpoint::Engine(_)) {
         return dispatch(call, namespace, &route, body).await;
@@ -171,7 +186,11 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
             }
             Box::pin(kv::route(call, word, &path, body)).await
         }
-        Endpoint::Key(id, action) => use_key(call, &keys::Named::new(call.backend, scope, id)?, action).await,
+        Endpoint::Key(id, action) => {
+            let named = keys::Named::new(call.backend, scope, id)?.confined(call.permit.is_some());
+            use_key(call, &named, action).await
+        }
+        Endpoint::KvV1(_) => error::unsupported_path(),
         Endpoint::ListKeys => Box::pin(keys::list(call, scope)).await,
         Endpoint::KeysConfig => data(json!({"disable_upsert": false})),
         Endpoint::Random(rest) => tools::random(call, rest),

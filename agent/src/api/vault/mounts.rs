@@ -15,7 +15,7 @@ use super::keys::Named;
 use super::kv::lookup::{is_visible, secret_path};
 use super::namespace::Namespace;
 use super::reply::{Reply, data, no_content, warned};
-use super::route::{Endpoint, Route, is_kv_word};
+use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
@@ -24,6 +24,8 @@ const DESCRIPTION: &str = "description";
 const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];
 /// Leaves room for the names of its key, roles and revocations.
 const AUTHORITY_PATH_BYTES: usize = 48;
+const NO_ACCESS: &str =
+    "preflight capability check returned 403, please ensure client's policies grant access to the path";
 const ENABLE: &str = "enable it with `vault secrets enable`";
 
 /// What is recorded at and around a path.
@@ -100,6 +102,13 @@ pub(super) async fn route<'a>(
     let inferred = Route::resolve(verb, segments, namespace.len());
     let is_default = inferred.as_ref().is_ok_and(Route::is_in_default_mount);
     if is_default && namespace.is_callers() {
+        // Only a record can say that `secret` is of version 1.
+        if segments.get(namespace.len()).copied().and_then(Engine::reserved) == Some(Engine::Kv)
+            && let Some(mount) = Place::of(backend, namespace, segments, Age::Recent).await?.recorded()
+            && is_unversioned(mount)
+        {
+            return Route::within(verb, segments, mount);
+        }
         return inferred;
     }
     let mut place = Place::of(backend, namespace, segments, Age::Recent).await?;
@@ -128,11 +137,21 @@ pub(super) async fn route<'a>(
             Ok(older)
         }
         (None, Err(error)) if place.reserved.is_some() => Err(error),
-        (None, _) => Err(Error::new(
-            404,
-            format!("no handler for route {:?}: route entry not found; {ENABLE}", excerpt(&place.path)),
-        )),
+        (None, _) => Err(no_mount(&place)),
     }
+}
+
+fn no_mount(place: &Place) -> Error {
+    Error::new(404, format!("no handler for route {:?}: route entry not found; {ENABLE}", excerpt(&place.path)))
+}
+
+/// The recorded or default mount that a path lies in. Nothing is inferred, so a path has one meaning.
+pub(super) async fn certain(backend: &Backend, namespace: &Namespace<'_>, segments: &[&str]) -> Result<Mount> {
+    if let Some(mount) = Place::of(backend, namespace, segments, Age::Recent).await?.mount() {
+        return Ok(mount);
+    }
+    let place = Place::of(backend, namespace, segments, Age::Fresh).await?;
+    place.mount().ok_or_else(|| no_mount(&place))
 }
 
 /// Whether a route leads to an existing key or secret.
@@ -162,13 +181,24 @@ pub(super) async fn record(backend: &Backend, path: &str) -> Result<Option<Mount
 pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
     let place = async |own: &[&str]| Place::of(call.backend, namespace, &namespace.with(own), Age::Fresh).await;
     match (call.verb, path) {
-        (Verb::Read, ["mounts"]) => data(list(call.backend, namespace).await?),
+        (Verb::Read, ["mounts"]) => data(list(call.backend, namespace).await?.into()),
         (Verb::Read, ["internal", "ui", "mounts"]) => {
-            data(json!({"secret": list(call.backend, namespace).await?, "auth": {}}))
+            let mut all = list(call.backend, namespace).await?;
+            all.retain(|path, _| call.permit.is_none_or(|permit| permit.acl.reaches(path)));
+            data(json!({"secret": all, "auth": {}}))
         }
-        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => {
-            look_up(call.backend, namespace, own, &place(own).await?).await
-        }
+        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => match call.permit {
+            None => look_up(call.backend, namespace, own, &place(own).await?).await,
+            Some(permit) => {
+                let mount = place(own).await?.mount();
+                let own = |mount: &Mount| Some(format!("{}/", mount.path.as_str().strip_prefix(&namespace.prefix())?));
+                let path = mount.as_ref().and_then(own).filter(|path| permit.acl.reaches(path));
+                let (mount, path) = mount.zip(path).ok_or_else(|| Error::new(403, NO_ACCESS))?;
+                let mut found = shown(&mount);
+                extend(&mut found, json!({"path": path}));
+                data(found)
+            }
+        },
         (Verb::Read, ["mounts", own @ .., "tune"]) if !own.is_empty() => data(tuning(&existing(&place(own).await?)?)),
         (Verb::Write, ["mounts", own @ .., "tune"]) if !own.is_empty() => tune(call, &place(own).await?).await,
         (Verb::Read, ["mounts", own @ ..]) => data(shown(&existing(&place(own).await?)?)),
@@ -183,7 +213,10 @@ fn existing(place: &Place) -> Result<Mount> {
 }
 
 fn options(mount: &Mount) -> Value {
-    if mount.engine == Engine::Kv { json!({"version": "2"}) } else { Value::Null }
+    match mount.engine {
+        Engine::Kv => json!({"version": if is_unversioned(mount) { "1" } else { "2" }}),
+        _ => Value::Null,
+    }
 }
 
 fn shown(mount: &Mount) -> Value {
@@ -205,7 +238,7 @@ fn tuning(mount: &Mount) -> Value {
     tuning
 }
 
-async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
+async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Map<String, Value>> {
     let prefix = namespace.prefix();
     let mut all = Map::new();
     for engine in [Engine::Kv, Engine::Transit] {
@@ -215,7 +248,7 @@ async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Value> {
     for mount in &backend.mounts(&prefix, Age::Fresh).await?.mounts {
         all.extend(mount.path.as_str().strip_prefix(&prefix).map(|own| (format!("{own}/"), shown(mount))));
     }
-    Ok(all.into())
+    Ok(all)
 }
 
 /// Whether a KV mount is recorded below `first`, the first segment of a path and its slash.
@@ -288,17 +321,41 @@ fn configured(mut mount: Mount, fields: &Fields, config: &Fields) -> Result<Moun
     Ok(mount)
 }
 
+/// A KV mount at the other version. Version 1 keeps no earlier values.
+fn with_version(mut mount: Mount, is_unversioned: bool) -> Mount {
+    mount.labels.remove(UNVERSIONED);
+    mount.labels.extend(is_unversioned.then(|| (UNVERSIONED.to_owned(), true.to_string())));
+    mount.rules.max_versions = is_unversioned.then_some(1);
+    mount
+}
+
+/// Records the default mount as one of version 1, if it has no record and no secret yet.
+async fn enable_default_unversioned(call: &Call<'_>, mount: Mount, place: &Place) -> Result<Reply> {
+    let prefix = mount.engine.prefix(mount.path.as_str());
+    let is_elsewhere = |secret: &str| prefix.is_empty() && secret.starts_with('@');
+    if place.recorded().is_some() || !call.backend.scan_secrets(&prefix, is_elsewhere).await? {
+        return bad(format!("path is already in use at {}/, by KV version 2", mount.path));
+    }
+    let mount = configured(with_version(mount, true), &call.fields, &call.fields.object("config")?)?;
+    call.backend.put_mount(mount, None).await?;
+    no_content()
+}
+
 async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
-    let engine = match (call.fields.text("type")?, call.fields.object("options")?.integer("version")?) {
+    let kind = call.fields.text("type")?;
+    let version = call.fields.object("options")?.integer("version")?;
+    let is_v1 = matches!((kind, version), (Some("kv" | "generic"), None | Some(1)) | (Some("kv-v1"), _));
+    let engine = match (kind, version) {
+        _ if is_v1 => Engine::Kv,
         (Some("transit"), _) => Engine::Transit,
         (Some("kv-v2"), _) | (Some("kv"), Some(2)) => Engine::Kv,
         (Some("pki"), _) => Engine::Pki,
         (Some("ssh"), _) => Engine::Ssh,
         (Some("database"), _) => Engine::Database,
-        _ => return bad("only Transit, KV version 2, PKI, SSH and database engines are supported"),
+        _ => return bad("only Transit, KV, PKI, SSH and database engines are supported"),
     };
-    let needs_record = !matches!(engine, Engine::Kv | Engine::Transit);
-    let is_strict = place.page.is_strict || needs_record;
+    let needs_record = is_v1 || !matches!(engine, Engine::Kv | Engine::Transit);
+    let is_strict = place.page.is_strict || needs_record || call.records_mounts;
     if engine.is_authority() && place.path.len() > AUTHORITY_PATH_BYTES {
         return bad(format!("the path of a PKI or SSH mount has at most {AUTHORITY_PATH_BYTES} bytes"));
     }
@@ -306,7 +363,13 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     let name = Name::new(&place.path).ok().filter(|_| place.path.len() <= MOUNT_PATH_BYTES);
     let why = match (place.mount(), name) {
         (Some(mount), _) if mount.engine != engine => return in_use(&mount),
-        (Some(mount), _) if mount.path.as_str() == place.path => return enable_again(call, mount, place).await,
+        (Some(mount), _) if mount.path.as_str() == place.path => {
+            return match (is_unversioned(&mount), is_v1) {
+                (false, true) => enable_default_unversioned(call, mount, place).await,
+                (true, false) => bad(format!("path is already in use at {}/, by KV version 1", mount.path)),
+                _ => enable_again(call, mount, place).await,
+            };
+        }
         _ if matches!(own.first(), Some(&("sys" | "auth" | "identity" | "cubbyhole"))) => {
             return bad("this path is reserved");
         }
@@ -323,13 +386,19 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
             return enable_unrecorded(own, engine, None);
         }
         (None, Some(name)) => {
-            let mount = configured(Mount::new(name, engine), &call.fields, &call.fields.object("config")?)?;
+            let mount = configured(
+                with_version(Mount::new(name, engine), is_v1),
+                &call.fields,
+                &call.fields.object("config")?,
+            )?;
             match call.backend.put_mount(mount, None).await {
                 Err(error) if error.code() == ErrorCode::PermissionDenied && !is_strict => error.to_string(),
                 // Another call has just recorded it.
                 Err(error)
                     if error.code() == ErrorCode::WrongState
-                        && record(call.backend, &place.path).await?.is_some_and(|now| now.engine == engine) =>
+                        && record(call.backend, &place.path)
+                            .await?
+                            .is_some_and(|now| now.engine == engine && is_unversioned(&now) == is_v1) =>
                 {
                     return no_content();
                 }
@@ -383,10 +452,12 @@ fn enable_unrecorded(own: &[&str], engine: Engine, why: Option<&str>) -> Result<
 
 async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
     let before = existing(place)?;
-    if call.fields.object("options")?.integer("version")?.is_some_and(|version| version != 2) {
-        return bad("only KV version 2 is supported");
+    let mut mount = configured(before.clone(), &call.fields, &call.fields)?;
+    match (call.fields.object("options")?.integer("version")?, is_unversioned(&before)) {
+        (None, _) | (Some(1), true) | (Some(2), false) => {}
+        (Some(2), true) => mount = with_version(mount, false),
+        _ => return bad("a KV mount goes only from version 1 to version 2"),
     }
-    let mount = configured(before.clone(), &call.fields, &call.fields)?;
     if mount != before {
         call.backend.put_mount(mount, place.recorded().cloned()).await?;
     }

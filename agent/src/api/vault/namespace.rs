@@ -36,6 +36,10 @@ impl<'a> Namespace<'a> {
         }
     }
 
+    pub(super) const fn root() -> Self {
+        Self { segments: Vec::new(), has_tenant: false }
+    }
+
     pub(super) const fn len(&self) -> usize {
         self.segments.len()
     }

@@ -11,6 +11,8 @@ use crate::engines::outcome::{Leased, Outcome};
 use crate::http::{self, JSON, Response};
 
 pub(super) const NO_CONTENT: u16 = 204;
+const ENVELOPE: [&str; 9] =
+    ["request_id", "lease_id", "renewable", "lease_duration", "data", "wrap_info", "warnings", "auth", "mount_type"];
 
 /// Vault's envelope, without the fields that are always the same.
 pub(super) struct Reply {
@@ -20,6 +22,8 @@ pub(super) struct Reply {
     pub(super) warnings: Vec<String>,
     /// The id of its lease, and the seconds that are left of it.
     pub(super) lease: Option<(String, u64)>,
+    /// Members of the envelope that Vault adds or sets otherwise for this call.
+    pub(super) top: Value,
 }
 
 #[derive(Serialize)]
@@ -35,7 +39,21 @@ pub(super) enum Data {
 
 impl Reply {
     pub(super) const fn new(data: Value) -> Self {
-        Self { status: 200, data: Data::Parsed(data), auth: Value::Null, warnings: Vec::new(), lease: None }
+        Self {
+            status: 200,
+            data: Data::Parsed(data),
+            auth: Value::Null,
+            warnings: Vec::new(),
+            lease: None,
+            top: Value::Null,
+        }
+    }
+
+    /// Vault's oldest calls have their data beside the envelope's own members too.
+    pub(super) fn flat(data: Value) -> Self {
+        let mut top = data.clone();
+        top.as_object_mut().into_iter().for_each(|top| top.retain(|name, _| !ENVELOPE.contains(&name.as_str())));
+        Self { top, ..Self::new(data) }
     }
 
     pub(super) fn file(content_type: &'static str, content: impl Into<Vec<u8>>) -> Self {
@@ -65,6 +83,7 @@ impl Reply {
             json!({"request_id": random_uuid(), "lease_id": id, "renewable": renewable, "lease_duration": seconds});
         let warnings = Some(self.warnings).filter(|warnings| !warnings.is_empty());
         extend(&mut rest, json!({"wrap_info": null, "warnings": warnings, "auth": self.auth, "mount_type": ""}));
+        extend(&mut rest, self.top);
         let body = serde_json::to_string(&Envelope { rest, data: self.data });
         Ok(http::respond(self.status, JSON, body.map_err(|_| Error::new(500, "the reply cannot be encoded"))?))
     }

@@ -62,6 +62,8 @@ pub(super) enum Endpoint<'a> {
     KvConfig,
     /// The word such as `data`, and the path of a secret or folder.
     Kv(&'a str, Segments<'a>),
+    /// The path of a secret or folder in a mount of KV version 1.
+    KvV1(Segments<'a>),
     /// A call on the key with this name.
     Key(&'a str, KeyAction<'a>),
     ListKeys,
@@ -183,6 +185,7 @@ impl<'a> Route<'a> {
             (Engine::Pki | Engine::Ssh | Engine::Database, _) => {
                 Ok(Self { mount, endpoint: Endpoint::Engine(rest), inferred: None })
             }
+            _ if is_unversioned(recorded) => Ok(Self { mount, endpoint: Endpoint::KvV1(rest), inferred: None }),
             (one, other) if one == other => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, inferred: None }),
             (Engine::Kv, _) => Err(Error::new(404, KV_ONLY.replace("secret/", &format!("{}/", recorded.path)))),
             _ => Err(Error::new(404, TRANSIT_ONLY.replace("transit/", &format!("{}/", recorded.path)))),
@@ -229,6 +232,13 @@ impl<'a> Route<'a> {
             _ => None,
         }
     }
+}
+
+/// The label of a KV mount that is served as version 1.
+pub(super) const UNVERSIONED: &str = "kv_version_1";
+
+pub(super) fn is_unversioned(mount: &Mount) -> bool {
+    mount.engine == Engine::Kv && mount.labels.contains_key(UNVERSIONED)
 }
 
 /// The segments of a path after its mount, if it lies in this one.

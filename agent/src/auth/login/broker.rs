@@ -1,14 +1,14 @@
 //! The broker: finds the role of a login, limits failures, and opens the session.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use symbolon_client::batch::batcher::Batcher;
-use symbolon_client::logins::{LoginRoleRecord, NewSession, SessionKey, TokenRule};
-use symbolon_client::oidc::{DEFAULT_SCOPE, Discovery, SignIn, Web};
+use symbolon_client::logins::{LoginMethod, LoginRoleRecord, NewSession, SessionKey, TokenRule};
+use symbolon_client::oidc::{DEFAULT_SCOPE, SignIn, Tokens};
 use symbolon_client::{Error, Name, millis};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
@@ -16,10 +16,10 @@ use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
 use super::failure::Failure;
-use super::issuers::Issuers;
-use super::jwt::{self, Nonce};
+use super::issuers::{Issuer, Issuers, client_secret};
+use super::jwt::{self, Expected, LEEWAY_S, Nonce};
 use super::limiter::{Limiter, Source, network};
-use super::token_review;
+use super::token_review::Reviewer;
 use super::web_identity::WebIdentity;
 use crate::auth::sessions::Minter;
 use crate::backend::{Age, Backend, Cache, LogIn};
@@ -40,6 +40,22 @@ pub(crate) struct Login<'a> {
     pub(crate) nonce: Nonce<'a>,
     /// For a login through STS.
     pub(crate) web_identity: Option<WebIdentity<'a>>,
+    /// For one of Vault's logins: its path below `auth/`.
+    pub(crate) mount: Option<&'a str>,
+    /// For a sign-in by browser: what the issuer's UserInfo endpoint says.
+    pub(crate) user_info: Option<Value>,
+}
+
+impl<'a> Login<'a> {
+    pub(crate) const fn new(peer: IpAddr, role: &'a str, credential: &'a str) -> Self {
+        Self { peer, role, credential, nonce: Nonce::None, web_identity: None, mount: None, user_info: None }
+    }
+}
+
+/// Without these claims a role can only refuse, so a failure is no more than logged.
+pub(crate) async fn user_info(issuer: &SignIn, tokens: &Tokens) -> Option<Value> {
+    let warn = |error: &Error| tracing::warn!("cannot get a user's further claims: {}", escape::line(error.message()));
+    issuer.user_info(tokens).await.inspect_err(warn).ok().flatten()
 }
 
 /// A session that was opened.
@@ -60,8 +76,6 @@ pub(crate) struct Broker {
     minter: Arc<Minter>,
     logins: Arc<Batcher<LogIn>>,
     issuers: Issuers,
-    /// By issuer.
-    client_secrets: HashMap<String, Zeroizing<String>>,
     roles: Cache<Name, Arc<LoginRoleRecord>>,
     /// The roles that it brokers. Asking for any other counts against one limit.
     listed: Mutex<HashSet<Name>>,
@@ -84,13 +98,8 @@ impl Broker {
         let console = settings.console.map(|settings| {
             Ok::<_, Error>(ConsoleLogin { client_secret: read(&settings.client_secret_file)?, settings })
         });
-        let mut client_secrets = HashMap::new();
-        for issuer in &settings.issuers {
-            client_secrets.extend(read(&issuer.client_secret_file)?.map(|secret| (issuer.url.clone(), secret)));
-        }
         Ok(Self {
-            client_secrets,
-            minter: Minter::new(&backend, &[]),
+            minter: Minter::new(&backend, &[], None),
             logins: Batcher::new(backend.client()),
             issuers: Issuers::new(settings.issuers)?,
             roles: Cache::default(),
@@ -127,18 +136,36 @@ impl Broker {
         Box::pin(self.limited(peer, role, find)).await
     }
 
-    /// A client for an issuer, and its endpoints.
-    pub(crate) async fn discover(&self, issuer: &str) -> Result<(Web, Discovery), Error> {
-        let issuer = self.issuers.named(issuer);
-        Ok((issuer.web(), issuer.discovery().await?))
+    /// Whether it may broker a role of this name.
+    pub(crate) async fn has_role(&self, name: &str) -> bool {
+        !matches!(self.role(name, Age::Recent).await, Err(Failure::Refused(_)))
+    }
+
+    /// The role of a login at a mount that names none.
+    pub(crate) fn default_role(&self, mount: &str) -> Option<&str> {
+        self.issuers.default_role(mount)
+    }
+
+    async fn application(&self, peer: IpAddr, role: &str) -> Result<(Arc<Issuer>, String), Failure> {
+        let TokenRule { issuer, audience, .. } = self.token_rule(peer, role).await?;
+        let role = Name::new(role).map_err(|_| Failure::Refused(UNKNOWN_ROLE.to_owned()))?;
+        Ok((self.issuers.of_role(&role, &issuer)?, audience))
     }
 
     /// The application with which the people of a role sign in for a Vault token.
     pub(crate) async fn sign_in(&self, peer: IpAddr, role: &str) -> Result<SignIn, Failure> {
-        let rule = self.token_rule(peer, role).await?;
-        let (web, discovery) = self.discover(&rule.issuer).await?;
-        let secret = self.issuers.entry(&rule.issuer).and_then(|entry| self.client_secrets.get(&entry.url));
-        Ok(SignIn::new(web, discovery, (&rule.audience, secret.map(|secret| secret.as_str())), DEFAULT_SCOPE))
+        let (issuer, client_id) = self.application(peer, role).await?;
+        let secret = client_secret(&issuer.settings)?;
+        let scope = issuer.settings.scope.as_deref().unwrap_or(DEFAULT_SCOPE);
+        Ok(issuer.sign_in(&client_id, secret.as_ref().map(|secret| secret.as_str()), scope).await?)
+    }
+
+    /// The same for the console.
+    pub(crate) async fn console_sign_in(&self, peer: IpAddr, console: &ConsoleLogin) -> Result<SignIn, Failure> {
+        let ConsoleLogin { settings, client_secret } = console;
+        let (issuer, client_id) = self.application(peer, &settings.role).await?;
+        let scope = settings.scope.as_ref().or(issuer.settings.scope.as_ref()).map_or(DEFAULT_SCOPE, String::as_str);
+        Ok(issuer.sign_in(&client_id, client_secret.as_ref().map(|secret| secret.as_str()), scope).await?)
     }
 
     /// Exchanges a code for a token, unless too many exchanges have failed: each is a call to the issuer.
@@ -253,14 +280,30 @@ impl Broker {
             let (subject, _) = found.ok_or_else(|| Failure::Refused("invalid role or secret ID".to_owned()))?;
             return Ok((subject.clone(), Value::Null));
         };
-        let claims = jwt::verify(&self.issuers.named(&rule.issuer), rule, login.credential).await?;
+        let issuer = self.issuers.of_role(&role.role.name, &rule.issuer)?;
+        let settings = &issuer.settings;
+        if let Some((own, _)) = settings.mount.as_ref().zip(login.mount).filter(|(own, asked)| own != asked) {
+            return Err(Failure::Refused(format!("this role logs in at auth/{own}")));
+        }
+        let audiences = [&rule.audience].into_iter().chain(&settings.other_audiences).map(String::as_str);
+        let expected = Expected {
+            issuer: Some(&rule.issuer),
+            audiences: audiences.collect(),
+            algorithms: &[],
+            leeway_s: LEEWAY_S,
+            is_reviewed: settings.token_review.is_some() && matches!(role.role.method, LoginMethod::Kubernetes(_)),
+        };
+        let mut claims = jwt::verify(&issuer, &expected, login.credential).await?;
+        jwt::check_party(rule, &expected.audiences, &claims)?;
+        jwt::add_user_info(&mut claims, login.user_info.as_ref());
         let subject = jwt::subject(rule, &claims, login.nonce)?;
         if claims.get("kubernetes.io").is_some() && self.issuers.may_miss_review(&rule.issuer) {
             let message = "the agent has a `token_review`, but no [[login.issuer]] whose `url` is this role's issuer";
             return Err(Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message)));
         }
-        if let Some(review) = self.issuers.entry(&rule.issuer).and_then(|entry| entry.token_review.as_ref()) {
-            token_review::check(review, login.credential.trim(), &rule.audience).await?;
+        // Last, so that strangers cause no requests.
+        if let Some(review) = &settings.token_review {
+            Reviewer::of(review).user(login.credential.trim(), &expected.audiences).await?;
         }
         // Some providers never send that claim, so its absence cannot be refused.
         if jwt::is_email_verified(rule, &claims).is_none() {

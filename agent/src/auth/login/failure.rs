@@ -17,7 +17,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(super) const fn outcome(&self) -> Outcome {
+    pub(in crate::auth) const fn outcome(&self) -> Outcome {
         match self {
             Self::Refused(_) | Self::Expired(_) | Self::Invalid(_) | Self::Limited => Outcome::Refused,
             Self::IssuerDown(_) | Self::Unavailable(_) => Outcome::Failed,

@@ -4,20 +4,21 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hyper::Uri;
 use serde_json::Value;
-use symbolon_client::Error;
-use symbolon_client::oidc::{Discovery, Web};
+use symbolon_client::oidc::{Discovery, SignIn, Web, origin};
+use symbolon_client::{Error, Name};
 use symbolon_files::escape::{self, excerpt};
 use symbolon_files::input::{SMALL_BYTES, read_text};
 use symbolon_files::secret::SecretFile;
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::payload::Pattern;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::failure::Failure;
 use super::key_set::{IssuerKey, KeySet};
 use crate::base::config::IssuerSettings;
+use crate::base::files::read_secret;
 
 /// How long a key that the issuer has withdrawn is still accepted.
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -28,7 +29,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(2);
 /// Where a Kubernetes API server has its keys.
 const KUBERNETES_KEYS: &str = "/openid/v1/jwks";
 
-pub(super) type Keys = Arc<Vec<IssuerKey>>;
+pub(in crate::auth) type Keys = Arc<Vec<IssuerKey>>;
 
 #[derive(Default)]
 struct Fetched {
@@ -40,8 +41,10 @@ struct Fetched {
     unused: Vec<String>,
 }
 
-pub(super) struct Issuer {
-    settings: IssuerSettings,
+pub(in crate::auth) struct Issuer {
+    pub(in crate::auth) settings: IssuerSettings,
+    /// The keys that an auth mount lists itself.
+    listed: Option<Keys>,
     fetched: Mutex<Fetched>,
     /// Held during a fetch.
     turn: tokio::sync::Mutex<()>,
@@ -49,14 +52,41 @@ pub(super) struct Issuer {
 }
 
 impl Issuer {
-    fn new(settings: IssuerSettings) -> Arc<Self> {
-        let (turn, discovery) = Default::default();
-        Arc::new(Self { settings, fetched: Mutex::default(), turn, discovery })
+    pub(in crate::auth) fn new(settings: IssuerSettings) -> Arc<Self> {
+        Self::with(settings, None)
     }
 
-    /// A client that trusts the issuer's CA.
-    pub(super) fn web(&self) -> Web {
-        Web::trusting(self.settings.ca_file.as_deref())
+    /// An issuer that is known only by its keys.
+    pub(in crate::auth) fn of_keys(keys: Vec<IssuerKey>) -> Arc<Self> {
+        Self::with(IssuerSettings::default(), Some(Arc::new(keys)))
+    }
+
+    fn with(settings: IssuerSettings, listed: Option<Keys>) -> Arc<Self> {
+        let (turn, discovery) = Default::default();
+        Arc::new(Self { settings, listed, fetched: Mutex::default(), turn, discovery })
+    }
+
+    /// Checks the files of its keys and secrets.
+    pub(in crate::auth) fn check(settings: &IssuerSettings) -> Result<(), Error> {
+        settings.token_review.iter().try_for_each(|review| bearer(&review.token_file).map(drop))?;
+        client_secret(settings)?;
+        Self::new(settings.clone()).read_keys().map(drop)
+    }
+
+    fn web(&self) -> Web {
+        self.settings.web()
+    }
+
+    /// An application of this issuer.
+    pub(in crate::auth) async fn sign_in(
+        &self,
+        client_id: &str,
+        secret: Option<&str>,
+        scope: &str,
+    ) -> Result<SignIn, Error> {
+        let mut sign_in = SignIn::new(self.web(), self.discovery().await?, (client_id, secret), scope);
+        sign_in.client_auth = self.settings.client_auth;
+        Ok(sign_in)
     }
 
     fn fetched(&self) -> std::sync::MutexGuard<'_, Fetched> {
@@ -67,7 +97,7 @@ impl Issuer {
         self.fetched().keys.as_ref().filter(|(_, at)| at.elapsed() < age).map(|(keys, _)| Arc::clone(keys))
     }
 
-    pub(super) async fn keys(&self) -> Result<Keys, Failure> {
+    pub(in crate::auth) async fn keys(&self) -> Result<Keys, Failure> {
         if let Some(keys) = self.younger_than(MAX_AGE) {
             return Ok(keys);
         }
@@ -80,7 +110,7 @@ impl Issuer {
     }
 
     /// Its endpoints for signing in.
-    pub(super) async fn discovery(&self) -> Result<Discovery, Error> {
+    async fn discovery(&self) -> Result<Discovery, Error> {
         let mut known = self.discovery.lock().await;
         let is_recent = |(found, at): &(Result<Discovery, Error>, Instant)| {
             at.elapsed() < if found.is_ok() { MAX_AGE } else { MIN_PAUSE }
@@ -116,6 +146,9 @@ impl Issuer {
 
     async fn fetch(&self) -> Result<Keys, Error> {
         let IssuerSettings { url, keys_file, keys_url, token_file, .. } = &self.settings;
+        if let Some(keys) = &self.listed {
+            return Ok(Arc::clone(keys));
+        }
         if keys_file.is_some() {
             return self.read_keys();
         }
@@ -170,59 +203,79 @@ impl Issuer {
 }
 
 /// An `Authorization` header. The file is read each time, because Kubernetes replaces it.
-pub(super) fn bearer(file: &SecretFile) -> Result<Zeroizing<String>, Error> {
+pub(in crate::auth) fn bearer(file: &SecretFile) -> Result<Zeroizing<String>, Error> {
     let path = file.existing()?;
     let token = Zeroizing::new(read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
     Ok(Zeroizing::new(format!("Bearer {}", token.trim())))
 }
 
-/// A URL's scheme, host and port, in one spelling.
-fn origin(url: &str) -> Option<String> {
-    let uri: Uri = url.parse().ok()?;
-    let scheme = uri.scheme_str()?;
-    let usual_port = if scheme == "http" { 80 } else { 443 };
-    let port = uri.port_u16().filter(|port| *port != usual_port).map(|port| format!(":{port}"));
-    Some(format!("{scheme}://{}{}", uri.host()?.to_ascii_lowercase(), port.unwrap_or_default()))
+/// The application's secret in an entry.
+pub(in crate::auth) fn client_secret(settings: &IssuerSettings) -> Result<Option<Zeroizing<String>>, Error> {
+    let read = |file: &SecretFile| read_secret(file.existing()?).map(|text| Zeroizing::new(text.trim().to_owned()));
+    settings.client_secret_file.as_ref().map(read).transpose()
 }
 
 /// The issuers that are configured, or that a login role has named.
 pub(super) struct Issuers {
     entries: Vec<IssuerSettings>,
-    known: Mutex<HashMap<String, Arc<Issuer>>>,
+    /// By the position of their entry, and by their URL as roles spell it.
+    known: Mutex<HashMap<(Option<usize>, String), Arc<Issuer>>>,
 }
 
 impl Issuers {
-    /// Checks the files of keys, and those of the tokens for reviews.
     pub(super) fn new(entries: Vec<IssuerSettings>) -> Result<Self, Error> {
-        for review in entries.iter().filter_map(|entry| entry.token_review.as_ref()) {
-            bearer(&review.token_file)?;
-        }
-        let known: HashMap<_, _> = entries.iter().map(|one| (one.url.clone(), Issuer::new(one.clone()))).collect();
-        known.values().try_for_each(|issuer| issuer.read_keys().map(drop))?;
-        Ok(Self { entries, known: Mutex::new(known) })
+        entries.iter().try_for_each(Issuer::check)?;
+        Ok(Self { entries, known: Mutex::default() })
     }
 
-    /// The entry of the configuration for a role's issuer. Their URLs may differ by a final slash.
-    pub(super) fn entry(&self, url: &str) -> Option<&IssuerSettings> {
-        let is_similar = |entry: &&IssuerSettings| entry.url.trim_end_matches('/') == url.trim_end_matches('/');
-        self.entries.iter().find(|entry| entry.url == url).or_else(|| self.entries.iter().find(is_similar))
+    /// The entries for a role's issuer, each after its position. Their URLs may differ by a final slash.
+    fn entries(&self, url: &str) -> Vec<(usize, &IssuerSettings)> {
+        let matching = |is_same: &dyn Fn(&str) -> bool| {
+            Vec::from_iter(self.entries.iter().enumerate().filter(|(_, entry)| is_same(&entry.url)))
+        };
+        let mut found = matching(&|own| own == url);
+        found.extend(matching(&|own| own != url && own.trim_end_matches('/') == url.trim_end_matches('/')));
+        found
     }
 
     /// Whether an issuer has no entry although others have their tokens reviewed. Its entry's `url` may then be misspelt.
     pub(super) fn may_miss_review(&self, url: &str) -> bool {
-        self.entry(url).is_none() && self.entries.iter().any(|entry| entry.token_review.is_some())
+        self.entries(url).is_empty() && self.entries.iter().any(|entry| entry.token_review.is_some())
     }
 
     /// The URLs of the entries that none of these issuers uses.
     pub(super) fn unused_entries<'a>(&self, issuers: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &String> {
-        let used = BTreeSet::from_iter(issuers.filter_map(|url| self.entry(url)).map(|entry| &entry.url));
+        let used = BTreeSet::from_iter(issuers.filter_map(|url| Some(&self.entries(url).first()?.1.url)));
         self.entries.iter().map(|entry| &entry.url).filter(move |url| !used.contains(url))
     }
 
-    pub(super) fn named(&self, url: &str) -> Arc<Issuer> {
-        let new =
-            || Issuer::new(IssuerSettings { url: url.to_owned(), ..self.entry(url).cloned().unwrap_or_default() });
-        Arc::clone(self.known.lock().unwrap_or_else(PoisonError::into_inner).entry(url.to_owned()).or_insert_with(new))
+    /// The role of a login at a mount that names none.
+    pub(super) fn default_role(&self, mount: &str) -> Option<&str> {
+        let at = |mount: Option<&str>| {
+            let mut entries = self.entries.iter().filter(move |entry| entry.mount.as_deref() == mount);
+            entries.find_map(|entry| entry.default_role.as_deref())
+        };
+        at(Some(mount)).or_else(|| at(None))
+    }
+
+    /// The issuer of a login role. Several Kubernetes clusters may share a URL, and the keys of one must not admit anybody
+    /// to the roles of another.
+    pub(super) fn of_role(&self, role: &Name, url: &str) -> Result<Arc<Issuer>, Failure> {
+        let entries = self.entries(url);
+        let covers = |pattern: &String| Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(role.as_str()));
+        let naming = Vec::from_iter(entries.iter().filter(|(_, entry)| entry.roles.iter().any(covers)));
+        let entry = match (naming.as_slice(), entries.iter().find(|(_, entry)| entry.roles.is_empty())) {
+            (&[entry], _) | (&[], Some(entry)) => Some(*entry),
+            ([], None) if entries.is_empty() => None,
+            _ => {
+                let message = "the `roles` of exactly one [[login.issuer]] with this role's issuer must name it";
+                return Err(Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message)));
+            }
+        };
+        let (position, settings) = entry.unzip();
+        let new = || Issuer::new(IssuerSettings { url: url.to_owned(), ..settings.cloned().unwrap_or_default() });
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(Arc::clone(known.entry((position, url.to_owned())).or_insert_with(new)))
     }
 }
 
@@ -230,14 +283,6 @@ impl Issuers {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_origin_has_one_spelling() {
-        assert_eq!(origin("https://Issuer.test:443/a").unwrap(), "https://issuer.test");
-        assert_eq!(origin("https://issuer.test@other.test:6443").unwrap(), "https://other.test:6443");
-        assert_eq!(origin("http://[::1]:443").unwrap(), "http://[::1]:443");
-        assert_eq!(origin("issuer.test"), None);
-    }
 
     #[tokio::test(start_paused = true)]
     async fn while_a_fetch_hangs_logins_use_the_last_keys_unless_those_are_too_old() {

@@ -1,23 +1,52 @@
-//! Reads a JSON Web Key Set (RFC 7517). It looks only at the members that verifying needs, and forgives slips in encoding.
+//! Reads a JSON Web Key Set (RFC 7517), or a key in PEM.
+//!
+//! It looks only at the members that verifying needs, and forgives slips in encoding.
 
 use base64::Engine as _;
 use jsonwebtoken::DecodingKey;
 use serde_json::Value;
 use symbolon_files::escape::excerpt;
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
+use x509_cert::spki::SubjectPublicKeyInfoOwned;
 
 use crate::base::fields::URL_SAFE;
 
 const MAX_KEYS: usize = 64;
 /// 2048 to 8192 bits, which is what the library verifies.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
+const RSA_OID: &str = "1.2.840.113549.1.1.1";
+const EC_OID: &str = "1.2.840.10045.2.1";
+const ED25519_OID: &str = "1.3.101.112";
 const ED25519_BYTES: usize = 32;
 /// SEC 1's tag of a point with both coordinates.
 const UNCOMPRESSED: u8 = 4;
 
 /// A key that verifies tokens.
-pub(super) struct IssuerKey {
+pub(in crate::auth) struct IssuerKey {
     pub(super) id: Option<String>,
     pub(super) key: DecodingKey,
+}
+
+impl IssuerKey {
+    /// A public key or a certificate.
+    pub(in crate::auth) fn from_pem(text: &str) -> Option<Self> {
+        let block = pem::parse(text.trim()).ok()?;
+        let info = match block.tag() {
+            "CERTIFICATE" => {
+                Certificate::from_der(block.contents()).ok()?.tbs_certificate().subject_public_key_info().clone()
+            }
+            _ => SubjectPublicKeyInfoOwned::from_der(block.contents()).ok()?,
+        };
+        let bytes = info.subject_public_key.as_bytes()?;
+        let key = match info.algorithm.oid.to_string().as_str() {
+            RSA_OID => DecodingKey::from_rsa_der(bytes),
+            EC_OID => DecodingKey::from_ec_der(bytes),
+            ED25519_OID if bytes.len() == ED25519_BYTES => DecodingKey::from_ed_der(bytes),
+            _ => return None,
+        };
+        Some(Self { id: None, key })
+    }
 }
 
 pub(super) struct KeySet {
@@ -81,11 +110,12 @@ fn verifying_key(entry: &Value) -> Result<DecodingKey, String> {
         }
         (Some("EC"), Some("P-256")) => point(entry, 32),
         (Some("EC"), Some("P-384")) => point(entry, 48),
+        (Some("EC"), Some("P-521")) => point(entry, 66),
         (Some("OKP"), Some("Ed25519")) => match bytes(entry, "x")? {
             key if key.len() == ED25519_BYTES => Ok(DecodingKey::from_ed_der(&key)),
             _ => Err("its `x` has the wrong length".to_owned()),
         },
-        (Some("EC" | "OKP"), _) => Err("its `crv` is not P-256, P-384 or Ed25519".to_owned()),
+        (Some("EC" | "OKP"), _) => Err("its `crv` is not P-256, P-384, P-521 or Ed25519".to_owned()),
         _ => Err("its `kty` is not RSA, EC or OKP".to_owned()),
     }
 }

@@ -15,10 +15,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SOURCES: usize = 50_000;
 
 /// An address, and the role unless that is unknown.
-pub(super) type Source = (IpAddr, Option<Name>);
+pub(in crate::auth) type Source = (IpAddr, Option<Name>);
 
 /// One subscriber has a whole IPv6 network.
-pub(super) fn network(address: IpAddr) -> IpAddr {
+pub(in crate::auth) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address @ IpAddr::V4(_) => address,
@@ -31,19 +31,19 @@ fn has_room(forgiven: Instant, now: Instant) -> bool {
 
 /// For each source, when all its failures are forgiven.
 #[derive(Default)]
-pub(super) struct Limiter(Mutex<HashMap<Source, Instant>>);
+pub(in crate::auth) struct Limiter(Mutex<HashMap<Source, Instant>>);
 
 impl Limiter {
     fn sources(&self) -> MutexGuard<'_, HashMap<Source, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn allows(&self, source: &Source, now: Instant) -> bool {
+    pub(in crate::auth) fn allows(&self, source: &Source, now: Instant) -> bool {
         self.sources().get(source).is_none_or(|until| has_room(*until, now))
     }
 
     /// Counts a failure, unless it is one too many.
-    pub(super) fn admits_failure(&self, source: Source, now: Instant) -> bool {
+    pub(in crate::auth) fn admits_failure(&self, source: Source, now: Instant) -> bool {
         let mut sources = self.sources();
         if sources.len() >= MAX_SOURCES {
             // The worst are kept.

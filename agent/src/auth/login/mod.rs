@@ -3,14 +3,14 @@
 
 mod broker;
 mod failure;
-mod issuers;
-mod jwt;
-mod key_set;
-mod limiter;
-mod token_review;
+pub(super) mod issuers;
+pub(super) mod jwt;
+pub(super) mod key_set;
+pub(super) mod limiter;
+pub(super) mod token_review;
 mod web_identity;
 
-pub(crate) use self::broker::{Broker, ConsoleLogin, Login, NO_BROKER};
+pub(crate) use self::broker::{Broker, ConsoleLogin, Login, NO_BROKER, user_info};
 pub(crate) use self::failure::Failure;
 pub(crate) use self::jwt::Nonce;
 pub(crate) use self::web_identity::{DURATIONS_S, WebIdentity};

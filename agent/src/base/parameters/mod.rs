@@ -3,6 +3,7 @@
 //! A request passes through its endpoint's [`Table`] before the handler runs. The handler then sees only the parameters that
 //! the table applies, and [`Admitted::finish`] reports those that it did not read. Each part of a service has a file of tables.
 
+mod auth_methods;
 mod aws;
 mod database;
 mod google;
@@ -42,6 +43,7 @@ const SECTIONS: &[Section] = &[
     Section { service: VAULT, title: "KV version 2", tables: kv::TABLES },
     Section { service: VAULT, title: "Tokens", tables: tokens::TABLES },
     Section { service: VAULT, title: "Logins", tables: logins::TABLES },
+    Section { service: VAULT, title: "Policies and auth methods", tables: auth_methods::TABLES },
     Section { service: VAULT, title: "PKI", tables: pki::TABLES },
     Section { service: VAULT, title: "SSH", tables: ssh::TABLES },
     Section { service: VAULT, title: "Database", tables: database::TABLES },

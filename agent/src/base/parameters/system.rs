@@ -45,8 +45,8 @@ pub(crate) const HEALTH: Table = Table {
 const LEASES: &str = "default_lease_ttl max_lease_ttl";
 const FOR_AUTH_MOUNTS: &str = "token_type user_lockout_config";
 const OPTIONS: Row = Nested("options", &[Applied("version")]);
-const PLUGIN: Row = Inert("plugin_name plugin_version", "the engines are built in");
-const TUNING: &[Row] = &[
+pub(super) const PLUGIN: Row = Inert("plugin_name plugin_version", "the engines are built in");
+pub(super) const TUNING: &[Row] = &[
     PLUGIN,
     Inert("audit_non_hmac_request_keys audit_non_hmac_response_keys", "they would put values into the audit log"),
     Inert(
@@ -56,6 +56,12 @@ const TUNING: &[Row] = &[
     Inert("listing_visibility", "no mount is listed without a token"),
     Inert("force_no_cache", "the agent holds no key, and the holders decide each use"),
     Inert("trim_request_trailing_slashes", "a write to a path that ends in a slash stays refused"),
+];
+
+const PATHS: &[Row] = &[
+    Applied("paths"),
+    AppliedWhen("path", "without `paths`"),
+    Only("namespace", &[], "give it in the header X-Vault-Namespace"),
 ];
 
 pub(super) const TABLES: &[Table] = &[
@@ -68,7 +74,7 @@ pub(super) const TABLES: &[Table] = &[
             Applied(LEASES),
             Applied("description"),
             OPTIONS,
-            Refused(FOR_AUTH_MOUNTS, "it is for auth mounts; use `symbolon login-role`"),
+            Refused(FOR_AUTH_MOUNTS, "it is for auth mounts"),
             Shared(TUNING),
         ],
     },
@@ -96,13 +102,10 @@ pub(super) const TABLES: &[Table] = &[
     },
     Table {
         endpoints: &["POST sys/capabilities-self"],
-        rows: &[
-            Applied("paths"),
-            AppliedWhen("path", "without `paths`"),
-            Only("namespace", &[], "give it in the header X-Vault-Namespace"),
-            Inert("token", "Vault too answers for the caller's own token"),
-        ],
+        rows: &[Shared(PATHS), Inert("token", "Vault too answers for the caller's own token")],
     },
+    Table { endpoints: &["POST sys/capabilities"], rows: &[Shared(PATHS), Applied("token")] },
+    Table { endpoints: &["POST sys/capabilities-accessor"], rows: &[Shared(PATHS), Applied("accessor")] },
     Table {
         endpoints: &[
             "GET sys/mounts/{path..}/tune",

@@ -50,6 +50,7 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
     let fields = mounted.fields;
     let path = Folder::Connections.path(&mounted.mount.path, name)?;
     let stored = mounted.record("write secret", &path).await?;
+    mounted.check_write(stored.is_some())?;
     let before = stored.as_ref().and_then(|secret| Connection::parse(&secret.value).ok()).unwrap_or_default();
     let mut settings = before.updated(fields)?;
     let destination = |of: &Connection| [of.connection_url.clone(), of.username.clone(), of.tls_ca.clone()];
@@ -155,6 +156,7 @@ pub(crate) async fn show_role(mounted: &Mounted<'_>, path: &SecretPath) -> Resul
 
 pub(crate) async fn configure_role(mounted: &Mounted<'_>, path: &SecretPath) -> Result<()> {
     let stored = mounted.record("write secret", path).await?;
+    mounted.check_write(stored.is_some())?;
     let before = stored.as_ref().and_then(|secret| Role::parse(&secret.value).ok()).unwrap_or_default();
     let role = before.updated(mounted.fields)?;
     mounted.store(path, &role, stored.map(|secret| secret.version)).await.map(drop)

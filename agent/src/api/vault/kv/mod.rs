@@ -1,7 +1,8 @@
-//! KV version 2 over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
+//! KV over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
 
 pub(super) mod lookup;
 mod metadata;
+pub(super) mod unversioned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,14 +25,15 @@ use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
 use super::mounts;
 use super::reply::{Reply, data, listing, no_content};
-use crate::backend::{Age, Backend};
+use crate::backend::{Age, Backend, Writes};
 use crate::base::fields::{base64, integer};
 use crate::engines::default_key::provide_key;
 
 /// In Vault every reader gets old versions, so they have the longest grace period that there is.
 const GRACE: Duration = Duration::from_millis(limits::SECRET_GRANT_MS);
-/// How often a patch starts over because the secret changed.
-const PATCH_ATTEMPTS: usize = 8;
+const KEEPS_CHANGING: &str = "the secret keeps changing: try again";
+/// How often a conditional write starts over because the secret changed.
+const ATTEMPTS: usize = 8;
 const CAS_FAILED: &str = "check-and-set parameter did not match the current version";
 
 type Object = BTreeMap<String, Box<RawValue>>;
@@ -50,7 +52,7 @@ pub(super) async fn check_deletion(backend: &Backend, path: &str, other: &str) -
 
 pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Reply> {
     match (call.verb, word) {
-        (Verb::List, "metadata") => return list(call.backend, path).await,
+        (Verb::List, "metadata") => return list(call, path).await,
         (Verb::List, _) => {
             let warnings = vec!["secrets are listed below `metadata/`, or with `vault kv list`".to_owned()];
             return Ok(Reply { status: 404, warnings, ..Reply::new(Value::Null) });
@@ -75,7 +77,9 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
         (Verb::Read, "metadata") => metadata::read(&secret.details().await?),
         (Verb::Write | Verb::Patch, "metadata") => {
-            metadata::change(call, &secret.path, secret.details().await?, body).await
+            let details = secret.details().await?;
+            call.writes().check(exists(&details))?;
+            metadata::change(call, &secret.path, details, body).await
         }
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
@@ -83,6 +87,11 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         }
         _ => Err(Error::unsupported_operation()),
     }
+}
+
+/// In Vault, a secret exists from when it has metadata.
+const fn exists(details: &SecretDetails) -> bool {
+    details.record.is_some() || details.metadata.is_some()
 }
 
 /// The parameter `data`, as the body spells it.
@@ -177,6 +186,9 @@ impl Secret<'_> {
     }
 
     async fn write(&self, value: &str) -> Result<Reply> {
+        if self.call.writes() != Writes::Both {
+            return self.create_or_update(value).await;
+        }
         let mut if_latest = None;
         if self.cas()?.is_some() {
             if_latest = Some(self.check_cas(self.record().await?.as_ref())?);
@@ -184,14 +196,31 @@ impl Secret<'_> {
         self.put(value, if_latest).await?.ok_or_else(|| Error::bad(CAS_FAILED))
     }
 
+    /// Writes for a caller that may do only one of the two, on the condition that the secret is as it was found.
+    async fn create_or_update(&self, value: &str) -> Result<Reply> {
+        for _ in 0..ATTEMPTS {
+            let details = self.details().await?;
+            self.call.writes().check(exists(&details))?;
+            if let Some(response) = self.put(value, Some(self.check_rules(&details)?)).await? {
+                return Ok(response);
+            }
+        }
+        Err(Error::new(503, KEEPS_CHANGING))
+    }
+
+    /// Like [`Self::check_cas`], before a write whose own condition would pass for the caller's.
+    fn check_rules(&self, details: &SecretDetails) -> Result<u32> {
+        if details.rules.requires_check_and_set && self.cas()?.is_none() {
+            return bad("check-and-set parameter required for this call");
+        }
+        self.check_cas(details.record.as_ref())
+    }
+
     async fn patch(&self, patch: &RawValue) -> Result<Reply> {
-        for _ in 0..PATCH_ATTEMPTS {
+        for _ in 0..ATTEMPTS {
             let details = self.details().await?;
             let record = details.record.as_ref().ok_or_else(Error::absent)?;
-            if details.rules.requires_check_and_set && self.cas()?.is_none() {
-                return bad("check-and-set parameter required for this call");
-            }
-            let latest = self.check_cas(Some(record))?;
+            let latest = self.check_rules(&details)?;
             let Some(before) = found(self.backend.client().get_secret(&self.path, None).await)? else {
                 return Ok(Reply { status: 404, ..Reply::new(numbered(&details, record.current)) });
             };
@@ -200,7 +229,7 @@ impl Secret<'_> {
                 return Ok(response);
             }
         }
-        Err(Error::new(503, "the secret keeps changing: try again"))
+        Err(Error::new(503, KEEPS_CHANGING))
     }
 
     /// None if `if_latest` does not hold. The first secret gets its key as with `symbolon secret put`.
@@ -275,9 +304,14 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
     Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
 }
 
-async fn list(backend: &Backend, folder: &str) -> Result<Reply> {
+async fn list(call: &Call<'_>, folder: &str) -> Result<Reply> {
+    let backend = call.backend;
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
-    let hidden = other_mounts(backend, &prefix).await?;
+    let hidden = match call.permit {
+        // Recorded mounts do not overlap, so only the default one has others inside it.
+        Some(_) => Vec::from_iter(prefix.is_empty().then(|| "@".to_owned())),
+        None => other_mounts(backend, &prefix).await?,
+    };
     let mut names = BTreeSet::new();
     let note_child = |path: &str| {
         let own = path.strip_prefix(&prefix).filter(|_| !hidden.iter().any(|mount| is_in_mount(path, mount)));

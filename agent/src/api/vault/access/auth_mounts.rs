@@ -1,0 +1,240 @@
+//! `sys/auth`, and the `config` of a mount.
+
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use symbolon_client::Name;
+use symbolon_client::delegation::{AuthMethod, AuthMount, Collection, Delegations, Record, RecordId, Stored};
+use symbolon_files::escape::excerpt;
+use uuid::Uuid;
+
+use super::Administration;
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, Result, bad, unsupported_path};
+use crate::api::vault::reply::{Reply, data, warned};
+use crate::auth::methods::settings::{LONGEST_S, MountSettings, parse};
+use crate::auth::methods::{jwt, kubernetes};
+use crate::base::fields::{Fields, extend};
+use crate::engines::error::Result as EngineResult;
+use crate::engines::settings::{Settings, check_lifetimes};
+
+const ALGORITHMS: [&str; 10] =
+    ["RS256", "RS384", "RS512", "ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "EdDSA"];
+const NO_REVIEWER: &str =
+    "`token_reviewer_jwt` is not stored: put it into the `token_file` of the agent's [[client.issuer]] for this host";
+const OWN_REVIEWER: &str = "`token_reviewer_jwt` is not stored: the agent uses the token in its own configuration";
+
+pub(super) struct Found {
+    pub(super) record: AuthMount,
+    /// Tells it from other mounts that had this path.
+    created_index: u64,
+}
+
+impl Found {
+    fn of(Stored { record, created_index, .. }: Stored) -> Option<Self> {
+        if let Record::Mount(record) = record { Some(Self { record, created_index }) } else { None }
+    }
+
+    fn settings(&self) -> Result<MountSettings> {
+        Ok(parse(&self.record.settings)?)
+    }
+
+    fn shown(&self) -> Result<Value> {
+        Ok(shown(self.record.method.name(), self.created_index, &self.settings()?))
+    }
+}
+
+impl Settings for kubernetes::Config {
+    fn validate(&mut self) -> EngineResult<()> {
+        Ok(())
+    }
+}
+
+impl Settings for jwt::Config {
+    fn validate(&mut self) -> EngineResult<()> {
+        match self.jwt_supported_algs.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
+            Some(name) => {
+                Err(crate::engines::error::Error::bad(format!("invalid supported algorithm: {}", excerpt(name))))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The mount that a path below `auth/` lies in, and the rest of that path.
+pub(super) async fn holding<'a, 's>(records: &Delegations, path: &'a [&'s str]) -> Result<(Found, &'a [&'s str])> {
+    let names = (1..=path.len()).map_while(|end| Name::new(&path.get(..end)?.join("/")).ok());
+    let found = records.show(names.map(RecordId::Mount).collect()).await?.records.pop().and_then(Found::of);
+    let rest = found.as_ref().and_then(|found| path.get(found.record.path.as_str().split('/').count()..));
+    found.zip(rest).ok_or_else(|| Error::no_route(&format!("auth/{}", path.join("/"))))
+}
+
+fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
+    let mut config = json!({
+        "default_lease_ttl": settings.default_lease_ttl, "max_lease_ttl": settings.max_lease_ttl, "force_no_cache": false,
+        "token_type": "default-service",
+    });
+    if !settings.listing_visibility.is_empty() {
+        extend(&mut config, json!({"listing_visibility": settings.listing_visibility}));
+    }
+    json!({
+        "type": method, "accessor": format!("auth_{method}_{created_index:08x}"), "config": config,
+        "uuid": Uuid::from_u64_pair(0, created_index).to_string(), "description": settings.description,
+        "local": settings.local, "seal_wrap": settings.seal_wrap, "external_entropy_access": false, "options": null,
+        "plugin_version": "", "running_plugin_version": "", "running_sha256": "",
+    })
+}
+
+/// Tokens are no mount here, but clients expect one.
+fn token_mount() -> Value {
+    shown("token", 0, &MountSettings { description: "token based credentials".to_owned(), ..MountSettings::default() })
+}
+
+fn tuning(mut shown: Value) -> Value {
+    let mut tuning = shown.get_mut("config").map(Value::take).unwrap_or_default();
+    for name in ["default_lease_ttl", "max_lease_ttl"] {
+        tuning.get_mut(name).into_iter().filter(|ttl| **ttl == 0).for_each(|ttl| *ttl = LONGEST_S.into());
+    }
+    extend(&mut tuning, json!({"description": shown.get("description")}));
+    tuning
+}
+
+/// Applies the settings that a request gives. `config` has all but the description.
+fn tuned(mut settings: MountSettings, fields: &Fields, config: &Fields) -> Result<MountSettings> {
+    if let Some(description) = fields.text("description")? {
+        description.clone_into(&mut settings.description);
+    }
+    let lifetimes =
+        [("default_lease_ttl", &mut settings.default_lease_ttl), ("max_lease_ttl", &mut settings.max_lease_ttl)];
+    for (name, seconds) in lifetimes {
+        match config.get(name) {
+            None => {}
+            Some(given) if given == "" => {}
+            Some(given) if given == "system" => *seconds = 0,
+            Some(_) => *seconds = config.duration(name)?.unwrap_or_default().as_secs(),
+        }
+    }
+    check_lifetimes(settings.default_lease_ttl, settings.max_lease_ttl)?;
+    if let Some(visibility) = config.text("listing_visibility")?.filter(|visibility| !visibility.is_empty()) {
+        visibility.clone_into(&mut settings.listing_visibility);
+    }
+    Ok(settings)
+}
+
+fn text(settings: &impl Serialize) -> String {
+    json!(settings).to_string()
+}
+
+impl Administration<'_> {
+    pub(super) async fn auth_mount(&self, path: &[&str]) -> Result<Reply> {
+        let name = |path: &[&str]| {
+            Name::new(&path.join("/")).or_else(|_| bad("the path of an auth mount has up to 64 of a-z A-Z 0-9 . _ - /"))
+        };
+        match (self.call.verb, path) {
+            (Verb::Read, []) => self.list_mounts().await,
+            (_, []) => Err(Error::unsupported_operation()),
+            (Verb::Read, ["token"]) => data(token_mount()),
+            (Verb::Read, ["token", "tune"]) => data(tuning(token_mount())),
+            (_, ["token", ..]) => bad("path is already in use at token/, which has no settings and cannot be disabled"),
+            (Verb::Read, [path @ .., "tune"]) if !path.is_empty() => {
+                Ok(Reply::flat(tuning(self.existing(&name(path)?).await?.shown()?)))
+            }
+            (Verb::Write, [path @ .., "tune"]) if !path.is_empty() => {
+                let fields = &self.call.fields;
+                self.change_mount(&self.existing(&name(path)?).await?, |settings| tuned(settings, fields, fields)).await
+            }
+            (Verb::Read, _) => data(self.existing(&name(path)?).await?.shown()?),
+            (Verb::Write, _) => self.enable(name(path)?).await,
+            (Verb::Delete, _) => self.remove(RecordId::Mount(name(path)?)).await,
+            (Verb::List | Verb::Patch, _) => Err(Error::unsupported_operation()),
+        }
+    }
+
+    async fn existing(&self, path: &Name) -> Result<Found> {
+        let found = self.records.get(&RecordId::Mount(path.clone())).await?.and_then(Found::of);
+        found.ok_or_else(|| Error::bad(format!("No auth engine at {path}/")))
+    }
+
+    async fn list_mounts(&self) -> Result<Reply> {
+        let mut all = Map::from_iter([("token/".to_owned(), token_mount())]);
+        for found in self.records.list(&Collection::Mounts).await?.into_iter().filter_map(Found::of) {
+            all.insert(format!("{}/", found.record.path), found.shown()?);
+        }
+        Ok(Reply::flat(all.into()))
+    }
+
+    async fn enable(&self, path: Name) -> Result<Reply> {
+        let fields = &self.call.fields;
+        let Some(method) = fields.text("type")?.and_then(AuthMethod::named) else {
+            return bad("only the auth methods approle, kubernetes, jwt and oidc are supported");
+        };
+        let settings = MountSettings {
+            local: fields.is_set("local"),
+            seal_wrap: fields.is_set("seal_wrap"),
+            ..tuned(MountSettings::default(), fields, &fields.object("config")?)?
+        };
+        let record = Record::Mount(AuthMount { path: path.clone(), method, settings: text(&settings) });
+        let new = |before: Option<&Record>| match before {
+            Some(_) => bad(format!("path is already in use at {path}/")),
+            None => Ok(record.clone()),
+        };
+        self.update(&record.id(), new).await
+    }
+
+    async fn change_mount(
+        &self,
+        found: &Found,
+        change: impl Fn(MountSettings) -> Result<MountSettings> + Sync,
+    ) -> Result<Reply> {
+        let changed = |before: Option<&Record>| match before {
+            Some(Record::Mount(mount)) if mount.method == found.record.method => {
+                Ok(Record::Mount(AuthMount { settings: text(&change(parse(&mount.settings)?)?), ..mount.clone() }))
+            }
+            _ => bad("the mount was disabled meanwhile"),
+        };
+        self.update(&RecordId::Mount(found.record.path.clone()), changed).await
+    }
+
+    /// A write replaces the whole configuration, as in Vault.
+    pub(super) async fn method_config(&self, mount: &Found) -> Result<Reply> {
+        let fields = &self.call.fields;
+        let servers = &self.delegator.methods.servers;
+        let store = async |config: String| {
+            self.change_mount(mount, |settings| Ok(MountSettings { method_config: Some(config.clone()), ..settings }))
+                .await
+        };
+        match (self.call.verb, mount.record.method) {
+            (Verb::Read, AuthMethod::Kubernetes) => {
+                let config: kubernetes::Config = mount.settings()?.config()?.ok_or_else(Error::absent)?;
+                let mut shown = json!({
+                    "pem_keys": [], "use_annotations_as_alias_metadata": false,
+                    "token_reviewer_jwt_set": config.check(servers).unwrap_or_default(),
+                });
+                extend(&mut shown, json!(config));
+                data(shown)
+            }
+            (Verb::Write, AuthMethod::Kubernetes) => {
+                let config = kubernetes::Config::default().updated(fields)?;
+                match (fields.is_set("token_reviewer_jwt"), config.check(servers)?) {
+                    (true, false) => bad(NO_REVIEWER),
+                    (true, true) => store(text(&config)).await.and_then(|_| warned(OWN_REVIEWER.to_owned())),
+                    (false, _) => store(text(&config)).await,
+                }
+            }
+            (Verb::Read, AuthMethod::Jwt | AuthMethod::Oidc) => {
+                let config: jwt::Config = mount.settings()?.config()?.ok_or_else(Error::absent)?;
+                let mut shown = json!({
+                    "jwks_pairs": [], "oidc_response_mode": "", "oidc_response_types": [], "provider_config": {},
+                    "unsupported_critical_cert_extensions": [],
+                });
+                extend(&mut shown, json!(config));
+                data(shown)
+            }
+            (Verb::Write, AuthMethod::Jwt | AuthMethod::Oidc) => {
+                let config = jwt::Config { namespace_in_state: true, ..jwt::Config::default() }.updated(fields)?;
+                config.check(servers, fields.text("oidc_client_secret")?.filter(|secret| !secret.is_empty())).await?;
+                store(text(&config)).await
+            }
+            _ => unsupported_path(),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! The roles of an auth mount. A write changes the parameters that it gives, and keeps the others.
+
+use serde_json::{Value, json};
+use symbolon_client::Name;
+use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Record, RecordId};
+use symbolon_files::escape::excerpt;
+
+use super::auth_mounts::Found;
+use super::{Administration, named, policy_names};
+use crate::api::vault::call::Verb;
+use crate::api::vault::error::{Error, Result, bad, unsupported_path};
+use crate::api::vault::reply::{Reply, data, listing, warned};
+use crate::auth::acl::{DEFAULT, ROOT};
+use crate::auth::methods::settings::{LONGEST_S, TokenSettings, network, parse};
+use crate::auth::methods::{approle, jwt, kubernetes};
+use crate::base::fields::{Fields, extend};
+use crate::base::random::random_uuid;
+use crate::engines::error::{Error as EngineError, Result as EngineResult};
+use crate::engines::settings::Settings;
+
+const PERIOD_ENDS: &str = "a periodic token ends after 32 days at the latest, and its holder must then log in again";
+
+/// Vault's earlier names of parameters, each before its present one.
+const FORMER_NAMES: [(&str, &str); 6] = [
+    ("policies", "token_policies"),
+    ("ttl", "token_ttl"),
+    ("max_ttl", "token_max_ttl"),
+    ("period", "token_period"),
+    ("bound_cidrs", "token_bound_cidrs"),
+    ("bound_cidr_list", "secret_id_bound_cidrs"),
+];
+
+/// The settings of one method's roles.
+trait RoleSettings: Settings {
+    fn token(&self) -> &TokenSettings;
+}
+
+fn invalid(message: impl Into<String>) -> EngineResult<()> {
+    Err(EngineError::bad(message))
+}
+
+pub(super) fn check_networks(networks: &[String]) -> EngineResult<()> {
+    match networks.iter().find(|text| network(text).is_none()) {
+        Some(text) => invalid(format!("{:?} is no address or CIDR block", excerpt(text))),
+        None => Ok(()),
+    }
+}
+
+/// Gives a setting its default, and checks that it is one of some words.
+fn choose(name: &str, setting: &mut String, words: &[&str]) -> EngineResult<()> {
+    if setting.is_empty() {
+        setting.push_str(words.first().unwrap_or(&""));
+    }
+    if words.contains(&setting.as_str()) { Ok(()) } else { invalid(format!("`{name}` is one of {}", words.join(", "))) }
+}
+
+fn validate_token(token: &mut TokenSettings) -> EngineResult<()> {
+    choose("token_type", &mut token.token_type, &["default", "service", "batch", "default-service"])?;
+    if token.token_max_ttl > 0 && token.token_ttl > token.token_max_ttl {
+        return invalid("'token_ttl' cannot be greater than 'token_max_ttl'");
+    }
+    if token.token_type == "batch" && token.token_period > 0 {
+        return invalid("'token_type' cannot be 'batch' when set to generate periodic tokens");
+    }
+    check_networks(&token.token_bound_cidrs)
+}
+
+impl Settings for approle::RoleSettings {
+    fn validate(&mut self) -> EngineResult<()> {
+        check_networks(&self.secret_id_bound_cidrs).and(validate_token(&mut self.token))
+    }
+
+    fn shown(&self) -> Value {
+        let mut shown = json!({"bind_secret_id": true, "local_secret_ids": false});
+        extend(&mut shown, json!(self));
+        shown
+    }
+}
+
+impl Settings for kubernetes::RoleSettings {
+    fn validate(&mut self) -> EngineResult<()> {
+        if self.bound_service_account_names.is_empty() || self.bound_service_account_namespaces.is_empty() {
+            return invalid(
+                "\"bound_service_account_names\" and \"bound_service_account_namespaces\" can not be empty",
+            );
+        }
+        choose("alias_name_source", &mut self.alias_name_source, &["serviceaccount_uid", "serviceaccount_name"])?;
+        validate_token(&mut self.token)
+    }
+
+    fn shown(&self) -> Value {
+        let mut shown = json!({"bound_service_account_namespace_selector": ""});
+        extend(&mut shown, json!(self));
+        shown
+    }
+}
+
+impl Settings for jwt::RoleSettings {
+    fn validate(&mut self) -> EngineResult<()> {
+        choose("role_type", &mut self.role_type, &["oidc", "jwt"])?;
+        choose("bound_claims_type", &mut self.bound_claims_type, &["string", "glob"])?;
+        let is_bound = !self.bound_audiences.is_empty()
+            || !self.bound_subject.is_empty()
+            || !self.bound_claims.is_empty()
+            || !self.token.token_bound_cidrs.is_empty();
+        let is_plain = |bound: &Value| bound.is_string() || bound.is_number() || bound.is_boolean();
+        match self {
+            _ if self.user_claim.is_empty() => invalid("a user claim must be defined on the role"),
+            _ if self.is_oidc() && self.allowed_redirect_uris.is_empty() => {
+                invalid("'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.")
+            }
+            _ if !self.is_oidc() && !is_bound => {
+                invalid("must have at least one bound constraint when creating/updating a role")
+            }
+            _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => {
+                invalid("a bound claim is a string, a number or a boolean, or a list of those")
+            }
+            _ if self.claim_mappings.values().any(|key| key == "role") => invalid("metadata key \"role\" is reserved"),
+            _ => validate_token(&mut self.token),
+        }
+    }
+
+    fn shown(&self) -> Value {
+        let mut shown = json!({"max_age": 0, "verbose_oidc_logging": false});
+        extend(&mut shown, json!(self));
+        // Terraform takes an empty map for one that was set.
+        for name in ["bound_claims", "claim_mappings"] {
+            shown.get_mut(name).into_iter().filter(|map| **map == json!({})).for_each(|map| *map = Value::Null);
+        }
+        shown
+    }
+}
+
+impl RoleSettings for approle::RoleSettings {
+    fn token(&self) -> &TokenSettings {
+        &self.token
+    }
+}
+
+impl RoleSettings for kubernetes::RoleSettings {
+    fn token(&self) -> &TokenSettings {
+        &self.token
+    }
+}
+
+impl RoleSettings for jwt::RoleSettings {
+    fn token(&self) -> &TokenSettings {
+        &self.token
+    }
+}
+
+fn with_present_names(fields: &Fields) -> Fields {
+    let mut renamed = fields.clone();
+    for (former, present) in FORMER_NAMES {
+        if let Some(value) = fields.get(former).filter(|_| fields.get(present).is_none()) {
+            renamed.set(present, value.clone());
+        }
+    }
+    renamed
+}
+
+impl Administration<'_> {
+    pub(super) async fn role(&self, mount: &Found, path: &[&str]) -> Result<Reply> {
+        match mount.record.method {
+            AuthMethod::AppRole => self.role_of::<approle::RoleSettings>(mount, path).await,
+            AuthMethod::Kubernetes => self.role_of::<kubernetes::RoleSettings>(mount, path).await,
+            AuthMethod::Jwt | AuthMethod::Oidc => self.role_of::<jwt::RoleSettings>(mount, path).await,
+            _ => unsupported_path(),
+        }
+    }
+
+    async fn role_of<S: RoleSettings>(&self, found: &Found, path: &[&str]) -> Result<Reply> {
+        let mount = &found.record.path;
+        let is_app_role = found.record.method == AuthMethod::AppRole;
+        let [name, rest @ ..] = path else {
+            if self.call.verb != Verb::List {
+                return Err(Error::unsupported_operation());
+            }
+            let name = |record| if let Record::Role(role) = record { Some(role.name.to_string()) } else { None };
+            return listing(self.all(Collection::Roles(mount.clone())).await?.filter_map(name), false);
+        };
+        let name =
+            named("role", name).map_err(|error| if self.call.verb == Verb::Read { Error::absent() } else { error })?;
+        let id = RecordId::Role(mount.clone(), name.clone());
+        let existing = async || match self.records.get(&id).await?.map(|stored| stored.record) {
+            Some(Record::Role(role)) => Ok(role),
+            _ => Err(Error::absent()),
+        };
+        match (self.call.verb, rest) {
+            (Verb::Read, []) => {
+                let mut shown = parse::<S>(&existing().await?.settings)?.shown();
+                extend(&mut shown, json!({"token_num_uses": 0}));
+                data(shown)
+            }
+            (Verb::Write, []) => self.write_role::<S>(mount, name, is_app_role).await,
+            (Verb::Delete, []) => self.remove(id).await,
+            (Verb::Read, ["role-id"]) if is_app_role => data(json!({"role_id": existing().await?.role_id})),
+            (Verb::Write, ["role-id"]) if is_app_role => {
+                let role_id = self.role_id()?.ok_or_else(|| Error::bad("missing role_id"))?;
+                let renamed = |before: Option<&Record>| match before {
+                    Some(Record::Role(role)) => {
+                        Ok(Record::Role(AuthRole { role_id: Some(role_id.clone()), ..role.clone() }))
+                    }
+                    _ => Err(Error::new(404, format!("there is no {id}"))),
+                };
+                self.update(&id, renamed).await
+            }
+            (_, action) if is_app_role => Box::pin(self.secret_id(mount, &name, action)).await,
+            _ => unsupported_path(),
+        }
+    }
+
+    fn role_id(&self) -> Result<Option<String>> {
+        Ok(self.call.fields.text("role_id")?.map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned))
+    }
+
+    async fn write_role<S: RoleSettings>(&self, mount: &Name, name: Name, is_app_role: bool) -> Result<Reply> {
+        let fields = with_present_names(&self.call.fields);
+        let chosen_id = self.role_id()?;
+        let mut is_cut_short = false;
+        let change = |before: Option<&Record>| {
+            let before = if let Some(Record::Role(role)) = before { Some(role) } else { None };
+            let settings =
+                before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().updated(&fields)?;
+            let token = settings.token();
+            is_cut_short = token.token_period > 0 && !(1..=LONGEST_S).contains(&token.token_explicit_max_ttl);
+            let mut policies = policy_names(&token.token_policies)?;
+            if policies.iter().any(|policy| policy.as_str() == ROOT) {
+                return bad("auth methods cannot create root tokens");
+            }
+            policies.extend(Name::new(DEFAULT).ok().filter(|_| !token.token_no_default_policy));
+            let role_id = chosen_id.clone().or_else(|| before?.role_id.clone()).unwrap_or_else(random_uuid);
+            let role_id = is_app_role.then_some(role_id);
+            let settings = json!(settings).to_string();
+            Ok(Record::Role(AuthRole { mount: mount.clone(), name: name.clone(), role_id, policies, settings }))
+        };
+        let reply = self.update(&RecordId::Role(mount.clone(), name.clone()), change).await?;
+        if is_cut_short { warned(PERIOD_ENDS.to_owned()) } else { Ok(reply) }
+    }
+}

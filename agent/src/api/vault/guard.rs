@@ -1,0 +1,150 @@
+//! Decides each call of a delegated session by its ACL policies, before anything else looks at it
+//! (`docs/spec/delegation.md`).
+//!
+//! A policy names paths, so nothing may have a second path at which another rule would apply.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use symbolon_client::delegation::Delegate;
+use symbolon_client::mounts::{Engine, Mount};
+use symbolon_client::names::looks_shortened;
+use symbolon_files::escape::excerpt;
+use symbolon_protocol::internal::COMPANION_SUFFIX;
+
+use super::call::Verb;
+use super::error::{Error, Result};
+use super::namespace::Namespace;
+use super::route::{Endpoint, KeyAction, Route};
+use crate::auth::acl::{Acl, Capabilities, Capability};
+use crate::auth::delegator::Delegator;
+use crate::auth::methods::settings::admits;
+use crate::backend::Writes;
+
+/// The digits that follow the name of a deleted key in that of its successor.
+const SUCCESSOR_DIGITS: usize = 8;
+
+/// A call that the policies allow, as far as its path alone tells.
+#[derive(Clone, Copy)]
+pub(super) struct Permit<'a> {
+    pub(super) delegator: &'a Delegator,
+    pub(super) acl: &'a Acl,
+    pub(super) writes: Writes,
+}
+
+pub(super) fn denied(why: &str) -> Error {
+    Error::new(403, format!("permission denied: {why}"))
+}
+
+/// The rules of a session that may be used from this address.
+pub(super) async fn acl(delegator: &Delegator, delegate: &Delegate, peer: IpAddr) -> Result<Arc<Acl>> {
+    if !admits(&delegate.details.networks, peer) {
+        return Err(denied("the token is bound to other addresses"));
+    }
+    Ok(delegator.acl(&delegate.policies).await?)
+}
+
+/// Whether Vault requires `sudo` at a path outside the mounts.
+fn takes_sudo(own: &[&str]) -> bool {
+    matches!(
+        own,
+        ["sys", "revoke-prefix" | "revoke-force", ..]
+            | ["sys", "leases", "revoke-prefix" | "revoke-force", ..]
+            | ["sys", "leases", "lookup", _, ..]
+    )
+}
+
+/// The capabilities that a call has under each spelling of its path.
+fn capabilities(acl: &Acl, verb: Verb, own: &[&str], has_final_slash: bool) -> [Capabilities; 2] {
+    let path = own.join("/");
+    match verb {
+        Verb::List => [acl.for_list(&format!("{path}/")); 2],
+        // Vault decides the path as it is spelt, and some handlers here ignore the slash.
+        _ if has_final_slash => [acl.at(&path), acl.at(&format!("{path}/"))],
+        _ => [acl.at(&path); 2],
+    }
+}
+
+impl<'a> Permit<'a> {
+    /// `own` is the path below the namespace.
+    pub(super) fn new(
+        delegator: &'a Delegator,
+        acl: &'a Acl,
+        verb: Verb,
+        namespace: &Namespace<'_>,
+        own: &[&str],
+        has_final_slash: bool,
+    ) -> Result<Self> {
+        if !namespace.is_callers() {
+            return Err(denied("a token with policies stays in its owner's namespace"));
+        }
+        let permit = Self { delegator, acl, writes: Writes::Both };
+        // Its answer is filtered instead.
+        if let (Verb::Read, ["sys", "internal", "ui", "mounts", ..]) = (verb, own) {
+            return Ok(permit);
+        }
+        let found = capabilities(acl, verb, own, has_final_slash);
+        let allows = |capability| found.iter().all(|at| at.allows(capability));
+        let writes = match (verb, allows(Capability::Create), allows(Capability::Update)) {
+            (Verb::Write, true, true) => Some(Writes::Both),
+            (Verb::Write, false, true) => Some(Writes::OnlyUpdate),
+            // Which calls create something is known once the path is resolved. None outside the mounts does.
+            (Verb::Write, true, false) => (!matches!(own, ["sys" | "auth", ..])).then_some(Writes::OnlyCreate),
+            (Verb::Write, false, false) => None,
+            (Verb::Read, ..) => allows(Capability::Read).then_some(Writes::Both),
+            (Verb::List, ..) => allows(Capability::List).then_some(Writes::Both),
+            (Verb::Patch, ..) => allows(Capability::Patch).then_some(Writes::Both),
+            (Verb::Delete, ..) => allows(Capability::Delete).then_some(Writes::Both),
+        };
+        let takes_sudo = takes_sudo(own) || (verb == Verb::List && own == ["sys", "leases", "lookup"]);
+        match writes {
+            _ if own.iter().any(|segment| matches!(*segment, "." | "..")) => Err(denied("the path has a `.` or `..`")),
+            Some(_) if takes_sudo && !allows(Capability::Sudo) => Err(lacks("sudo", own)),
+            Some(writes) => Ok(Self { writes, ..permit }),
+            None => Err(lacks(verb.capability(), own)),
+        }
+    }
+
+    /// Completes the decision for a path in a mount.
+    pub(super) fn check_route(&self, verb: Verb, mount: &Mount, route: &Route<'_>, own: &[&str]) -> Result<()> {
+        let creates = match (mount.engine, route.endpoint) {
+            (_, Endpoint::Kv(_, [first, ..]) | Endpoint::KvV1([first, ..]))
+                if first.starts_with('@') && mount.engine.prefix(mount.path.as_str()).is_empty() =>
+            {
+                return Err(denied("a path that starts with `@` names a secret of another mount"));
+            }
+            (_, Endpoint::Key(id, _)) if is_literal_name(mount, id) => {
+                return Err(denied("this is how the agent itself names a key, which a token with policies may not do"));
+            }
+            (Engine::Pki, Endpoint::Engine(["root"])) if !self.acl.at(&own.join("/")).allows(Capability::Sudo) => {
+                return Err(lacks("sudo", own));
+            }
+            (Engine::Pki, Endpoint::Engine(["issuer", "default", rest @ ..])) if !is_below_issuer(verb, rest) => {
+                return Err(Error::new(404, "unsupported path"));
+            }
+            (_, Endpoint::Kv("data" | "metadata", _) | Endpoint::KvV1(_) | Endpoint::Key(_, KeyAction::Encrypt))
+            | (Engine::Database, Endpoint::Engine(["config" | "roles", _])) => true,
+            _ => false,
+        };
+        if self.writes == Writes::OnlyCreate && !creates { Err(lacks("update", own)) } else { Ok(()) }
+    }
+}
+
+fn lacks(capability: &str, own: &[&str]) -> Error {
+    denied(&format!("the token's policies do not allow `{capability}` at {}", excerpt(&own.join("/"))))
+}
+
+/// Whether an id may be the cluster's name for a key that has another path: a shortened one, a successor or a companion.
+fn is_literal_name(mount: &Mount, id: &str) -> bool {
+    let is_suffix = COMPANION_SUFFIX.trim_start_matches('/') == id
+        || (id.len() == SUCCESSOR_DIGITS && id.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f')));
+    looks_shortened(id) || (is_suffix && !mount.engine.prefix(mount.path.as_str()).is_empty())
+}
+
+/// Whether Vault has this call below an issuer too. The agent takes any call there for the one at the mount's top.
+fn is_below_issuer(verb: Verb, rest: &[&str]) -> bool {
+    match verb {
+        Verb::Write => matches!(rest, ["issue" | "sign" | "sign-verbatim" | "sign-intermediate", ..]),
+        _ => matches!(rest, [] | ["der" | "pem" | "json" | "crl"] | ["crl", "der" | "pem"]),
+    }
+}

@@ -1,0 +1,55 @@
+//! KV version 1: the body is the secret, and its mount keeps one version of each.
+
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use symbolon_client::secrets::SecretPath;
+
+use super::lookup::found;
+use super::{Secret, as_object, list};
+use crate::api::vault::call::{Call, Verb};
+use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::reply::{Reply, no_content};
+use crate::auth::methods::settings::LONGEST_S;
+use crate::base::fields::{Fields, seconds};
+
+pub(crate) async fn route(call: &Call<'_>, path: &str, body: &[u8]) -> Result<Reply> {
+    let path = match (call.verb, SecretPath::new(path)) {
+        (Verb::List, _) => return list(call, path).await,
+        (_, Ok(path)) => path,
+        (Verb::Read, Err(_)) => return Err(Error::absent()),
+        (Verb::Delete, Err(_)) => return no_content(),
+        (_, Err(error)) => return bad(error.to_string()),
+    };
+    match call.verb {
+        Verb::Read => read(call, &path).await,
+        Verb::Write => {
+            let value = serde_json::from_slice::<&RawValue>(body).ok().filter(|_| has_fields(body));
+            let value = value.ok_or_else(|| Error::bad("missing data fields"))?;
+            // A field named `options` is no parameter here.
+            let call = &Call { fields: Fields::default(), ..*call };
+            Secret { call, backend: call.backend, path }.write(value.get()).await?;
+            no_content()
+        }
+        Verb::Delete => {
+            found(call.backend.lifecycle.delete_secret(&path, None).await)?;
+            no_content()
+        }
+        Verb::List | Verb::Patch => Err(Error::unsupported_operation()),
+    }
+}
+
+fn has_fields(body: &[u8]) -> bool {
+    body.trim_ascii_start().strip_prefix(b"{").is_some_and(|rest| !rest.trim_ascii_start().starts_with(b"}"))
+}
+
+/// The field `ttl` only tells clients when to read again.
+async fn read(call: &Call<'_>, path: &SecretPath) -> Result<Reply> {
+    #[derive(serde::Deserialize)]
+    struct Hint {
+        ttl: Value,
+    }
+    let secret = found(call.backend.client().get_secret(path, None).await)?.ok_or_else(Error::absent)?;
+    let data = as_object(&secret.value)?;
+    let ttl = serde_json::from_str::<Hint>(data.get()).ok().and_then(|hint| seconds(&hint.ttl));
+    Ok(Reply { top: json!({"lease_duration": ttl.unwrap_or(LONGEST_S)}), ..Reply::exact(data) })
+}

@@ -1,0 +1,73 @@
+//! The path of a rule. A final `*` stands for any text, and a segment `+` for any one segment.
+
+use std::cmp::{Ordering, Reverse};
+
+/// Patterns sort by their priority, the most specific last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Pattern {
+    /// Without the final `*`.
+    text: String,
+    is_prefix: bool,
+    /// Vault takes a `+` at the start of any segment for a sign of wildcards, and ranks the pattern by its first `+`.
+    has_plus: bool,
+}
+
+impl Pattern {
+    pub(super) fn new(written: &str) -> Result<Self, &'static str> {
+        let path = written.strip_prefix('/').unwrap_or(written);
+        if path.contains("+*") {
+            return Err("invalid use of wildcards ('+*' is forbidden)");
+        }
+        let has_plus = path == "+" || path.starts_with("+/") || path.contains("/+");
+        let text = path.strip_suffix('*').unwrap_or(path).to_owned();
+        Ok(Self { text, is_prefix: path.ends_with('*'), has_plus })
+    }
+
+    /// The one path that it matches, if it has no wildcard.
+    pub(super) fn exact(&self) -> Option<&str> {
+        (!self.is_prefix && !self.has_plus).then_some(&self.text)
+    }
+
+    pub(super) fn matches(&self, path: &str) -> bool {
+        if !self.has_plus {
+            return if self.is_prefix { path.starts_with(&self.text) } else { path == self.text };
+        }
+        let mut segments = path.split('/');
+        let mut wanted = self.text.split('/').peekable();
+        while let Some(one) = wanted.next() {
+            let is_open = self.is_prefix && wanted.peek().is_none();
+            if !segments.next().is_some_and(|given| one == "+" || one == given || (is_open && given.starts_with(one))) {
+                return false;
+            }
+        }
+        self.is_prefix || segments.next().is_none()
+    }
+
+    /// Whether it matches some path below a folder, which ends with a slash.
+    pub(super) fn reaches(&self, folder: &str) -> bool {
+        let mut wanted = self.text.split('/');
+        let enters =
+            folder.split_terminator('/').all(|given| wanted.next().is_some_and(|one| one == "+" || one == given));
+        (enters && wanted.next().is_some()) || (self.is_prefix && self.matches(folder))
+    }
+
+    /// Vault's five rules: the first wildcard comes later, there is no final `*`, there are fewer `+`, the pattern is
+    /// longer, and it is later in the alphabet.
+    fn priority(&self) -> impl Ord {
+        let first_wildcard = self.text.find('+').filter(|_| self.has_plus).unwrap_or(self.text.len());
+        let plus_segments = self.text.split('/').filter(|segment| *segment == "+").count();
+        (first_wildcard, !self.is_prefix, Reverse(plus_segments), self.text.len(), self.text.as_str(), self.has_plus)
+    }
+}
+
+impl Ord for Pattern {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.priority().cmp(&other.priority())
+    }
+}
+
+impl PartialOrd for Pattern {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}

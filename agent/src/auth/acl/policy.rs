@@ -1,0 +1,155 @@
+//! The rules of one policy. Whatever the agent would not enforce is refused.
+
+use symbolon_files::escape::excerpt;
+
+use super::pattern::Pattern;
+use super::syntax::{self, Node};
+
+/// Vault's own `default` policy has templates below these, where the agent serves nothing.
+const UNSERVED: [&str; 2] = ["identity/", "cubbyhole/"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Capability {
+    Create,
+    Delete,
+    Deny,
+    List,
+    Patch,
+    Read,
+    /// Of snapshots, which the agent does not load.
+    Recover,
+    /// To events, which the agent does not send.
+    Subscribe,
+    Sudo,
+    Update,
+}
+
+const NAMES: [(Capability, &str); 10] = [
+    (Capability::Create, "create"),
+    (Capability::Delete, "delete"),
+    (Capability::Deny, "deny"),
+    (Capability::List, "list"),
+    (Capability::Patch, "patch"),
+    (Capability::Read, "read"),
+    (Capability::Recover, "recover"),
+    (Capability::Subscribe, "subscribe"),
+    (Capability::Sudo, "sudo"),
+    (Capability::Update, "update"),
+];
+
+/// A set of capabilities.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Capabilities(u16);
+
+impl Capabilities {
+    fn of(all: &[Capability]) -> Self {
+        Self(all.iter().fold(0, |bits, one| bits | 1 << *one as u16))
+    }
+
+    pub(super) const fn extend(&mut self, more: Self) {
+        self.0 |= more.0;
+    }
+
+    const fn has(self, capability: Capability) -> bool {
+        self.0 & 1 << capability as u16 != 0
+    }
+
+    pub(crate) const fn allows(self, capability: Capability) -> bool {
+        self.has(capability) && !self.has(Capability::Deny)
+    }
+
+    pub(super) const fn allows_any(self) -> bool {
+        self.0 != 0 && !self.has(Capability::Deny)
+    }
+
+    /// As `sys/capabilities` lists them.
+    pub(crate) fn names(self) -> Vec<&'static str> {
+        let allowed = NAMES.into_iter().filter(|(capability, _)| self.allows(*capability)).map(|(_, name)| name);
+        if self.allows_any() { allowed.collect() } else { vec!["deny"] }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(super) rules: Vec<(Pattern, Capabilities)>,
+}
+
+impl Policy {
+    /// Reads HCL or JSON. The error names the fault, and where it is.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut rules = Vec::new();
+        for (key, value) in syntax::parse(text)?.members()? {
+            match key.as_str() {
+                "path" => {}
+                "name" => continue,
+                _ => return Err(format!("invalid key {:?}", excerpt(&key))),
+            }
+            for (path, bodies) in value.members()? {
+                let located = |problem: String| format!("path {:?}: {problem}", excerpt(&path));
+                if path.contains("{{") && UNSERVED.iter().any(|prefix| path.starts_with(prefix)) {
+                    continue;
+                }
+                let pattern = pattern(&path).map_err(|problem| located(problem.to_owned()))?;
+                rules.push((pattern, capabilities(bodies).map_err(located)?));
+            }
+        }
+        Ok(Self { rules })
+    }
+
+    /// Whether a rule that names the start of a path allows something there. `*` alone names none.
+    pub(crate) fn grants_below(&self, folder: &str) -> bool {
+        self.rules
+            .iter()
+            .any(|(pattern, allowed)| allowed.allows_any() && pattern.reaches(folder) && !pattern.reaches("\0/"))
+    }
+}
+
+fn pattern(path: &str) -> Result<Pattern, &'static str> {
+    if path.contains("{{") {
+        return Err("templates are not supported, since there are no entities: write a policy for each role");
+    }
+    Pattern::new(path)
+}
+
+fn capabilities(body: Node) -> Result<Capabilities, String> {
+    use Capability::{Create, Delete, Deny, List, Read, Sudo, Update};
+    let mut all = Capabilities::default();
+    let mut seen = Vec::new();
+    for (key, value) in body.members()? {
+        if seen.contains(&key) {
+            return Err(format!("{:?} is given twice", excerpt(&key)));
+        }
+        match (key.as_str(), value) {
+            ("comment", _) => {}
+            ("capabilities", Node::List(names)) => {
+                for name in names {
+                    let found = NAMES.into_iter().find(|(_, known)| matches!(&name, Node::Text(name) if name == known));
+                    let (capability, _) = found.ok_or_else(|| format!("invalid capability {name}"))?;
+                    all.extend(Capabilities::of(&[capability]));
+                }
+            }
+            ("capabilities", _) => return Err("`capabilities` must be a list".to_owned()),
+            // The syntax before Vault 0.5.
+            ("policy", Node::Text(level)) => all.extend(Capabilities::of(match level.as_str() {
+                "deny" => &[Deny],
+                "read" => &[Read, List],
+                "write" => &[Create, Read, Update, Delete, List],
+                "sudo" => &[Create, Read, Update, Delete, List, Sudo],
+                _ => return Err(format!("invalid policy {:?}", excerpt(&level))),
+            })),
+            ("allowed_parameters" | "denied_parameters" | "required_parameters", _) => {
+                return Err(format!("`{key}` is not enforced: restrict the engine's role or the key's rules instead"));
+            }
+            ("min_wrapping_ttl" | "max_wrapping_ttl", _) => {
+                return Err(format!("`{key}` is not enforced: there is no response wrapping"));
+            }
+            ("control_group" | "mfa_methods", _) => {
+                return Err(format!("`{key}` is not enforced: require approvals in a policy of the cluster instead"));
+            }
+            ("subscribe_event_types", _) => return Err(format!("`{key}` is not enforced: there are no events")),
+            _ => return Err(format!("invalid key {:?}", excerpt(&key))),
+        }
+        seen.push(key);
+    }
+    Ok(all)
+}

@@ -1,0 +1,124 @@
+//! Kubernetes: the mount's API server reviews each token of a service account.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use symbolon_client::Error;
+use symbolon_client::delegation::AuthRole;
+use symbolon_protocol::error::ErrorCode;
+
+use super::servers::{Named, Servers};
+use super::settings::{Subject, TokenSettings, matches};
+use crate::auth::login::token_review::Reviewer;
+use crate::auth::login::{Failure, jwt};
+
+const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
+const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Config {
+    pub(crate) kubernetes_host: String,
+    pub(crate) kubernetes_ca_cert: String,
+    pub(crate) issuer: String,
+    pub(crate) disable_iss_validation: bool,
+    pub(crate) disable_local_ca_jwt: bool,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            kubernetes_host: String::new(),
+            kubernetes_ca_cert: String::new(),
+            issuer: String::new(),
+            disable_iss_validation: true,
+            disable_local_ca_jwt: false,
+        }
+    }
+}
+
+impl Config {
+    fn server(&self) -> Named {
+        let host = self.kubernetes_host.trim();
+        let url = if host.contains("://") { host.to_owned() } else { format!("https://{host}") };
+        Named { url, is_key_set: false, ca_pem: self.kubernetes_ca_cert.clone(), client_id: String::new() }
+    }
+
+    /// Checks that the owner may name this server, and returns whether the agent has a reviewer's token for it.
+    pub(crate) fn check(&self, servers: &Servers) -> Result<bool, Error> {
+        if self.kubernetes_host.trim().is_empty() {
+            return Err(Error::new(ErrorCode::InvalidArgument, "no host provided"));
+        }
+        let settings = servers.settings(&self.server())?;
+        settings.web().receiver(&settings.url)?;
+        Ok(settings.token_file.is_some())
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RoleSettings {
+    pub(crate) bound_service_account_names: Vec<String>,
+    pub(crate) bound_service_account_namespaces: Vec<String>,
+    pub(crate) audience: String,
+    pub(crate) alias_name_source: String,
+    #[serde(flatten)]
+    pub(crate) token: TokenSettings,
+}
+
+fn refused<T>(reason: &str) -> Result<T, Failure> {
+    Err(Failure::Refused(reason.to_owned()))
+}
+
+impl RoleSettings {
+    /// The namespace and the name of a user, if that is a service account which the role admits.
+    fn account<'a>(&self, user: Option<&'a Value>) -> Result<(&'a str, &'a str), Failure> {
+        let admits = |patterns: &[String], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
+        match user.and_then(|user| user.as_str()?.strip_prefix(ACCOUNT_PREFIX)?.split_once(':')) {
+            None => refused("the token is not that of a service account"),
+            Some((namespace, _)) if !admits(&self.bound_service_account_namespaces, namespace) => {
+                refused("namespace not authorized")
+            }
+            Some((_, name)) if !admits(&self.bound_service_account_names, name) => {
+                refused("service account name not authorized")
+            }
+            Some(account) => Ok(account),
+        }
+    }
+
+    /// Refuses what the token says of itself, which needs no review.
+    pub(super) fn check_claims(&self, config: &Config, token: &str) -> Result<(), Failure> {
+        let claims = jwt::unverified_claims(token)?;
+        let issuer = if config.issuer.is_empty() { LEGACY_ISSUER } else { &config.issuer };
+        if !config.disable_iss_validation && claims.get("iss").is_none_or(|given| given != issuer) {
+            return refused("the token is from another issuer");
+        }
+        self.account(claims.get("sub")).map(drop)
+    }
+
+    pub(super) async fn review(
+        &self,
+        role: &AuthRole,
+        config: &Config,
+        servers: &Servers,
+        token: &str,
+    ) -> Result<Subject, Failure> {
+        let settings = servers.settings(&config.server())?;
+        let reviewer = Reviewer { url: &settings.url, web: settings.web(), token_file: settings.token_file.as_ref() };
+        let audiences = Vec::from_iter(Some(self.audience.as_str()).filter(|audience| !audience.is_empty()));
+        let user = reviewer.user(token, &audiences).await?;
+        let (namespace, name) = self.account(user.get("username"))?;
+        let metadata = [
+            ("role", role.name.as_str()),
+            ("service_account_name", name),
+            ("service_account_namespace", namespace),
+            ("service_account_uid", user.get("uid").and_then(Value::as_str).unwrap_or_default()),
+        ];
+        Ok(Subject {
+            name: format!("{ACCOUNT_PREFIX}{namespace}:{name}"),
+            display_name: format!("{}-{namespace}-{name}", role.mount.as_str().replace('/', "-")),
+            metadata: BTreeMap::from(metadata.map(|(key, value)| (key.to_owned(), value.to_owned()))),
+        })
+    }
+}

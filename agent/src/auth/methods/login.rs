@@ -1,0 +1,262 @@
+//! One login: finds its mount and role, limits failures, and opens the session.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use symbolon_client::delegation::{AuthMethod, AuthMount, AuthRole, Collection, NewToken, Record, RecordId, Stored};
+use symbolon_client::logins::SessionKey;
+use symbolon_client::oidc::SignIn;
+use symbolon_client::{Error, Name};
+use symbolon_files::escape;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::secret_id_hash;
+use zeroize::Zeroizing;
+
+use super::settings::{MountSettings, Subject, TokenSettings, admits, parse};
+use super::{approle, jwt, kubernetes};
+use crate::auth::delegator::Delegator;
+use crate::auth::login::limiter::{Source, network};
+use crate::auth::login::{Failure, Login};
+use crate::auth::sessions::{Minter, Purpose};
+use crate::backend::Age;
+use crate::base::metrics::{METRICS, Outcome};
+
+/// The roles that are remembered as found.
+const KNOWN_ROLES: usize = 65_536;
+/// How often a login is checked again because its role has changed.
+const ATTEMPTS: usize = 3;
+
+/// An auth mount.
+pub(crate) struct Mount {
+    delegator: Arc<Delegator>,
+    stored: Stored,
+    record: AuthMount,
+}
+
+/// One of its roles.
+pub(crate) struct Role {
+    stored: Arc<Stored>,
+    record: AuthRole,
+}
+
+/// A delegated session that was opened.
+pub(crate) struct Granted {
+    pub(crate) text: Zeroizing<String>,
+    pub(crate) policies: BTreeSet<Name>,
+    pub(crate) token: NewToken,
+}
+
+fn refused<T>(reason: &str) -> Result<T, Failure> {
+    Err(Failure::Refused(reason.to_owned()))
+}
+
+impl Mount {
+    /// The mount at a path in a tenant, if one of these owners has it.
+    pub(crate) async fn find(
+        owners: &[Arc<Delegator>],
+        tenant: Option<&str>,
+        path: &str,
+    ) -> Result<Option<Self>, Error> {
+        for delegator in owners {
+            let Some(mount) = Self::of(delegator, path, Age::Recent).await? else { continue };
+            if delegator.majority.tenant().await?.as_ref().map(|own| own.name().as_str()) == tenant {
+                return Ok(Some(mount));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn of(delegator: &Arc<Delegator>, path: &str, age: Age) -> Result<Option<Self>, Error> {
+        let list = async {
+            match async { delegator.own().await?.list(&Collection::Mounts).await }.await {
+                // It is no owner, or not yet, which must not stop other logins.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        ErrorCode::PermissionDenied | ErrorCode::UnknownClient | ErrorCode::InvalidArgument
+                    ) =>
+                {
+                    Ok(Some(Arc::default()))
+                }
+                listed => Ok(Some(Arc::new(listed?))),
+            }
+        };
+        let mounts = delegator.methods.mounts.get(&(), age, list).await?.unwrap_or_default();
+        Ok(mounts.iter().find_map(|stored| match &stored.record {
+            Record::Mount(record) if record.path.as_str() == path => {
+                Some(Self { delegator: Arc::clone(delegator), stored: stored.clone(), record: record.clone() })
+            }
+            _ => None,
+        }))
+    }
+
+    pub(crate) const fn method(&self) -> AuthMethod {
+        self.record.method
+    }
+
+    pub(crate) fn minter(&self) -> Arc<Minter> {
+        Minter::of_orphans(&self.delegator)
+    }
+
+    fn config<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
+        let config = parse::<MountSettings>(&self.record.settings)?.config()?;
+        config.map_or_else(|| refused("could not load configuration: write the mount's `config` first"), Ok)
+    }
+
+    /// The role of a login that names none.
+    pub(crate) fn default_role(&self) -> Option<String> {
+        let config = self.config::<jwt::Config>().ok()?;
+        Some(config.default_role).filter(|role| !role.is_empty())
+    }
+
+    /// The role that a login names. An address that keeps failing finds only those that were found before.
+    pub(crate) async fn role(&self, peer: IpAddr, name: &str) -> Result<Option<Role>, Error> {
+        let methods = &self.delegator.methods;
+        let key = self.key(name);
+        let known = || methods.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if !known().contains(&key) && !methods.failures.allows(&(network(peer), None), Instant::now()) {
+            return Ok(None);
+        }
+        let role = self.fetch_role(name, Age::Recent).await?;
+        let mut known = known();
+        if known.len() >= KNOWN_ROLES {
+            known.clear();
+        }
+        _ = if role.is_some() { known.insert(key) } else { known.remove(&key) };
+        Ok(role)
+    }
+
+    /// Vault ignores the case of a role's name, and not that of a role id.
+    fn key(&self, name: &str) -> (Name, String) {
+        let name = if self.method() == AuthMethod::AppRole { name.to_owned() } else { name.to_ascii_lowercase() };
+        (self.record.path.clone(), name)
+    }
+
+    async fn fetch_role(&self, name: &str, age: Age) -> Result<Option<Role>, Error> {
+        let key = self.key(name);
+        let find = async { Ok(self.delegator.own().await?.find_role(&key.0, &key.1).await?.map(Arc::new)) };
+        Ok(self.delegator.methods.roles.get(&key, age, find).await?.and_then(|stored| match &stored.record {
+            // One node has answered, and must not offer another role.
+            Record::Role(record) if record.mount == key.0 && record.login_name() == key.1 => {
+                Some(Role { record: record.clone(), stored })
+            }
+            _ => None,
+        }))
+    }
+
+    /// Counts a login under a role that nobody has. It is not named: it may be a misplaced secret.
+    pub(crate) fn unknown_role(&self, peer: IpAddr) -> Failure {
+        let reason = if self.method() == AuthMethod::AppRole { approle::INVALID } else { "invalid role name" };
+        METRICS.logins.count(Outcome::Refused);
+        self.limited((network(peer), None), Failure::Invalid(reason.to_owned()))
+    }
+
+    fn limited(&self, source: Source, failure: Failure) -> Failure {
+        let (peer, role) = source.clone();
+        if self.delegator.methods.failures.admits_failure(source, Instant::now()) {
+            let role = role.map_or_else(|| "an unknown role".to_owned(), |role| role.to_string());
+            let reason = escape::line(&failure.to_string());
+            tracing::warn!("a login at auth/{} as {role} from {peer} failed: {reason}", self.record.path);
+            return failure;
+        }
+        if failure.outcome() == Outcome::Refused { Failure::Limited } else { failure }
+    }
+
+    /// Makes a call to another server, unless too many have failed: anybody can cause one.
+    pub(crate) async fn call<T>(
+        &self,
+        peer: IpAddr,
+        role: &Role,
+        call: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let calls = &self.delegator.methods.calls;
+        let source = (network(peer), Some(role.record.name.clone()));
+        if !calls.allows(&source, Instant::now()) {
+            return Err(Failure::Limited);
+        }
+        call.await.inspect_err(|_| _ = calls.admits_failure(source, Instant::now()))
+    }
+
+    /// The application with which a role's people sign in, if the role allows this redirect.
+    pub(crate) async fn sign_in(&self, role: &Role, redirect_uri: &str) -> Result<SignIn, Failure> {
+        if !matches!(self.method(), AuthMethod::Jwt | AuthMethod::Oidc) {
+            return refused("this auth method has no sign-in");
+        }
+        let settings: jwt::RoleSettings = parse(&role.record.settings)?;
+        let sign_in = self.config::<jwt::Config>()?.sign_in(&self.delegator.methods.servers, &settings).await?;
+        if !settings.allows_redirect(redirect_uri) {
+            return refused("`redirect_uri` is not among the role's `allowed_redirect_uris`");
+        }
+        Ok(sign_in)
+    }
+
+    /// Checks a login, and opens its session.
+    pub(crate) async fn log_in(&self, role: &Role, login: &Login<'_>) -> Result<Granted, Failure> {
+        let mut granted = Box::pin(self.try_log_in(role, login)).await;
+        for _ in 1..ATTEMPTS {
+            if !matches!(&granted, Err(Failure::Unavailable(error)) if error.code() == ErrorCode::WrongState) {
+                break;
+            }
+            let Some(mount) = Self::of(&self.delegator, self.record.path.as_str(), Age::Fresh).await? else { break };
+            let Some(role) = mount.fetch_role(login.role, Age::Fresh).await? else { break };
+            granted = Box::pin(mount.try_log_in(&role, login)).await;
+        }
+        METRICS.logins.count(granted.as_ref().map_or_else(Failure::outcome, |_| Outcome::Ok));
+        let name = &role.record.name;
+        let granted = granted.map_err(|failure| self.limited((network(login.peer), Some(name.clone())), failure))?;
+        let NewToken { subject, identity, .. } = &granted.token;
+        let subject = escape::line(subject);
+        let Self { record: AuthMount { path, .. }, .. } = self;
+        tracing::info!("{subject} logged in at auth/{path} as {name} from {}: session {}", login.peer, identity.public);
+        Ok(granted)
+    }
+
+    async fn try_log_in(&self, role: &Role, login: &Login<'_>) -> Result<Granted, Failure> {
+        let (subject, settings) = self.authenticate(role, login).await?;
+        if !admits(&settings.token_bound_cidrs, login.peer) {
+            return Err(Failure::Refused(format!("source address {} unauthorized by CIDR restrictions", login.peer)));
+        }
+        let (text, identity) = self.minter().mint(Purpose::Delegated);
+        let token = settings.token(&parse(&self.record.settings)?, SessionKey::of(&identity), subject);
+        let secret_id = role.record.role_id.as_ref().map(|_| secret_id_hash(login.credential));
+        let checked = self.stored.requirements(&role.stored);
+        match self.delegator.own().await?.log_in(&role.record, checked, secret_id, token.clone()).await {
+            Err(error) if error.code() == ErrorCode::NotFound => refused(approle::INVALID),
+            Err(error) => Err(error.into()),
+            Ok(()) => Ok(Granted { text, policies: role.record.policies.clone(), token }),
+        }
+    }
+
+    async fn authenticate(&self, role: &Role, login: &Login<'_>) -> Result<(Subject, TokenSettings), Failure> {
+        let servers = &self.delegator.methods.servers;
+        let record = &role.record;
+        match self.method() {
+            AuthMethod::AppRole => {
+                let id =
+                    RecordId::SecretId(record.mount.clone(), record.name.clone(), secret_id_hash(login.credential));
+                // The cluster does not check its networks again.
+                let delegations = self.delegator.seen_by(self.delegator.backend().client().by_majority()).await?;
+                let Some(Stored { record: Record::SecretId(secret_id), .. }) = delegations.get(&id).await? else {
+                    return refused(approle::INVALID);
+                };
+                parse::<approle::RoleSettings>(&record.settings)?.check(&secret_id, login.peer)
+            }
+            AuthMethod::Kubernetes => {
+                let settings: kubernetes::RoleSettings = parse(&record.settings)?;
+                let config = self.config()?;
+                settings.check_claims(&config, login.credential)?;
+                let review = settings.review(record, &config, servers, login.credential);
+                Ok((self.call(login.peer, role, review).await?, settings.token))
+            }
+            AuthMethod::Jwt | AuthMethod::Oidc => {
+                let settings: jwt::RoleSettings = parse(&record.settings)?;
+                Ok((settings.verify(record, &self.config()?, servers, login).await?, settings.token))
+            }
+            _ => refused("this agent does not know the mount's method"),
+        }
+    }
+}

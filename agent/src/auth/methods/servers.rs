@@ -1,0 +1,112 @@
+//! The servers that the agent's configuration lets one owner name. Its secrets go to no other.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use symbolon_client::Error;
+use symbolon_client::oidc::origin;
+use symbolon_files::escape::excerpt;
+use symbolon_files::input::{SMALL_BYTES, read_text};
+use symbolon_protocol::error::ErrorCode;
+
+use crate::auth::login::issuers::Issuer;
+use crate::base::config::IssuerSettings;
+
+/// The issuers whose keys are kept.
+const KEPT: usize = 1024;
+
+/// How an auth mount names a server.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Named {
+    pub(super) url: String,
+    /// Whether that is the URL of a key set, and not of an issuer or API server.
+    pub(super) is_key_set: bool,
+    /// Empty if the mount gives none, as is the next.
+    pub(super) ca_pem: String,
+    pub(super) client_id: String,
+}
+
+pub(crate) struct Servers {
+    allowed: Vec<IssuerSettings>,
+    issuers: Mutex<HashMap<Named, Arc<Issuer>>>,
+}
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorCode::InvalidArgument, message)
+}
+
+/// The origin and the path of a URL, in one spelling.
+fn spelling(url: &str) -> Option<String> {
+    let path = url.split_once("://")?.1.split_once('/').map_or("", |(_, path)| path.trim_end_matches('/'));
+    Some(format!("{}/{path}", origin(url)?))
+}
+
+fn certificates(text: &str) -> Vec<Vec<u8>> {
+    pem::parse_many(text).unwrap_or_default().into_iter().map(pem::Pem::into_contents).collect()
+}
+
+impl Servers {
+    pub(super) fn new(allowed: Vec<IssuerSettings>) -> Result<Self, Error> {
+        allowed.iter().try_for_each(Issuer::check)?;
+        Ok(Self { allowed, issuers: Mutex::default() })
+    }
+
+    /// How to reach a server, if the configuration allows it.
+    pub(super) fn settings(&self, named: &Named) -> Result<IssuerSettings, Error> {
+        let is_same = |own: &String| spelling(own).is_some_and(|own| Some(own) == spelling(&named.url));
+        let fits = |entry: &&IssuerSettings| {
+            (is_same(&entry.url) || (named.is_key_set && entry.keys_url.as_ref().is_some_and(is_same)))
+                && (named.client_id.is_empty() || entry.client_id.as_ref().is_none_or(|own| *own == named.client_id))
+        };
+        let entry =
+            self.allowed.iter().filter(fits).min_by_key(|entry| entry.client_id.is_none()).ok_or_else(|| {
+                let url = excerpt(&named.url);
+                invalid(format!(
+                    "this owner may not name {url}: add a [[client.issuer]] for it to the agent's configuration"
+                ))
+            })?;
+        let mut settings = IssuerSettings { ca_pem: ca_pem(entry, &named.ca_pem)?, ..entry.clone() };
+        if settings.ca_pem.is_some() {
+            settings.ca_file = None;
+        }
+        match named.is_key_set {
+            true => settings.keys_url = Some(named.url.clone()),
+            false => settings.url.clone_from(&named.url),
+        }
+        Ok(settings)
+    }
+
+    pub(super) fn issuer(&self, named: &Named) -> Result<Arc<Issuer>, Error> {
+        let issuers = || self.issuers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = issuers().get(named) {
+            return Ok(Arc::clone(known));
+        }
+        let issuer = Issuer::new(self.settings(named)?);
+        let mut issuers = issuers();
+        if issuers.len() >= KEPT {
+            issuers.clear();
+        }
+        Ok(Arc::clone(issuers.entry(named.clone()).or_insert(issuer)))
+    }
+}
+
+/// The CA certificates of a mount, if it gives any. It may narrow the configuration's. It may not replace them, or the
+/// system's where a secret is sent: with a CA of its own, it could pose as the server.
+fn ca_pem(entry: &IssuerSettings, given: &str) -> Result<Option<String>, Error> {
+    let chosen = certificates(given);
+    let is_allowed = match &entry.ca_file {
+        _ if given.is_empty() => return Ok(None),
+        _ if chosen.is_empty() => return Err(invalid("the CA certificate is not in PEM")),
+        Some(path) => {
+            let own = certificates(&read_text(path, SMALL_BYTES).map_err(|error| Error::file("read", path, &error))?);
+            chosen.iter().all(|one| own.contains(one))
+        }
+        None => entry.token_file.is_none() && entry.client_secret_file.is_none(),
+    };
+    if !is_allowed {
+        return Err(invalid(
+            "this CA certificate is not in the `ca_file` of the agent's [[client.issuer]] for the server",
+        ));
+    }
+    Ok(Some(given.to_owned()))
+}

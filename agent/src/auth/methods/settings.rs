@@ -1,0 +1,151 @@
+//! What every auth mount and role stores. Fields have the names of Vault's parameters, and times are seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use symbolon_client::Error;
+use symbolon_client::delegation::{NewToken, TokenDetails, TokenKind};
+use symbolon_client::logins::SessionKey;
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::limits::SESSION_MS;
+use symbolon_protocol::payload::Pattern;
+
+/// The lifetime of a token that nothing else limits, which is Vault's too.
+pub(crate) const LONGEST_S: u64 = SESSION_MS / 1_000;
+
+/// Reads stored settings. It refuses a field that it does not know: a later release may have added a restriction.
+pub(crate) fn parse<T: Serialize + DeserializeOwned>(stored: &str) -> Result<T, Error> {
+    let parse = || {
+        let given: Value = serde_json::from_str(stored).ok()?;
+        let parsed = T::deserialize(&given).ok()?;
+        let known = serde_json::to_value(&parsed).ok()?;
+        given.as_object()?.keys().all(|name| known.get(name).is_some()).then_some(parsed)
+    };
+    parse().ok_or_else(|| Error::new(ErrorCode::WrongState, "this agent cannot read the stored settings"))
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MountSettings {
+    pub(crate) description: String,
+    pub(crate) default_lease_ttl: u64,
+    pub(crate) max_lease_ttl: u64,
+    pub(crate) listing_visibility: String,
+    pub(crate) local: bool,
+    pub(crate) seal_wrap: bool,
+    /// The method's configuration, once it is written.
+    pub(crate) method_config: Option<String>,
+}
+
+impl MountSettings {
+    pub(crate) fn config<T: Serialize + DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        self.method_config.as_deref().map(parse).transpose()
+    }
+}
+
+/// What a role says about its tokens.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TokenSettings {
+    pub(crate) token_ttl: u64,
+    pub(crate) token_max_ttl: u64,
+    pub(crate) token_explicit_max_ttl: u64,
+    pub(crate) token_period: u64,
+    pub(crate) token_policies: Vec<String>,
+    pub(crate) token_no_default_policy: bool,
+    pub(crate) token_bound_cidrs: Vec<String>,
+    pub(crate) token_type: String,
+}
+
+/// The least of the limits that are not zero.
+fn least(limits: &[u64]) -> u64 {
+    limits.iter().copied().filter(|limit| *limit > 0).fold(LONGEST_S, u64::min)
+}
+
+impl TokenSettings {
+    /// How long a token lasts with renewals. Only its explicit limit binds a periodic one.
+    pub(crate) fn max_ttl_s(&self, mount: &MountSettings) -> u64 {
+        match self.token_period {
+            0 => least(&[self.token_max_ttl, self.token_explicit_max_ttl, mount.max_lease_ttl]),
+            _ => least(&[self.token_explicit_max_ttl]),
+        }
+    }
+
+    /// How long it lasts unless it is renewed.
+    pub(crate) fn ttl_s(&self, mount: &MountSettings) -> u64 {
+        let asked = [self.token_period, self.token_ttl, mount.default_lease_ttl].into_iter().find(|ttl| *ttl > 0);
+        least(&[asked.unwrap_or(0), self.token_max_ttl, self.token_explicit_max_ttl, mount.max_lease_ttl])
+    }
+
+    pub(crate) fn token(&self, mount: &MountSettings, identity: SessionKey, subject: Subject) -> NewToken {
+        let mut details = TokenDetails::default();
+        details.networks = BTreeSet::from_iter(self.token_bound_cidrs.iter().cloned());
+        details.kind = match self.token_type.as_str() {
+            "batch" => TokenKind::Batch,
+            _ if self.token_period > 0 => TokenKind::Periodic,
+            _ => TokenKind::Renewable,
+        };
+        details.is_orphan = true;
+        details.display_name = subject.display_name;
+        details.metadata = subject.metadata;
+        let ttl_s = self.ttl_s(mount);
+        let max_ttl_s = if details.kind == TokenKind::Batch { ttl_s } else { self.max_ttl_s(mount) };
+        NewToken { identity, subject: subject.name, ttl_ms: ttl_s * 1_000, max_ttl_ms: max_ttl_s * 1_000, details }
+    }
+}
+
+/// Whom a token is for.
+pub(crate) struct Subject {
+    /// As records and approvers see it.
+    pub(crate) name: String,
+    pub(crate) display_name: String,
+    pub(crate) metadata: BTreeMap<String, String>,
+}
+
+/// A network in CIDR notation, or one address.
+pub(crate) fn network(text: &str) -> Option<IpNet> {
+    text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
+}
+
+/// Whether an address lies in one of some networks, if any are named.
+pub(crate) fn admits<'a>(networks: impl IntoIterator<Item = &'a String>, peer: IpAddr) -> bool {
+    let mut networks = networks.into_iter().peekable();
+    networks.peek().is_none()
+        || networks.any(|text| network(text).is_some_and(|net| net.contains(&peer.to_canonical())))
+}
+
+/// Whether a pattern with `*` matches a text.
+pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+    pattern == text || Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(text))
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_with_an_unknown_restriction_are_not_used() {
+        assert_eq!(parse::<TokenSettings>(r#"{"token_ttl": 5}"#).unwrap().token_ttl, 5);
+        assert!(parse::<TokenSettings>(r#"{"token_ttl": 5, "token_num_uses": 1}"#).is_err());
+    }
+
+    #[test]
+    fn a_network_that_cannot_be_read_admits_nobody() {
+        let peer = "::ffff:10.0.0.7".parse().unwrap();
+        for (networks, is_admitted) in [
+            (&[][..], true),
+            (&["10.0.0.0/24"], true),
+            (&["10.0.0.7"], true),
+            (&["10.0.1.0/24", "::/0"], false),
+            (&["x"], false),
+        ] {
+            let networks = Vec::from_iter(networks.iter().map(ToString::to_string));
+            assert_eq!(admits(&networks, peer), is_admitted, "{networks:?}");
+        }
+    }
+}
