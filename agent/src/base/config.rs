@@ -136,6 +136,15 @@ impl IssuerSettings {
             || [&self.mount, &self.default_role, &self.scope].into_iter().any(Option::is_some)
     }
 
+    /// Whether both have one `url`, but are different servers, as Kubernetes clusters with the default issuer are.
+    fn is_namesake_of(&self, other: &Self) -> bool {
+        let reviewers = [self, other].map(|one| one.token_review.as_ref().map(|review| &review.url));
+        self.url.trim_end_matches('/') == other.url.trim_end_matches('/')
+            && (self.keys_file != other.keys_file
+                || self.keys_url != other.keys_url
+                || matches!(reviewers, [Some(one), Some(another)] if one != another))
+    }
+
     fn problem(&self) -> Option<&'static str> {
         let proxies = [self.proxy.as_ref(), self.token_review.as_ref().and_then(|review| review.proxy.as_ref())];
         // Nothing is sent.
@@ -150,6 +159,10 @@ impl IssuerSettings {
             Self { scope: Some(scope), .. } if !scope.split_whitespace().any(|one| one == "openid") => {
                 "has a `scope` without openid"
             }
+            Self { mount: Some(mount), .. } if mount.starts_with("auth/") || mount.split('/').any(str::is_empty) => {
+                "has an invalid `mount`: give the path below auth/, without a slash at either end"
+            }
+            Self { default_role: Some(role), .. } if Name::new(role).is_err() => "has a `default_role` that is no name",
             _ => return None,
         })
     }
@@ -201,6 +214,12 @@ impl LoginSettings {
                     && earlier().any(|one| one.url == issuer.url && one.roles.is_empty()) =>
                 {
                     "has the `url` of an earlier one: say in `roles` which login roles it is for"
+                }
+                // A role that the other's patterns miss would admit this server's subjects.
+                None if issuer.roles.is_empty()
+                    && self.issuers.iter().any(|one| !one.roles.is_empty() && one.is_namesake_of(issuer)) =>
+                {
+                    "shares its `url` with another server: say in `roles` which login roles it is for"
                 }
                 None if issuer.default_role.is_some()
                     && earlier().any(|one| one.default_role.is_some() && one.mount == issuer.mount) =>

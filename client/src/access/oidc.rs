@@ -191,10 +191,14 @@ impl SignIn {
             .finish()
     }
 
+    fn client_auth(&self) -> ClientAuth {
+        self.client_auth.unwrap_or_else(|| self.discovery.client_auth())
+    }
+
     /// Posts a form as this application.
     async fn post(&self, url: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
         let mut web = self.web.clone();
-        let form = match (&self.client_secret, self.client_auth.unwrap_or_else(|| self.discovery.client_auth())) {
+        let form = match (&self.client_secret, self.client_auth()) {
             (None, _) => self.form(pairs),
             (Some(secret), ClientAuth::Post) => self.form(&[pairs, &[("client_secret", secret.as_str())]].concat()),
             (Some(secret), ClientAuth::Basic) => {
@@ -302,7 +306,12 @@ impl SignIn {
     /// `unsupported` if the issuer does not offer that; otherwise as [`Self::finish`].
     pub async fn device_code(&self) -> Result<DeviceCode, Error> {
         let url = self.endpoint(self.discovery.device_authorization_endpoint.as_ref(), "the device flow")?;
-        let answer = self.post(url, &[("scope", &self.scope)]).await?;
+        let mut answer = self.post(url, &[("scope", &self.scope)]).await?;
+        // Here some issuers look for the client only in the form, while others refuse to find it in both places.
+        let is_in_header = self.client_secret.is_some() && self.client_auth() == ClientAuth::Basic;
+        if is_in_header && IssuerError::of(&answer).code == "invalid_request" {
+            answer = self.post(url, &[("client_id", &self.client_id), ("scope", &self.scope)]).await?;
+        }
         DeviceCode::deserialize(&answer).map_err(|_| IssuerError::of(&answer).into())
     }
 

@@ -144,9 +144,14 @@ pub(in crate::auth) fn unverified_claims(token: &str) -> Result<Value, Failure> 
 pub(in crate::auth) fn add_user_info(claims: &mut Value, user_info: Option<&Value>) {
     let user_info = user_info.filter(|info| info.get("sub").is_some_and(|sub| claims.get("sub") == Some(sub)));
     let (Some(claims), Some(Value::Object(more))) = (claims.as_object_mut(), user_info) else { return };
-    // It would be about another address.
+    // `email_verified` counts only beside the address that it is about.
     let has_other_email = claims.get("email").is_some_and(|email| more.get("email") != Some(email));
-    for (name, value) in more.iter().filter(|(name, _)| !has_other_email || *name != "email_verified") {
+    if !claims.contains_key("email") && more.contains_key("email") {
+        claims.remove("email_verified");
+    }
+    // Only the signed token says which sign-in it belongs to.
+    let is_taken = |name: &str| name != "nonce" && !(has_other_email && name == "email_verified");
+    for (name, value) in more.iter().filter(|(name, _)| is_taken(name)) {
         claims.entry(name).or_insert_with(|| value.clone());
     }
 }
