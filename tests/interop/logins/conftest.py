@@ -25,6 +25,17 @@ def broker(cluster, broker_identity, tmp_path_factory):
 
 
 @pytest.fixture
+def broker_with(cluster, broker_identity, start_agent, tmp_path):
+    """Starts a broker with this configuration, whose paths are relative to `tmp_path`."""
+
+    def start(configuration, *flags):
+        (tmp_path / "agent.toml").write_text(configuration)
+        return start_agent(cluster, broker_identity, ["--config", tmp_path / "agent.toml", *flags])
+
+    return start
+
+
+@pytest.fixture
 def add_role(cluster, broker_identity, issuer, name):
     """Adds the login role `name`, whose sessions use KEY. Unless `method` has other flags, it takes tokens of jobs."""
 

@@ -1,5 +1,8 @@
 """What the tests of logins share."""
 
+import json
+import re
+
 import hvac
 import pytest
 import requests
@@ -7,11 +10,37 @@ from botocore.config import Config
 from hvac.exceptions import Forbidden
 
 from aws_client import REGION, connect, session
+from harness import BIN, Process, run
+from issuer import AUDIENCE
 from vault_support import b64
 
 BROKER = "login-broker"
 KEY = "login-key"
 TEXT = b64(b"card 4242")
+
+
+class Person:
+    """Has a home of their own, and no genesis file or identity."""
+
+    def __init__(self, home, agent):
+        self.home, self.env = home, {"HOME": str(home), "SYMBOLON_AGENT": agent.vault}
+
+    def run(self, *args, check=True, **more):
+        return run(BIN / "symbolon", *args, env=self.env, check=check, **more)
+
+    def start_login(self, role, *flags):
+        return Process([BIN / "symbolon", "login", "--role", role, *flags], self.home / "login.log", self.env)
+
+    def name(self):
+        return json.loads(self.run("session", "show", "-o", "json").stdout)["name"]
+
+
+def prompt(login, pattern):
+    return login.wait_for("the prompt", lambda: re.search(pattern, login.log()))[1]
+
+
+def for_people(issuer_url):
+    return ["oidc", "--issuer", issuer_url, "--audience", AUDIENCE, "--claim", "sub=*@example.com"]
 
 
 def log_in(agent, role, token):

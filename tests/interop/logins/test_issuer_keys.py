@@ -8,17 +8,17 @@ import pytest
 from hvac.exceptions import InvalidRequest, VaultDown
 
 from harness import BIN, run, wait_for
-from issuer import NEW_KEY, Issuer, b64url
+from issuer import AUDIENCE, NEW_KEY, Issuer, b64url
 from login_support import accepts, log_in, try_login
+from strict_provider import DISCOVERY, Provider, Proxy
 
 
 @pytest.fixture
-def configured(cluster, broker_identity, start_agent, tmp_path):
+def configured(broker_with):
     """Starts a broker with an entry for each URL, and the same settings in all."""
 
     def start(settings, *urls):
-        (tmp_path / "agent.toml").write_text("".join(f'[[login.issuer]]\nurl = "{url}"\n{settings}\n' for url in urls))
-        return start_agent(cluster, broker_identity, ["--config", tmp_path / "agent.toml"])
+        return broker_with("".join(f'[[login.issuer]]\nurl = "{url}"\n{settings}\n' for url in urls))
 
     return start
 
@@ -85,7 +85,7 @@ def test_keys_with_slips_are_read_and_unused_ones_are_logged(broker, add_role):
             "short": ({"n": b64url(modulus[:128])}, "an RSA key has 2048"),
             "damaged": ({"n": "!"}, "its `n` is missing, or not base64"),
             "shared": ({"kty": "oct", "k": "aHVudGVyMg"}, "its `kty`"),
-            "p521": ({"kty": "EC", "crv": "P-521"}, "its `crv`"),
+            "koblitz": ({"kty": "EC", "crv": "secp256k1"}, "its `crv`"),
         }
         changes = usable | {kid: change for kid, (change, _) in unused.items()}
         issuer.key_set = lambda: {"keys": [good | change | {"kid": kid} for kid, change in changes.items()]}
@@ -131,6 +131,74 @@ def test_the_token_for_fetching_keys_stays_with_the_issuer(add_role, configured,
     assert elsewhere.authorizations <= {None} and elsewhere.key_fetches == fetches_elsewhere
 
 
+def test_keys_follow_a_few_redirects_without_the_token(add_role, configured, tmp_path):
+    (tmp_path / "token").touch(0o600)
+    (tmp_path / "token").write_text("of-the-agent\n")
+    with Provider().with_tls(tmp_path) as issuer, Provider().with_tls(tmp_path) as mirror, Issuer() as plain:
+        role = add_role(issuer=issuer)
+        mirror.key_set = plain.key_set = issuer.key_set
+        issuer.canned = {DISCOVERY: (302, "/moved"), "/moved": issuer.answer(DISCOVERY, {})}
+
+        def status_and_log(location):
+            issuer.canned["/jwks_uri"] = 302, location
+            with configured('token_file = "token"\nca_file = "tls.crt"', issuer.url) as broker:
+                return try_login(broker, role, issuer.token()).status_code, broker.log()
+
+        assert status_and_log(mirror.jwks_uri)[0] == 200
+        for location, reason in (plain.jwks_uri, "redirects to no safe URL"), ("/jwks_uri", "more than 3 redirects"):
+            status, log = status_and_log(location)
+            assert status == 503 and reason in log
+    assert issuer.authorizations == {"Bearer of-the-agent"}
+    assert mirror.authorizations == {None} and not plain.authorizations
+
+
+def test_keys_and_reviews_go_through_a_proxy(add_role, configured, tmp_path):
+    (tmp_path / "token").touch(0o600)
+    (tmp_path / "token").write_text("of-the-agent\n")
+    with Provider().with_tls(tmp_path) as issuer, Proxy(issuer.server_port) as proxy:
+        role, reviews = add_role(issuer=issuer), "/apis/authentication.k8s.io/v1/tokenreviews"
+        issuer.canned[reviews] = 201, {"status": {"authenticated": True, "audiences": [AUDIENCE]}}
+        way = f'proxy = "{proxy.url}"\nca_file = "tls.crt"\n'
+        settings = f'{way}[login.issuer.token_review]\n{way}url = "{issuer.url}"\ntoken_file = "token"'
+        assert accepts(configured(settings, issuer.url), role, issuer.token())
+        assert issuer.paths == [DISCOVERY, "/jwks_uri", reviews] and proxy.tunnels == 3
+
+        def assert_down(settings, reason):
+            with configured(settings, issuer.url) as broker:
+                assert try_login(broker, role, issuer.token()).status_code == 503 and reason in broker.log()
+
+        assert_down(f'proxy = "{proxy.url}"', "TLS: invalid peer certificate")
+        proxy.port_behind = None
+        assert_down(way, "the proxy opens no tunnel: status 403")
+        assert len(issuer.paths) == 3
+
+
+@pytest.mark.parametrize(
+    ("entries", "reason"),
+    [
+        (['proxy = "http://user:hunter2@127.0.0.1:1"'], "issuer 1 has a `proxy` that is not http://HOST:PORT"),
+        (['proxy = "https://127.0.0.1:1"'], "has a `proxy`"),
+        (['proxy = "127.0.0.1:1"'], "has a `proxy`"),
+        (['scope = "groups"'], "`scope` without openid"),
+        (['client_auth = "private_key_jwt"'], "client_auth"),
+        (['client_id = "app"'], "which for a login role is its audience"),
+        (['roles = [""]'], "invalid pattern in `roles`"),
+        (['mount = "auth/staging"'], "invalid `mount`"),
+        (['mount = "staging/"'], "invalid `mount`"),
+        (['default_role = "no name"'], "`default_role` that is no name"),
+        (["", ""], "issuer 2 has the `url` of an earlier one"),
+        (["", 'roles = ["a"]\nkeys_url = "http://127.0.0.1:1/a"'], "issuer 1 shares its `url` with another server"),
+        (['default_role = "a"', 'roles = ["b"]\ndefault_role = "b"'], "issuer 2 has a second `default_role`"),
+    ],
+)
+def test_a_mistake_in_an_entry_stops_the_agent(cluster, broker_identity, tmp_path, entries, reason):
+    config = tmp_path / "agent.toml"
+    config.write_text("".join(f'[[login.issuer]]\nurl = "http://127.0.0.1:1"\n{entry}\n' for entry in entries))
+    command = [BIN / "symbolon-agent", "--config", config, "--vault", "127.0.0.1:0"]
+    told = run(*command, env=cluster.env(broker_identity), check=False).stderr
+    assert reason in told and "hunter2" not in told
+
+
 def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, configured, tmp_path):
     (tmp_path / "token").touch(0o600)
     (tmp_path / "token").write_text("of-the-agent\n")
@@ -140,7 +208,9 @@ def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, config
         assert try_login(broker, role, issuer.token(aud="other")).status_code == 400
         assert not api_server.authorizations
         for review, status in (
-            ((201, {"status": {"authenticated": True}}), 200),
+            ((201, {"status": {"authenticated": True, "audiences": [AUDIENCE]}}), 200),
+            ((201, {"status": {"authenticated": True, "audiences": ["other"]}}), 400),
+            ((201, {"status": {"authenticated": True}}), 400),
             ((201, {"status": {"error": "the pod is gone"}}), 400),
             ((200, b"<html>"), 503),
             ((403, {"status": "Failure"}), 503),

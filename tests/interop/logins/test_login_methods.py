@@ -9,7 +9,6 @@ import hvac
 import jwt
 import pytest
 import requests
-from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hvac.exceptions import Forbidden, InvalidRequest
 
@@ -95,7 +94,7 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
         return jwt.api_jws.encode(claims.encode(), issuer.key, "ES256", members)
 
     for token, reason in (
-        (jwt.encode(issuer.claims(), ec.generate_private_key(ec.SECP521R1()), "ES512"), "algorithm is ES512"),
+        (with_header(alg="ES256K"), "algorithm is ES256K"),
         (with_header(alg="hunter2"), "algorithm is unknown"),
         (f"Bearer {issuer.token()}", "starts with `Bearer`"),
         (f'"{issuer.token()}"', "a quote"),
@@ -107,6 +106,22 @@ def test_a_token_that_cannot_be_read_is_told_why(broker, issuer, role):
     ):
         with pytest.raises(InvalidRequest, match=reason):
             log_in(broker, role, token)
+
+
+def test_es512_is_checked_like_any_other_algorithm(broker, add_role):
+    with Issuer("ES512") as issuer:
+        role, message = add_role(issuer=issuer), issuer.token().rpartition(".")[0]
+        for token, reason in (
+            (issuer.token(exp=int(time.time()) - 60), "has expired"),
+            (issuer.token(aud="other"), "another audience"),
+            (issuer.token(iss="other"), "another issuer"),
+            (jwt.encode(issuer.claims(), issuer.key, "ES512", {"crit": ["x"], "x": 1}), "extension"),
+            (jwt.encode(issuer.claims(), NEW_KEY["ES512"](), "ES512"), "no key of the issuer"),
+            (f"{message}.{issuer.token(sub='stranger').rpartition('.')[2]}", "no key of the issuer"),
+            (f"{message}.", "no key of the issuer"),
+        ):
+            with pytest.raises(InvalidRequest, match=reason):
+                log_in(broker, role, token)
 
 
 def test_a_token_from_the_future_is_refused(broker, issuer, role):
@@ -160,6 +175,16 @@ def test_an_email_address_that_nobody_has_verified(broker, issuer, add_role):
     assert broker.log().count(warning) == 1
     add_role("--replace", "--subject-claim", "email", "--claim", "email_verified=true")
     assert [accepts(broker, role, token(given)) for given in (None, True)] == [False, True]
+
+
+def test_only_the_domain_of_an_email_address_may_have_another_case(broker, issuer, add_role):
+    role = add_role("--claim", "email=alice@example.com", "--claim", "email=*@example.org", "--subject-claim", "email")
+    for email in "alice@Example.COM", "Bob@Example.org":
+        assert log_in(broker, role, issuer.token(email=email)).granted["metadata"]["subject"] == email
+    # Unicode has further capitals, and those make another domain.
+    for email in "Alice@example.com", "bob@Example.org.test", "bob@\N{CYRILLIC CAPITAL LETTER IE}xample.org":
+        assert not accepts(broker, role, issuer.token(email=email)), email
+    assert not accepts(broker, role, issuer.token(email="alice@example.com", sub="JOB-1"))
 
 
 def test_a_numeric_subject_is_exact_or_refused(broker, issuer, add_role):

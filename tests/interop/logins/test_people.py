@@ -1,6 +1,5 @@
 """`symbolon login`, and signing in to the console."""
 
-import json
 import re
 from contextlib import ExitStack
 from urllib.parse import parse_qsl, urlsplit
@@ -10,32 +9,8 @@ import requests
 
 from browser import Browser
 from harness import BIN, PATIENCE_SECONDS, Process, free_ports, run
-from issuer import AUDIENCE, PERSON
-from login_support import KEY
-
-
-class Person:
-    """Has a home of their own, and no genesis file or identity."""
-
-    def __init__(self, home, agent):
-        self.home, self.env = home, {"HOME": str(home), "SYMBOLON_AGENT": agent.vault}
-
-    def run(self, *args, check=True, **more):
-        return run(BIN / "symbolon", *args, env=self.env, check=check, **more)
-
-    def start_login(self, role, *flags):
-        return Process([BIN / "symbolon", "login", "--role", role, *flags], self.home / "login.log", self.env)
-
-    def name(self):
-        return json.loads(self.run("session", "show", "-o", "json").stdout)["name"]
-
-
-def prompt(login, pattern):
-    return login.wait_for("the prompt", lambda: re.search(pattern, login.log()))[1]
-
-
-def for_people(issuer_url):
-    return ["oidc", "--issuer", issuer_url, "--audience", AUDIENCE, "--claim", "sub=*@example.com"]
+from issuer import PERSON
+from login_support import KEY, Person, for_people, prompt
 
 
 @pytest.fixture
