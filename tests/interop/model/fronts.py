@@ -147,7 +147,10 @@ class Vault(Key):
         # A successor is `NAME/ID` in the cluster, which is also the key ID in the mount NAME.
         mount, _, key = (name or self.name).rpartition("/")
         url = f"{self.world.agent.vault}/v1/{mount or 'transit'}/{endpoint}/{key}{rest}"
-        return call(method, url, headers={"X-Vault-Token": self.world.agent.token}, json=body).get("data")
+        return call(method, url, headers={"X-Vault-Token": self._token(name or self.name)}, json=body).get("data")
+
+    def _token(self, _name):
+        return self.world.agent.token
 
     def names(self):
         targets = {entry["name"]: entry["target"] for entry in self.world.json("catalog", "list")["entries"]}
@@ -196,6 +199,14 @@ class Vault(Key):
 
     def trimmed(self, version):
         return range(version + 1)
+
+
+class Delegated(Vault):
+    """The same with an application's delegated token, in an `OwnerWorld`."""
+
+    def _token(self, name):
+        # Such a token may not name a successor.
+        return self.world.session.token if name == self.name else super()._token(name)
 
 
 class Aws(Key):

@@ -24,6 +24,8 @@ class Loss(AssertionError):
 
 
 class Model:
+    fronts = FRONTS
+
     def __init__(self, world, rng):
         self.world, self.rng, self.records, self.done = world, rng, [], Counter()
         self._numbers = itertools.count()
@@ -91,7 +93,8 @@ class Model:
             world.cli("group", "add", f"fence{next(self._numbers)}", "erin")
 
     def create(self, _=None, front=None, for_macs=None):
-        front, for_macs = front or self.rng.choice(FRONTS), self.rng.random() < 0.4 if for_macs is None else for_macs
+        front = front or self.rng.choice(self.fronts)
+        for_macs = self.rng.random() < 0.4 if for_macs is None else for_macs
         self.keys.append(front(self.world, f"key{next(self._numbers)}", for_macs))
         return self.keys[-1]
 

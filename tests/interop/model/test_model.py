@@ -1,4 +1,4 @@
-"""No sequence of ordinary operations loses data.
+"""No sequence of ordinary operations loses data, or gives a delegated token other rights than its policies do.
 
 SYMBOLON_MODEL_SEEDS=FIRST:END selects the seeds. Even ones run the backup service, and odd ones make backup files.
 """
@@ -10,7 +10,8 @@ from contextlib import contextmanager
 import pytest
 
 from fronts import Aws, Cli, Vault
-from model import FRONTS, Loss, Model
+from model import Loss, Model
+from owner_model import OwnerModel, OwnerWorld
 from world import World
 
 SEEDS = range(*map(int, os.environ.get("SYMBOLON_MODEL_SEEDS", "0:2").split(":")))
@@ -22,18 +23,19 @@ FINDS_LOSS = bool(os.environ.get("SYMBOLON_MODEL_FINDS_LOSS"))
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_operations_lose_nothing(seed, tmp_path):
-    with World(tmp_path, service=seed % 2 == 0) as world:
-        model = Model(world, random.Random(seed))
-        for front in FRONTS:
+    with OwnerWorld(tmp_path, service=seed % 2 == 0) as world:
+        model = OwnerModel(world, random.Random(seed))
+        for front in model.fronts:
             model.write(model.create(front=front))
         model.back_up()
         for step in range(2 * STEPS):
             if step == STEPS:
                 model.lose_every_node()
             model.step()
-        assert model.check_ledger() >= len(FRONTS)
-        print(dict(model.done))
+        assert model.check_ledger() >= len(model.fronts)
+        print(dict(model.done), dict(model.access.done))
         assert len(model.done) >= 8, "most operations were refused"
+        assert model.access.done["allowed"] and model.access.done["denied"]
 
 
 @pytest.fixture

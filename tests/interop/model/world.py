@@ -149,6 +149,11 @@ class World(ExitStack):
 
     def lose_every_node(self, strict=False, from_directories=False):
         """Restores the newest backup, or two nodes, into a new cluster. Returns the output of its confirmation."""
+        self.apply_restore(strict, from_directories)
+        return self.confirm_restore()
+
+    def apply_restore(self, strict=False, from_directories=False, deal=(), apply=()):
+        """The steps before the confirmation. `deal` and `apply` are further flags. Returns the report."""
         old = self.cluster
         old.kill(*Cluster.NODES)
         self.close()
@@ -162,9 +167,11 @@ class World(ExitStack):
             if from_directories:
                 run(BIN / "symbolond", "restore", "deal", "--config", old.config(node), *terms, "--out", handover)
             else:
-                self.cli("restore", "deal", source, "--key", self.path(name, "key"), *terms, "--out", handover)
-        self.cli("restore", "apply", *handovers)
-        confirmed = self.cli("restore", "confirm", "--all")
+                self.cli("restore", "deal", source, "--key", self.path(name, "key"), *terms, "--out", handover, *deal)
+        return self.json("restore", "apply", *handovers, *apply)
+
+    def confirm_restore(self, *flags):
+        confirmed = self.cli("restore", "confirm", "--all", *flags)
         wait_for("the refresh after the restore", self._is_idle)
         self._serve()
         return confirmed
