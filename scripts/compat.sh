@@ -225,6 +225,39 @@ imported_key() {
   sign_and_verify imported
 }
 
+# The released agent would not enforce policies, so it refuses delegated tokens even with their owner's identity and token file.
+delegated_tokens() {
+  local file role_id secret_id call=(POST transit/encrypt/delegated '{"plaintext":"aGk="}')
+  "$NEW/symbolon" key create delegated --purpose encrypt
+  "$NEW/symbolon" identity new --file owner
+  "$NEW/symbolon" client add owner --public-key owner.pub --role delegator,encrypter --key delegated
+  (umask 077 && openssl rand -hex 16 >owner.bearer)
+  printf '[login]\nidentity = "owner"\n[[client]]\nidentity = "owner"\ntoken_file = "owner.bearer"\n' >unmarked.toml
+  { cat unmarked.toml && echo 'delegator = true'; } >owner.toml
+
+  BIN=$NEW start_agent --config owner.toml
+  vault_as owner.bearer POST sys/policies/acl/app '{"policy":"path \"*\" { capabilities = [\"update\"] }"}'
+  vault_as owner.bearer POST sys/auth/apps '{"type":"approle"}'
+  vault_as owner.bearer POST auth/apps/role/app '{"token_policies":"app"}'
+  role_id=$(vault_as owner.bearer GET auth/apps/role/app/role-id | value role_id)
+  secret_id=$(vault_as owner.bearer POST auth/apps/role/app/secret-id '{}' | value secret_id)
+  vault POST auth/apps/login "{\"role_id\":\"$role_id\",\"secret_id\":\"$secret_id\"}" | value client_token >login.delegated
+  vault_as owner.bearer POST auth/token/create '{"policies":["app"]}' | value client_token >created.delegated
+  vault_as owner.bearer POST auth/token/create '{}' | value client_token >child.bearer
+  for file in *.bearer *.delegated; do vault_as "$file" "${call[@]}"; done
+  stop_agent
+
+  start_agent --config unmarked.toml
+  for file in *.bearer; do vault_as "$file" "${call[@]}"; done
+  for file in *.delegated; do
+    if vault_as "$file" "${call[@]}" &>refusal; then fail "the released agent takes $file"; fi
+    grep -q 'error: 403' refusal || fail "$(<refusal)"
+  done
+  stop_agent
+  symbolon client list
+  symbolon session list
+}
+
 rolling_upgrade() (
   local BIN=$OLD round=0 released node version
   start_cluster 3
@@ -252,6 +285,7 @@ rolling_upgrade() (
     same "the state version" "$version" "$(state_version)"
   done
   ((released != 2)) || post_quantum_version
+  ((released != 3)) || delegated_tokens >/dev/null
   imported_key
   degraded_key
 )
