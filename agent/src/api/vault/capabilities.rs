@@ -36,12 +36,12 @@ async fn need(call: &Call<'_>, verb: Verb, route: &Route<'_>) -> Result<Need> {
     let mount = route.mount.join("/");
     let (action, target) = match (verb, route.endpoint) {
         // Lists show only what the caller may see.
-        (List, Endpoint::Kv("metadata", _) | Endpoint::KvV1(_) | Endpoint::ListKeys)
+        (List, Endpoint::Kv("metadata", _) | Endpoint::KvV1 { .. } | Endpoint::ListKeys)
         | (Read, Endpoint::KvConfig | Endpoint::KeysConfig)
         | (Write, Endpoint::Random(_) | Endpoint::Hash(_)) => return Ok(Need::Nothing),
         (_, Endpoint::Kv(word, path)) => (on_secret(verb, word), secret_path(route.mount, path)),
-        (Verb::Patch, Endpoint::KvV1(_)) => return Ok(Need::Impossible),
-        (_, Endpoint::KvV1(path)) => (on_secret(verb, "data"), secret_path(route.mount, path)),
+        (Verb::Patch, Endpoint::KvV1 { .. }) => return Ok(Need::Impossible),
+        (_, Endpoint::KvV1 { path, .. }) => (on_secret(verb, "data"), secret_path(route.mount, path)),
         (_, Endpoint::Key(id, action)) => (on_key(action), Scope::new(&mount, "transit").name(id)?.to_string()),
         (_, Endpoint::Engine(path)) => return Box::pin(rights::need(call, verb, &mount, path)).await,
         _ => return Ok(Need::Impossible),

@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use symbolon_client::delegation::Delegate;
-use symbolon_client::mounts::{Engine, Mount};
+use symbolon_client::mounts::{Engine, Mount, MountPage};
 use symbolon_client::names::looks_shortened;
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::internal::COMPANION_SUFFIX;
 
 use super::call::Verb;
-use super::error::{Error, Result};
+use super::error::{Error, Result, bad, unsupported_path};
 use super::namespace::Namespace;
 use super::route::{Endpoint, KeyAction, Route};
 use crate::auth::acl::{Acl, Capabilities, Capability};
@@ -23,6 +23,7 @@ use crate::backend::Writes;
 
 /// The digits that follow the name of a deleted key in that of its successor.
 const SUCCESSOR_DIGITS: usize = 8;
+const OWN_NAMESPACE: &str = "a token with policies stays in its owner's namespace";
 
 /// A call that the policies allow, as far as its path alone tells.
 #[derive(Clone, Copy)]
@@ -44,6 +45,23 @@ pub(super) async fn acl(delegator: &Delegator, delegate: &Delegate, peer: IpAddr
     Ok(delegator.acl(&delegate.policies).await?)
 }
 
+/// Refuses what Vault takes from no token with policies, and the agent would read as another call.
+pub(super) fn check_spelling(method: &str, path: &str) -> Result<()> {
+    match method {
+        _ if path.starts_with('/') || path.contains("//") || path.split('/').any(|one| matches!(one, "." | "..")) => {
+            bad("request paths must be canonical and not relative: this one has `//`, `.` or `..`")
+        }
+        "HEAD" => Err(denied("no policy allows HEAD")),
+        "POST" | "PUT" | "PATCH" if path.ends_with('/') => bad("cannot write to a path ending in '/'"),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a path that leads from the root into a tenant. `page` is that of its first segment.
+pub(super) fn check_tenant(namespace: &Namespace<'_>, page: &MountPage) -> Result<()> {
+    if page.is_tenant && namespace.len() == 0 { Err(denied(OWN_NAMESPACE)) } else { Ok(()) }
+}
+
 /// Whether Vault requires `sudo` at a path outside the mounts.
 fn takes_sudo(own: &[&str]) -> bool {
     matches!(
@@ -54,14 +72,20 @@ fn takes_sudo(own: &[&str]) -> bool {
     )
 }
 
+/// Whether Vault ignores a final slash in a call that is no list.
+fn is_slash_optional(own: &[&str]) -> bool {
+    matches!(own, ["sys", "mounts", _, ..]) && own.last() != Some(&"tune")
+}
+
 /// The capabilities that a call has under each spelling of its path.
 fn capabilities(acl: &Acl, verb: Verb, own: &[&str], has_final_slash: bool) -> [Capabilities; 2] {
     let path = own.join("/");
     match verb {
         Verb::List => [acl.for_list(&format!("{path}/")); 2],
-        // Vault decides the path as it is spelt, and some handlers here ignore the slash.
-        _ if has_final_slash => [acl.at(&path), acl.at(&format!("{path}/"))],
-        _ => [acl.at(&path); 2],
+        _ if !has_final_slash => [acl.at(&path); 2],
+        // Vault decides only the path as it is spelt, which lets the second spelling past a denial of the first.
+        _ if is_slash_optional(own) => [acl.at(&path), acl.at(&format!("{path}/"))],
+        _ => [acl.at(&format!("{path}/")); 2],
     }
 }
 
@@ -76,7 +100,7 @@ impl<'a> Permit<'a> {
         has_final_slash: bool,
     ) -> Result<Self> {
         if !namespace.is_callers() {
-            return Err(denied("a token with policies stays in its owner's namespace"));
+            return Err(denied(OWN_NAMESPACE));
         }
         let permit = Self { delegator, acl, writes: Writes::Both };
         // Its answer is filtered instead.
@@ -98,8 +122,8 @@ impl<'a> Permit<'a> {
         };
         let takes_sudo = takes_sudo(own) || (verb == Verb::List && own == ["sys", "leases", "lookup"]);
         match writes {
-            _ if own.iter().any(|segment| matches!(*segment, "." | "..")) => Err(denied("the path has a `.` or `..`")),
             Some(_) if takes_sudo && !allows(Capability::Sudo) => Err(lacks("sudo", own)),
+            Some(_) if has_final_slash && verb != Verb::List && !is_slash_optional(own) => unsupported_path(),
             Some(writes) => Ok(Self { writes, ..permit }),
             None => Err(lacks(verb.capability(), own)),
         }
@@ -108,7 +132,7 @@ impl<'a> Permit<'a> {
     /// Completes the decision for a path in a mount.
     pub(super) fn check_route(&self, verb: Verb, mount: &Mount, route: &Route<'_>, own: &[&str]) -> Result<()> {
         let creates = match (mount.engine, route.endpoint) {
-            (_, Endpoint::Kv(_, [first, ..]) | Endpoint::KvV1([first, ..]))
+            (_, Endpoint::Kv(_, [first, ..]) | Endpoint::KvV1 { path: [first, ..], .. })
                 if first.starts_with('@') && mount.engine.prefix(mount.path.as_str()).is_empty() =>
             {
                 return Err(denied("a path that starts with `@` names a secret of another mount"));
@@ -120,9 +144,17 @@ impl<'a> Permit<'a> {
                 return Err(lacks("sudo", own));
             }
             (Engine::Pki, Endpoint::Engine(["issuer", "default", rest @ ..])) if !is_below_issuer(verb, rest) => {
-                return Err(Error::new(404, "unsupported path"));
+                return unsupported_path();
             }
-            (_, Endpoint::Kv("data" | "metadata", _) | Endpoint::KvV1(_) | Endpoint::Key(_, KeyAction::Encrypt))
+            // Vault lacks these calls, so no policy was written with them in mind.
+            (Engine::Pki, Endpoint::Engine(["sign-intermediate"])) => return unsupported_path(),
+            (_, Endpoint::KvConfig) | (Engine::Ssh, _) if verb == Verb::Patch => {
+                return Err(Error::unsupported_operation());
+            }
+            (
+                _,
+                Endpoint::Kv("data" | "metadata", _) | Endpoint::KvV1 { .. } | Endpoint::Key(_, KeyAction::Encrypt),
+            )
             | (Engine::Database, Endpoint::Engine(["config" | "roles", _])) => true,
             _ => false,
         };

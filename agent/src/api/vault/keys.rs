@@ -23,7 +23,7 @@ use super::call::Call;
 use super::error::{Error, Result, bad};
 use super::guard::denied;
 use super::reply::{Reply, data, listing, no_content};
-use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, fit, version};
+use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, Writes, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
 
 const TYPE: &str = "vault.type";
@@ -182,8 +182,8 @@ pub(super) struct Named<'a> {
     scope: &'a Scope,
     id: &'a str,
     name: Name,
-    /// Whether policies decide its path, which must then be the key's only one.
-    is_confined: bool,
+    /// What policies leave the caller, if they decide its path. That must then be the key's only one.
+    delegated: Option<Writes>,
 }
 
 impl<'a> Named<'a> {
@@ -195,11 +195,11 @@ impl<'a> Named<'a> {
         {
             return Err(Error::new(404, "unsupported path"));
         }
-        Ok(Self { backend, scope, id, name: scope.name(id)?, is_confined: false })
+        Ok(Self { backend, scope, id, name: scope.name(id)?, delegated: None })
     }
 
-    pub(super) fn confined(self, is_confined: bool) -> Self {
-        Self { is_confined, ..self }
+    pub(super) fn delegated(self, delegated: Option<Writes>) -> Self {
+        Self { delegated, ..self }
     }
 
     /// The last key that had this name, deleted or not. An earlier one that is brought back does not regain it.
@@ -214,7 +214,7 @@ impl<'a> Named<'a> {
             None => first,
         };
         let is_elsewhere = |key: &Key| is_companion(key) || Scope::of(key) != (self.scope.clone(), self.id);
-        if self.is_confined && last.as_ref().is_some_and(is_elsewhere) {
+        if self.delegated.is_some() && last.as_ref().is_some_and(is_elsewhere) {
             return Err(denied("this name stands for a key that has another path"));
         }
         Ok(last)
@@ -234,7 +234,10 @@ impl<'a> Named<'a> {
         let mut template = template(options)?;
         let last = self.last(Age::Fresh).await?;
         let name = match &last {
-            Some(key) if !key.is_deleted() => return Ok(key.clone()),
+            Some(key) if !key.is_deleted() => {
+                self.delegated.unwrap_or(Writes::Both).check(true)?;
+                return Ok(key.clone());
+            }
             // With a successor, undeleting the key would no longer bring its data back under this name.
             Some(key) if creation == Creation::OnFirstUse && !key.is_destroyed() => {
                 return bad(format!(
@@ -253,11 +256,11 @@ impl<'a> Named<'a> {
             is_first_lost = first.is_none();
             template.parent = first.or(last).map(|parent| parent.view.id);
         }
-        let key = match self.backend.generator.provide(&name, template.clone()).await {
+        let key = match self.generate(&name, template.clone()).await {
             // A successor from release 0.2.0 has no parent to pass on.
             Err(error) if is_first_lost && error.code() == ErrorCode::InvalidArgument => {
                 template.parent = None;
-                self.backend.generator.provide(&name, template).await?
+                self.generate(&name, template).await?
             }
             provided => provided?,
         };
@@ -268,6 +271,16 @@ impl<'a> Named<'a> {
             self.backend.lifecycle.change_entry(&self.name, EntryChange::default().with_target(name)).await?;
         }
         Ok(key)
+    }
+
+    /// A caller that may only create must not get a key that another has created meanwhile.
+    async fn generate(&self, name: &Name, template: Template) -> std::result::Result<Key, symbolon_client::Error> {
+        let Some(writes @ Writes::OnlyCreate) = self.delegated else {
+            return self.backend.generator.provide(name, template).await;
+        };
+        let created = Box::pin(self.backend.generator.create(name, template)).await;
+        writes.check(created.as_ref().is_err_and(|error| error.code() == ErrorCode::AlreadyExists))?;
+        created
     }
 
     pub(super) async fn create(&self, options: &Fields) -> Result<Reply> {

@@ -106,6 +106,7 @@ impl http::Api for Api {
         let acl;
         if let Some((delegator, delegate)) = delegated {
             acl = guard::acl(delegator, delegate, request.peer()).await?;
+            guard::check_spelling(request.method(), path)?;
             match Permit::new(delegator, &acl, verb, &namespace, own, path.ends_with('/')) {
                 Ok(permit) => call.permit = Some(permit),
                 Err(refusal) => return published(tenant.as_ref(), refusal).await,
@@ -162,8 +163,8 @@ async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], bo
         }
     };
     // Any field of such a body is the secret's own.
-    if let Endpoint::KvV1(path) = route.endpoint {
-        return Box::pin(kv::unversioned::route(call, &secret_path(route.mount, path), body)).await;
+    if let Endpoint::KvV1 { path, lease_s } = route.endpoint {
+        return Box::pin(kv::unversioned::route(call, &secret_path(route.mount, path), lease_s, body)).await;
     }
     // The table of such a call depends on the mount's engine, which is looked up there.
     if matches!(route.endpoint, Endpoint::Engine(_)) {
@@ -187,10 +188,10 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
             Box::pin(kv::route(call, word, &path, body)).await
         }
         Endpoint::Key(id, action) => {
-            let named = keys::Named::new(call.backend, scope, id)?.confined(call.permit.is_some());
+            let named = keys::Named::new(call.backend, scope, id)?.delegated(call.permit.map(|permit| permit.writes));
             use_key(call, &named, action).await
         }
-        Endpoint::KvV1(_) => error::unsupported_path(),
+        Endpoint::KvV1 { .. } => error::unsupported_path(),
         Endpoint::ListKeys => Box::pin(keys::list(call, scope)).await,
         Endpoint::KeysConfig => data(json!({"disable_upsert": false})),
         Endpoint::Random(rest) => tools::random(call, rest),

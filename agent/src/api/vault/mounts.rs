@@ -11,6 +11,7 @@ use symbolon_protocol::limits::MOUNT_PATH_BYTES;
 
 use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
+use super::guard::check_tenant;
 use super::keys::Named;
 use super::kv::lookup::{is_visible, secret_path};
 use super::namespace::Namespace;
@@ -147,10 +148,11 @@ fn no_mount(place: &Place) -> Error {
 
 /// The recorded or default mount that a path lies in. Nothing is inferred, so a path has one meaning.
 pub(super) async fn certain(backend: &Backend, namespace: &Namespace<'_>, segments: &[&str]) -> Result<Mount> {
-    if let Some(mount) = Place::of(backend, namespace, segments, Age::Recent).await?.mount() {
-        return Ok(mount);
+    let mut place = Place::of(backend, namespace, segments, Age::Recent).await?;
+    if place.mount().is_none() {
+        place = Place::of(backend, namespace, segments, Age::Fresh).await?;
     }
-    let place = Place::of(backend, namespace, segments, Age::Fresh).await?;
+    check_tenant(namespace, &place.page)?;
     place.mount().ok_or_else(|| no_mount(&place))
 }
 
@@ -179,7 +181,11 @@ pub(super) async fn record(backend: &Backend, path: &str) -> Result<Option<Mount
 
 /// The calls below `sys/`.
 pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&str]) -> Result<Reply> {
-    let place = async |own: &[&str]| Place::of(call.backend, namespace, &namespace.with(own), Age::Fresh).await;
+    let place = async |own: &[&str]| {
+        let place = Place::of(call.backend, namespace, &namespace.with(own), Age::Fresh).await?;
+        call.permit.map_or(Ok(()), |_| check_tenant(namespace, &place.page))?;
+        Ok::<_, Error>(place)
+    };
     match (call.verb, path) {
         (Verb::Read, ["mounts"]) => data(list(call.backend, namespace).await?.into()),
         (Verb::Read, ["internal", "ui", "mounts"]) => {
@@ -213,8 +219,9 @@ fn existing(place: &Place) -> Result<Mount> {
 }
 
 fn options(mount: &Mount) -> Value {
-    match mount.engine {
-        Engine::Kv => json!({"version": if is_unversioned(mount) { "1" } else { "2" }}),
+    match (mount.engine, mount.labels.get(UNVERSIONED).map(String::as_str)) {
+        (Engine::Kv, None) => json!({"version": "2"}),
+        (Engine::Kv, Some("1")) => json!({"version": "1"}),
         _ => Value::Null,
     }
 }
@@ -321,24 +328,19 @@ fn configured(mut mount: Mount, fields: &Fields, config: &Fields) -> Result<Moun
     Ok(mount)
 }
 
-/// A KV mount at the other version. Version 1 keeps no earlier values.
-fn with_version(mut mount: Mount, is_unversioned: bool) -> Mount {
-    mount.labels.remove(UNVERSIONED);
-    mount.labels.extend(is_unversioned.then(|| (UNVERSIONED.to_owned(), true.to_string())));
-    mount.rules.max_versions = is_unversioned.then_some(1);
-    mount
-}
-
-/// Records the default mount as one of version 1, if it has no record and no secret yet.
-async fn enable_default_unversioned(call: &Call<'_>, mount: Mount, place: &Place) -> Result<Reply> {
+/// A new KV mount as one of version 1. That keeps no earlier values, so no secret of version 2 may lie at its path.
+async fn unversioned(call: &Call<'_>, mut mount: Mount, place: &Place) -> Result<Mount> {
     let prefix = mount.engine.prefix(mount.path.as_str());
     let is_elsewhere = |secret: &str| prefix.is_empty() && secret.starts_with('@');
     if place.recorded().is_some() || !call.backend.scan_secrets(&prefix, is_elsewhere).await? {
         return bad(format!("path is already in use at {}/, by KV version 2", mount.path));
     }
-    let mount = configured(with_version(mount, true), &call.fields, &call.fields.object("config")?)?;
-    call.backend.put_mount(mount, None).await?;
-    no_content()
+    // Terraform expects the options back as it gave them.
+    let is_stated =
+        call.fields.text("type")? == Some("kv-v1") || call.fields.object("options")?.integer("version")?.is_some();
+    mount.labels.insert(UNVERSIONED.to_owned(), if is_stated { "1" } else { "default" }.to_owned());
+    mount.rules.max_versions = Some(1);
+    Ok(mount)
 }
 
 async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
@@ -365,8 +367,15 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         (Some(mount), _) if mount.engine != engine => return in_use(&mount),
         (Some(mount), _) if mount.path.as_str() == place.path => {
             return match (is_unversioned(&mount), is_v1) {
-                (false, true) => enable_default_unversioned(call, mount, place).await,
+                (false, true) => {
+                    let mount = unversioned(call, mount, place).await?;
+                    let mount = configured(mount, &call.fields, &call.fields.object("config")?)?;
+                    call.backend.put_mount(mount, None).await?;
+                    no_content()
+                }
                 (true, false) => bad(format!("path is already in use at {}/, by KV version 1", mount.path)),
+                // It would tune the mount, at a path that policies take for another call.
+                _ if call.permit.is_some() && place.recorded().is_some() => in_use(&mount),
                 _ => enable_again(call, mount, place).await,
             };
         }
@@ -386,11 +395,9 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
             return enable_unrecorded(own, engine, None);
         }
         (None, Some(name)) => {
-            let mount = configured(
-                with_version(Mount::new(name, engine), is_v1),
-                &call.fields,
-                &call.fields.object("config")?,
-            )?;
+            let mount = Mount::new(name, engine);
+            let mount = if is_v1 { unversioned(call, mount, place).await? } else { mount };
+            let mount = configured(mount, &call.fields, &call.fields.object("config")?)?;
             match call.backend.put_mount(mount, None).await {
                 Err(error) if error.code() == ErrorCode::PermissionDenied && !is_strict => error.to_string(),
                 // Another call has just recorded it.
@@ -455,7 +462,10 @@ async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
     let mut mount = configured(before.clone(), &call.fields, &call.fields)?;
     match (call.fields.object("options")?.integer("version")?, is_unversioned(&before)) {
         (None, _) | (Some(1), true) | (Some(2), false) => {}
-        (Some(2), true) => mount = with_version(mount, false),
+        (Some(2), true) => {
+            mount.labels.remove(UNVERSIONED);
+            mount.rules.max_versions = None;
+        }
         _ => return bad("a KV mount goes only from version 1 to version 2"),
     }
     if mount != before {

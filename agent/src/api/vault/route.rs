@@ -11,6 +11,7 @@ use super::error::{Error, Result, bad};
 use super::kv::lookup::secret_path;
 use super::tools;
 use crate::engines::error::NO_EXPORT;
+use crate::engines::lifetimes::lifetimes;
 
 const TRANSIT_WORDS: [&str; 19] = [
     "keys",
@@ -62,8 +63,11 @@ pub(super) enum Endpoint<'a> {
     KvConfig,
     /// The word such as `data`, and the path of a secret or folder.
     Kv(&'a str, Segments<'a>),
-    /// The path of a secret or folder in a mount of KV version 1.
-    KvV1(Segments<'a>),
+    /// The path of a secret or folder in a mount of KV version 1, and the mount's default lease.
+    KvV1 {
+        path: Segments<'a>,
+        lease_s: u64,
+    },
     /// A call on the key with this name.
     Key(&'a str, KeyAction<'a>),
     ListKeys,
@@ -185,7 +189,10 @@ impl<'a> Route<'a> {
             (Engine::Pki | Engine::Ssh | Engine::Database, _) => {
                 Ok(Self { mount, endpoint: Endpoint::Engine(rest), inferred: None })
             }
-            _ if is_unversioned(recorded) => Ok(Self { mount, endpoint: Endpoint::KvV1(rest), inferred: None }),
+            _ if is_unversioned(recorded) => {
+                let [lease_s, _] = lifetimes(recorded);
+                Ok(Self { mount, endpoint: Endpoint::KvV1 { path: rest, lease_s }, inferred: None })
+            }
             (one, other) if one == other => Ok(Self { mount, endpoint: Endpoint::parse(verb, rest)?, inferred: None }),
             (Engine::Kv, _) => Err(Error::new(404, KV_ONLY.replace("secret/", &format!("{}/", recorded.path)))),
             _ => Err(Error::new(404, TRANSIT_ONLY.replace("transit/", &format!("{}/", recorded.path)))),
@@ -234,7 +241,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// The label of a KV mount that is served as version 1.
+/// The label of a KV mount that is served as version 1. Its value is `1` if the mount's options say so.
 pub(super) const UNVERSIONED: &str = "kv_version_1";
 
 pub(super) fn is_unversioned(mount: &Mount) -> bool {

@@ -52,6 +52,8 @@ impl Acl {
     }
 
     /// The capabilities for listing a path. A rule for a folder may leave its final slash out.
+    ///
+    /// As in Vault, a wildcard that matches without the slash comes first: `a/*` decides the list of `a/b/`, not `a/b/*`.
     pub(crate) fn for_list(&self, path: &str) -> Capabilities {
         let bare = path.strip_suffix('/').unwrap_or(path);
         let exact = self.exact.get(path).or_else(|| self.exact.get(bare));
@@ -64,7 +66,8 @@ impl Acl {
 
     /// Whether some rule allows something in a mount, whose path ends with a slash.
     pub(crate) fn reaches(&self, mount: &str) -> bool {
-        self.exact.iter().any(|(path, capabilities)| capabilities.allows_any() && path.starts_with(mount))
+        self.for_list(mount).allows_any()
+            || self.exact.iter().any(|(path, capabilities)| capabilities.allows_any() && path.starts_with(mount))
             || self.wildcards.iter().any(|(pattern, capabilities)| capabilities.allows_any() && pattern.reaches(mount))
     }
 }

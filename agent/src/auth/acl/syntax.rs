@@ -135,7 +135,8 @@ impl Layout {
         if self.text.is_empty() || self.text.ends_with('\n') {
             self.source_lines.push(line);
         }
-        // HCL 2 has no quotes around the name of an attribute.
+        // HCL 2 has no quotes around the name of an attribute or the type of a block.
+        let is_key = is_key || (self.labels == 1 && self.open.is_empty() && !is_value);
         let word = token.strip_prefix('"').and_then(|token| token.strip_suffix('"'));
         let word = word.filter(|word| is_key && word.starts_with(char::is_alphabetic) && word.chars().all(is_word));
         self.text.push_str(word.unwrap_or(token));

@@ -15,6 +15,7 @@ fn every_layout_that_vault_reads_means_the_same() {
         "path \"a/*\"\n{\n  capabilities = [\n \"read\", # why\n \"list\",\n ]\n}",
         "\u{feff}// x\r\npath \"/a/*\" {\"capabilities\"=[\"read\"],} /* { */ path \"a/*\" {capabilities = [\"list\"]\n}",
         "name = \"p\" path \"a/*\" { comment = \"# } \\\" \" policy = \"read\" }",
+        r#""path" "a/*" { "capabilities" = ["read", "list"] }"#,
         r#"{"path": {"a/*": {"capabilities": ["read", "list"]}}}"#,
         r#"{"path": [{"a/*": [{"capabilities": ["read"]}]}, {"a/*": {"capabilities": ["list"]}}]}"#,
     ] {
@@ -96,7 +97,7 @@ fn a_plus_is_one_whole_segment_and_only_a_final_star_is_a_glob() {
 #[test]
 fn a_mount_is_reached_by_rules_that_allow_something_in_it() {
     for (pattern, is_reached) in
-        [("kv/a/x", true), ("+/a/*", true), ("k*", true), ("kv/+/x", true), ("kv/a", false), ("kv/b/*", false)]
+        [("kv/a/x", true), ("+/a/*", true), ("k*", true), ("kv/+/x", true), ("kv/a", true), ("kv/b/*", false)]
     {
         assert_eq!(acl(&[&rule(pattern, "read")]).reaches("kv/a/"), is_reached, "{pattern}");
         assert!(!acl(&[&rule(pattern, "deny")]).reaches("kv/a/"));

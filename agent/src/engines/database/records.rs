@@ -86,7 +86,12 @@ impl Mounted<'_> {
                 .map_or(version, |now| now.latest),
             None => Box::pin(provide_key(backend, path)).await.map(|()| 0)?,
         };
-        Ok(Box::pin(backend.lifecycle.put_secret(path, &value, &PutOptions::default().with_if_latest(latest))).await?)
+        let options = PutOptions::default().with_if_latest(latest);
+        let stored = Box::pin(backend.lifecycle.put_secret(path, &value, &options)).await;
+        if before.is_none() && stored.as_ref().is_err_and(|error| error.code() == ErrorCode::AlreadyExists) {
+            self.check_write(true)?;
+        }
+        Ok(stored?)
     }
 
     pub(crate) async fn delete(&self, path: &SecretPath) -> Result<()> {

@@ -7,6 +7,7 @@ use symbolon_client::mounts::Engine;
 
 use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
+use crate::api::vault::guard::check_tenant;
 use crate::api::vault::namespace::Namespace;
 use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::api::vault::route::within;
@@ -24,6 +25,7 @@ async fn locate<'a>(
     let own = Vec::from_iter(path.split('/').filter(|segment| !segment.is_empty()));
     let full = namespace.with(&own);
     let page = call.backend.mounts(full.first().unwrap_or(&""), Age::Fresh).await?;
+    call.permit.map_or(Ok(()), |_| check_tenant(namespace, &page))?;
     for mount in page.mounts.iter().filter(|mount| mount.engine == Engine::Database) {
         if let Some(rest) = within(mount, &full) {
             let rest = own.get(own.len().saturating_sub(rest.len())..).unwrap_or_default().to_vec();
@@ -53,6 +55,8 @@ pub(crate) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, path: &
             no_content()
         }
         (Verb::Write, "revoke-prefix" | "revoke-force", None) => bad("the prefix must start with a database mount"),
+        // Vault lacks this call, so no policy was written with it in mind.
+        (Verb::Write, "lookup", _) if call.permit.is_some() && !rest.is_empty() => Err(Error::unsupported_operation()),
         (Verb::Write, "lookup" | "renew" | "revoke", located) => {
             let parsed = located.and_then(|(mounted, rest)| match rest.as_slice() {
                 ["creds", role, id] => Some((mounted, Name::new(role).ok()?, id.parse().ok()?)),

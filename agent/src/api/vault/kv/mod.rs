@@ -308,8 +308,9 @@ async fn list(call: &Call<'_>, folder: &str) -> Result<Reply> {
     let backend = call.backend;
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
     let hidden = match call.permit {
+        _ if call.records_mounts && prefix.is_empty() => vec!["@".to_owned()],
         // Recorded mounts do not overlap, so only the default one has others inside it.
-        Some(_) => Vec::from_iter(prefix.is_empty().then(|| "@".to_owned())),
+        Some(_) => Vec::new(),
         None => other_mounts(backend, &prefix).await?,
     };
     let mut names = BTreeSet::new();

@@ -9,10 +9,9 @@ use super::{Secret, as_object, list};
 use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Reply, no_content};
-use crate::auth::methods::settings::LONGEST_S;
 use crate::base::fields::{Fields, seconds};
 
-pub(crate) async fn route(call: &Call<'_>, path: &str, body: &[u8]) -> Result<Reply> {
+pub(crate) async fn route(call: &Call<'_>, path: &str, lease_s: u64, body: &[u8]) -> Result<Reply> {
     let path = match (call.verb, SecretPath::new(path)) {
         (Verb::List, _) => return list(call, path).await,
         (_, Ok(path)) => path,
@@ -21,7 +20,7 @@ pub(crate) async fn route(call: &Call<'_>, path: &str, body: &[u8]) -> Result<Re
         (_, Err(error)) => return bad(error.to_string()),
     };
     match call.verb {
-        Verb::Read => read(call, &path).await,
+        Verb::Read => read(call, &path, lease_s).await,
         Verb::Write => {
             let value = serde_json::from_slice::<&RawValue>(body).ok().filter(|_| has_fields(body));
             let value = value.ok_or_else(|| Error::bad("missing data fields"))?;
@@ -42,14 +41,15 @@ fn has_fields(body: &[u8]) -> bool {
     body.trim_ascii_start().strip_prefix(b"{").is_some_and(|rest| !rest.trim_ascii_start().starts_with(b"}"))
 }
 
-/// The field `ttl` only tells clients when to read again.
-async fn read(call: &Call<'_>, path: &SecretPath) -> Result<Reply> {
+/// The lease, which the field `ttl` or `lease` may set, only tells clients when to read again.
+async fn read(call: &Call<'_>, path: &SecretPath, lease_s: u64) -> Result<Reply> {
     #[derive(serde::Deserialize)]
     struct Hint {
-        ttl: Value,
+        ttl: Option<Value>,
+        lease: Option<Value>,
     }
     let secret = found(call.backend.client().get_secret(path, None).await)?.ok_or_else(Error::absent)?;
     let data = as_object(&secret.value)?;
-    let ttl = serde_json::from_str::<Hint>(data.get()).ok().and_then(|hint| seconds(&hint.ttl));
-    Ok(Reply { top: json!({"lease_duration": ttl.unwrap_or(LONGEST_S)}), ..Reply::exact(data) })
+    let ttl = serde_json::from_str::<Hint>(data.get()).ok().and_then(|hint| seconds(&hint.ttl.or(hint.lease)?));
+    Ok(Reply { top: json!({"lease_duration": ttl.unwrap_or(lease_s)}), ..Reply::exact(data) })
 }
