@@ -163,7 +163,10 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         ServiceCommand, Setting, SettingsCommand, crate::command::request::ClientCommand,
         crate::command::request::SigningCommand, crate::command::request::ImportCommand,
         crate::command::request::LoginCommand, crate::command::request::config::ConfigCommand,
-        crate::command::request::config::Edit,
+        crate::command::request::config::Edit, crate::command::request::SessionCommand,
+        crate::command::request::delegation::Delegation, crate::model::delegation::Record,
+        crate::model::delegation::RecordId, crate::model::delegation::Collection, crate::model::delegation::AuthMethod,
+        crate::model::delegation::TokenKind,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Keys that protect data, and their secrets: a restore loses nothing and widens no access.
 
+mod delegation;
 mod deletion;
 mod earlier;
 mod engines;

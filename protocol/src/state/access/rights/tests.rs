@@ -51,6 +51,8 @@ fn tenancy() -> Vec<Command> {
         TenantCommand::Remove(tenant.clone()).into(),
         TenantCommand::List.into(),
         config::ConfigCommand::Show.into(),
+        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::ListTokens(None) }.into(),
+        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::RevokeToken(key) }.into(),
         config::ConfigCommand::ShowPieces(digest).into(),
         ClientCommand::SetIdentity { name: name("app"), key, overlap_ms: 0 }.into(),
         ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants: [].into() }.into(),
@@ -211,7 +213,7 @@ fn the_roles_grant_exactly_what_the_table_says() {
                 Access::Roles(_) | Access::DataRoles(..) | Access::Anybody | Access::Always | Access::Administrator => {
                     Ok(())
                 }
-                Access::Session => Err(ErrorCode::PermissionDenied),
+                Access::Session | Access::Owner => Err(ErrorCode::PermissionDenied),
                 Access::Proposal | Access::Ceremony => Err(ErrorCode::NotFound),
             };
             assert_eq!(decided(&world, key, grants, action.clone()), expected, "{action_name} with {grants:?}");

@@ -244,7 +244,7 @@ fn a_role_that_joins_a_tenant_ends_its_sessions_and_stays_confined() {
 }
 
 impl Cluster {
-    fn touched_since(&self, before: &BTreeMap<Vec<u8>, Vec<u8>>, outcome: &Outcome) -> Touched {
+    pub(super) fn touched_since(&self, before: &BTreeMap<Vec<u8>, Vec<u8>>, outcome: &Outcome) -> Touched {
         let rows =
             before.keys().chain(self.world.tables.keys()).filter(|row| before.get(*row) != self.world.tables.get(*row));
         Touched::by(outcome, &rows.map(|row| (row.clone(), None)).collect())

@@ -32,20 +32,20 @@ const LEAD: u16 = 150;
 const BOTH: [Begin; 2] = [RestoreCommand::Begin, BeginStrict];
 
 /// The dealings and the whole state at one entry.
-struct Backup {
+pub(super) struct Backup {
     archive: Archive,
     origin: Origin,
     state: Increment,
 }
 
 impl Backup {
-    fn saved(&self, later: Option<LaterChanges>) -> SavedState {
+    pub(super) fn saved(&self, later: Option<LaterChanges>) -> SavedState {
         let mut saved = SavedState::of_increment(self.origin, self.state.clone(), Provenance::Folder).unwrap();
         saved.later = later;
         choose(vec![(String::new(), saved)], &self.archive.parts.iter().map(Part::id).collect()).unwrap().1
     }
 
-    fn restore(&self, later: Option<LaterChanges>, begin: Begin) -> Cluster {
+    pub(super) fn restore(&self, later: Option<LaterChanges>, begin: Begin) -> Cluster {
         let SavedState { snapshot, supplement, .. } = self.saved(later);
         import_with(&self.archive, &snapshot, &supplement, begin)
     }
@@ -58,7 +58,7 @@ impl Backup {
     }
 
     /// What a folder holds after it, if its next file has the present state of this cluster.
-    fn until(&self, cluster: &Cluster) -> Option<LaterChanges> {
+    pub(super) fn until(&self, cluster: &Cluster) -> Option<LaterChanges> {
         let mut later = LaterChanges::default();
         later.add_file(&self.state, cluster.state_file());
         Some(later)
@@ -66,7 +66,7 @@ impl Backup {
 }
 
 impl Cluster {
-    fn whole_backup(&mut self) -> Backup {
+    pub(super) fn whole_backup(&mut self) -> Backup {
         let archive = self.backup();
         let StateFile { manifest, increment, .. } = self.state_file();
         Backup { archive, origin: manifest.origin, state: increment }
@@ -85,11 +85,11 @@ impl Cluster {
         steps::all(&self.world.tables).unwrap()
     }
 
-    fn step(&self, words: &str) -> Option<RestoreStep> {
+    pub(super) fn step(&self, words: &str) -> Option<RestoreStep> {
         self.steps().into_iter().find(|step| step.to_string().contains(words))
     }
 
-    fn confirm_everything(&mut self) {
+    pub(super) fn confirm_everything(&mut self) {
         let view = restore::view::show(&self.world.tables).unwrap().unwrap();
         self.ask(ConfirmClients(view.clients.into_iter().map(|(client, _)| client.record.name).collect())).unwrap();
         self.ask(ConfirmKeys(view.keys.iter().filter(|key| key.awaits_confirmation).map(|key| key.id).collect()))
@@ -124,6 +124,7 @@ fn every_table_that_is_declared_as_saved_comes_back() {
     old.policy("rule", r#"forbid (principal == Client::"app", action == Action::"sign", resource);"#);
     old.ask(SettingsCommand::Change { enable: [Setting::StrictMounts].into(), disable: [].into() }).unwrap();
     old.label("pki/roles/web", "rule");
+    old.add_owner();
     let rules = Some(SecretRules { requires_check_and_set: true, ..SecretRules::default() });
     old.ask(SecretCommand::ChangeMetadata { path: path("@db/config/pg"), labels: [].into(), rules }).unwrap();
     let key = old.key_id("secrets");
