@@ -274,7 +274,10 @@ impl Problem {
             _ if self.is_cause() => self.to_cause().to_warning(),
             // An event lists its keys apart, so that each reader gets only those that it may see.
             Kind::ClusterWarning if !self.keys.is_empty() => {
-                Cause::new("", self.detail, advice.replace("NODE", &self.subject)).to_string()
+                // Its counts are those of the whole cluster.
+                let has_counts = self.condition == Condition::NoBackup && self.subject.is_empty();
+                let detail = if has_counts { "no backup of the latest state".to_owned() } else { self.detail };
+                Cause::new("", detail, advice.replace("NODE", &self.subject)).to_string()
             }
             Kind::ClusterWarning => self.to_cause().to_string(),
             // Other kinds of events have their own advice.

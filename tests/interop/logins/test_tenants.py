@@ -8,7 +8,7 @@ from hvac.exceptions import Forbidden, VaultError
 
 import aws_client
 import gcp_client
-from harness import BIN, Agent, Cluster, run
+from harness import BIN, Agent, Cluster, run, wait_for
 from issuer import AUDIENCE
 from login_support import TEXT, assume_role, decrypt, encrypt, log_in
 
@@ -190,3 +190,10 @@ def test_through_the_command_line(cluster, acme, shop):
         assert "acme/" in shown and "shop/" not in shown and "root-" not in shown, listing
     for command in ("audit log", "audit log --node node1", "events", "status", "backup status"):
         assert "shop/" not in attempt(*command.split()).stdout, command
+
+
+@pytest.mark.long
+def test_a_warning_about_backups_counts_no_key_of_another(cluster, acme, shop):
+    auditor = cluster.identity("acme-auditor", ("auditor", "*"), tenant="acme")
+    wait_for("the event", lambda: "no backup of" in cluster.cli("events", identity=auditor), interval=2)
+    assert "key versions" not in cluster.cli("events", identity=auditor)

@@ -321,7 +321,7 @@ fn a_version_waits_for_its_backup_and_raises_every_alarm() {
     wait_until("the metric", PATIENCE, || has_metric("symbolon_backup_missing_versions 1"));
     sh.ok("symbolon status").says("no backup of 1 key version");
     sh.run("symbolon doctor").prints("key `data`: no backup of");
-    wait_until("the event", PATIENCE, || sh.ok("symbolon events").text().contains("no backup of 1 key version"));
+    wait_until("the event", PATIENCE, || sh.ok("symbolon events").text().contains("no backup of the latest state"));
     sh.ok(&format!("{ONCE}; symbolon cluster settings --enable backup-require"));
     wait_until("the alarm to end", PATIENCE, || has_metric("symbolon_backup_missing_versions 0"));
 
