@@ -222,3 +222,10 @@ def test_a_token_logs_in_only_if_its_review_confirms_it(issuer, add_role, config
     with Issuer() as unlisted:
         refused = try_login(broker, add_role("--replace", issuer=unlisted), unlisted.token(**{"kubernetes.io": {}}))
     assert refused.status_code == 503 and "no [[login.issuer]] whose `url`" in refused.text
+
+
+def test_an_issuer_without_discovery_gets_a_warning(cluster, broker_identity, issuer, name):
+    add = [BIN / "symbolon", "login-role", "add", "--broker=login-broker", "--method=jwt", "--audience=a"]
+    for number, url in enumerate(("http://issuer.test", "issuer.test", "https://issuer.test", issuer.url)):
+        told = run(*add, f"{name}{number}", "--claim=sub=a", "--issuer", url, env=cluster.env()).stderr
+        assert ("cannot be discovered" in told) == (number < 2), url

@@ -1,5 +1,6 @@
 //! Values that a login must match exactly. One that no token has would be stored, and then guard nothing or admit nobody.
 
+use symbolon_client::oidc::Web;
 use symbolon_files::escape;
 
 const SEVERAL: &str = "give each subject as an argument of its own, without commas";
@@ -21,6 +22,13 @@ pub(crate) fn issuer(given: &str) -> Result<String, &'static str> {
         return Err("give the `issuer` that the discovery document names, usually the part before /.well-known/");
     }
     text(given)
+}
+
+/// A warning about an issuer whose keys no agent can find by itself.
+pub(crate) fn undiscoverable(issuer: &str) -> Option<String> {
+    let remedy = "give each broker a [[login.issuer]] for it, with `keys_url` or `keys_file`";
+    let is_usable = issuer.starts_with("https://") || Web::default().receiver(issuer).is_ok();
+    (!is_usable).then(|| format!("`{issuer}` is no https URL, so its keys cannot be discovered: {remedy}"))
 }
 
 /// One of the subjects that a client logs in as.

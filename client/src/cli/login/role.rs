@@ -184,6 +184,7 @@ impl Add {
             .iter()
             .chain(&self.audience)
             .filter_map(|value| exact::doubt(value))
+            .chain(self.issuer.as_deref().and_then(exact::undiscoverable))
             .for_each(|doubt| context.out.warn(&doubt));
         for (granted, pattern) in self.grants.iter().cloned() {
             self.tenant.iter().for_each(|tenant| tenancy::warn_if_outside(context, tenant, &pattern));
