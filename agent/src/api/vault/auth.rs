@@ -3,13 +3,13 @@
 //! A role of an owner's mount at that path comes first. A login role works at any path, and no two have the same name.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use serde_json::json;
 use symbolon_client::delegation::AuthMethod;
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::nonce_for;
 use symbolon_protocol::wire::decode;
+use zeroize::Zeroizing;
 
 use super::call::Verb;
 use super::error::{Error, Result, bad};
@@ -19,7 +19,7 @@ use super::{admission, sign_in};
 use crate::auth::credentials::Credentials;
 use crate::auth::login::{Broker, Failure, Login, NO_BROKER, Nonce};
 use crate::auth::methods::{Mount, Role};
-use crate::auth::sessions::{Minter, Purpose};
+use crate::auth::sessions::Purpose;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::logins;
 use crate::http::Request;
@@ -73,6 +73,8 @@ impl<'a> Anonymous<'a> {
         let (step, mount) = match (verb, below) {
             (Verb::Write, ["symbolon", "login"]) => (Step::LoginWithKey, &[][..]),
             (Verb::Read, ["symbolon", "role", role]) => (Step::Issuer(role), &[][..]),
+            // It writes a role of that name.
+            (Verb::Write, [_, .., "role", "login"]) if has_token => return None,
             (Verb::Write, [mount @ .., "login"]) if !mount.is_empty() => (Step::Login, mount),
             (Verb::Write, [mount @ .., "oidc", "auth_url"]) if !mount.is_empty() => (Step::BeginSignIn, mount),
             (Verb::Read, [mount @ .., "oidc", "callback"]) if !mount.is_empty() => (Step::FinishSignIn, mount),
@@ -133,7 +135,12 @@ impl<'a> Anonymous<'a> {
                 let is_app_role = fields.get("role_id").is_some();
                 let role = if is_app_role { text("role_id")?.to_owned() } else { entrance.role_name(fields)? };
                 let credential = text(if is_app_role { "secret_id" } else { "jwt" })?;
-                entrance.log_in(&entrance.find(&role).await?, Login::new(peer, &role, credential)).await
+                match entrance.find(&role).await? {
+                    Found::Delegated(mount, _) if is_app_role != (mount.method() == AuthMethod::AppRole) => {
+                        bad(if is_app_role { "missing jwt" } else { "missing role_id" })
+                    }
+                    found => entrance.log_in(&found, Login::new(peer, &role, credential)).await,
+                }
             }
             Step::BeginSignIn => sign_in::begin(entrance, fields).await,
             Step::FinishSignIn => sign_in::finish(entrance, fields).await,
@@ -182,10 +189,11 @@ impl Entrance<'_> {
 }
 
 impl Found<'_> {
-    pub(super) fn minter(&self) -> Arc<Minter> {
+    /// The PKCE verifier of a sign-in.
+    pub(super) fn verifier(&self, state: &str, client_nonce: &str) -> Zeroizing<String> {
         match self {
-            Self::Delegated(mount, _) => mount.minter(),
-            Self::Brokered(broker) => Arc::clone(broker.minter()),
+            Self::Delegated(mount, _) => mount.verifier(state, client_nonce),
+            Self::Brokered(broker) => broker.minter().verifier(state, client_nonce),
         }
     }
 }

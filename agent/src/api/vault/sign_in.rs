@@ -27,7 +27,7 @@ struct State {
 
 /// The attempt and its nonce. Another state or client nonce gives others, which the issuer's token does not have.
 fn attempt(found: &Found<'_>, state: &str, fields: &Fields) -> Result<(Attempt, String)> {
-    let attempt = Attempt(found.minter().verifier(state, fields.text("client_nonce")?.unwrap_or_default()));
+    let attempt = Attempt(found.verifier(state, fields.text("client_nonce")?.unwrap_or_default()));
     let nonce = format!("{NONCE_PREFIX}{}", attempt.state());
     Ok((attempt, nonce))
 }

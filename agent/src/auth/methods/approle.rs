@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_client::delegation::SecretId;
 use symbolon_client::now_ms;
 
-use super::settings::{Subject, TokenSettings, admits, parse};
+use super::settings::{Subject, TokenSettings, admits, lie_within, parse};
 use crate::auth::login::Failure;
 
 pub(super) const INVALID: &str = "invalid role or secret ID";
@@ -46,6 +46,9 @@ impl RoleSettings {
         }
         if !admits(&self.secret_id_bound_cidrs, peer) || !admits(&own.cidr_list, peer) {
             return Err(Failure::Refused(format!("source address {peer} unauthorized by CIDR restrictions")));
+        }
+        if !lie_within(&own.cidr_list, &self.secret_id_bound_cidrs) {
+            return Err(Failure::Refused("the secret id's CIDR blocks are no longer among the role's".to_owned()));
         }
         let mut token = self.token;
         if !own.token_bound_cidrs.is_empty() {

@@ -7,9 +7,9 @@ use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
-use symbolon_client::Error;
 use symbolon_client::delegation::AuthRole;
 use symbolon_client::oidc::SignIn;
+use symbolon_client::{Error, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::check_subject;
@@ -20,6 +20,11 @@ use crate::auth::login::issuers::{Issuer, client_secret};
 use crate::auth::login::jwt::{self, Expected, LEEWAY_S};
 use crate::auth::login::key_set::IssuerKey;
 use crate::auth::login::{Failure, Login, Nonce};
+
+/// How long before its expiry a token is valid that has no other time, unless the role says.
+const NOT_BEFORE_LEEWAY_S: u64 = 150;
+/// The algorithm of ID tokens, unless the mount lists others.
+const SIGN_IN_ALGORITHM: &str = "RS256";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -119,6 +124,30 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
+/// Refuses registered claims of a type that RFC 7519 does not give them, which the library lets through.
+fn check_types(claims: &Value) -> Result<(), Failure> {
+    let fits = |name: &str, given: &Value| match name {
+        "iat" => given.is_number(),
+        _ => given.is_string(),
+    };
+    let is_wrong = |name: &&str| claims.get(name).is_some_and(|given| !given.is_null() && !fits(name, given));
+    let wrong = ["iss", "sub", "jti", "iat"].into_iter().find(is_wrong);
+    wrong.map_or(Ok(()), |name| refused(format!("the token has no valid claim `{name}`")))
+}
+
+/// Refuses an ID token unless it has a subject, and was issued to this application (OpenID Connect Core, 3.1.3.7).
+fn check_id_token(claims: &Value, client_id: &str) -> Result<(), Failure> {
+    let has_others = claims.get("aud").is_some_and(|audiences| items(audiences).len() > 1);
+    match claims.get("azp") {
+        _ if claims.get("sub").and_then(Value::as_str).is_none_or(str::is_empty) => refused("the token has no subject"),
+        Some(party) if party != client_id => {
+            refused("the token was issued to another application, which its `azp` names")
+        }
+        None if has_others => refused("the token has several audiences, and no `azp`"),
+        _ => Ok(()),
+    }
+}
+
 impl RoleSettings {
     pub(crate) fn is_oidc(&self) -> bool {
         self.role_type != "jwt"
@@ -146,33 +175,55 @@ impl RoleSettings {
         if self.is_oidc() != has_signed_in {
             return refused(format!("role with {} role_type is not allowed", self.role_type));
         }
-        let mut issuers = [&config.oidc_discovery_url, &config.bound_issuer].into_iter().filter(|one| !one.is_empty());
+        // An ID token is the discovered issuer's. For any other, `bound_issuer` takes the place of that.
+        let mut issuers = [&config.bound_issuer, &config.oidc_discovery_url].into_iter().filter(|one| !one.is_empty());
+        let usual = [SIGN_IN_ALGORITHM.to_owned()];
+        let listed = &config.jwt_supported_algs;
         let audiences =
             if has_signed_in { std::slice::from_ref(&config.oidc_client_id) } else { &self.bound_audiences };
         let expected = Expected {
             issuer: issuers.next().map(String::as_str),
             audiences: audiences.iter().map(String::as_str).collect(),
-            algorithms: &config.jwt_supported_algs,
+            algorithms: if has_signed_in && listed.is_empty() { &usual } else { listed },
             leeway_s: if self.clock_skew_leeway == 0 { LEEWAY_S } else { self.clock_skew_leeway },
             is_reviewed: false,
         };
         let mut claims = jwt::verify(&*config.issuer(servers)?, &expected, login.credential).await?;
         login.nonce.check(&claims)?;
+        check_types(&claims)?;
         let has = |name: &str, wanted: &str| {
             claims.get(name).is_some_and(|given| items(given).iter().any(|one| one == wanted))
         };
-        if issuers.any(|bound| !has("iss", bound)) {
+        if has_signed_in && issuers.any(|bound| !has("iss", bound)) {
             return refused("the token is from another issuer");
         }
         if !self.bound_audiences.is_empty() && !self.bound_audiences.iter().any(|bound| has("aud", bound)) {
             return refused("the token is for another audience");
         }
-        if has_signed_in && claims.get("azp").is_some() && !has("azp", &config.oidc_client_id) {
-            return refused("the token was issued to another application, which its `azp` names");
+        match has_signed_in {
+            true => check_id_token(&claims, &config.oidc_client_id)?,
+            false => self.check_start(&claims, expected.leeway_s)?,
         }
         jwt::add_user_info(&mut claims, login.user_info.as_ref());
         self.check_claims(&claims)?;
+        // Where both have a claim, Vault believes UserInfo. So each must meet the bounds.
+        if let Some(mut user_info) = login.user_info.clone().filter(|info| info.get("sub") == claims.get("sub")) {
+            jwt::add_user_info(&mut user_info, Some(&claims));
+            self.check_claims(&user_info)?;
+        }
         self.subject(role, &claims)
+    }
+
+    /// Vault takes a token with neither `nbf` nor `iat` only shortly before it expires.
+    fn check_start(&self, claims: &Value, skew_s: u64) -> Result<(), Failure> {
+        let is_given = |name| claims.get(name).and_then(Value::as_f64).is_some_and(|seconds| seconds >= 1.0);
+        let leeway_s = if self.not_before_leeway == 0 { NOT_BEFORE_LEEWAY_S } else { self.not_before_leeway };
+        let latest_s = (now_ms() / 1_000).saturating_add(leeway_s).saturating_add(skew_s);
+        let ends_soon = claims.get("exp").and_then(Value::as_u64).is_some_and(|end_s| end_s <= latest_s);
+        if is_given("nbf") || is_given("iat") || ends_soon {
+            return Ok(());
+        }
+        refused("the token has neither `nbf` nor `iat`, and its `exp` lies beyond the role's `not_before_leeway`")
     }
 
     fn check_claims(&self, claims: &Value) -> Result<(), Failure> {
@@ -181,17 +232,19 @@ impl RoleSettings {
         }
         let fits = |bound: &Value, given: &Value| match (bound, given) {
             (Value::String(pattern), Value::String(text)) if self.bound_claims_type == "glob" => matches(pattern, text),
-            // A number that may have lost digits has no text.
-            _ => bound == given && jwt::text(given).is_some(),
+            _ => bound == given,
         };
         for (name, bound) in &self.bound_claims {
-            let given = jwt::claim(claims, name).map_or(&[][..], items);
-            if !items(bound).iter().any(|bound| given.iter().any(|given| fits(bound, given))) {
+            let claim = jwt::claim(claims, name).unwrap_or(&Value::Null);
+            // Vault matches no number but a claim that is an integer.
+            let mut given = items(claim).iter().filter(|one| !one.is_null() && (!one.is_number() || claim.is_i64()));
+            if !given.any(|given| items(bound).iter().any(|bound| fits(bound, given))) {
                 return refused(format!("claim {:?} does not match any associated bound claim values", excerpt(name)));
             }
         }
-        if !self.groups_claim.is_empty() && jwt::claim(claims, &self.groups_claim).is_none_or(Value::is_null) {
-            return refused(format!("{:?} claim not found in token", excerpt(&self.groups_claim)));
+        let are_names = |groups: &Value| items(groups).iter().all(Value::is_string);
+        if !self.groups_claim.is_empty() && !jwt::claim(claims, &self.groups_claim).is_some_and(are_names) {
+            return refused(format!("claim {:?} is missing, or no list of groups", excerpt(&self.groups_claim)));
         }
         Ok(())
     }
@@ -204,8 +257,14 @@ impl RoleSettings {
         let Some(name) = user.and_then(Value::as_str).filter(|name| check_subject(name).is_ok()) else {
             return refused(format!("claim {:?} is missing, or unfit as a subject", excerpt(&self.user_claim)));
         };
-        let mapped = |(claim, key): (&String, &String)| Some((key.clone(), jwt::text(jwt::claim(claims, claim)?)?));
-        let mut metadata = BTreeMap::from_iter(self.claim_mappings.iter().filter_map(mapped));
+        let mut metadata = BTreeMap::new();
+        for (claim, key) in &self.claim_mappings {
+            match jwt::claim(claims, claim) {
+                None | Some(Value::Null) => {}
+                Some(Value::String(text)) => _ = metadata.insert(key.clone(), text.clone()),
+                Some(_) => return refused(format!("claim {:?} of `claim_mappings` is no string", excerpt(claim))),
+            }
+        }
         metadata.insert("role".to_owned(), role.name.to_string());
         let display_name = format!("{}-{name}", role.mount.as_str().replace('/', "-"));
         Ok(Subject { name: name.to_owned(), display_name, metadata })

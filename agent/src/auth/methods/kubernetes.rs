@@ -14,7 +14,8 @@ use crate::auth::login::token_review::Reviewer;
 use crate::auth::login::{Failure, jwt};
 
 const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
-const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
+/// The claim that names the Secret of a legacy token.
+const SECRET_NAME: &str = "kubernetes.io/serviceaccount/secret.name";
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(default)]
@@ -90,8 +91,8 @@ impl RoleSettings {
     /// Refuses what the token says of itself, which needs no review.
     pub(super) fn check_claims(&self, config: &Config, token: &str) -> Result<(), Failure> {
         let claims = jwt::unverified_claims(token)?;
-        let issuer = if config.issuer.is_empty() { LEGACY_ISSUER } else { &config.issuer };
-        if !config.disable_iss_validation && claims.get("iss").is_none_or(|given| given != issuer) {
+        let is_bound = !config.disable_iss_validation && !config.issuer.is_empty();
+        if is_bound && claims.get("iss").is_none_or(|given| *given != config.issuer) {
             return refused("the token is from another issuer");
         }
         self.account(claims.get("sub")).map(drop)
@@ -109,10 +110,12 @@ impl RoleSettings {
         let audiences = Vec::from_iter(Some(self.audience.as_str()).filter(|audience| !audience.is_empty()));
         let user = reviewer.user(token, &audiences).await?;
         let (namespace, name) = self.account(user.get("username"))?;
+        let claims = jwt::unverified_claims(token)?;
         let metadata = [
             ("role", role.name.as_str()),
             ("service_account_name", name),
             ("service_account_namespace", namespace),
+            ("service_account_secret_name", claims.get(SECRET_NAME).and_then(Value::as_str).unwrap_or_default()),
             ("service_account_uid", user.get("uid").and_then(Value::as_str).unwrap_or_default()),
         ];
         Ok(Subject {

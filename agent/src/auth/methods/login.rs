@@ -98,8 +98,9 @@ impl Mount {
         self.record.method
     }
 
-    pub(crate) fn minter(&self) -> Arc<Minter> {
-        Minter::of_orphans(&self.delegator)
+    /// The PKCE verifier of a sign-in, which no other mount can finish.
+    pub(crate) fn verifier(&self, state: &str, client_nonce: &str) -> Zeroizing<String> {
+        Minter::of_orphans(&self.delegator).verifier(&format!("{} {state}", self.record.path), client_nonce)
     }
 
     fn config<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
@@ -217,10 +218,11 @@ impl Mount {
 
     async fn try_log_in(&self, role: &Role, login: &Login<'_>) -> Result<Granted, Failure> {
         let (subject, settings) = self.authenticate(role, login).await?;
-        if !admits(&settings.token_bound_cidrs, login.peer) {
+        // As in Vault, an AppRole may log in for a machine elsewhere: its secret id has networks of its own.
+        if self.method() != AuthMethod::AppRole && !admits(&settings.token_bound_cidrs, login.peer) {
             return Err(Failure::Refused(format!("source address {} unauthorized by CIDR restrictions", login.peer)));
         }
-        let (text, identity) = self.minter().mint(Purpose::Delegated);
+        let (text, identity) = Minter::of_orphans(&self.delegator).mint(Purpose::Delegated);
         let token = settings.token(&parse(&self.record.settings)?, SessionKey::of(&identity), subject);
         let secret_id = role.record.role_id.as_ref().map(|_| secret_id_hash(login.credential));
         let checked = self.stored.requirements(&role.stored);

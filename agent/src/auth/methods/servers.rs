@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hyper::Uri;
 use symbolon_client::Error;
 use symbolon_client::oidc::origin;
 use symbolon_files::escape::excerpt;
@@ -35,10 +36,11 @@ fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
 }
 
-/// The origin and the path of a URL, in one spelling.
+/// A URL in one spelling. A fragment would cut off the path that a call appends.
 fn spelling(url: &str) -> Option<String> {
-    let path = url.split_once("://")?.1.split_once('/').map_or("", |(_, path)| path.trim_end_matches('/'));
-    Some(format!("{}/{path}", origin(url)?))
+    let uri = url.parse::<Uri>().ok().filter(|_| !url.contains('#'))?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    Some(format!("{}{}{query}", origin(url)?, uri.path().trim_end_matches('/')))
 }
 
 fn certificates(text: &str) -> Vec<Vec<u8>> {

@@ -118,6 +118,12 @@ pub(crate) fn admits<'a>(networks: impl IntoIterator<Item = &'a String>, peer: I
         || networks.any(|text| network(text).is_some_and(|net| net.contains(&peer.to_canonical())))
 }
 
+/// Whether each of some networks lies in one of the `outer` ones, if any are named.
+pub(crate) fn lie_within(networks: &[String], outer: &[String]) -> bool {
+    let contains = |outer, inner| network(outer).zip(network(inner)).is_some_and(|(a, b)| a.contains(&b));
+    outer.is_empty() || networks.iter().all(|inner| outer.iter().any(|outer| contains(outer, inner)))
+}
+
 /// Whether a pattern with `*` matches a text.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     pattern == text || Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(text))

@@ -121,11 +121,8 @@ pub(super) const TABLES: &[Table] = &[
         rows: &[
             Applied("role_type bound_audiences bound_subject bound_claims bound_claims_type user_claim"),
             Applied("user_claim_json_pointer groups_claim claim_mappings oidc_scopes allowed_redirect_uris"),
-            Applied("clock_skew_leeway"),
-            Kept(
-                "expiration_leeway not_before_leeway",
-                "they replace missing times, and a token without `exp` is refused",
-            ),
+            Applied("clock_skew_leeway not_before_leeway"),
+            Kept("expiration_leeway", "it replaces a missing `exp`, and a token without one is refused"),
             Refused("max_age", "have the provider limit the age of its sessions"),
             Inert("verbose_oidc_logging", "it would put tokens into the log"),
             Shared(TOKEN),

@@ -34,7 +34,7 @@ impl Found {
         if let Record::Mount(record) = record { Some(Self { record, created_index }) } else { None }
     }
 
-    fn settings(&self) -> Result<MountSettings> {
+    pub(super) fn settings(&self) -> Result<MountSettings> {
         Ok(parse(&self.record.settings)?)
     }
 
@@ -79,8 +79,8 @@ fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
     json!({
         "type": method, "accessor": format!("auth_{method}_{created_index:08x}"), "config": config,
         "uuid": Uuid::from_u64_pair(0, created_index).to_string(), "description": settings.description,
-        "local": settings.local, "seal_wrap": settings.seal_wrap, "external_entropy_access": false, "options": null,
-        "plugin_version": "", "running_plugin_version": "", "running_sha256": "",
+        "local": settings.local, "seal_wrap": settings.seal_wrap, "external_entropy_access": false, "options": {},
+        "plugin_version": "", "running_plugin_version": "", "running_sha256": "", "deprecation_status": "supported",
     })
 }
 

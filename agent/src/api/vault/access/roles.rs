@@ -1,5 +1,7 @@
 //! The roles of an auth mount. A write changes the parameters that it gives, and keeps the others.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use symbolon_client::Name;
 use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Record, RecordId};
@@ -84,6 +86,10 @@ impl Settings for kubernetes::RoleSettings {
                 "\"bound_service_account_names\" and \"bound_service_account_namespaces\" can not be empty",
             );
         }
+        let mixes = |names: &Vec<String>| names.len() > 1 && names.iter().any(|name| name == "*");
+        if mixes(&self.bound_service_account_names) || mixes(&self.bound_service_account_namespaces) {
+            return invalid("can not mix \"*\" with values");
+        }
         choose("alias_name_source", &mut self.alias_name_source, &["serviceaccount_uid", "serviceaccount_name"])?;
         validate_token(&mut self.token)
     }
@@ -103,7 +109,9 @@ impl Settings for jwt::RoleSettings {
             || !self.bound_subject.is_empty()
             || !self.bound_claims.is_empty()
             || !self.token.token_bound_cidrs.is_empty();
-        let is_plain = |bound: &Value| bound.is_string() || bound.is_number() || bound.is_boolean();
+        let is_glob = self.bound_claims_type == "glob";
+        let is_plain = |bound: &Value| bound.is_string() || (!is_glob && (bound.is_number() || bound.is_boolean()));
+        let keys = BTreeSet::from_iter(self.claim_mappings.values().map(String::as_str));
         match self {
             _ if self.user_claim.is_empty() => invalid("a user claim must be defined on the role"),
             _ if self.is_oidc() && self.allowed_redirect_uris.is_empty() => {
@@ -113,9 +121,10 @@ impl Settings for jwt::RoleSettings {
                 invalid("must have at least one bound constraint when creating/updating a role")
             }
             _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => {
-                invalid("a bound claim is a string, a number or a boolean, or a list of those")
+                invalid("a bound claim is a string, a number or a boolean, or a list of those; a glob is a string")
             }
-            _ if self.claim_mappings.values().any(|key| key == "role") => invalid("metadata key \"role\" is reserved"),
+            _ if keys.contains("role") => invalid("metadata key \"role\" is reserved"),
+            _ if keys.len() < self.claim_mappings.len() => invalid("multiple claims are mapped to one metadata key"),
             _ => validate_token(&mut self.token),
         }
     }
@@ -189,7 +198,7 @@ impl Administration<'_> {
         match (self.call.verb, rest) {
             (Verb::Read, []) => {
                 let mut shown = parse::<S>(&existing().await?.settings)?.shown();
-                extend(&mut shown, json!({"token_num_uses": 0}));
+                extend(&mut shown, json!({"token_num_uses": 0, "alias_metadata": {}}));
                 data(shown)
             }
             (Verb::Write, []) => self.write_role::<S>(mount, name, is_app_role).await,
@@ -205,7 +214,7 @@ impl Administration<'_> {
                 };
                 self.update(&id, renamed).await
             }
-            (_, action) if is_app_role => Box::pin(self.secret_id(mount, &name, action)).await,
+            (_, action) if is_app_role => Box::pin(self.secret_id(found, &name, action)).await,
             _ => unsupported_path(),
         }
     }

@@ -8,13 +8,14 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
+use super::auth_mounts::Found;
 use super::roles::check_networks;
 use super::{ATTEMPTS, Administration};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::auth::methods::approle::{RoleSettings, SecretIdSettings, is_live};
-use crate::auth::methods::settings::{network, parse};
+use crate::auth::methods::settings::{LONGEST_S, lie_within, parse};
 use crate::base::fields::{Fields, extend};
 use crate::base::random::random_uuid;
 use crate::engines::settings::{list, map};
@@ -37,10 +38,7 @@ fn within(name: &str, asked: Option<u64>, of_role: u64) -> Result<u64> {
 fn subnets(fields: &Fields, name: &str, of_role: &[String]) -> Result<Vec<String>> {
     let asked = list(fields, name)?;
     check_networks(&asked)?;
-    let lies_within = |inner: &String| {
-        of_role.iter().any(|outer| network(outer).zip(network(inner)).is_some_and(|(a, b)| a.contains(&b)))
-    };
-    if !of_role.is_empty() && !asked.iter().all(lies_within) {
+    if !lie_within(&asked, of_role) {
         return bad(format!("`{name}` must be a subset of the role's CIDR blocks"));
     }
     Ok(asked)
@@ -57,7 +55,8 @@ fn shown(secret_id: &SecretId, created_ms: u64) -> Result<Value> {
 }
 
 impl Administration<'_> {
-    pub(super) async fn secret_id(&self, mount: &Name, role: &Name, action: &[&str]) -> Result<Reply> {
+    pub(super) async fn secret_id(&self, parent: &Found, role: &Name, action: &[&str]) -> Result<Reply> {
+        let mount = &parent.record.path;
         let text = |name: &str| {
             let given = self.call.fields.text(name)?.map(str::trim).filter(|text| !text.is_empty());
             given.ok_or_else(|| Error::bad(format!("missing {name}")))
@@ -71,9 +70,9 @@ impl Administration<'_> {
             Ok::<_, Error>(RecordId::SecretId(mount.clone(), role.clone(), hash))
         };
         match (self.call.verb, action) {
-            (Verb::Write, ["secret-id"]) => self.add_secret_id(mount, role, &Zeroizing::new(random_uuid())).await,
+            (Verb::Write, ["secret-id"]) => self.add_secret_id(parent, role, &Zeroizing::new(random_uuid())).await,
             (Verb::Write, ["custom-secret-id"]) => match text("secret_id")? {
-                chosen if CHOSEN_BYTES.contains(&chosen.len()) => self.add_secret_id(mount, role, chosen).await,
+                chosen if CHOSEN_BYTES.contains(&chosen.len()) => self.add_secret_id(parent, role, chosen).await,
                 _ => bad(format!("a chosen secret id is random, and has {CHOSEN_BYTES:?} bytes")),
             },
             (Verb::List, ["secret-id"]) => {
@@ -101,7 +100,10 @@ impl Administration<'_> {
         }
     }
 
-    async fn add_secret_id(&self, mount: &Name, role: &Name, text: &str) -> Result<Reply> {
+    async fn add_secret_id(&self, parent: &Found, role: &Name, text: &str) -> Result<Reply> {
+        let mount = &parent.record.path;
+        // As in Vault, it shortens a lifetime, but gives none to a secret id that has none.
+        let longest_s = Some(parent.settings()?.max_lease_ttl).filter(|limit| *limit > 0).unwrap_or(LONGEST_S);
         let fields = &self.call.fields;
         let id = RecordId::Role(mount.clone(), role.clone());
         // Nobody would learn a secret id that waited for approvals.
@@ -116,6 +118,7 @@ impl Administration<'_> {
             let limits: RoleSettings = parse(&record.settings)?;
             let ttl = fields.get("ttl").map(|_| fields.duration("ttl")).transpose()?;
             let ttl_s = within("ttl", ttl.map(|ttl| ttl.unwrap_or_default().as_secs()), limits.secret_id_ttl)?;
+            let ttl_s = ttl_s.min(longest_s);
             let uses = fields
                 .integer("num_uses")?
                 .map(u32::try_from)

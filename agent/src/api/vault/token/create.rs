@@ -127,6 +127,12 @@ async fn with_all_rights(call: &Call<'_>, parent: &Bearer, is_orphan: bool) -> R
     Ok(Reply { warnings, ..Terms::of(&session, parent.as_owner().is_some()).grant(&token, &session.identity) })
 }
 
+/// As Vault spells it.
+fn display_name(given: &str) -> String {
+    let name = format!("token-{given}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    name.strip_suffix('-').unwrap_or(&name).to_owned()
+}
+
 async fn with_policies(
     call: &Call<'_>,
     parent: &Bearer,
@@ -140,7 +146,7 @@ async fn with_policies(
     let mut details = TokenDetails::default();
     details.kind = lifetime.kind;
     details.is_orphan = is_orphan;
-    details.display_name = name.map_or_else(|| "token".to_owned(), |name| format!("token-{name}"));
+    details.display_name = display_name(name.unwrap_or_default());
     details.metadata = map(&call.fields, "meta")?;
     let minter = if is_orphan { Minter::of_orphans(delegator) } else { Arc::clone(&parent.minter) };
     let (text, identity) = minter.mint(Purpose::Delegated);

@@ -105,7 +105,7 @@ async fn use_token(call: &Call<'_>, Caller { bearer, token, .. }: Caller<'_>, ac
 
 /// The owner's session that the parameter `accessor` names.
 pub(super) async fn by_accessor(call: &Call<'_>, delegator: &Delegator) -> Result<Session> {
-    let invalid = || Error::new(403, "invalid accessor");
+    let invalid = || Error::bad("invalid accessor");
     let accessor = call.fields.text("accessor")?.ok_or_else(|| Error::bad("missing accessor"))?;
     let identity = accessor.parse().map_err(|_| invalid())?;
     delegator.seen_by(call.backend.patient_client()).await?.token(identity).await?.ok_or_else(invalid)
