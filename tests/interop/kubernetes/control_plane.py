@@ -22,6 +22,7 @@ resources:
           timeout: 10s
       - identity: {{}}
 """
+DEFAULT = "/api/v1/namespaces/default"
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 
 
@@ -51,9 +52,12 @@ class Etcd(Process):
 
 
 class ApiServer(Process):
-    """With `socket`, it encrypts its Secrets through the plugin that listens there."""
+    """With `socket`, it encrypts its Secrets through the plugin that listens there.
 
-    def __init__(self, tool, directory, etcd, socket=None):
+    The issuer of its tokens is its own URL, unless `issuer` is given. `more` has further flags.
+    """
+
+    def __init__(self, tool, directory, etcd, socket=None, issuer=None, more=()):
         port, self.token = free_ports(), secrets.token_hex()
         self.url = f"https://127.0.0.1:{port}"
         self.certificate, key = directory / "tls.crt", directory / "tls.key"
@@ -71,9 +75,10 @@ class ApiServer(Process):
             f"--tls-cert-file={self.certificate}",
             f"--tls-private-key-file={key}",
             f"--token-auth-file={directory}/tokens.csv",
-            f"--service-account-issuer={self.url}",
+            f"--service-account-issuer={issuer or self.url}",
             f"--service-account-key-file={self.certificate}",
             f"--service-account-signing-key-file={key}",
+            *more,
         ]
         super().__init__([tool("kube-apiserver"), *flags], directory / "kube-apiserver.log")
 
@@ -88,6 +93,20 @@ class ApiServer(Process):
             return self.request("GET", "/readyz").ok
         except requests.ConnectionError:
             return False
+
+    def create(self, kind, name, **fields):
+        """An object in the namespace `default`."""
+        self.request("POST", f"{DEFAULT}/{kind}", {"metadata": {"name": name}, **fields}).raise_for_status()
+
+    def token_of(self, account, **spec):
+        issued = self.request("POST", f"{DEFAULT}/serviceaccounts/{account}/token", {"spec": spec})
+        issued.raise_for_status()
+        return issued.json()["status"]["token"]
+
+    def start_pod(self, name, account):
+        """Returns the token that a kubelet would give it."""
+        self.create("pods", name, spec={"serviceAccountName": account, "containers": [{"name": "a", "image": "a"}]})
+        return self.token_of(account, boundObjectRef={"apiVersion": "v1", "kind": "Pod", "name": name})
 
     def write(self, secret, value):
         body = {"metadata": {"name": secret}, "data": {"password": b64encode(value).decode()}}

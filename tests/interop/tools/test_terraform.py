@@ -1,11 +1,16 @@
 """Terraform's AWS and Vault providers with their defaults."""
 
+import json
+import time
 from pathlib import Path
 
+import hvac
 import pytest
 
 from aws_client import REGION, connect, decrypt, describe, encrypt
 from harness import run
+from logins.issuer import AUDIENCE, Issuer
+from owners import Owner
 from vault_support import b64, client_of
 
 pytestmark = pytest.mark.long
@@ -100,6 +105,129 @@ resource "vault_kv_secret_v2" "db" {
 }
 """
 
+ACCESS = """
+variable "server" {}
+
+resource "vault_policy" "reader" {
+  name   = "reader"
+  policy = <<-EOT
+    path "secret/data/*" {
+      capabilities = ["read"]
+    }
+  EOT
+}
+
+resource "vault_auth_backend" "approle" {
+  type = "approle"
+}
+
+resource "vault_approle_auth_backend_role" "web" {
+  backend        = vault_auth_backend.approle.path
+  role_name      = "web"
+  token_policies = [vault_policy.reader.name]
+}
+
+resource "vault_approle_auth_backend_role" "limited" {
+  backend               = vault_auth_backend.approle.path
+  role_name             = "limited"
+  role_id               = "chosen"
+  secret_id_num_uses    = 5
+  secret_id_ttl         = 600
+  secret_id_bound_cidrs = ["127.0.0.0/8"]
+  token_bound_cidrs     = ["127.0.0.1/32"]
+  token_ttl             = 600
+}
+
+resource "vault_approle_auth_backend_role_secret_id" "web" {
+  backend   = vault_auth_backend.approle.path
+  role_name = vault_approle_auth_backend_role.web.role_name
+}
+
+resource "vault_approle_auth_backend_role_secret_id" "limited" {
+  backend   = vault_auth_backend.approle.path
+  role_name = vault_approle_auth_backend_role.limited.role_name
+  cidr_list = ["127.0.0.1/32"]
+  num_uses  = 2
+  ttl       = 300
+  metadata  = jsonencode({ host = "a" })
+}
+
+resource "vault_auth_backend" "kubernetes" {
+  type        = "kubernetes"
+  path        = "clusters/east"
+  description = "East"
+  tune {
+    max_lease_ttl      = "8h"
+    listing_visibility = "hidden"
+  }
+}
+
+resource "vault_kubernetes_auth_backend_config" "east" {
+  backend         = vault_auth_backend.kubernetes.path
+  kubernetes_host = var.server
+}
+
+resource "vault_kubernetes_auth_backend_role" "web" {
+  backend                          = vault_auth_backend.kubernetes.path
+  role_name                        = "web"
+  bound_service_account_names      = ["web"]
+  bound_service_account_namespaces = ["shop"]
+  token_policies                   = [vault_policy.reader.name]
+}
+
+resource "vault_jwt_auth_backend" "jobs" {
+  oidc_discovery_url = var.server
+}
+
+resource "vault_jwt_auth_backend_role" "job" {
+  backend         = vault_jwt_auth_backend.jobs.path
+  role_name       = "job"
+  role_type       = "jwt"
+  user_claim      = "sub"
+  bound_audiences = ["symbolon"]
+  bound_claims    = { team = "shop,bank" }
+  token_policies  = [vault_policy.reader.name]
+}
+
+resource "vault_jwt_auth_backend" "people" {
+  type               = "oidc"
+  path               = "oidc"
+  oidc_discovery_url = var.server
+  oidc_client_id     = "console"
+  oidc_client_secret = "hunter2"
+  default_role       = "staff"
+}
+
+resource "vault_jwt_auth_backend_role" "staff" {
+  backend               = vault_jwt_auth_backend.people.path
+  role_name             = "staff"
+  user_claim            = "email"
+  allowed_redirect_uris = ["http://localhost:8250/oidc/callback"]
+}
+
+resource "vault_token" "reader" {
+  policies = [vault_policy.reader.name]
+}
+
+resource "vault_token" "orphan" {
+  policies     = [vault_policy.reader.name]
+  no_parent    = true
+  renewable    = true
+  ttl          = "24h"
+  display_name = "nightly"
+  metadata     = { team = "shop" }
+}
+
+output "made" {
+  sensitive = true
+  value = {
+    role_id   = vault_approle_auth_backend_role.web.role_id
+    secret_id = vault_approle_auth_backend_role_secret_id.web.secret_id
+    tokens    = [vault_token.reader.client_token, vault_token.orphan.client_token]
+  }
+}
+"""
+
 
 @pytest.fixture
 def apply(tool, tmp_path):
@@ -113,7 +241,8 @@ def apply(tool, tmp_path):
         (tmp_path / "main.tf").write_text(configuration)
         terraform("init", f"-plugin-dir={program.parents[1] / 'plugins'}")
         terraform("apply", "-auto-approve")
-        terraform("plan", "-detailed-exitcode")
+        plan = terraform("plan", "-no-color")
+        assert "No changes." in plan, plan
         return terraform
 
     return apply
@@ -148,3 +277,29 @@ def test_the_vault_provider_in_a_namespace(agent, apply):
     terraform("destroy", "-auto-approve")
     with pytest.raises(AssertionError, match=r"would\s+not\s+stay"):
         apply(IN_NAMESPACE, env | {"VAULT_NAMESPACE": "terraform-team"})
+
+
+def test_the_vault_provider_with_policies_auth_methods_and_tokens(own_cluster, apply, tmp_path):
+    owner, secret = Owner(own_cluster, "platform"), tmp_path / "client-secret"
+    secret.touch(0o600)
+    secret.write_text("hunter2")
+    with Issuer() as issuer:
+        allowed = f'[[client.issuer]]\nurl = "{issuer.url}"\nclient_secret_file = "{secret}"\n'
+        with owner.agent(tmp_path, allowed) as agent:
+            terraform = apply(
+                ACCESS, {"VAULT_ADDR": agent.vault, "VAULT_TOKEN": owner.token, "TF_VAR_server": issuer.url}
+            )
+            made, vault = json.loads(terraform("output", "-json", "made")), hvac.Client(agent.vault, owner.token)
+            logins = [
+                vault.auth.approle.login(made["role_id"], made["secret_id"], use_token=False),
+                vault.auth.jwt.jwt_login("job", issuer.token(aud=AUDIENCE, team="bank", iat=int(time.time())), False),
+            ]
+            tokens = made["tokens"] + [login["auth"]["client_token"] for login in logins]
+            clients = [hvac.Client(agent.vault, token) for token in tokens]
+            vault.write("secret/data/db", data={"n": "1"})
+            assert all(client.read("secret/data/db")["data"]["data"] == {"n": "1"} for client in clients)
+
+            terraform("destroy", "-auto-approve")
+            assert not any(client.is_authenticated() for client in clients)
+            assert list(vault.sys.list_auth_methods()["data"]) == ["token/"]
+            assert vault.sys.list_acl_policies()["data"]["keys"] == ["default", "root"]
