@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`signing`] | `sign`, `verify` |
 //! | [`access`] | `connect`, `identity`, `profile`, `client`, `group`, `policy`, `approval` |
-//! | [`login`] | `login`, `login-role`, `session`, `tenant` |
+//! | [`login`] | `login`, `login-role`, `session`, `tenant`, `owner`, `move-in` |
 //! | [`audit`] | `audit`, `events`, `monitor`, `report`, `request`, `revocations` |
 //! | [`backup`] | `custodian`, `backup`, `restore` |
 //! | [`keys`] | `key`, `class`, `ceremony`, `operation`, `catalog` |
@@ -82,6 +82,17 @@ enum Command {
     /// Add, list and remove tenants
     #[command(subcommand)]
     Tenant(login::tenant::Command),
+    /// Show the owners, with their Vault policies and auth roles
+    #[command(subcommand)]
+    Owner(login::owner::Command),
+    /// Copy a Vault's KV secrets, policies and auth roles to an agent
+    ///
+    /// It only reads the source, compares all that it has copied, and lists what it has left behind. Repeat it to catch up
+    /// with the source: it deletes nothing, and replaces nothing without --overwrite.
+    ///
+    /// Exits with 4 if a server failed, 6 if the target differs, 3 if a token was denied something, and 5 if anything else
+    /// is left behind.
+    MoveIn(login::move_in::Args),
     /// Register, list and remove clients
     #[command(subcommand)]
     Client(access::client::Command),
@@ -298,6 +309,8 @@ fn run(context: &Context, command: Command) -> Done {
             let codes = [ErrorCode::NotFound, ErrorCode::WrongState, ErrorCode::AlreadyExists];
             codes.into_iter().fold(stop, |stop, code| stop.with_hint_for(code, hint))
         }),
+        Command::Owner(command) => block_on(login::owner::run(context, command)),
+        Command::MoveIn(args) => block_on(login::move_in::run(context, args)),
         Command::Policy(command) => block_on(access::policy::run(context, command)),
         Command::Approval(command) => block_on(access::approval::run(context, command)),
         Command::Group(command) => block_on(access::group::run(context, command)),

@@ -154,6 +154,9 @@ fn the_shapes_that_scripts_rely_on() {
         "bench refresh --keys 20 --prefix release --clients 8 --seconds 3",
         "bench rules --key release --registered 10 --policies 4",
         "bench audit --proofs 100 -o json",
+        "owner list -o json",
+        "owner policy platform shop",
+        "move-in --from https://a --to https://b --from-token-file f --to-token-file t --dry-run -o json",
         "completions bash",
         "man",
         "man --dir pages",
@@ -221,6 +224,9 @@ fn wrong_usage_exits_with_two() {
         "status --timeout 0",
         "bench sign --key release --clients 0 --seconds 1",
         "bench rules",
+        "owner show",
+        "move-in --from https://a",
+        "move-in --from https://a --to https://b --from-token s.secret",
         "man --dir",
     ] {
         assert_eq!(parse(line).err().map(|error| error.exit_code()), Some(2), "{line}");
@@ -305,7 +311,7 @@ fn the_help_of_a_new_client_names_every_role() {
     let help = with_help().try_get_matches_from(["symbolon", "client", "add", "--help"]).err();
     let help = help.map(|help| help.to_string()).unwrap_or_default();
     let words: Vec<&str> = help.split([' ', ',', '\n']).collect();
-    for role in Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name)) {
+    for role in Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name)).chain(["delegator"]) {
         assert!(words.contains(&role), "{role}: {help}");
     }
 }

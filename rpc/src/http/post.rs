@@ -208,6 +208,14 @@ impl Receiver {
         Ok(Answer { status: answer.status().as_u16(), location, body: answer.into_body() })
     }
 
+    /// Sends a DELETE, and returns the status. The caller sets the timeout.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub async fn delete(&self, headers: impl Iterator<Item = (&'static str, String)>) -> Result<u16, String> {
+        Ok(self.send(self.request(Method::DELETE, headers), String::new(), None).await?.status().as_u16())
+    }
+
     fn request(&self, method: Method, headers: impl Iterator<Item = (&'static str, String)>) -> Builder {
         let request = Request::builder()
             .method(method)

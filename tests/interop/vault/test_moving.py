@@ -13,8 +13,9 @@ from google.cloud import kms
 from google.oauth2.credentials import Credentials
 from hvac.exceptions import InvalidRequest
 
-from harness import ROOT, run
-from vault_support import DevVault, StoredVault, client_of
+from harness import BIN, ROOT, run
+from owners import Owner
+from vault_support import DevVault, StoredVault
 
 pytestmark = pytest.mark.long
 
@@ -97,13 +98,38 @@ def test_a_move_keeps_what_the_application_writes_meanwhile(vault, db):
     assert list(map(new.decrypt, column(db, "new"))) == [b"fresh"]
 
 
-def test_a_secret_is_copied_once(tool, vault, agent):
-    secret = {"user": "ann", "ports": [5432]}
-    vault.client.secrets.kv.v2.create_or_update_secret("shop/db", secret)
-    env = {"PATH": f"{Path(tool('vault')).parent}:{os.environ['PATH']}"}
-    run("bash", "-c", block("bash", "kv put"), env=env)
-    assert client_of(agent).read("secret/data/shop/db")["data"]["data"] == secret
-    assert "check-and-set" in run("bash", "-c", block("bash", "kv put"), env=env, check=False).stderr
+def test_a_move_of_secrets_and_the_way_back(tool, cluster, vault, name, tmp_path):
+    owner = Owner(cluster, name, tenant=name)
+    old = vault.client.secrets.kv.v2
+    old.create_or_update_secret("shop/db", {"user": "ann", "ports": [5432]})
+    vault.client.sys.enable_auth_method("approle")
+    vault.client.write("auth/approle/role/shop", token_ttl="1h")
+    (tmp_path / "move-in.hcl").write_text(block("hcl", "sys/mounts"))
+    with owner.agent(tmp_path) as agent:
+        path = f"{BIN}:{Path(tool('vault')).parent}:{os.environ['PATH']}"
+        env = {"PATH": path, "AGENT_ADDR": agent.vault, "AGENT_TOKEN": owner.token}
+        moved = run("bash", "-c", f"cd {tmp_path}\n" + block("bash", "--dry-run"), env=env, check=False)
+        # Vault's root token stays behind, and the guide's policy names paths that no policy grants in the agent.
+        causes = re.findall(
+            r"^(\S.*?)  .*  (unsupported|partial|refused|held|denied|differs|failed)  ", moved.stdout, re.MULTILINE
+        )
+        assert (moved.returncode, set(causes)) == (5, {("tokens", "unsupported"), ("policy", "partial")}), moved
+        new = hvac.Client(agent.vault, owner.token)
+        assert new.read("secret/data/shop/db")["data"]["data"] == {"user": "ann", "ports": [5432]}
+
+        new.secrets.kv.v2.create_or_update_secret("shop/db", {"user": "<bob>", "host": "db"})
+        new.write("sys/mounts/plain", type="kv")
+        new.write("plain/a", b="c")
+        new.sys.create_or_update_policy("later", 'path "plain/*" { capabilities = ["read"] }')
+        new.write("auth/approle/role/shop", token_policies="later")
+        new.write("sys/auth/more", type="approle", config={"max_lease_ttl": "2h"})
+        back = run("bash", "-c", block("bash", "--overwrite"), env=env, check=False)
+    assert back.returncode == 5 and "transit" in back.stdout, back
+    current = vault.client.read("secret/data/shop/db")["data"]
+    assert (current["data"], current["metadata"]["version"]) == ({"user": "<bob>", "host": "db"}, 2)
+    assert vault.client.read("plain/a")["data"] == {"b": "c"}
+    assert vault.client.read("auth/approle/role/shop")["data"]["token_policies"] == ["later"]
+    assert vault.client.read("sys/auth/more/tune")["data"]["max_lease_ttl"] == 7200
 
 
 def test_the_seal_block_unseals_vault(tool, cluster, agent, tmp_path):

@@ -1,7 +1,7 @@
 //! Lists clients, and reads public keys from arguments.
 
 use symbolon_client::format::parse_public;
-use symbolon_client::{Client, Error};
+use symbolon_client::{Client, DataRole, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{Grant, Role};
@@ -18,6 +18,11 @@ pub(crate) async fn all(client: &Client) -> Done<Vec<ClientRecord>> {
 /// The role of a grant. What `client add --role backup` gave is shown by that name.
 pub(crate) fn role_name(grant: &Grant, runs_backups: bool) -> &'static str {
     if runs_backups && grant.role == Role::Auditor && grant.keys == "*" { "backup" } else { grant.role.name() }
+}
+
+/// A role with what it covers. `delegator` covers nothing by itself.
+pub(crate) fn held(role: &str, pattern: &str) -> String {
+    if role == DataRole::Delegator.name() { role.to_owned() } else { format!("{role} on {pattern}") }
 }
 
 /// A public key that was given as text or in a file.

@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use symbolon_client::describe::side_effects;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, Error};
+use symbolon_client::{Client, DataGrant, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
-use symbolon_protocol::internal::config::{ClientAccess, Delta, Edit};
+use symbolon_protocol::internal::config::{ClientAccess, ClientEntry, Delta, Edit};
 use symbolon_protocol::request::{Action, Command as Request, TenantCommand};
 
 use self::apply::Waiting;
@@ -162,6 +162,9 @@ async fn warn_of(context: &Context, client: &Client, work: &Work) {
         _ => return,
     };
     for edit in pieces.iter().chain([&change.last]).flat_map(|piece| &piece.edits) {
+        if let Edit::Client(delta) = edit {
+            warn_of_lost_owner(context, delta);
+        }
         match edit {
             Edit::AddTenant(tenant) => {
                 let taken_over = side_effects::of(client, &TenantCommand::Add(tenant.clone()).into()).await;
@@ -177,6 +180,16 @@ async fn warn_of(context: &Context, client: &Client, work: &Work) {
             }
             _ => {}
         }
+    }
+}
+
+fn warn_of_lost_owner(context: &Context, Delta { name, before, after }: &Delta<ClientEntry>) {
+    let is_owner = |client: &ClientEntry| client.access.data_grants.contains(&DataGrant::delegator());
+    if before.as_ref().is_some_and(is_owner) && !after.as_ref().is_some_and(is_owner) {
+        context.out.warn(&format!(
+            "the delegated sessions of {name} end, and its ACL policies and auth mounts are deleted. Giving the role again \
+             does not bring them back. `symbolon owner show {name}` lists them"
+        ));
     }
 }
 

@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Certificate and token commands", &["ssh-cert", "x509", "jwt", "attest"]),
     ("Data protection commands", &["datakey", "rewrap", "age", "derive", "mac"]),
     ("Access commands", &["client", "group", "policy", "approval"]),
-    ("Login and tenant commands", &["login", "login-role", "session", "tenant"]),
+    ("Login and tenant commands", &["login", "login-role", "session", "tenant", "owner", "move-in"]),
     ("Key administration commands", &["class", "ceremony", "operation", "catalog"]),
     ("Backup commands", &["custodian", "backup", "restore"]),
     ("Cluster commands", &["config", "doctor", "member", "cluster", "blame", "bench"]),

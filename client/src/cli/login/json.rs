@@ -1,11 +1,13 @@
-//! The JSON views of `login`, `login-role`, `session` and `tenant`.
+//! The JSON views of `login`, `login-role`, `session`, `tenant` and `owner`.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_client::Name;
+use symbolon_client::delegation::{self, Record, Stored};
 use symbolon_client::logins::{self, LoginRoleRecord, Owner};
 
+use crate::cli::common::clients::held;
 use crate::cli::common::parse::rfc3339;
 
 /// `tenant list`.
@@ -55,7 +57,7 @@ pub(crate) struct Grant {
 
 impl std::fmt::Display for Grant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} on {}", self.role, self.pattern)
+        f.write_str(&held(&self.role, &self.pattern))
     }
 }
 
@@ -100,13 +102,25 @@ pub(crate) struct Sessions {
 pub(crate) struct Session {
     /// Its public key, which Vault calls a token's accessor.
     pub(crate) id: String,
-    /// Null for a session that a client opened for itself.
+    /// Null for a delegated session, and for one that a client opened for itself.
     pub(crate) login_role: Option<String>,
-    /// The subject, or else that client.
+    /// The subject, or else that client. For a delegated session, `OWNER/MOUNT/ROLE:SUBJECT` or `OWNER/token:SUBJECT`.
     pub(crate) subject: String,
     pub(crate) opened: String,
     pub(crate) ends: String,
     pub(crate) renewable_until: String,
+    /// Null unless an owner's ACL policies bound it.
+    pub(crate) delegated: Option<Delegated>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Delegated {
+    owner: String,
+    /// Null for a token that was created, as is the next.
+    auth_mount: Option<String>,
+    role: Option<String>,
+    subject: String,
+    pub(crate) policies: Vec<String>,
 }
 
 impl Session {
@@ -121,6 +135,16 @@ impl Session {
             opened: rfc3339(session.opened_ms),
             ends: rfc3339(session.ends_ms),
             renewable_until: rfc3339(session.limit_ms),
+            delegated: match &session.owner {
+                Owner::Delegate(delegate) => Some(Delegated {
+                    owner: delegate.owner.to_string(),
+                    auth_mount: delegate.login.as_ref().map(|login| login.mount.to_string()),
+                    role: delegate.login.as_ref().map(|login| login.role.to_string()),
+                    subject: delegate.subject.clone(),
+                    policies: texts(&delegate.policies),
+                }),
+                _ => None,
+            },
         }
     }
 }
@@ -154,4 +178,63 @@ impl Caller {
 pub(crate) struct BrokerAssigned {
     pub(crate) client: String,
     pub(crate) login_roles: Vec<String>,
+}
+
+/// `owner list`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Owners {
+    pub(crate) owners: Vec<OwnerEntry>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct OwnerEntry {
+    pub(crate) name: String,
+    pub(crate) tenant: Option<String>,
+    pub(crate) policies: usize,
+    pub(crate) auth_mounts: usize,
+    pub(crate) sessions: usize,
+}
+
+/// `owner show`.
+#[derive(Debug, Serialize)]
+pub(crate) struct OwnerDetails {
+    pub(crate) name: String,
+    pub(crate) policies: Vec<String>,
+    pub(crate) auth_mounts: Vec<AuthMount>,
+    pub(crate) sessions: Vec<Session>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct AuthMount {
+    pub(crate) path: String,
+    pub(crate) method: &'static str,
+    pub(crate) roles: Vec<AuthRole>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct AuthRole {
+    pub(crate) name: String,
+    pub(crate) policies: Vec<String>,
+}
+
+impl AuthMount {
+    pub(crate) fn new(mount: &delegation::AuthMount, roles: &[Stored]) -> Self {
+        let role = |stored: &Stored| match &stored.record {
+            Record::Role(role) => Some(AuthRole { name: role.name.to_string(), policies: texts(&role.policies) }),
+            _ => None,
+        };
+        Self {
+            path: mount.path.to_string(),
+            method: mount.method.name(),
+            roles: roles.iter().filter_map(role).collect(),
+        }
+    }
+}
+
+/// `owner policy`.
+#[derive(Debug, Serialize)]
+pub(crate) struct AclPolicy {
+    pub(crate) owner: String,
+    pub(crate) name: String,
+    pub(crate) text: String,
 }

@@ -1,10 +1,13 @@
-//! The login and tenant commands: `login` here, and `login-role`, `session` and `tenant` in their files.
+//! The login and tenant commands: `login` here, and `login-role`, `session`, `tenant`, `owner` and `move-in` in their
+//! files.
 //!
 //! A session's private key is made here, and only its public key goes to the agent.
 
 mod browser;
 mod fields;
 mod json;
+pub(super) mod move_in;
+pub(super) mod owner;
 pub(super) mod role;
 pub(super) mod session;
 pub(super) mod tenant;

@@ -104,6 +104,17 @@ async fn list(context: &Context, role: Option<&Name>) -> Done {
     if context.out.is_json() {
         return context.out.json(&json::Sessions { sessions });
     }
-    let row = |one: json::Session| vec![one.id, one.login_role.unwrap_or_default(), one.subject, one.opened, one.ends];
-    context.out.table(&["ID", "LOGIN ROLE", "SUBJECT", "OPENED", "ENDS"], sessions.into_iter().map(row).collect())
+    print_table(context, sessions)
+}
+
+/// The last column is there only for delegated sessions.
+pub(super) fn print_table(context: &Context, sessions: Vec<json::Session>) -> Done {
+    let mut headings = vec!["ID", "LOGIN ROLE", "SUBJECT", "OPENED", "ENDS"];
+    headings.extend(sessions.iter().any(|one| one.delegated.is_some()).then_some("ACL POLICIES"));
+    let row = |one: json::Session| {
+        let mut row = vec![one.id, one.login_role.unwrap_or_default(), one.subject, one.opened, one.ends];
+        row.extend(one.delegated.map(|delegated| delegated.policies.join(", ")));
+        row
+    };
+    context.out.table(&headings, sessions.into_iter().map(row).collect())
 }

@@ -360,7 +360,7 @@ async fn list(context: &Context) -> Done {
         let plain = client.grants.iter().map(|grant| (role_name(grant, runs_backups), &grant.keys));
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
         let grants: Vec<String> =
-            plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).chain(tenant).collect();
+            plain.chain(data).map(|(role, pattern)| common::clients::held(role, pattern)).chain(tenant).collect();
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
     context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())

@@ -1,6 +1,9 @@
 //! `restore`.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
+use symbolon_client::{DataRole, Name};
 use symbolon_protocol::backup::snapshot::SavedClient;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::state::restore::view::RestoreView;
@@ -95,7 +98,8 @@ pub(crate) struct RestoredClient {
 }
 
 impl Restore {
-    pub(crate) fn new(view: &RestoreView) -> Self {
+    /// `owners` are the waiting clients that have the role `delegator`, which the view leaves out.
+    pub(crate) fn new(view: &RestoreView, owners: &BTreeSet<Name>) -> Self {
         let keys = view.keys.iter().map(|key| RestoredKey {
             name: key.name.to_string(),
             key_id: key.id.to_string(),
@@ -108,7 +112,8 @@ impl Restore {
         let roles = |client: &SavedClient, runs_backups| {
             let plain = client.record.grants.iter().map(|grant| (role_name(grant, runs_backups), &grant.keys));
             let data = client.data_grants.iter().map(|grant| (grant.role.name(), &grant.pattern));
-            plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).collect()
+            let delegator = owners.contains(&client.record.name).then(|| DataRole::Delegator.to_string());
+            plain.chain(data).map(|(role, pattern)| format!("{role} on {pattern}")).chain(delegator).collect()
         };
         let clients = view.clients.iter().map(|(client, conflict)| RestoredClient {
             name: client.record.name.to_string(),

@@ -1,0 +1,175 @@
+//! KV mounts, their settings, and the paths of their secrets.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use symbolon_client::mounts::Engine;
+use symbolon_client::secrets::SecretPath;
+
+use super::api::{Called, Fields};
+use super::mover::Mover;
+use super::report::{Cause, Fault, KV_MOUNT, Outcome, SECRET};
+use super::settings::{Record, only, text};
+use super::value::Secret;
+use super::versions::{self, RULES, limit_versions};
+use crate::cli::common::out::Done;
+
+const TUNING: &str = "description default_lease_ttl max_lease_ttl";
+/// What every Vault has. It holds no data that outlives a token, or that [`super::rest`] does not list.
+const BUILT_IN: [&str; 4] = ["system", "identity", "cubbyhole", "agent_registry"];
+
+struct Mount<'a> {
+    path: &'a str,
+    is_versioned: bool,
+    /// Whether a dry run has only pretended to enable it.
+    is_pretended: bool,
+}
+
+/// None for another engine.
+fn is_versioned(mount: &Fields) -> Option<bool> {
+    let version = mount.get("options").and_then(|options| options.get("version"));
+    matches!(text(mount, "type"), "kv" | "generic").then(|| version.is_some_and(|version| version == "2"))
+}
+
+pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>) -> Done {
+    let mut mounts = Vec::new();
+    for (path, fields) in engines {
+        let engine = text(fields, "type").trim_start_matches("ns_");
+        match is_versioned(fields) {
+            Some(is_versioned) => mounts.extend(carry_mount(mover, path, fields, is_versioned).await?),
+            None if BUILT_IN.contains(&engine) => {}
+            None => mover.leave("engine", path, Cause::Unsupported, format!("only KV is copied, and this is {engine}")),
+        }
+    }
+    let secrets = walk(mover, &mounts).await?;
+    mover
+        .each(Some("secrets"), &secrets, async |(mount, path)| {
+            mover.carry(SECRET, &format!("{}/{path}", mount.path), async || mount.secret(mover, path).await).await
+        })
+        .await
+        .map(drop)
+}
+
+/// Returns the mount if the target has it, whatever became of its settings.
+async fn carry_mount<'a>(
+    mover: &Mover<'_>,
+    path: &'a str,
+    fields: &Fields,
+    is_versioned: bool,
+) -> Done<Option<Mount<'a>>> {
+    let enable = async || enable(mover, path, fields, is_versioned).await;
+    let Some(enabled) = mover.attempt(KV_MOUNT, path, enable).await? else { return Ok(None) };
+    let mount = Mount { path, is_versioned, is_pretended: mover.args.dry_run && enabled == Outcome::Copied };
+    let configure = async || Ok(enabled.max(mount.configure(mover).await?).max(mount.tune(mover, fields).await?));
+    mover.carry(KV_MOUNT, path, configure).await?;
+    Ok(Some(mount))
+}
+
+async fn enable(mover: &Mover<'_>, path: &str, fields: &Fields, versioned: bool) -> Called<Outcome> {
+    let exists = async || {
+        let mounts = mover.target.mounts("sys/mounts").await?;
+        Called::Ok(mounts.get(path).and_then(is_versioned) == Some(versioned))
+    };
+    if exists().await? {
+        return Ok(Outcome::Unchanged);
+    }
+    if mover.args.dry_run {
+        return Ok(Outcome::Copied);
+    }
+    let mut body = only(fields, "options local seal_wrap");
+    body.insert("type".to_owned(), "kv".into());
+    let warnings = mover.target.write(&format!("sys/mounts/{path}"), json!(body).to_string()).await?;
+    // Policies reach only the mounts that are listed.
+    match exists().await? {
+        true => Ok(Outcome::Copied),
+        false => Err(Fault::new(Cause::Refused, format!("the target does not list it: {}", warnings.join("; ")))),
+    }
+}
+
+/// Every secret that can be listed, one level of folders after the other.
+async fn walk<'a, 'm>(mover: &Mover<'_>, mounts: &'a [Mount<'m>]) -> Done<Vec<(&'a Mount<'m>, String)>> {
+    let mut secrets = Vec::new();
+    let mut folders = Vec::from_iter(mounts.iter().map(|mount| (mount, String::new())));
+    while !folders.is_empty() {
+        let listed = mover.each(None, &folders, async |(mount, folder)| {
+            let list = async || {
+                mount.check_path(&format!("{folder}x"))?;
+                mover.source.list(&mount.listing(folder)).await
+            };
+            let names = mover.attempt("folder", &format!("{}/{folder}", mount.path), list).await?;
+            let names = names.into_iter().flatten().filter(|name| !name.is_empty());
+            Ok(Vec::from_iter(names.map(|name| (*mount, format!("{folder}{name}")))))
+        });
+        let found = listed.await?.concat();
+        let (below, leaves): (Vec<_>, Vec<_>) = found.into_iter().partition(|(_, path)| path.ends_with('/'));
+        secrets.extend(leaves);
+        folders = below;
+    }
+    Ok(secrets)
+}
+
+impl Mount<'_> {
+    fn listing(&self, folder: &str) -> String {
+        format!("{}/{}{folder}", self.path, if self.is_versioned { "metadata/" } else { "" })
+    }
+
+    fn check_path(&self, path: &str) -> Called {
+        let prefix = Engine::Kv.prefix(self.path);
+        let reason = match SecretPath::new(&format!("{prefix}{path}")) {
+            Ok(_) if prefix.is_empty() && path.starts_with('@') => "in this mount, a leading @ names another mount",
+            Ok(_) => return Ok(()),
+            Err(_) => "with its mount, a path has at most 255 of a-z A-Z 0-9 . _ - + @ / and does not start with -",
+        };
+        Err(Fault::new(Cause::Refused, reason))
+    }
+
+    async fn tune(&self, mover: &Mover<'_>, fields: &Fields) -> Called<Outcome> {
+        let path = format!("sys/mounts/{}/tune", self.path);
+        let record = Record { kind: KV_MOUNT, name: self.path, path: &path, wanted: &only(fields, TUNING) };
+        let read = async || Called::Ok(mover.target.mounts("sys/mounts").await?.remove(self.path));
+        let present = read().await?;
+        let is_vacant = present.as_ref().is_some_and(|present| record.is_unset_in(present));
+        record.converge(mover, present.as_ref(), is_vacant, read).await
+    }
+
+    /// The rules of a mount bind all of its secrets, so one that has some is not vacant.
+    async fn configure(&self, mover: &Mover<'_>) -> Called<Outcome> {
+        if !self.is_versioned {
+            return Ok(Outcome::Unchanged);
+        }
+        let path = format!("{}/config", self.path);
+        let mut wanted = only(&mover.source.existing::<Fields>(&path).await?, RULES);
+        limit_versions(mover, KV_MOUNT, self.path, &mut wanted);
+        if self.is_pretended {
+            return Ok(Outcome::Copied);
+        }
+        let record = Record { kind: KV_MOUNT, name: self.path, path: &path, wanted: &wanted };
+        let present: Fields = mover.target.existing(&path).await?;
+        let is_vacant = record.is_unset_in(&present) && mover.target.list(&self.listing("")).await?.is_empty();
+        record.converge(mover, Some(&present), is_vacant, async || mover.target.read(&path).await).await
+    }
+
+    async fn secret(&self, mover: &Mover<'_>, path: &str) -> Called<Outcome> {
+        self.check_path(path)?;
+        if self.is_versioned {
+            return versions::carry(mover, self.path, path, self.is_pretended).await;
+        }
+        let path = format!("{}/{path}", self.path);
+        let wanted: Secret = mover.source.existing(&path).await?;
+        wanted.check_size()?;
+        if !self.is_pretended {
+            match mover.target.query::<Secret>(&path, "").await? {
+                Some(present) if present == wanted => return Ok(Outcome::Unchanged),
+                Some(_) => mover.may_replace("another value")?,
+                None => {}
+            }
+        }
+        if !mover.args.dry_run {
+            mover.target.write(&path, wanted.json().to_owned()).await?;
+            if mover.target.query::<Secret>(&path, "").await? != Some(wanted) {
+                return Err(Fault::new(Cause::Differs, "after the copy, the target has another value"));
+            }
+        }
+        Ok(Outcome::Copied)
+    }
+}

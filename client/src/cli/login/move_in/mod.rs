@@ -1,0 +1,109 @@
+//! `symbolon move-in` (`docs/moving.md`): copies KV mounts, ACL policies and auth roles between two servers of Vault's API.
+//!
+//! Each item is read on both sides, written if the target lacks it, and read back. So no state is kept, and a repeated run
+//! goes on where the last one stopped.
+
+mod api;
+mod auth;
+mod identity;
+mod kv;
+mod mover;
+mod policies;
+mod report;
+mod rest;
+mod settings;
+mod value;
+mod versions;
+
+use std::path::PathBuf;
+
+use symbolon_files::secret::SecretFile;
+use zeroize::Zeroizing;
+
+use self::api::{Source, Target};
+use self::mover::Mover;
+use super::read_secret;
+use crate::cli::common::context::{Context, KEY_DEADLINE};
+use crate::cli::common::out::{Done, usage};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Address of the Vault to read, such as `https://vault.example.com:8200`
+    #[arg(long, value_name = "URL")]
+    from: String,
+    /// Address of the agent's Vault API
+    #[arg(long, value_name = "URL")]
+    to: String,
+    /// File with a token that may read the source [default: the token in SYMBOLON_FROM_TOKEN]
+    #[arg(long, value_name = "FILE")]
+    from_token_file: Option<SecretFile>,
+    /// File with the token of an owner [default: the token in SYMBOLON_TO_TOKEN]
+    #[arg(long, value_name = "FILE")]
+    to_token_file: Option<SecretFile>,
+    /// CA certificates of the source, in place of the system's
+    #[arg(long, value_name = "FILE")]
+    from_ca_file: Option<PathBuf>,
+    /// CA certificates of the agent, in place of the system's
+    #[arg(long, value_name = "FILE")]
+    to_ca_file: Option<PathBuf>,
+    /// Namespace to read [default: the root]
+    #[arg(long, value_name = "NAME")]
+    from_namespace: Option<String>,
+    /// Namespace to write to [default: the owner's tenant, if it has one]
+    #[arg(long, value_name = "NAME")]
+    to_namespace: Option<String>,
+    /// Read both sides, and report what would be copied
+    #[arg(long)]
+    dry_run: bool,
+    /// Replace policies, roles, settings and KV version 1 secrets that differ in the target
+    #[arg(long)]
+    overwrite: bool,
+    /// Also copy the roles whose logins Vault may restrict by MFA, entities or groups; those restrictions are lost
+    #[arg(long)]
+    ignore_identity: bool,
+    /// Number of items to copy concurrently, at most 64
+    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: u8,
+}
+
+fn token(file: Option<&SecretFile>, side: &str) -> Done<Zeroizing<String>> {
+    if let Some(file) = file {
+        return read_secret(file);
+    }
+    let variable = format!("SYMBOLON_{}_TOKEN", side.to_ascii_uppercase());
+    match Zeroizing::new(std::env::var(&variable).unwrap_or_default()).trim() {
+        "" => usage(format!("there is no token for --{side}"), &format!("give --{side}-token-file, or set {variable}")),
+        token => Ok(Zeroizing::new(token.to_owned())),
+    }
+}
+
+pub(crate) async fn run(context: &Context, args: Args) -> Done {
+    let from_token = token(args.from_token_file.as_ref(), "from")?;
+    let to_token = token(args.to_token_file.as_ref(), "to")?;
+    let deadline = context.deadline(KEY_DEADLINE);
+    let source = Source::new(
+        "source",
+        &args.from,
+        args.from_ca_file.as_deref(),
+        args.from_namespace.clone(),
+        from_token,
+        deadline,
+    )?;
+    let target =
+        Source::new("target", &args.to, args.to_ca_file.as_deref(), args.to_namespace.clone(), to_token, deadline)?;
+    let mover = Mover::new(context, &args, source, Target::new(target));
+
+    let engines = mover
+        .source
+        .mounts("sys/mounts")
+        .await
+        .map_err(|fault| fault.stop("check --from and its token, which must be allowed to read `sys/mounts`"))?;
+    mover.target.mounts("sys/auth").await.map_err(|fault| {
+        fault.stop("check --to and its token, which must be an owner's; `symbolon owner list` shows the owners")
+    })?;
+    kv::carry(&mover, &engines).await?;
+    let policies = policies::carry(&mover).await?;
+    auth::carry(&mover, &policies).await?;
+    rest::list(&mover).await?;
+    mover.into_report().print(context)
+}

@@ -1,0 +1,478 @@
+"""`symbolon move-in`, from a real Vault."""
+
+import json
+import os
+import pty
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+import requests
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from jwt.algorithms import ECAlgorithm
+
+from harness import BIN, Agent, free_ports, run
+from owners import Owner
+from vault_support import DevVault, Server
+
+VALUE = "hunter2-correct-horse"
+READ = 'path "secret/data/*" { capabilities = ["read"] }'
+DENY = 'path "secret/data/prod" { capabilities = ["deny"] }'
+TEMPLATE = 'path "secret/data/{{identity.entity.name}}" { capabilities = ["deny"] }'
+
+
+class Api(Server):
+    def put(self, path, **body):
+        reply = self.call("POST", path, body)
+        assert reply.ok, (path, reply.text)
+        return reply.json() if reply.content else None
+
+    def get(self, path):
+        reply = self.call("GET", path)
+        assert reply.status_code in (200, 404), (path, reply.text)
+        return reply.json()["data"] if reply.ok else None
+
+    def versions(self, path, count):
+        """The values of versions 1 to `count`."""
+        found = (self.get(f"{path}?version={number}") for number in range(1, count + 1))
+        return [one and one["data"] for one in found]
+
+
+@contextmanager
+def proxy(url, intercept=lambda _method, _path, _body: None):
+    """Yields its address and the calls that it has seen. `intercept` may return a status, a reply or another body."""
+    calls = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def forward(self):
+            calls.append((self.command, self.path))
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            instead = intercept(self.command, self.path, body)
+            if isinstance(instead, int):
+                status, content = instead, b'{"errors": ["intercepted"]}'
+            elif isinstance(instead, dict):
+                status, content = 200, json.dumps(instead).encode()
+            else:
+                headers = {name: value for name, value in self.headers.items() if name.lower().startswith("x-vault")}
+                reply = requests.request(
+                    self.command, url + self.path, data=instead or body, headers=headers, timeout=120
+                )
+                status, content = reply.status_code, reply.content
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = forward
+
+        def log_message(self, *_):
+            pass
+
+    class Listener(ThreadingHTTPServer):
+        request_queue_size = 64
+
+    with Listener(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}", calls
+        finally:
+            server.shutdown()
+
+
+class Move:
+    """A Vault, and the agent of an owner in a tenant of its own."""
+
+    def __init__(self, vault, agent, owner):
+        self.vault, self.agent, self.owner = vault, agent, owner
+        self.old, self.new = Api(vault.url, vault.token), Api(agent.vault, owner.token)
+
+    def command(self, *flags, source=None, target=None, token=None):
+        env = {"SYMBOLON_FROM_TOKEN": token or self.vault.token, "SYMBOLON_TO_TOKEN": self.owner.token}
+        sides = ["--from", source or self.vault.url, "--to", target or self.agent.vault]
+        done = run(BIN / "symbolon", "move-in", *sides, *flags, env=env, check=False)
+        for secret in (VALUE, *env.values()):
+            assert secret not in done.stdout + done.stderr + self.agent.log()
+        return done
+
+    def run(self, *flags, intercept=lambda *_: None, token=None):
+        """Returns the exit code, and the causes by kind and name. Keeps the report, and the writes to the agent."""
+        with proxy(self.vault.url) as (source, reads), proxy(self.agent.vault, intercept) as (target, calls):
+            done = self.command(*flags, "-o", "json", source=source, target=target, token=token)
+        assert {method for method, _ in reads} == {"GET"} and done.stdout, done
+        self.writes = [path for method, path in calls if method != "GET"]
+        self.report = json.loads(done.stdout)
+        return done.returncode, {(one["kind"], one["name"]): one["cause"] for one in self.report["left_behind"]}
+
+    def reason(self, name):
+        return " ".join(one["reason"] for one in self.report["left_behind"] if one["name"] == name)
+
+    def copied(self):
+        return {kind: count["copied"] for kind, count in self.report["carried"].items() if count["copied"]}
+
+
+@pytest.fixture
+def vault(tool, tmp_path):
+    with DevVault(tool("vault"), tmp_path) as vault:
+        yield vault
+
+
+@pytest.fixture
+def move(vault, cluster, name, tmp_path):
+    owner = Owner(cluster, name, tenant=name)
+    with owner.agent(tmp_path, '[[client.issuer]]\nurl = "https://127.0.0.1:1"\n') as agent:
+        yield Move(vault, agent, owner)
+
+
+def public_key():
+    key = ec.generate_private_key(ec.SECP256R1()).public_key()
+    return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+
+
+def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
+    old, new = move.old, move.new
+    move.vault.mount("team/kv", "kv-v2")
+    old.put("team/kv/config", max_versions=5, cas_required=True)
+    old.put("team/kv/data/a/b/c+d@e", data={"password": VALUE, "html": "<é>"}, options={"cas": 0})
+    old.put("team/kv/metadata/a/b/c+d@e", custom_metadata={"team": "shop"}, max_versions=7)
+    old.put("secret/metadata/planned", custom_metadata={"due": "soon"})
+    old.put("sys/mounts/plain", type="kv", description="old style", config={"default_lease_ttl": "1h"})
+    old.put("plain/x/y", big=123456789012345678901234567890, options=VALUE)
+    for path in ("app", "prod"):
+        old.put(f"secret/data/{path}", data={"password": VALUE})
+    old.put("sys/policies/acl/read", policy=READ)
+    old.put("sys/policies/acl/default", policy=old.get("sys/policies/acl/default")["policy"] + DENY)
+    old.put("sys/auth/ci/apps", type="approle", description="robots", config={"max_lease_ttl": "2h"})
+    old.put("auth/ci/apps/role/shop", policies="read,unwritten", secret_id_num_uses=1, token_bound_cidrs="127.0.0.1/32")
+    old.put("sys/auth/kubernetes", type="kubernetes")
+    old.put("auth/kubernetes/config", kubernetes_host="https://127.0.0.1:1", disable_local_ca_jwt=True)
+    accounts = {"bound_service_account_names": "shop", "bound_service_account_namespaces": "prod-*"}
+    old.put("auth/kubernetes/role/pod", **accounts, audience="vault", ttl="10m")
+    for method in ("jwt", "oidc"):
+        old.put(f"sys/auth/{method}", type=method)
+    old.put("auth/jwt/config", jwt_validation_pubkeys=[public_key()], bound_issuer="ci", default_role="job")
+    claims = {"bound_claims": {"ref": ["main", "v*"]}, "bound_claims_type": "glob", "claim_mappings": {"ref": "branch"}}
+    old.put("auth/jwt/role/job", role_type="jwt", user_claim="sub", bound_audiences="vault", **claims)
+    old.put("auth/oidc/role/staff", user_claim="email", allowed_redirect_uris="http://localhost:8250/oidc/callback")
+
+    everything = {"kv_mount": 3, "secret": 5, "policy": 2, "auth_mount": 4, "role": 4}
+    assert move.run("--dry-run") == (0, {}), move.report
+    assert (move.copied(), move.writes) == (everything, [])
+    assert move.run() == (0, {}), move.report
+    assert move.copied() == everything
+    assert move.run("--to-namespace", move.owner.name) == (0, {})
+    assert (move.copied(), move.writes) == ({}, [])
+
+    assert new.get("plain/x/y") == {"big": 123456789012345678901234567890, "options": VALUE}
+    assert new.get("team/kv/data/a/b/c+d@e")["data"] == {"password": VALUE, "html": "<é>"}
+    same = {
+        "team/kv/config": "max_versions cas_required",
+        "team/kv/metadata/a/b/c+d@e": "custom_metadata max_versions current_version",
+        "secret/metadata/planned": "custom_metadata current_version",
+        "sys/mounts/plain/tune": "description default_lease_ttl",
+        "sys/auth/ci/apps/tune": "description default_lease_ttl max_lease_ttl",
+        "auth/ci/apps/role/shop": "secret_id_num_uses token_bound_cidrs token_policies",
+        "auth/kubernetes/config": "kubernetes_host",
+        "auth/kubernetes/role/pod": " ".join([*accounts, "audience token_ttl"]),
+        "auth/jwt/config": "jwt_validation_pubkeys bound_issuer default_role",
+        "auth/jwt/role/job": " ".join([*claims, "bound_audiences role_type"]),
+        "auth/oidc/role/staff": "allowed_redirect_uris role_type",
+    }
+    for path, fields in same.items():
+        for field in fields.split():
+            assert new.get(path)[field] == old.get(path)[field], (path, field)
+    secret_id = new.put("auth/ci/apps/role/shop/secret-id")["data"]["secret_id"]
+    new.session.headers["X-Vault-Namespace"] = move.owner.name
+    login = new.put("auth/ci/apps/login", **old.get("auth/ci/apps/role/shop/role-id"), secret_id=secret_id)["auth"]
+    app = Api(new.url, login["client_token"])
+    assert login["lease_duration"] == 7200
+    assert [app.call("GET", f"secret/data/{path}").status_code for path in ("app", "prod")] == [200, 403]
+
+
+def test_an_oidc_mount_uses_the_client_secret_of_the_agent(vault, cluster, name, tmp_path):
+    def provider(_method, path, _body):
+        if path == "/keys":
+            return {"keys": [ECAlgorithm.to_jwk(key, as_dict=True) | {"kid": "1"}]}
+        endpoints = {"jwks_uri": "keys", "authorization_endpoint": "authorize", "token_endpoint": "token"}
+        return {"issuer": url} | {endpoint: f"{url}/{path}" for endpoint, path in endpoints.items()}
+
+    key = ec.generate_private_key(ec.SECP256R1()).public_key()
+    owner, redirect = Owner(cluster, name, tenant=name), "http://localhost:8250/oidc/callback"
+    (tmp_path / "secret").touch(0o600)
+    (tmp_path / "secret").write_text(VALUE)
+    with proxy("", provider) as (url, _):
+        issuer = f'[[client.issuer]]\nurl = "{url}"\nclient_id = "vault"\nclient_secret_file = "secret"\n'
+        with owner.agent(tmp_path, issuer) as agent:
+            move = Move(vault, agent, owner)
+            move.old.put("sys/auth/oidc", type="oidc")
+            client = {"oidc_client_id": "vault", "oidc_client_secret": VALUE, "oidc_response_types": "code"}
+            move.old.put("auth/oidc/config", oidc_discovery_url=url, default_role="staff", **client)
+            move.old.put("auth/oidc/role/staff", user_claim="email", allowed_redirect_uris=redirect)
+            assert move.run() == (0, {}), move.report
+            move.new.session.headers["X-Vault-Namespace"] = name
+            started = move.new.put("auth/oidc/oidc/auth_url", redirect_uri=redirect)
+    assert started["data"]["auth_url"].startswith(f"{url}/authorize?")
+
+
+def test_a_terminal_gets_a_progress_bar(move):
+    move.old.put("secret/data/a", data={"v": VALUE})
+    env = {"SYMBOLON_FROM_TOKEN": move.vault.token, "SYMBOLON_TO_TOKEN": move.owner.token, "TERM": "xterm"}
+    command = [BIN / "symbolon", "move-in", "--dry-run", "--from", move.vault.url, "--to", move.agent.vault]
+    screen, terminal = pty.openpty()
+    shown = b""
+    with subprocess.Popen(command, env=env, stdout=terminal, stderr=terminal), open(screen, "rb", 0) as output:
+        os.close(terminal)
+        # Linux ends a terminal's output with an error.
+        with suppress(OSError):
+            while more := output.read(4096):
+                shown += more
+    assert b"secrets [" in shown and b"Nothing is left behind" in shown, shown
+
+
+def test_versions_keep_their_numbers(move):
+    old, new = move.old, move.new
+    old.put("secret/metadata/many", max_versions=30)
+    for path, count in (("pruned", 12), ("many", 18), ("holes", 4), ("deleted", 2)):
+        for number in range(1, count + 1):
+            old.put(f"secret/data/{path}", data={"n": number})
+    old.put("secret/destroy/holes", versions=[1])
+    old.put("secret/delete/holes", versions=[3])
+    old.put("secret/delete/deleted", versions=[2])
+    for value in ("x" * 30_000, VALUE):
+        old.put("secret/data/shrunk", data={"v": value})
+    old.put("secret/metadata/brief", delete_version_after="1h")
+    old.put("secret/data/brief", data={"v": VALUE})
+
+    left = {("secret", f"secret/{path}"): "partial" for path in ("many", "holes", "deleted", "shrunk", "brief")}
+    for flags in (["--dry-run"], [], []):
+        assert move.run(*flags) == (5, left), move.report
+    assert move.writes == []
+    assert "16 in place of 30" in move.reason("secret/many") and "too old: 1, 2" in move.reason("secret/many")
+    for path, count in (("pruned", 12), ("holes", 4), ("deleted", 2)):
+        assert new.versions(f"secret/data/{path}", count) == old.versions(f"secret/data/{path}", count)
+    assert new.get("secret/data/deleted") is None
+    assert new.versions("secret/data/many", 18) == [None, None, *({"n": number} for number in range(3, 19))]
+    assert new.versions("secret/data/shrunk", 2) == [None, {"v": VALUE}]
+    assert new.get("secret/data/brief")["metadata"]["deletion_time"]
+
+
+def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
+    old, new = move.old, move.new
+    old.put("sys/mounts/plain", type="kv")
+    old.put("plain/a", v=VALUE)
+    paths = ("behind", "ahead", "forked", "deleted", "withdrawn", "rotated")
+    for path in paths:
+        old.put(f"secret/data/{path}", data={"v": VALUE})
+    old.put("sys/policies/acl/app", policy=READ)
+    old.put("sys/auth/approle", type="approle")
+    old.put("auth/approle/role/app", token_policies="app")
+    old.put("auth/approle/role/brief", token_ttl=60)
+    assert move.run() == (0, {}), move.report
+
+    for path in ("behind", "forked", "forked", "deleted", "rotated"):
+        old.put(f"secret/data/{path}", data={"v": "old"})
+    for path in ("ahead", "forked"):
+        new.put(f"secret/data/{path}", data={"v": "new"})
+    new.put("secret/delete/deleted", versions=[1])
+    for path in ("withdrawn", "rotated"):
+        old.put(f"secret/destroy/{path}", versions=[1])
+    new.put("plain/a", v="new")
+    new.put("sys/policies/acl/app", policy=DENY)
+    new.put("auth/approle/role/brief", token_ttl=30, token_bound_cidrs="10.0.0.0/8")
+
+    secrets = {("secret", f"secret/{path}"): "differs" for path in paths[1:]}
+    others = dict.fromkeys([("secret", "plain/a"), ("policy", "app"), ("role", "approle/brief")], "differs")
+    assert move.run() == (6, {**secrets, **others, ("role", "approle/app"): "held"}), move.report
+    assert move.writes == ["/v1/secret/data/behind"]
+    assert move.run("--overwrite") == (6, secrets), move.report
+    assert new.get("plain/a") == {"v": VALUE} and new.get("sys/policies/acl/app")["policy"] == READ
+    assert new.get("auth/approle/role/brief")["token_bound_cidrs"] == []
+    current = {path: new.get(f"secret/data/{path}")["data"]["v"] for path in ("behind", "ahead", "forked", "rotated")}
+    assert current == {"behind": "old", "ahead": "new", "forked": "new", "rotated": "old"}
+
+
+def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
+    old, new = move.old, move.new
+    for engine in ("transit", "pki"):
+        move.vault.mount(engine, engine)
+    old.put("secret/data/large", data={"v": VALUE * 2000})
+    for path in ("two words", "@plain/a", "a b/c"):
+        old.put(f"secret/data/{path}", data={"v": VALUE})
+    for policy, text in {"read": READ, "templated": TEMPLATE}.items():
+        old.put(f"sys/policies/acl/{policy}", policy=text)
+    new.put("sys/policies/acl/foreign", policy=READ)
+    old.put("sys/auth/userpass", type="userpass")
+    old.put("sys/auth/approle", type="approle")
+    old.put("sys/auth/batch", type="approle", config={"token_type": "batch"})
+    old.put("sys/auth/elsewhere", type="kubernetes")
+    old.put("auth/elsewhere/config", kubernetes_host="https://127.0.0.1:2", disable_local_ca_jwt=True)
+    old.put("auth/elsewhere/role/pod", bound_service_account_names="a", bound_service_account_namespaces="b")
+    old.put("sys/auth/jwt", type="jwt")
+    old.put("auth/jwt/role/big", role_type="jwt", user_claim="sub", bound_claims={"id": 10**22 + 1})
+    old.put("auth/batch/role/any", token_policies="read")
+    roles = {
+        "fine": {"token_policies": "read"},
+        "narrowed": {"token_policies": "read,templated"},
+        "dangling": {"token_policies": "foreign"},
+        "counted": {"token_num_uses": 1},
+        "open": {"bind_secret_id": False, "token_bound_cidrs": "10.0.0.0/8"},
+    }
+    for role, settings in roles.items():
+        old.put(f"auth/approle/role/{role}", **settings)
+    old.put("auth/approle/role/fine/secret-id")
+    old.put("auth/token/create")
+    old.put("auth/token/roles/nomad")
+    old.put("identity/entity", name="ann")
+    old.put("identity/group", name="staff")
+
+    causes = {
+        "unsupported": "engine:transit engine:pki auth_mount:userpass secret_ids:approle/fine tokens:* "
+        "token_role:nomad entities:* group:staff",
+        "refused": "secret:secret/large secret:secret/two~words folder:secret/@plain/ folder:secret/a~b/ "
+        "policy:templated auth_mount:batch auth_mount:elsewhere role:approle/counted role:approle/open role:jwt/big",
+        "held": "role:approle/narrowed role:approle/dangling role:batch/any role:elsewhere/pod",
+    }
+    left = {tuple(one.replace("~", " ").split(":")): cause for cause, items in causes.items() for one in items.split()}
+    unforeseen = [("auth_mount", "elsewhere"), ("role", "elsewhere/pod")]
+    assert move.run("--dry-run") == (5, {item: cause for item, cause in left.items() if item not in unforeseen})
+    assert move.run() == (5, left), move.report
+    assert "token_num_uses" in move.reason("approle/counted") and "[[client.issuer]]" in move.reason("elsewhere")
+    assert new.get("auth/approle/role?list=true") == {"keys": ["fine"]}
+    assert [new.get(f"auth/{mount}/role?list=true") for mount in ("batch", "elsewhere", "jwt")] == [None] * 3
+    assert new.get("secret/metadata?list=true") is None
+    table = move.command()
+    assert table.returncode == 5 and "Left behind:" in table.stdout and "roles: 8 of 8" in table.stderr
+
+
+def test_roles_that_identity_may_restrict_wait_for_a_decision(move):
+    old = move.old
+    mounts = ("free", "disabled", "member", "external", "mfa")
+    for mount in mounts:
+        old.put(f"sys/auth/{mount}", type="jwt")
+        old.put(f"auth/{mount}/role/r", role_type="jwt", user_claim="sub", bound_subject="s")
+    accessor = {mount: old.get(f"sys/auth/{mount}")["accessor"] for mount in mounts}
+
+    def aliased(kind, mount, **fields):
+        created = old.put(f"identity/{kind}", **fields)["data"]["id"]
+        old.put(f"identity/{kind}-alias", name="s", canonical_id=created, mount_accessor=accessor[mount])
+        return created
+
+    aliased("entity", "free")
+    aliased("entity", "disabled", disabled=True)
+    inner = old.put("identity/group", member_entity_ids=[aliased("entity", "member")])["data"]["id"]
+    old.put("identity/group", policies="deny", member_group_ids=[inner])
+    aliased("group", "external", type="external", policies="deny")
+    method = old.put("identity/mfa/method/totp", issuer="test")["data"]["method_id"]
+    old.put("identity/mfa/login-enforcement/all", mfa_method_ids=[method], auth_method_accessors=[accessor["mfa"]])
+
+    def held(*flags):
+        return {name for (_, name), cause in move.run(*flags)[1].items() if cause == "held"}
+
+    assert held() == {f"{mount}/r" for mount in mounts[1:]}
+    assert [mount for mount in mounts if move.new.get(f"auth/{mount}/role/r")] == ["free"]
+    assert held("--ignore-identity") == set() and move.copied() == {"role": 4}
+
+
+def test_what_the_token_cannot_read_is_listed(move):
+    old = move.old
+    for path in ("open", "closed", "hidden/a"):
+        old.put(f"secret/data/{path}", data={"v": VALUE})
+    old.put("sys/policies/acl/private", policy=DENY)
+    old.put("sys/auth/approle", type="approle")
+    old.put("auth/approle/role/app", token_policies="private")
+    denied = ("secret/data/closed", "secret/metadata/hidden*", "sys/policies/acl/private")
+    rules = {"*": {"capabilities": ["read", "list", "sudo"]}} | {path: {"capabilities": ["deny"]} for path in denied}
+    old.put("sys/policies/acl/reader", policy=json.dumps({"path": rules}))
+    token = old.put("auth/token/create", policies=["reader"])["auth"]["client_token"]
+
+    left = dict.fromkeys([("secret", "secret/closed"), ("folder", "secret/hidden/"), ("policy", "private")], "denied")
+    assert move.run(token=token) == (3, {**left, ("role", "approle/app"): "held", ("tokens", "*"): "unsupported"})
+    assert move.new.get("secret/metadata?list=true") == {"keys": ["open"]}
+
+    rules["identity/*"] = {"capabilities": ["deny"]}
+    old.put("sys/policies/acl/reader", policy=json.dumps({"path": rules}))
+    old.put("auth/approle/role/plain", token_ttl=60)
+    assert move.run("--dry-run", token=token)[1]["role", "approle/plain"] == "held"
+
+
+def test_an_interrupted_move_is_finished_and_a_wrong_copy_is_found(move):
+    old, new = move.old, move.new
+    old.put("sys/mounts/plain", type="kv")
+    old.put("plain/a", v=VALUE)
+    for path in ("cut", "cut", "flaky", "altered"):
+        old.put(f"secret/data/{path}", data={"v": VALUE})
+    old.put("secret/destroy/cut", versions=[1])
+    old.put("sys/auth/approle", type="approle")
+    old.put("auth/approle/role/app", token_ttl=60)
+    outages = [503]
+
+    def intercept(method, path, body):
+        if method != "POST":
+            return None
+        if path.endswith("/cut") and b'"cas":1' in body:
+            return 400
+        if path.endswith("/flaky") and outages:
+            return outages.pop()
+        if path.endswith(("/altered", "/plain/a", "/role/app")):
+            return body.replace(VALUE.encode(), b"other").replace(b":60", b":600")
+        return None
+
+    wrong = dict.fromkeys([("secret", "secret/altered"), ("secret", "plain/a"), ("role", "approle/app")], "differs")
+    assert move.run(intercept=intercept) == (6, {**wrong, ("secret", "secret/cut"): "refused"}), move.report
+    assert new.get("auth/approle/role/app") is None and new.get("secret/data/flaky")["data"] == {"v": VALUE}
+    new.call("DELETE", "secret/metadata/altered")
+    assert move.run("--overwrite") == (0, {}), move.report
+    assert new.versions("secret/data/cut", 2) == [None, {"v": VALUE}]
+
+
+def test_the_default_mount_may_be_of_version_1_and_tokens_and_certificates_come_from_files(
+    vault, cluster, name, tmp_path
+):
+    old, owner = Api(vault.url, vault.token), Owner(cluster, name, tenant=name)
+    old.call("DELETE", "sys/mounts/secret")
+    old.put("sys/mounts/secret", type="kv")
+    old.put("secret/data/a", v=VALUE)
+    (tmp_path / "from").write_text(vault.token + "\n")
+    tls = '[tls]\ncertificate = "agent/tls.crt"\nkey = "agent/tls.key"\n'
+    with Agent(cluster, tmp_path / "agent", args=["--config", owner.config(tmp_path, tls)]) as agent:
+        command = [BIN / "symbolon", "move-in", "--from", vault.url, "--from-token-file", tmp_path / "from"]
+        command += ["--to", agent.vault, "--to-token-file", tmp_path / f"{name}.token", "--to-ca-file", agent.ca]
+        assert agent.vault.startswith("https://") and "Nothing is left behind" in run(*command).stdout
+        headers = {"X-Vault-Token": owner.token}
+        reply = requests.get(f"{agent.vault}/v1/secret/data/a", headers=headers, verify=agent.ca, timeout=120)
+        assert reply.json()["data"] == {"v": VALUE}
+
+
+def test_wrong_addresses_and_tokens_stop_it_before_any_write(move):
+    move.old.put("secret/data/a", data={"v": VALUE})
+    for code, said, done in (
+        (3, "the source denies sys/mounts", move.command(token="hvs.wrong")),
+        (3, "namespace", move.command("--to-namespace", "other")),
+        (2, "must be an owner's", move.command("--to-token-file", move.agent.directory / "token")),
+        (2, "no token for --from", move.command(token="\t\t")),
+        (2, "address cannot be used", move.command(source="127.0.0.1")),
+        (4, "the target does not answer", move.command(target=f"http://127.0.0.1:{free_ports()}")),
+        (1, "--from-token-file", move.command("--from-token-file", VALUE)),
+    ):
+        assert done.returncode == code and said in done.stderr and not done.stdout, done
+    assert move.new.get("secret/data/a") is None
+
+
+@pytest.mark.long
+def test_many_items_are_copied_concurrently(move):
+    def fill(number):
+        move.old.put(f"sys/policies/acl/p{number}", policy=READ)
+        move.old.put(f"auth/approle/role/r{number}", token_policies=f"p{number}")
+        move.old.put(f"secret/data/{number % 7}/{number}", data={"n": number})
+
+    move.old.put("sys/auth/approle", type="approle")
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(fill, range(100)))
+    # One after the other, they would take longer than a command may.
+    done = move.command()
+    assert done.returncode == 0 and "secrets: 50 of 100" in done.stderr, done
+    assert move.run() == (0, {}) and move.writes == []
+    assert move.report["carried"]["role"] == move.report["carried"]["secret"] == {"copied": 0, "unchanged": 100}
