@@ -7,15 +7,17 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlencode
 
+import hvac
 import pytest
 import requests
 
 from browser import Browser
 from harness import BIN, PATIENCE_SECONDS, Agent, Cluster, Process, run, wait_for
+from owners import Owner
 
 CONSOLE = ["--console", "127.0.0.1:0"]
 PAGES = ["/", "/keys", "/key?name=release", "/backups", "/events", "/audit", "/audit?node=node1"]
-ACCESS_PAGES = ["/clients", "/client?name=admin", "/policies", "/sessions"]
+ACCESS_PAGES = ["/clients", "/client?name=admin", "/policies", "/sessions", "/owners"]
 PAGES += [*ACCESS_PAGES, "/approvals", "/settings"]
 DENIED = "You lack the right to see this"
 MARKUP = "\"'><img src=x onerror=alert(1)></td><b>&amp;"
@@ -278,6 +280,45 @@ def test_sessions_are_listed_until_they_are_revoked(browser, cluster, start_agen
     cluster.cli("session", "revoke", session["Id"])
     browser.open(f"/sessions?role={name}")
     assert browser.rows("Valid sessions") == []
+
+
+def test_an_owner_is_shown_with_its_policies_roles_and_sessions(browser, cluster, name, tmp_path):
+    owner = Owner(cluster, name, tenant=name)
+    policy = f'# {MARKUP}{OVERRIDE}\npath "secret/*" {{ capabilities = ["read"] }}'
+    with owner.agent(tmp_path) as agent:
+        api = hvac.Client(agent.vault, owner.token, namespace=name)
+        api.write("sys/policies/acl/shop", policy=policy)
+        api.write("sys/auth/ci", type="approle")
+        api.write("auth/ci/role/build", token_policies="shop", role_id="chosen")
+        api.write(
+            "auth/ci/login", role_id="chosen", secret_id=api.write("auth/ci/role/build/secret-id")["data"]["secret_id"]
+        )
+
+    browser.reload_until(f"/owner?name={name}", "ci/build")
+    browser.click("Owners")
+    assert {"Owner": name, "Tenant": name} in browser.rows()
+    browser.click(name)
+    role = {"Mount": "ci", "Method": "approle", "Role": "build", "Policies": "default, shop"}
+    assert browser.rows("Auth mounts and roles") == [role]
+    [session] = browser.rows("Delegated sessions")
+    assert (session["Subject"], session["Role"], session["Policies"]) == ("build", "ci/build", "default, shop")
+    with browser.screen(360, 740):
+        assert fits(browser)
+    browser.click("shop")
+    assert MARKUP in browser.text() and OVERRIDE not in browser.text() and not browser.texts("img, b")
+
+    browser.click("Sessions")
+    browser.click(f"{name}/ci/build:build")
+    browser.click(name)
+    assert {"Role": "delegator", "On": "-"}.items() <= browser.rows("Roles")[-1].items()
+    browser.click("What it has delegated")
+    assert browser.column("Policy", "ACL policies") == ["shop"]
+    browser.click("Clients")
+    assert pages(browser, "Client", name=name, role="delegator") == [[name]]
+    assert browser.column("Roles")[0].endswith("\ndelegator")
+    for path, problem in (("/owner?name=admin", "no client admin"), (f"/acl-policy?name={name}&policy=x", "stored no")):
+        browser.open(path)
+        assert problem in browser.text()
 
 
 @pytest.mark.long

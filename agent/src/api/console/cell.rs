@@ -114,6 +114,10 @@ pub(super) fn client_link(name: &Name) -> Cell {
     text(name).linked("/client", [("name", name.as_str())])
 }
 
+pub(super) fn owner_link(label: impl Display, owner: &Name) -> Cell {
+    text(label).linked("/owner", [("name", owner.as_str())])
+}
+
 /// How many more holders a key can lose.
 pub(super) fn margin(usable: usize, threshold: usize) -> Cell {
     match usable.checked_sub(threshold) {

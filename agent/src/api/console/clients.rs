@@ -6,14 +6,14 @@ use symbolon_client::describe::names::first_of;
 use symbolon_client::describe::{credential, question};
 use symbolon_client::logins::LoginRoleRecord;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, DataRole, Error, Name, Question, Registered};
+use symbolon_client::{Client, DataGrant, DataRole, Error, Name, Question, Registered};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::internal::widening::ClientAccess;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::Role;
 
-use super::cell::{self, Tone, client_link, code, lines, moment, optional, text};
+use super::cell::{self, Tone, client_link, code, lines, moment, optional, owner_link, text};
 use super::form::{COMMON_ACTIONS, Field};
 use super::page::{Page, ROWS, Section, failure};
 use super::query::Query;
@@ -27,6 +27,17 @@ struct Held<'a> {
     role: &'static str,
     pattern: &'a str,
     allows: &'static str,
+}
+
+impl Held<'_> {
+    /// `delegator` covers nothing by itself.
+    fn scope(&self) -> Option<&str> {
+        (self.role != DataRole::Delegator.name()).then_some(self.pattern)
+    }
+
+    fn label(&self) -> String {
+        self.scope().map_or_else(|| self.role.to_owned(), |pattern| format!("{} on {pattern}", self.role))
+    }
 }
 
 fn roles(access: &ClientAccess) -> Vec<Held<'_>> {
@@ -70,6 +81,7 @@ fn allows_for_data(role: DataRole) -> &'static str {
         DataRole::SecretWriter => "Write these secrets, and roll them back",
         DataRole::SecretAdmin => "Share, roll back and delete these secrets",
         DataRole::DigestSigner => "Sign messages and bare digests with these keys",
+        DataRole::Delegator => "Subdivide its other rights with Vault's policies and auth methods",
         _ => "",
     }
 }
@@ -88,7 +100,11 @@ pub(super) async fn list(client: &Client, query: &Query) -> Page {
     for Registered { record, access } in &all {
         access.groups.iter().for_each(|group| members.entry(group).or_default().push(&record.name));
     }
-    let role_names = Role::ALL.map(Role::name).into_iter().chain(DataRole::ALL.map(DataRole::name)).chain([BACKUP]);
+    let role_names = Role::ALL
+        .map(Role::name)
+        .into_iter()
+        .chain(DataRole::ALL.map(DataRole::name))
+        .chain([DataRole::Delegator.name(), BACKUP]);
     let form = vec![
         Field::text(query, "name", "Name contains"),
         Field::one_of(query, "role", "Role", role_names),
@@ -109,7 +125,7 @@ fn matching(all: &[Registered], query: &Query) -> Section {
     let rows = rest.iter().take(ROWS).map(|Registered { record, access }| {
         [
             client_link(&record.name),
-            lines(roles(access).iter().map(|held| format!("{} on {}", held.role, held.pattern))),
+            lines(roles(access).iter().map(Held::label)),
             lines(groups(access)),
             optional(Tenant::of_groups(&access.groups).next()),
             text(if record.credentials.is_empty() { "no" } else { "yes" }),
@@ -145,7 +161,7 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     let found = found.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no client `{name}`")))?;
     let policies = policies::of_client(client, &found).await;
     let mut sections = Vec::from_iter(decision.transpose().map(|decision| Section::of("Decision", decision, verdict)));
-    sections.extend([role_table(&found.access), brokered(&name, login_roles), policies, identity(&found, subjects)]);
+    sections.extend([role_table(&found), brokered(&name, login_roles), policies, identity(&found, subjects)]);
     let form = vec![
         Field::hidden(query, "name"),
         Field::text(query, "action", "May it (action)").suggesting(COMMON_ACTIONS),
@@ -203,11 +219,14 @@ fn brokered(name: &Name, login_roles: Result<Vec<LoginRoleRecord>, Error>) -> Se
     })
 }
 
-fn role_table(access: &ClientAccess) -> Section {
-    let rows = roles(access).into_iter().map(|held| [text(held.role), code(held.pattern), text(held.allows)]);
+fn role_table(Registered { record, access }: &Registered) -> Section {
+    let rows = roles(access).into_iter();
+    let rows = rows.map(|held| [text(held.role), optional(held.scope()).toned(Tone::Code), text(held.allows)]);
+    let is_owner = access.data_grants.contains(&DataGrant::delegator());
     let tenant = Tenant::of_groups(&access.groups).map(|tenant| text(format!("Only within tenant `{tenant}`.")));
     Section::table("Roles", &["Role", "On", "Allows"], rows, "It has none.")
         .with(tenant)
+        .with(is_owner.then(|| owner_link("What it has delegated", &record.name)))
         .with([text("Secrets that are shared with it are not listed.")])
 }
 

@@ -10,6 +10,7 @@ mod form;
 mod key_access;
 mod keys;
 mod overview;
+mod owners;
 mod page;
 mod policies;
 mod query;
@@ -106,6 +107,9 @@ async fn page(
         "/policies" => policies::list(client).boxed(),
         "/policy" => policies::one(client, query).boxed(),
         "/sessions" => sessions::page(client, query).boxed(),
+        "/owners" => owners::list(client, query).boxed(),
+        "/owner" => owners::one(client, query).boxed(),
+        "/acl-policy" => owners::policy(client, query).boxed(),
         "/backups" => backups::page(client).boxed(),
         "/events" => activity::events(client, query).boxed(),
         "/audit" => activity::audit(client, query).boxed(),

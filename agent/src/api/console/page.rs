@@ -10,13 +10,14 @@ use super::chart::Chart;
 use super::form::Field;
 use super::time::utc;
 
-const NAVIGATION: [(&str, &str); 10] = [
+const NAVIGATION: [(&str, &str); 11] = [
     ("/", "Overview"),
     ("/approvals", "Approvals"),
     ("/keys", "Keys"),
     ("/clients", "Clients"),
     ("/policies", "Policies"),
     ("/sessions", "Sessions"),
+    ("/owners", "Owners"),
     ("/backups", "Backups"),
     ("/events", "Events"),
     ("/audit", "Audit"),

@@ -5,7 +5,7 @@ use symbolon_client::logins::{LoginRole, LoginRoleRecord, Owner, Session};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::identity::PublicKey;
 
-use super::cell::{Cell, client_link, code, lines, moment, optional, text};
+use super::cell::{Cell, client_link, code, lines, moment, optional, owner_link, text};
 use super::form::Field;
 use super::page::{Page, ROWS, Section};
 use super::query::Query;
@@ -35,6 +35,7 @@ fn session_table(heading: &'static str, sessions: &[Session], query: &Query) -> 
         let subject = match &session.owner {
             Owner::Subject { subject, .. } => text(subject),
             Owner::Client { name, .. } => client_link(name),
+            Owner::Delegate(delegate) => owner_link(delegate.label(), &delegate.owner),
             other => text(other.label()),
         };
         [

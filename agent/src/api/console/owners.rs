@@ -1,0 +1,134 @@
+//! The list of owners, and the pages of one owner and of one of its ACL policies.
+
+use futures::future::try_join_all;
+use symbolon_client::delegation::{AuthMount, AuthRole, Collection, Delegations, Record, RecordId, Stored};
+use symbolon_client::logins::{Owner, Session};
+use symbolon_client::tenants::Tenant;
+use symbolon_client::{Client, DataGrant, Error, Name, Registered};
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::identity::PublicKey;
+
+use super::DEADLINE;
+use super::cell::{self, Cell, client_link, code, moment, optional, owner_link, text};
+use super::page::{Page, ROWS, Section};
+use super::query::Query;
+
+pub(super) async fn list(client: &Client, query: &Query) -> Page {
+    let section = Section::of("Owners", client.registered_clients().await, |heading, mut owners| {
+        let after = query.get("after").unwrap_or_default();
+        owners
+            .retain(|one| one.access.data_grants.contains(&DataGrant::delegator()) && one.record.name.as_str() > after);
+        let rows = owners.iter().take(ROWS).map(|Registered { record, access }| {
+            [owner_link(&record.name, &record.name), optional(Tenant::of_groups(&access.groups).next())]
+        });
+        let last = owners.get(ROWS - 1).filter(|_| owners.len() > ROWS);
+        Section::table(heading, &["Owner", "Tenant"], rows, "No client has the role `delegator`.")
+            .with([text("An owner subdivides its own rights with Vault's policies and auth methods.")])
+            .with(last.map(|last| query.link("Next page", "/owners", ("after", last.record.name.as_str()))))
+    });
+    Page::new(client, "Owners", vec![section])
+}
+
+/// The owner that the query names, and its records.
+async fn named(client: &Client, query: &Query) -> Result<(Name, Delegations), Error> {
+    let name = query.subject("owner")?;
+    if !client.owners().await?.contains(&name) {
+        return Err(Error::new(ErrorCode::NotFound, format!("no client `{name}` has the role `delegator`")));
+    }
+    Ok((name.clone(), Delegations::new(client.with_deadline(DEADLINE), name)))
+}
+
+pub(super) async fn one(client: &Client, query: &Query) -> Page {
+    let (name, records) = match named(client, query).await {
+        Ok(found) => found,
+        Err(error) => return Page::failed(client, "Owner", &error),
+    };
+    let (policies, mounts, sessions) =
+        tokio::join!(records.list(&Collection::Policies), mounts(&records), sessions(&records, query));
+    let command = format!("symbolon owner show {name}");
+    let sections = vec![
+        Section::facts("Owner", [("Within the rights of", client_link(&name))]),
+        Section::of("ACL policies", policies, |heading, policies| {
+            let rows = policies.iter().take(ROWS).filter_map(policy_row);
+            Section::table(heading, &["Policy", "Created"], rows, "It has stored none.")
+                .limited(policies.len(), &command)
+        }),
+        Section::of("Auth mounts and roles", mounts, |heading, mounts| role_table(heading, &mounts, &command)),
+        Section::of("Delegated sessions", sessions, |heading, sessions| session_table(heading, &sessions, query)),
+    ];
+    Page::new(client, &format!("Owner {name}"), sections)
+}
+
+fn policy_row(stored: &Stored) -> Option<[Cell; 2]> {
+    let Record::Policy(policy) = &stored.record else { return None };
+    let query = [("name", stored.owner.as_str()), ("policy", policy.name.as_str())];
+    Some([text(&policy.name).linked("/acl-policy", query), moment(stored.created_ms)])
+}
+
+async fn mounts(records: &Delegations) -> Result<Vec<(AuthMount, Vec<AuthRole>)>, Error> {
+    let mounts = records.list(&Collection::Mounts).await?.into_iter();
+    let mounts = Vec::from_iter(
+        mounts.filter_map(|stored| if let Record::Mount(mount) = stored.record { Some(mount) } else { None }),
+    );
+    try_join_all(mounts.into_iter().map(|mount| with_roles(records, mount))).await
+}
+
+async fn with_roles(records: &Delegations, mount: AuthMount) -> Result<(AuthMount, Vec<AuthRole>), Error> {
+    let roles = records.list(&Collection::Roles(mount.path.clone())).await?.into_iter();
+    Ok((
+        mount,
+        roles.filter_map(|stored| if let Record::Role(role) = stored.record { Some(role) } else { None }).collect(),
+    ))
+}
+
+fn role_table(heading: &'static str, mounts: &[(AuthMount, Vec<AuthRole>)], command: &str) -> Section {
+    let mut rows = Vec::new();
+    for (mount, roles) in mounts {
+        let row = |role: Option<&AuthRole>| {
+            let policies = cell::list(role.into_iter().flat_map(|role| &role.policies));
+            [text(&mount.path), text(mount.method), optional(role.map(|role| &role.name)), policies]
+        };
+        rows.extend(roles.iter().map(Some).chain(roles.is_empty().then_some(None)).map(row));
+    }
+    let count = rows.len();
+    Section::table(heading, &["Mount", "Method", "Role", "Policies"], rows.into_iter().take(ROWS), "None.")
+        .limited(count, command)
+}
+
+async fn sessions(records: &Delegations, query: &Query) -> Result<Vec<Session>, Error> {
+    records.tokens(query.parsed("after", "a session's id", |text| text.parse::<PublicKey>().ok())?, ROWS).await
+}
+
+fn session_table(heading: &'static str, sessions: &[Session], query: &Query) -> Section {
+    let row = |session: &Session| {
+        let Owner::Delegate(delegate) = &session.owner else { return None };
+        Some([
+            text(&delegate.subject),
+            optional(delegate.login.as_ref().map(|login| format!("{}/{}", login.mount, login.role))),
+            cell::list(&delegate.policies),
+            moment(session.opened_ms),
+            moment(session.ends_ms),
+            code(session.identity),
+        ])
+    };
+    let columns = &["Subject", "Role", "Policies", "Opened", "Ends", "Id"];
+    let last = sessions.get(ROWS - 1).filter(|_| sessions.len() > ROWS);
+    Section::table(heading, columns, sessions.iter().take(ROWS).filter_map(row), "None.")
+        .with((!sessions.is_empty()).then(|| text("`symbolon session revoke ID` ends one.")))
+        .with(last.map(|last| query.link("Next page", "/owner", ("after", &last.identity.to_string()))))
+}
+
+pub(super) async fn policy(client: &Client, query: &Query) -> Page {
+    read_policy(client, query).await.unwrap_or_else(|error| Page::failed(client, "ACL policy", &error))
+}
+
+async fn read_policy(client: &Client, query: &Query) -> Result<Page, Error> {
+    let (owner, records) = named(client, query).await?;
+    let name = query.name("policy")?.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no policy is named"))?;
+    let id = RecordId::Policy(name);
+    let Some(Record::Policy(policy)) = records.get(&id).await?.map(|stored| stored.record) else {
+        return Err(Error::new(ErrorCode::NotFound, format!("owner `{owner}` has stored no {id}")));
+    };
+    let source = Section::listing("Text", &policy.text).with([owner_link(format!("Of owner {owner}"), &owner)]);
+    Ok(Page::new(client, &format!("ACL policy {}", policy.name), vec![source]))
+}
