@@ -3,6 +3,9 @@
 import json
 import re
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from itertools import product
 from typing import NamedTuple
 
 import pytest
@@ -14,9 +17,11 @@ from google.cloud import kms
 
 import aws_client
 from harness import BIN, ROOT, run
+from owners import Owner
 from vault_support import DevVault
 
 SERVICES = {"Vault", "AWS KMS", "AWS STS", "Google Cloud KMS", "Kubernetes KMS v2"}
+AUTH_METHODS = ("approle", "jwt", "oidc", "kubernetes")
 # Vault's OpenAPI document does not describe these.
 UNDESCRIBED = re.compile(r".* of every call|\S+ auth/symbolon/.*")
 # Nor does it describe what these objects hold. These are the fields that Vault's code reads.
@@ -70,9 +75,15 @@ def openapi(tool, tmp_path_factory):
     with DevVault(tool("vault"), tmp_path_factory.mktemp("vault")) as vault:
         for engine in ("transit", "pki", "ssh", "database"):
             vault.mount(engine, engine)
-        for method in ("approle", "jwt", "oidc", "kubernetes"):
+        for method in AUTH_METHODS:
             vault.client.sys.enable_auth_method(method)
         return vault.client.adapter.get("/v1/sys/internal/specs/openapi")
+
+
+@cache
+def matcher(path):
+    """The document has more paths than `re` keeps patterns."""
+    return re.compile(re.sub(r"\{\w+}", "[^/]+", path.strip("/")))
 
 
 def vault_templates(openapi, pattern):
@@ -80,9 +91,7 @@ def vault_templates(openapi, pattern):
     found = set()
     for count in range(0 if pattern.endswith("..}") else 1, 3):
         example = re.sub(r"\{\w+}", "x", re.sub(r"/\{\w+\.\.}", "/x" * count, pattern))
-        matching = [
-            path for path in openapi["paths"] if re.fullmatch(re.sub(r"\{\w+}", "[^/]+", path.strip("/")), example)
-        ]
+        matching = [path for path in openapi["paths"] if matcher(path).fullmatch(example)]
         fewest = min((path.count("{") for path in matching), default=0)
         found.update(path for path in matching if path.count("{") == fewest)
     return found
@@ -97,7 +106,7 @@ def vault_parameters(openapi, path, method):
         names.update(openapi["components"]["schemas"][content["schema"]["$ref"].split("/")[-1]].get("properties", {}))
     for outer, fields in VAULT_OBJECTS.get(path.strip("/"), {}).items():
         names.update(f"{outer}.{field}" for field in fields.split())
-    if (path, method) == ("/sys/mounts/{path}", "POST"):
+    if path in ("/sys/mounts/{path}", "/sys/auth/{path}") and method == "POST":
         tuned = vault_parameters(openapi, f"{path}/tune", method) - {"description", "options"}
         names.update(f"config.{name}" for name in tuned)
     return names
@@ -201,6 +210,48 @@ def test_the_agent_refuses_what_the_tables_of_vault_refuse(endpoints, agent):
             assert (reply.status_code, f"`{name}` is not supported" in reply.text) == (400, True), (request, reply.text)
             refusals += 1
     assert refusals > 30
+
+
+@pytest.fixture(scope="module")
+def as_owner(cluster, tmp_path_factory):
+    """Makes a call in a tenant that has each auth method at its usual path, and an AppRole called `present`."""
+    owner = Owner(cluster, "owner-of-tables", "tables")
+    with owner.agent(tmp_path_factory.mktemp("owner")) as agent:
+
+        def call(method, path, body=None):
+            headers = {"X-Vault-Token": owner.token, "X-Vault-Namespace": "tables"}
+            return requests.request(method, f"{agent.vault}/v1/{path}", json=body, headers=headers, timeout=60)
+
+        with ThreadPoolExecutor() as pool:
+            assert all(pool.map(lambda method: call("POST", f"sys/auth/{method}", {"type": method}), AUTH_METHODS))
+        call("POST", "auth/approle/role/present").raise_for_status()
+        yield call
+
+
+def test_the_agent_refuses_what_the_tables_of_auth_methods_refuse(endpoints, as_owner):
+    refusals = 0
+    for endpoint in (one for one in endpoints["Vault"] if one.section == "Policies and auth methods"):
+        for name in endpoint.having("refused"):
+            reply = as_owner("POST", re.sub(r"\{.*?}", "absent", endpoint.name.split()[1]), nested(name, "7"))
+            assert (reply.status_code, f"`{name}` is not supported" in reply.text) == (400, True), (name, reply.text)
+            refusals += 1
+    assert refusals > 25
+
+
+def test_a_call_of_an_auth_method_that_has_no_table_is_refused(endpoints, openapi, as_owner):
+    listed = set()
+    for endpoint in (one for one in endpoints["Vault"] if not UNDESCRIBED.fullmatch(one.name)):
+        methods, pattern = endpoint.name.split()
+        listed.update(product(methods.replace("LIST", "GET").split("|"), vault_templates(openapi, pattern)))
+    calls = {
+        (method.upper(), path)
+        for path, item in openapi["paths"].items()
+        for method in item.keys() & {"get", "post", "delete"}
+        if path.startswith(("/auth/", "/sys/auth", "/sys/polic"))
+    }
+    assert len(calls - listed) > 30
+    served = [one for one in calls - listed if as_owner(one[0], re.sub(r"\{.*?}", "present", one[1][1:])).ok]
+    assert not served
 
 
 def test_the_agent_refuses_what_the_tables_of_aws_refuse(endpoints, agent):
