@@ -296,7 +296,7 @@ def test_the_vault_provider_with_policies_auth_methods_and_tokens(own_cluster, a
             ]
             tokens = made["tokens"] + [login["auth"]["client_token"] for login in logins]
             clients = [hvac.Client(agent.vault, token) for token in tokens]
-            vault.write("secret/data/db", data={"n": "1"})
+            vault.write_data("secret/data/db", data={"data": {"n": "1"}})
             assert all(client.read("secret/data/db")["data"]["data"] == {"n": "1"} for client in clients)
 
             terraform("destroy", "-auto-approve")
