@@ -13,6 +13,7 @@ from delegated_tokens import (
     child_of,
     encrypt,
     encrypting,
+    jwt_of,
     log_in,
     proposal_of,
     put_policies,
@@ -57,7 +58,8 @@ def test_neither_the_owner_nor_the_subject_approves_for_a_token(cluster, approve
     with Issuer() as issuer, serving(cluster, name, tmp_path, allowing(issuer)) as owner, guarded_key(cluster, name):
         cluster.cli("group", "add", name, name, f"{name}-alice")
         add_jwt_role(owner.root, name, "staff", issuer, everything=EVERYTHING)
-        hers, another = (log_in(owner.root, name, role="staff", jwt=issuer.token(sub=sub)) for sub in (PERSON, "bob"))
+        jwts = (jwt_of(issuer, sub=subject) for subject in (PERSON, "bob"))
+        hers, another = (log_in(owner.root, name, role="staff", jwt=jwt) for jwt in jwts)
         for api in hers, child_of(hers, display_name="bob"):
             for proposal in propose_rotation(api, name), proposal_of(encrypt(api, name)):
                 for identity in owner.identity, alice:

@@ -13,6 +13,7 @@ from delegated_tokens import (
     allowing,
     child_of,
     encrypt,
+    jwt_of,
     log_in,
     try_login,
 )
@@ -179,7 +180,7 @@ def test_sts_and_the_command_line_take_neither_a_token_nor_an_owners_role(cluste
         cluster.cli("login-role", "add", name, "--broker", f"{name}-broker", *method, "--grant", f"encrypter={name}")
         with serving(cluster, name, tmp_path, more) as owner:
             add_jwt_role(owner.root, name, f"{name}-jobs", issuer, everything=EVERYTHING)
-            token = log_in(owner.root, name, role=f"{name}-jobs", jwt=issuer.token()).token
+            token = log_in(owner.root, name, role=f"{name}-jobs", jwt=jwt_of(issuer)).token
 
             def accepted(role, credential):
                 form = {"Action": "AssumeRoleWithWebIdentity", "WebIdentityToken": credential}
@@ -191,9 +192,9 @@ def test_sts_and_the_command_line_take_neither_a_token_nor_an_owners_role(cluste
                     run(BIN / "symbolon", *login, input=credential, env=env, check=False).returncode == 0,
                 ]
 
-            for role, credential in (name, token), (f"{name}-jobs", token), (f"{name}-jobs", issuer.token()):
+            for role, credential in (name, token), (f"{name}-jobs", token), (f"{name}-jobs", jwt_of(issuer)):
                 assert accepted(role, credential) == [False, False]
-            assert accepted(name, issuer.token()) == [True, True]
+            assert accepted(name, jwt_of(issuer)) == [True, True]
 
 
 def test_only_an_agent_that_marks_the_owner_takes_a_token(cluster, admin, start_agent, name, tmp_path):

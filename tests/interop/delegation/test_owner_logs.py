@@ -16,6 +16,7 @@ from delegated_tokens import (
     child_of,
     encrypt,
     issue,
+    jwt_of,
     log_in,
     try_login,
 )
@@ -58,7 +59,7 @@ def used(tmp_path_factory):
     with TalkativeCluster(tmp_path_factory.mktemp("cluster")) as cluster, Issuer() as issuer:
         cluster.cli("audit", "init")
         with serving(cluster, "platform", tmp_path_factory.mktemp("owner"), allowing(issuer)) as owner:
-            root, jwt, chosen = owner.root, issuer.token(sub="alice@example.com"), secrets.token_hex(20)
+            root, jwt, chosen = owner.root, jwt_of(issuer, sub="alice@example.com"), secrets.token_hex(20)
             app = add_app_role(root, "approle", "shop", everything=EVERYTHING)
             add_jwt_role(root, "jwt", "staff", issuer, everything=EVERYTHING)
             counted = issue(root, "approle", "shop", num_uses=1)

@@ -12,6 +12,7 @@ from delegated_tokens import (
     encrypt,
     encrypting,
     issue,
+    jwt_of,
     listed,
     log_in,
     put_policies,
@@ -93,7 +94,7 @@ def test_records_come_back_with_their_owner_and_sessions_do_not(route, tmp_path)
         assert [encrypt(Api(team.root.url, api.token), "orders").status_code for api in tokens] == [403] * 3
         assert team.usable_keys() == team.usable_keys(expiring) == list(KEYS)
         assert not team.logs_in(counted)
-        person = log_in(team.root, "jwt", role="staff", jwt=issuer.token())
+        person = log_in(team.root, "jwt", role="staff", jwt=jwt_of(issuer))
         assert [key for key in KEYS if encrypt(person, key).ok] == ["orders"]
 
         key = f"{distrusted.owner.identity}.pub"

@@ -1,6 +1,7 @@
 """An owner's calls of Vault's API, and the tokens that come of them. Each takes an `Api` with the caller's token."""
 
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from engine_support import Api
@@ -70,6 +71,11 @@ def add_jwt_role(root, mount, role, issuer, **policies):
     root.write(f"/auth/{mount}/config", oidc_discovery_url=issuer.url)
     rules = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": issuer.claims()["aud"]}
     root.write(f"/auth/{mount}/role/{role}", token_policies=list(policies), **rules)
+
+
+def jwt_of(issuer, **claims):
+    """Without `iat`, a role takes only a token that is about to expire."""
+    return issuer.token(iat=int(time.time()), **claims)
 
 
 def allowing(issuer):
