@@ -205,6 +205,9 @@ impl Client {
         if let Some(name) = &proposal.view.key {
             self.key_cache().remove(name);
         }
+        if matches!((&said, &*proposal.body.action.as_command()), (Said::Done { .. }, Command::Delegation(_))) {
+            super::delegation::outlast_caches().await;
+        }
         Ok((request_id, said))
     }
 }

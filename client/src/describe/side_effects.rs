@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
-use symbolon_protocol::internal::config::{AtomicChange, ConfigCommand};
+use symbolon_protocol::internal::config::{AccessState, AtomicChange, ConfigCommand};
 use symbolon_protocol::internal::widening::{AccessRules, Grantee, Widened};
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, ClientCommand, Command, DataGrant, LoginCommand, Tenant, TenantCommand};
@@ -63,6 +63,12 @@ async fn of_atomic_change(client: &Client, change: &AtomicChange) -> Result<Vec<
     let mut warnings = widening_warnings(AccessRules::from(&before).widened_in(&AccessRules::from(&after)))?;
     for tenant in after.tenants.difference(&before.tenants) {
         warnings.extend(taken_over(client, tenant).await?);
+    }
+    let is_owner = |state: &AccessState, name| {
+        state.clients.get(name).is_some_and(|entry| entry.access.data_grants.contains(&DataGrant::delegator()))
+    };
+    for name in before.clients.keys().filter(|name| is_owner(&before, *name) && !is_owner(&after, *name)) {
+        warnings.extend(lost_delegations(client, name).await?);
     }
     Ok(warnings)
 }

@@ -249,7 +249,7 @@ pub const DELEGATION_RECORD_BYTES: usize = 24 * 1024;
 /// The size of all of those that one owner has.
 pub const DELEGATION_BYTES_OF_OWNER: u64 = 8 << 20;
 /// The same in a cluster.
-pub const DELEGATION_BYTES: u64 = 32 << 20;
+pub const DELEGATION_BYTES: u64 = 16 << 20;
 /// The auth mounts of one owner.
 pub const AUTH_MOUNTS_OF_OWNER: usize = 256;
 /// The ACL policies of a delegated session.

@@ -332,6 +332,17 @@ pub struct Delegate {
 crate::wire_struct!(Delegate { owner, key, owner_index, login, subject, policies, details });
 
 impl Delegate {
+    /// Its label as a name. A long one loses its middle: the owner and the end of the subject tell most.
+    pub(crate) fn name(&self) -> Name {
+        let whole = format!("login/{}", self.label().replacen(':', "/", 1));
+        if whole.chars().count() <= limits::NAME_BYTES {
+            return Name::sanitised(&whole);
+        }
+        let start = format!("login/{:.24}/", self.owner.as_str());
+        let excess = (start.len() + self.subject.chars().count()).saturating_sub(limits::NAME_BYTES);
+        Name::sanitised(&start.chars().chain(self.subject.chars().skip(excess)).collect::<String>())
+    }
+
     /// `OWNER/MOUNT/ROLE:SUBJECT`, or `OWNER/token:SUBJECT`. No client and no login role's subject is called so.
     #[must_use]
     pub fn label(&self) -> String {

@@ -2,7 +2,7 @@
 //! dispatches each to its area.
 
 use super::Stop;
-use super::access::{clients, consents, policies, proposals};
+use super::access::{clients, consents, delegation, policies, proposals};
 use super::backup::updates::Updater;
 use super::cluster::{links, members, upgrade};
 use super::handler::{Executed, Execution, Handler, Query};
@@ -42,8 +42,8 @@ impl Handler for Action {
             Self::SetClass { class, rules } => classes::set(tables, *class, rules.as_ref()),
             Self::PutPolicy { name, text } => policies::put(tables, cluster, client, name, text),
             Self::RemovePolicy { name } => policies::remove(tables, name),
-            Self::AddToGroup { group, clients } => policies::regroup(tables, group, clients, true),
-            Self::RemoveFromGroup { group, clients } => policies::regroup(tables, group, clients, false),
+            Self::AddToGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, true),
+            Self::RemoveFromGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, false),
             Self::AllowSignatures => consents::allow(tables, cx),
             Self::AttestCeremony { .. } | Self::CloseCeremony { .. } => ceremonies::change(tables, cx, self),
             // The last approval executes the proposed command, which runs the checks below itself.
@@ -101,6 +101,7 @@ impl Handler for Action {
                 for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
                     snapshot.secrets.unshare_all(&removed.record.key);
                 }
+                delegation::restore::follow_dismissal(updater, name);
                 format!("client `{name}` was removed")
             }
             Self::RemoveCredential { client, key } => {

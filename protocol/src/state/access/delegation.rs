@@ -5,9 +5,6 @@
 
 pub(crate) mod records;
 pub(crate) mod restore;
-#[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "tests")]
-mod tests;
 pub(super) mod tokens;
 
 use std::collections::BTreeSet;
@@ -16,9 +13,10 @@ use self::records::Stored;
 use super::policy::{Approval, Circumstances};
 use super::principals::{self, Owner, RightsSource};
 use super::rights::find_case;
-use super::{clients, proposals, sessions};
+use super::{clients, identities, proposals, sessions};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
+use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
 use crate::command::request::delegation::{Delegation, DelegationCommand};
@@ -34,7 +32,7 @@ use crate::state::{Stop, refuse};
 /// A client with the role `delegator`.
 #[derive(Clone, Copy)]
 struct OwnerRecord {
-    /// The entry that gave it the role or its identity. Delegated sessions from before have ended.
+    /// The entry that gave it the role, its identity or its tenant. Delegated sessions from before have ended.
     since_index: u64,
     /// The last entry that changed one of its policies.
     revision: u64,
@@ -96,14 +94,20 @@ pub(super) fn check_client(tables: &impl Tables, name: &Name) -> Result<(), Stop
     Ok(())
 }
 
-/// Refuses to move an owner into or out of a tenant with its auth mounts, whose paths are unique in the one that it had.
-pub(super) fn check_tenant_change(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
+/// Refuses an owner's former identity, which could otherwise leave something behind that outlives its overlap.
+pub(super) fn check_current(tables: &impl Tables, client: &ClientRecord, signer: &PublicKey) -> Result<(), Stop> {
+    owner_record(tables, &client.name)?.map_or(Ok(()), |_| identities::check_current(tables, client, signer))
+}
+
+/// Ends the delegated sessions of a client that joins or leaves a tenant, where their paths would mean other things.
+/// It cannot take auth mounts along, whose paths are unique in the tenant that it had.
+pub(super) fn change_tenant(tables: &mut Transaction<'_>, index: u64, name: &Name) -> Result<(), Stop> {
     match records::page(tables, name, &Collection::Mounts, None)?.first() {
         Some(Stored { record, .. }) => {
             let message = format!("client `{name}` cannot change its tenant while it has the {}", record.id());
             refuse(ErrorCode::WrongState, message)
         }
-        None => Ok(()),
+        None => Ok(end_sessions(tables, index, name)?),
     }
 }
 
@@ -137,8 +141,11 @@ pub(super) fn approvals(
     existing_owner(tables, owner)?;
     let case = || find_case(tables, requester, body, body.properties().verb, 0);
     match operation {
-        // They stay within the owner's own rights, and so within its tenant.
-        Delegation::Put { .. } | Delegation::Remove(_) => Ok(case()?.unconfined().judge_forbids(circumstances)?),
+        Delegation::Put { .. } | Delegation::Remove(_) => {
+            check_current(tables, requester, &body.client)?;
+            // They stay within the owner's own rights, and so within its tenant.
+            Ok(case()?.unconfined().judge_forbids(circumstances)?)
+        }
         Delegation::LogIn { .. } | Delegation::CreateToken { .. } => {
             case()?.check(circumstances)?;
             Ok(BTreeSet::new())

@@ -82,15 +82,13 @@ pub(crate) fn subjects(tables: &impl Tables, client: &Name) -> Result<BTreeSet<S
 /// Writes a role, within the limits.
 pub(crate) fn store(tables: &mut Transaction<'_>, record: &LoginRoleRecord) -> Result<(), Stop> {
     let row = schema::login_role(&record.role.name);
-    if tables.get(&row)?.is_none()
-        && tables.scan(schema::LOGIN_ROLES, b"", limits::LOGIN_ROLES)?.len() >= limits::LOGIN_ROLES
-    {
-        return refuse(
-            ErrorCode::InvalidArgument,
-            format!("a cluster has at most {} login roles", limits::LOGIN_ROLES),
-        );
+    if tables.get(&row)?.is_none() {
+        if tables.scan(schema::LOGIN_ROLES, b"", limits::LOGIN_ROLES)?.len() >= limits::LOGIN_ROLES {
+            let message = format!("a cluster has at most {} login roles", limits::LOGIN_ROLES);
+            return refuse(ErrorCode::InvalidArgument, message);
+        }
+        delegation::records::check_login_role(tables, &record.role.name)?;
     }
-    delegation::records::check_login_role(tables, &record.role.name)?;
     if record.secret_ids.len() > limits::SECRET_IDS {
         return refuse(
             ErrorCode::InvalidArgument,

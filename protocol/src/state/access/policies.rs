@@ -121,6 +121,7 @@ fn changed(tables: &mut Transaction<'_>, name: &Name) -> Result<Change, Stop> {
 /// Adds clients to a group, or removes them. A removal also drops the consents that the group approved.
 pub(crate) fn regroup(
     tables: &mut Transaction<'_>,
+    index: u64,
     group: &Name,
     clients: &BTreeSet<Name>,
     joins: bool,
@@ -145,7 +146,7 @@ pub(crate) fn regroup(
             tables.put(schema::groups(client), &groups);
         }
         if Tenant::of_group(group).is_some() {
-            delegation::check_tenant_change(tables, client)?;
+            delegation::change_tenant(tables, index, client)?;
         }
         if joins {
             tenants::check_joined(tables, client, group)?;

@@ -121,7 +121,7 @@ impl Owner {
         match self {
             Self::Subject { role, subject, .. } => Name::sanitised(&format!("login/{role}/{subject}")),
             Self::Client { name, .. } => name.clone(),
-            Self::Delegate(delegate) => Name::sanitised(&format!("login/{}", delegate.label().replacen(':', "/", 1))),
+            Self::Delegate(delegate) => delegate.name(),
         }
     }
 

@@ -157,7 +157,14 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, 
         }
     }
     let quotas = &Rules::in_force(tables)?.quotas;
-    let own = waiting.iter().filter(|(by, _)| *by == client.key).count();
+    // An owner's delegated sessions share one quota, since each can make others.
+    let delegator =
+        |requester| Ok::<_, StoreFault>(principals::delegate(tables, requester)?.map(|delegate| delegate.owner));
+    let own_delegator = delegator(&client.key)?;
+    let mut own = 0;
+    for (by, _) in &waiting {
+        own += usize::from(*by == client.key || (own_delegator.is_some() && delegator(by)? == own_delegator));
+    }
     if own >= quotas.proposals_of_client {
         let message = format!("client `{}` has {own} changes waiting for approvals: withdraw one", client.name);
         return refuse(ErrorCode::InvalidArgument, message);

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::store::sweep;
 use self::store::{Origin, SessionRecord};
-use super::identities;
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Circumstances;
 use super::principals::{self, Owner, Rights, RightsSource};
 use super::rights::find_case;
+use super::{delegation, identities};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
@@ -206,7 +206,9 @@ pub(crate) fn admit(
         Command::Session(SessionCommand::Open { role, checked, .. }) => {
             brokered(tables, client, role, checked).and_then(|_| check_policies())
         }
-        Command::Session(SessionCommand::OpenChild { .. }) => check_policies(),
+        Command::Session(SessionCommand::OpenChild { .. }) => {
+            delegation::check_current(tables, client, &body.client).and_then(|()| check_policies())
+        }
         _ if client.key == body.client => no_session(client),
         _ => Ok(()),
     }

@@ -118,10 +118,11 @@ pub(super) fn page(
     Ok(page)
 }
 
-/// The rows of the index for a role, each with whether a login may use that name.
+/// The rows of the index for a role. Its name and role id in lower case are reserved, and a login finds it by the last.
 fn index_rows(owner: &Name, role: &AuthRole) -> BTreeMap<Vec<u8>, Option<Name>> {
-    let row = |name| schema::auth_role_name(&login_name_hash(name), &path(&[owner, &role.mount, &role.name]));
-    BTreeMap::from([(row(role.name.as_str()), None), (row(role.login_name()), Some(role.name.clone()))])
+    let row = |name: &str| schema::auth_role_name(&login_name_hash(name), &path(&[owner, &role.mount, &role.name]));
+    let reserved = [role.name.as_str(), role.login_name()].map(|name| (row(&name.to_ascii_lowercase()), None));
+    reserved.into_iter().chain([(row(role.login_name()), Some(role.name.clone()))]).collect()
 }
 
 pub(super) fn find_role(
@@ -140,13 +141,12 @@ pub(super) fn find_role(
 
 /// Refuses the name of a login role that an auth role has. A login role works at every mount, and Vault ignores case.
 pub(crate) fn check_login_role(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
-    for spelling in [name.to_string(), name.as_str().to_ascii_lowercase()] {
-        if !tables.scan(&schema::auth_role_name(&login_name_hash(&spelling), b""), b"", 1)?.is_empty() {
-            let message = format!("`{name}` is the name or role id of a role in an auth mount: choose another name");
-            return refuse(ErrorCode::AlreadyExists, message);
-        }
+    let reserved = schema::auth_role_name(&login_name_hash(&name.as_str().to_ascii_lowercase()), b"");
+    if tables.scan(&reserved, b"", 1)?.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let message = format!("`{name}` is the name or role id of a role in an auth mount: choose another name");
+    refuse(ErrorCode::AlreadyExists, message)
 }
 
 pub(super) fn check_unchanged(
@@ -186,7 +186,7 @@ fn check_role(tables: &impl Tables, owner: &Name, role: &AuthRole) -> Result<(),
     for found in rows(tables, schema::LOGIN_ROLES) {
         let (row, _) = found?;
         let other = row.get(schema::LOGIN_ROLES.len()..).unwrap_or_default();
-        if other.eq_ignore_ascii_case(role.name.as_str().as_bytes()) || other == role.login_name().as_bytes() {
+        if [role.name.as_str(), role.login_name()].iter().any(|name| other.eq_ignore_ascii_case(name.as_bytes())) {
             let message = format!("the name or role id of role `{}` is that of a login role", role.name);
             return refuse(ErrorCode::AlreadyExists, message);
         }
@@ -199,7 +199,7 @@ fn check_role(tables: &impl Tables, owner: &Name, role: &AuthRole) -> Result<(),
 }
 
 /// Checks a record against its parent, the one that it replaces, and those of other owners.
-pub(super) fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), Stop> {
+fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), Stop> {
     let id = record.id();
     let parent = id.parent().map(|parent| existing(tables, owner, &parent)).transpose()?.map(|parent| parent.record);
     match (record, get(tables, owner, &id)?.map(|before| before.record), parent) {
@@ -217,7 +217,7 @@ pub(super) fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> 
     }
 }
 
-/// Stores a record, within the quotas.
+/// Stores a record, within the quotas. A refusal stores nothing.
 pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
     check_fit(tables, owner, record)?;
     let id = record.id();
@@ -232,16 +232,17 @@ pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name
         created_ms: cx.cluster.time_ms,
     };
     let before = get(tables, owner, &id)?;
-    write(tables, &before.map_or(new, |before| Stored { record: record.clone(), ..before }))?;
+    let freed = before.as_ref().map_or(0, size);
+    let stored = before.map_or(new, |before| Stored { record: record.clone(), ..before });
     let quotas =
         [(owner.as_str(), "an owner", limits::DELEGATION_BYTES_OF_OWNER), ("", "a cluster", limits::DELEGATION_BYTES)];
     for (of, whose, quota) in quotas {
-        if counter(tables, &schema::delegation_size(of))? > quota {
+        if counter(tables, &schema::delegation_size(of))? + size(&stored) > quota + freed {
             let message = format!("the policies, auth roles and secret ids of {whose} have at most {quota} bytes");
             return refuse(ErrorCode::TooLarge, message);
         }
     }
-    Ok(())
+    Ok(write(tables, &stored)?)
 }
 
 /// Removes the expired among a few secret ids. Their hashes are random, so each call looks at others.
@@ -257,9 +258,12 @@ fn sweep(tables: &mut Transaction<'_>, prefix: &[u8], after: &[u8], time_ms: u64
     Ok(())
 }
 
+fn size(stored: &Stored) -> u64 {
+    (row(&stored.owner, &stored.record.id()).len() + encode(stored).len()) as u64
+}
+
 fn resize(tables: &mut Transaction<'_>, stored: &Stored, sign: i64) -> Result<(), StoreFault> {
-    let bytes = row(&stored.owner, &stored.record.id()).len() + encode(stored).len();
-    let change = sign * i64::try_from(bytes).unwrap_or(i64::MAX);
+    let change = sign * i64::try_from(size(stored)).unwrap_or(i64::MAX);
     ["", stored.owner.as_str()].into_iter().try_for_each(|of| add(tables, schema::delegation_size(of), change))
 }
 

@@ -65,11 +65,9 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
         if lost.iter().any(|parent| id.is_within(parent)) {
             continue;
         }
-        if let Err(refusal) = split_stop(records::check_fit(tables, owner, &record))? {
+        if let Err(refusal) = split_stop(records::put(tables, cx, owner, &record))? {
             steps::add(tables, &RestoreStep::Lost(format!("{id} of `{owner}` is not restored: {}", refusal.message)));
             lost.push(id);
-        } else {
-            records::put(tables, cx, owner, &record)?;
         }
     }
     Ok(())

@@ -265,12 +265,12 @@ impl Case {
         Self { confinement: Confinement::Forbidden(confinement::TENANT), ..self }
     }
 
-    /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
     /// The same case without the built-in rules for tenants and sessions.
     pub(crate) fn unconfined(self) -> Self {
         Self { confinement: Confinement::Free, ..self }
     }
 
+    /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
     fn confine(&self, path: Option<&str>, findings: impl FnOnce() -> Findings) -> Findings {
         let forbidden = |rule: &str| Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() };
         self.confinement.forbids(path).map_or_else(findings, forbidden)

@@ -51,8 +51,10 @@ fn tenancy() -> Vec<Command> {
         TenantCommand::Remove(tenant.clone()).into(),
         TenantCommand::List.into(),
         config::ConfigCommand::Show.into(),
-        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::ListTokens(None) }.into(),
-        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::RevokeToken(key) }.into(),
+        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::ListTokens(None) }
+            .into(),
+        delegation::DelegationCommand { owner: name("app"), operation: delegation::Delegation::RevokeToken(key) }
+            .into(),
         config::ConfigCommand::ShowPieces(digest).into(),
         ClientCommand::SetIdentity { name: name("app"), key, overlap_ms: 0 }.into(),
         ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants: [].into() }.into(),

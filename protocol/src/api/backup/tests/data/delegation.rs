@@ -8,9 +8,7 @@ use crate::command::request::{
     ClientCommand, Grant, LoginCommand, LoginRole, Planned, Role, SessionCommand, SessionKey, TenantCommand,
 };
 use crate::holder::release::Revisions;
-use crate::model::delegation::{
-    AclPolicy, AuthMethod, AuthMount, AuthRole, Record, RecordId, SecretId, TokenDetails,
-};
+use crate::model::delegation::{AclPolicy, AuthMethod, AuthMount, AuthRole, Record, RecordId, SecretId, TokenDetails};
 use crate::model::tenant::Tenant;
 use crate::state::access::data_grants::GrantPage;
 use crate::state::access::delegation::records::{self as stored, Stored};
@@ -55,7 +53,14 @@ fn hash(number: u8) -> Digest {
 
 fn secret_id(number: u8, expires_ms: Option<u64>, uses_left: Option<u32>) -> Record {
     let settings = String::new();
-    Record::SecretId(SecretId { mount: name("approle"), role: name("web"), hash: hash(number), expires_ms, uses_left, settings })
+    Record::SecretId(SecretId {
+        mount: name("approle"),
+        role: name("web"),
+        hash: hash(number),
+        expires_ms,
+        uses_left,
+        settings,
+    })
 }
 
 fn token(number: u16) -> NewToken {
@@ -78,7 +83,11 @@ fn delegator(client: &str, number: u16) -> GrantCommand {
 }
 
 fn dismissal() -> ClientCommand {
-    ClientCommand::RemoveGrants { name: name("platform"), grants: [].into(), data_grants: [DataGrant::delegator()].into() }
+    ClientCommand::RemoveGrants {
+        name: name("platform"),
+        grants: [].into(),
+        data_grants: [DataGrant::delegator()].into(),
+    }
 }
 
 impl Cluster {
@@ -123,9 +132,13 @@ impl Cluster {
     }
 
     fn login(&self, secret_id: Option<Digest>, session: u16) -> DelegationCommand {
-        let [mount, role] = [mount("approle"), app_role("web", "")].map(|one| self.stored("platform", &one.id()).unwrap());
+        let [mount, role] =
+            [mount("approle"), app_role("web", "")].map(|one| self.stored("platform", &one.id()).unwrap());
         let checked = mount.requirements(&role);
-        of("platform", Delegation::LogIn { mount: name("approle"), role: name("web"), checked, secret_id, token: token(session) })
+        of(
+            "platform",
+            Delegation::LogIn { mount: name("approle"), role: name("web"), checked, secret_id, token: token(session) },
+        )
     }
 
     fn use_secret_id(&mut self, number: u8, session: u16) -> Result<(Digest, Outcome), Refusal> {
@@ -135,7 +148,8 @@ impl Cluster {
     fn answer_to<A: crate::base::wire::Wire>(&mut self, by: u16, command: impl Into<Command>) -> Result<A, Refusal> {
         let body = self.body(by, None, command);
         let client = sessions::requester(&self.world.tables, &body.client, self.time_ms).unwrap().unwrap().client;
-        let answer = Query { client: &client, body: &body, now_ms: self.time_ms }.answer(&self.world.tables).unwrap()?;
+        let answer =
+            Query { client: &client, body: &body, now_ms: self.time_ms }.answer(&self.world.tables).unwrap()?;
         Ok(decode(&answer).unwrap())
     }
 
@@ -151,11 +165,17 @@ fn a_delegated_session_is_decided_as_its_owner_and_administers_nothing() {
     assert_eq!([key, other].map(|key| cluster.signs(TOKEN, key)), [Ok(()), Err(PermissionDenied)]);
     let requester = sessions::requester(&cluster.world.tables, &identity(TOKEN).public(), cluster.time_ms).unwrap();
     assert_eq!(requester.unwrap().term.unwrap().payer, identity(OWNER).public());
-    assert_eq!(principals::label_of(&cluster.world.tables, &identity(TOKEN).public()).unwrap(), "platform/approle/web:job");
+    assert_eq!(
+        principals::label_of(&cluster.world.tables, &identity(TOKEN).public()).unwrap(),
+        "platform/approle/web:job"
+    );
 
     assert_eq!(code(cluster.store(TOKEN, policy("app", "wider"))), PermissionDenied);
     assert_eq!(code(cluster.ask_about(TOKEN, None, cluster.login(Some(hash(1)), NEXT))), PermissionDenied);
-    assert_eq!(code(cluster.answer_to::<Vec<Session>>(TOKEN, of("platform", Delegation::ListTokens(None)))), PermissionDenied);
+    assert_eq!(
+        code(cluster.answer_to::<Vec<Session>>(TOKEN, of("platform", Delegation::ListTokens(None)))),
+        PermissionDenied
+    );
     let schedule = Action::ScheduleKey { at_ms: cluster.time_ms + HOUR_MS, planned: Planned::Suspend };
     assert_eq!(code(cluster.ask_about(TOKEN, Some(key), schedule.clone())), PermissionDenied);
     cluster.ask_about(OWNER, Some(key), schedule).unwrap();
@@ -223,11 +243,14 @@ fn a_child_has_a_subset_of_the_policies_and_ends_with_its_parent() {
     let mut bound = token(NEXT);
     bound.details.networks.insert("10.0.0.0/8".to_owned());
     let policies = [name("app"), name("other")].into();
-    cluster.ask_about(OWNER, None, of("platform", Delegation::CreateToken { policies, is_orphan: true, token: bound })).unwrap();
+    cluster
+        .ask_about(OWNER, None, of("platform", Delegation::CreateToken { policies, is_orphan: true, token: bound }))
+        .unwrap();
     assert_eq!(code(cluster.ask_about(NEXT, None, create(THIRD, &["app", "deny"], false))), InvalidArgument);
     assert_eq!(code(cluster.ask_about(NEXT, None, create(THIRD, &["app"], true))), PermissionDenied);
     cluster.ask_about(NEXT, None, create(THIRD, &["app"], false)).unwrap();
-    let session: Session = cluster.answer_to(OWNER, of("platform", Delegation::ShowToken(identity(THIRD).public()))).unwrap();
+    let session: Session =
+        cluster.answer_to(OWNER, of("platform", Delegation::ShowToken(identity(THIRD).public()))).unwrap();
     assert!(matches!(session.owner, Owner::Delegate(delegate) if delegate.details.networks.len() == 1));
     cluster.ask_about(NEXT, None, SessionCommand::End).unwrap();
     assert!(!cluster.is_valid(THIRD));
@@ -238,7 +261,8 @@ fn a_secret_id_logs_in_only_while_it_has_time_and_uses_left() {
     let (mut cluster, _) = Cluster::with_owner();
     cluster.store(OWNER, secret_id(2, None, Some(2))).unwrap();
     cluster.store(OWNER, secret_id(3, Some(cluster.time_ms + HOUR_MS), None)).unwrap();
-    let results = [180, 181, 182].map(|session| cluster.use_secret_id(2, session).map(drop).map_err(|refusal| refusal.code));
+    let results =
+        [180, 181, 182].map(|session| cluster.use_secret_id(2, session).map(drop).map_err(|refusal| refusal.code));
     assert_eq!(results, [Ok(()), Ok(()), Err(NotFound)]);
     cluster.use_secret_id(3, 183).unwrap();
     cluster.wait(HOUR_MS);
@@ -254,7 +278,8 @@ fn a_secret_id_logs_in_only_while_it_has_time_and_uses_left() {
 
 #[test]
 fn what_ends_a_session_ends_it_for_good_and_reaches_the_holders() {
-    let new_identity = ClientCommand::SetIdentity { name: name("platform"), key: identity(RIVAL).public(), overlap_ms: HOUR_MS };
+    let new_identity =
+        ClientCommand::SetIdentity { name: name("platform"), key: identity(RIVAL).public(), overlap_ms: HOUR_MS };
     let withdrawals: [(u16, Command, usize); 5] = [
         (OWNER, of("platform", Delegation::Remove(app_role("web", "").id())).into(), 2),
         (OWNER, of("platform", Delegation::Remove(mount("approle").id())).into(), 1),
@@ -269,11 +294,18 @@ fn what_ends_a_session_ends_it_for_good_and_reaches_the_holders() {
         let (_, outcome) = cluster.ask_about(by, None, withdrawal.clone()).unwrap();
         let revisions = Revisions::default();
         revisions.change(&cluster.touched_since(&before, &outcome), || ());
-        assert_eq!((cluster.signs(TOKEN, key), cluster.delegated().len()), (Err(UnknownClient), left), "{withdrawal:?}");
+        assert_eq!(
+            (cluster.signs(TOKEN, key), cluster.delegated().len()),
+            (Err(UnknownClient), left),
+            "{withdrawal:?}"
+        );
         assert_ne!(revisions.of_sessions() + revisions.of(Some(key)), 0, "{withdrawal:?}");
         match left {
             0 => {
-                assert!(cluster.rows(schema::DELEGATION_SIZES).is_empty() && cluster.rows(schema::AUTH_ROLE_NAMES).is_empty());
+                assert!(
+                    cluster.rows(schema::DELEGATION_SIZES).is_empty()
+                        && cluster.rows(schema::AUTH_ROLE_NAMES).is_empty()
+                );
                 cluster.ask(delegator("platform", OWNER)).unwrap();
             }
             4 => continue,
@@ -293,6 +325,69 @@ fn a_created_token_does_not_return_with_the_role() {
     cluster.ask(dismissal()).unwrap();
     cluster.ask(delegator("platform", OWNER)).unwrap();
     assert!(!cluster.is_valid(NEXT));
+}
+
+#[test]
+fn a_long_name_keeps_the_owner_and_the_end_of_the_subject() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let token =
+        NewToken { subject: "system:serviceaccount:a-rather-long-namespace:payments-api".to_owned(), ..token(NEXT) };
+    let create = Delegation::CreateToken { policies: [name("app")].into(), is_orphan: true, token };
+    cluster.ask_about(OWNER, None, of("platform", create)).unwrap();
+    let named = |session| principals::name_of(&cluster.world.tables, &identity(session).public()).unwrap().unwrap();
+    assert_eq!(named(TOKEN).as_str(), "login/platform/approle/web/job");
+    assert_eq!(named(NEXT).as_str(), "login/platform/rviceaccount-a-rather-long-namespace-payments-api");
+}
+
+#[test]
+fn a_token_ends_when_its_owner_joins_a_tenant() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.remove_record(&mount("approle"));
+    cluster.ask_about(OWNER, None, create(NEXT, &["app"], false)).unwrap();
+    let tenant = Tenant::new("acme").unwrap();
+    cluster.ask(TenantCommand::Add(tenant.clone())).unwrap();
+    assert!(cluster.is_valid(NEXT));
+    cluster.ask(Action::AddToGroup { group: tenant.group(), clients: [name("platform")].into() }).unwrap();
+    assert!(!cluster.is_valid(NEXT));
+}
+
+#[test]
+fn a_former_identity_leaves_nothing_that_outlives_its_overlap() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let key = identity(RIVAL).public();
+    cluster.ask(ClientCommand::SetIdentity { name: name("platform"), key, overlap_ms: HOUR_MS }).unwrap();
+    assert_eq!(code(cluster.store(OWNER, secret_id(2, None, None))), PermissionDenied);
+    assert_eq!(code(cluster.ask_about(OWNER, None, child(THIRD))), PermissionDenied);
+    cluster.use_secret_id(1, NEXT).unwrap();
+    cluster.ask_about(RIVAL, None, child(THIRD)).unwrap();
+    cluster.store(THIRD, secret_id(2, None, None)).unwrap();
+    assert!(cluster.is_valid(NEXT));
+    cluster.wait(HOUR_MS);
+    assert!(!cluster.is_valid(NEXT));
+}
+
+#[test]
+fn the_tokens_of_an_owner_share_one_quota_of_proposals() {
+    let (mut cluster, key) = Cluster::with_owner();
+    cluster.add_approver("lead", LEAD);
+    cluster.policy("dual", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    cluster.ask_about(TOKEN, None, create(NEXT, &["app"], false)).unwrap();
+    while cluster.ask_about(TOKEN, Some(key), Action::SuspendKey).is_ok() {}
+    assert!(cluster.ask_about(NEXT, Some(key), Action::SuspendKey).unwrap_err().message.contains("withdraw one"));
+    cluster.ask_about(OWNER, Some(key), Action::SuspendKey).unwrap();
+}
+
+#[test]
+fn an_owner_that_has_filled_its_quota_can_still_narrow_a_policy() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster
+        .world
+        .tables
+        .insert(schema::delegation_size("platform"), encode(&crate::base::limits::DELEGATION_BYTES_OF_OWNER));
+    for record in [policy("new", ""), policy("app", "wider")] {
+        assert_eq!(code(cluster.store(OWNER, record)), ErrorCode::TooLarge);
+    }
+    cluster.store(OWNER, policy("app", "less")).unwrap();
 }
 
 #[test]
@@ -330,10 +425,15 @@ fn a_path_and_a_name_mean_one_thing() {
     cluster.put_as(RIVAL, "rival", mount("approle")).unwrap();
 
     cluster.add_broker();
-    let login_role = |called: &str| LoginCommand::PutRole { role: LoginRole { name: name(called), ..role() }, replace: false };
-    assert_eq!(["web", "Web", "web-id"].map(|called| code(cluster.ask(login_role(called)))), [AlreadyExists; 3]);
+    let login_role =
+        |called: &str| LoginCommand::PutRole { role: LoginRole { name: name(called), ..role() }, replace: false };
+    cluster.store(OWNER, app_role("db", "DB-id")).unwrap();
+    assert_eq!(
+        ["web", "Web", "web-id", "db-id"].map(|called| code(cluster.ask(login_role(called)))),
+        [AlreadyExists; 4]
+    );
     cluster.ask(login_role("CI")).unwrap();
-    for role in [app_role("ci", "ci-id"), app_role("job", "CI"), app_role("job", "web-id")] {
+    for role in [app_role("ci", "ci-id"), app_role("job", "CI"), app_role("job", "ci"), app_role("job", "web-id")] {
         assert_eq!(code(cluster.store(OWNER, role)), AlreadyExists);
     }
     let blind = Delegation::Put { record: policy("app", "other"), replaces: None, parent: None };
@@ -372,6 +472,17 @@ fn records_come_back_when_their_owner_is_confirmed_but_no_counted_secret_id() {
     other.ask(RestoreCommand::Finish).unwrap();
     other.ask(delegator("platform", OWNER)).unwrap();
     assert!(other.delegated().is_empty() && other.rows(schema::RESTORED_OWNERS).is_empty());
+}
+
+#[test]
+fn a_removed_owner_leaves_no_records_in_a_restore() {
+    let (mut old, _) = Cluster::with_owner();
+    let mut saved = old.whole_backup().saved(None);
+    let after = old.history.len() as u64;
+    old.ask(Action::RemoveClient { name: name("platform") }).unwrap();
+    assert_eq!(saved.supplement.additions.owners.len(), 1);
+    saved.updater().replay(&old.history, after);
+    assert!(saved.supplement.additions.owners.is_empty());
 }
 
 #[test]
