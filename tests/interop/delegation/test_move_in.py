@@ -214,6 +214,8 @@ def test_an_oidc_mount_uses_the_client_secret_of_the_agent(vault, cluster, name,
             assert move.run() == (0, {}), move.report
             move.new.session.headers["X-Vault-Namespace"] = name
             started = move.new.put("auth/oidc/oidc/auth_url", redirect_uri=redirect)
+        with owner.agent(tmp_path, f'[[client.issuer]]\nurl = "{url}"\n') as agent:
+            assert Move(vault, agent, owner).run() == (5, {("auth_mount", "oidc"): "partial"})
     assert started["data"]["auth_url"].startswith(f"{url}/authorize?")
 
 
@@ -285,13 +287,47 @@ def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
 
     secrets = {("secret", f"secret/{path}"): "differs" for path in paths[1:]}
     others = dict.fromkeys([("secret", "plain/a"), ("policy", "app"), ("role", "approle/brief")], "differs")
-    assert move.run() == (6, {**secrets, **others, ("role", "approle/app"): "held"}), move.report
-    assert move.writes == ["/v1/secret/data/behind"]
+    assert move.run() == (6, {**secrets, **others, ("role", "approle/app"): "differs"}), move.report
+    assert move.writes == ["/v1/secret/data/behind"] and "admits logins" in move.reason("approle/app")
     assert move.run("--overwrite") == (6, secrets), move.report
+    assert {(one["kind"], one["name"]) for one in move.report["replaced"]} == others.keys()
+    assert not any("rotated" in path for path in move.writes)
+    assert move.run("--append-versions") == (6, secrets), move.report
     assert new.get("plain/a") == {"v": VALUE} and new.get("sys/policies/acl/app")["policy"] == READ
     assert new.get("auth/approle/role/brief")["token_bound_cidrs"] == []
     current = {path: new.get(f"secret/data/{path}")["data"]["v"] for path in ("behind", "ahead", "forked", "rotated")}
     assert current == {"behind": "old", "ahead": "new", "forked": "new", "rotated": "old"}
+
+
+def test_secrets_wait_for_their_lifetime_and_warnings_are_repeated(move):
+    old, new = move.old, move.new
+    old.put("secret/config", delete_version_after="1h")
+    old.put("secret/data/brief", data={"v": VALUE})
+    new.put("secret/data/own", data={"v": VALUE})
+    old.put("sys/mounts/taken", type="kv")
+    new.put("sys/mounts/taken", type="transit")
+    old.put("sys/policies/acl/admin", policy='path "sys/policies/*" { capabilities = ["update"] }')
+    old.put("sys/auth/approle", type="approle")
+    old.put("auth/approle/role/daemon", token_period="1h")
+
+    mounts = {("kv_mount", "secret"): "differs", ("folder", "secret/"): "held", ("kv_mount", "taken"): "differs"}
+    warned = dict.fromkeys([("policy", "admin"), ("role", "approle/daemon")], "partial")
+    assert move.run("--dry-run") == (6, mounts), move.report
+    for _ in range(2):
+        assert move.run() == (6, mounts | warned), move.report
+    assert new.get("secret/data/brief") is None
+    move.run("--overwrite")
+    assert new.get("secret/data/brief")["metadata"]["deletion_time"]
+
+
+def test_a_list_that_is_cut_short_is_left_behind(move):
+    def cut_short(_method, path, _body):
+        listing = {"data": {"keys": ["a"]}, "warnings": ["cut short"]}
+        return listing if path.startswith("/v1/secret/metadata/?") else None
+
+    with proxy(move.vault.url, cut_short) as (source, _):
+        done = move.command(source=source)
+    assert done.returncode == 5 and "cut short" in done.stdout, done
 
 
 def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
@@ -407,11 +443,13 @@ def test_an_interrupted_move_is_finished_and_a_wrong_copy_is_found(move):
     old.put("secret/destroy/cut", versions=[1])
     old.put("sys/auth/approle", type="approle")
     old.put("auth/approle/role/app", token_ttl=60)
-    outages = [503]
+    outages, lost_reads = [503], []
 
     def intercept(method, path, body):
         if method != "POST":
-            return None
+            return lost_reads.pop() if lost_reads and path.endswith("/role/app") else None
+        if path.endswith("/role/app"):
+            lost_reads.append(503)
         if path.endswith("/cut") and b'"cas":1' in body:
             return 400
         if path.endswith("/flaky") and outages:

@@ -124,7 +124,7 @@ def test_a_move_of_secrets_and_the_way_back(tool, cluster, vault, name, tmp_path
         new.write("auth/approle/role/shop", token_policies="later")
         new.write("sys/auth/more", type="approle", config={"max_lease_ttl": "2h"})
         back = run("bash", "-c", block("bash", "--overwrite"), env=env, check=False)
-    assert back.returncode == 5 and "transit" in back.stdout, back
+    assert back.returncode == 5 and "transit" in back.stdout and "token role" not in back.stdout, back
     current = vault.client.read("secret/data/shop/db")["data"]
     assert (current["data"], current["metadata"]["version"]) == ({"user": "<bob>", "host": "db"}, 2)
     assert vault.client.read("plain/a")["data"] == {"b": "c"}

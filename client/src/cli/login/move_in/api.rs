@@ -1,4 +1,4 @@
-//! Calls of Vault's HTTP API. Only a [`Target`] can write. No error repeats a body, which may hold a secret.
+//! Calls of Vault's HTTP API. Only a [`Target`] can write. Errors repeat only the `errors` of a reply.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -23,8 +23,8 @@ const MESSAGE_CHARS: usize = 300;
 pub(super) type Fields = Map<String, Value>;
 pub(super) type Called<T = ()> = Result<T, Fault>;
 
-/// A server that is only read.
-pub(super) struct Source {
+/// A server, as far as it is read.
+pub(super) struct Server {
     /// What messages call it.
     side: &'static str,
     url: String,
@@ -34,7 +34,7 @@ pub(super) struct Source {
     deadline: Duration,
 }
 
-pub(super) struct Target(Source);
+pub(super) struct Target(Server);
 
 #[derive(Deserialize)]
 struct Reply<T> {
@@ -63,7 +63,7 @@ fn message(status: u16, body: &[u8]) -> String {
     }
 }
 
-impl Source {
+impl Server {
     pub(super) fn new(
         side: &'static str,
         url: &str,
@@ -125,10 +125,19 @@ impl Source {
 
     /// The `data` of a reply, if the path exists.
     pub(super) async fn query<T: DeserializeOwned>(&self, path: &str, query: &str) -> Called<Option<T>> {
+        Ok(self.get(path, query).await?.data)
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str, query: &str) -> Called<Reply<T>> {
         match self.send(path, query, None).await? {
-            (404, _) => Ok(None),
-            (status, body) => Ok(self.reply(path, status, &body)?.data),
+            (404, _) => Ok(Reply { data: None, warnings: None }),
+            (status, body) => self.reply(path, status, &body),
         }
+    }
+
+    /// The warnings with which a path is read.
+    pub(super) async fn warnings(&self, path: &str) -> Called<Vec<String>> {
+        Ok(self.get::<IgnoredAny>(path, "").await?.warnings.unwrap_or_default())
     }
 
     pub(super) async fn read(&self, path: &str) -> Called<Option<Fields>> {
@@ -147,7 +156,12 @@ impl Source {
         struct Keys {
             keys: Option<Vec<String>>,
         }
-        Ok(self.query::<Keys>(path, "?list=true").await?.and_then(|list| list.keys).unwrap_or_default())
+        let Reply { data, warnings } = self.get::<Keys>(path, "?list=true").await?;
+        // It may say that the list was cut short.
+        match warnings.unwrap_or_default().first() {
+            Some(warning) => Err(Fault::new(Cause::Refused, format!("the {} warns of {path}: {warning}", self.side))),
+            None => Ok(data.and_then(|list| list.keys).unwrap_or_default()),
+        }
     }
 
     /// A table of mounts, by their paths without the last slash. Each has the fields of its `config` beside its own.
@@ -163,7 +177,7 @@ impl Source {
 }
 
 impl Target {
-    pub(super) const fn new(server: Source) -> Self {
+    pub(super) const fn new(server: Server) -> Self {
         Self(server)
     }
 
@@ -184,9 +198,9 @@ impl Target {
 }
 
 impl Deref for Target {
-    type Target = Source;
+    type Target = Server;
 
-    fn deref(&self) -> &Source {
+    fn deref(&self) -> &Server {
         &self.0
     }
 }

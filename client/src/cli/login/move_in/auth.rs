@@ -1,9 +1,11 @@
 //! Auth mounts, their configuration and their roles.
 
+use std::cell::Cell;
+
 use serde_json::{Value, json};
 use symbolon_protocol::limits::SESSION_MS;
 
-use super::api::{Called, Fields, Source};
+use super::api::{Called, Fields, Server};
 use super::identity::Restrictions;
 use super::mover::Mover;
 use super::policies::Carried;
@@ -104,14 +106,24 @@ pub(super) async fn carry(mover: &Mover<'_>, policies: &Carried) -> Done {
     });
     let roles = roles.await?.concat();
     let carried = mover.each(Some("roles"), &roles, async |(mount, is_carried, name)| {
+        let is_new = Cell::new(false);
         let carry = async || {
             if !*is_carried {
                 return Err(Fault::new(Cause::Held, "its mount is left behind"));
             }
             restrictions.check(&mount.fields)?;
-            mount.carry_role(mover, policies, name).await
+            mount.carry_role(mover, policies, name, &is_new).await
         };
-        mover.carry(ROLE, &format!("{}/{name}", mount.path), carry).await?;
+        let step = async || match carry().await {
+            Err(fault) if fault.cause == Cause::Held && mover.target.read(&mount.role_path(name)).await?.is_some() => {
+                Err(Fault::new(
+                    Cause::Differs,
+                    format!("{}, yet the target has the role, and admits logins", fault.reason),
+                ))
+            }
+            outcome => outcome,
+        };
+        mover.carry(ROLE, &format!("{}/{name}", mount.path), step).await?;
         mount.list_secret_ids(mover, name).await
     });
     carried.await.map(drop)
@@ -177,7 +189,7 @@ impl Mount {
         Ok(outcome)
     }
 
-    async fn role(&self, server: &Source, path: &str) -> Called<Option<Fields>> {
+    async fn role(&self, server: &Server, path: &str) -> Called<Option<Fields>> {
         let Some(mut role) = server.read(path).await? else { return Ok(None) };
         if self.is_app_role() {
             role.extend(server.existing::<Fields>(&format!("{path}/role-id")).await?);
@@ -185,8 +197,19 @@ impl Mount {
         Ok(Some(role))
     }
 
-    async fn carry_role(&self, mover: &Mover<'_>, policies: &Carried, name: &str) -> Called<Outcome> {
-        let path = format!("auth/{}/role/{name}", self.path);
+    fn role_path(&self, name: &str) -> String {
+        format!("auth/{}/role/{name}", self.path)
+    }
+
+    /// `is_new` remembers over repetitions that the target lacked the role.
+    async fn carry_role(
+        &self,
+        mover: &Mover<'_>,
+        policies: &Carried,
+        name: &str,
+        is_new: &Cell<bool>,
+    ) -> Called<Outcome> {
+        let path = self.role_path(name);
         let role = self.role(&mover.source, &path).await?;
         let role = role.ok_or_else(|| Fault::new(Cause::Refused, "the source lists it, but does not show it"))?;
         let wanted = self.method.role.select(&role)?;
@@ -196,10 +219,11 @@ impl Mount {
         }
         let read = async || self.role(&mover.target, &path).await;
         let present = read().await?;
+        is_new.set(is_new.get() || present.is_none());
         let record = Record { kind: ROLE, name: &format!("{}/{name}", self.path), path: &path, wanted: &wanted };
         let outcome = record.converge(mover, present.as_ref(), false, read).await;
         // What the target has made of it may admit more.
-        if present.is_none() && outcome.as_ref().is_err_and(|fault| fault.cause == Cause::Differs) {
+        if is_new.get() && outcome.as_ref().is_err_and(|fault| fault.cause == Cause::Differs) {
             mover.target.delete(&path).await?;
         }
         outcome

@@ -9,7 +9,7 @@ use symbolon_client::secrets::SecretPath;
 use super::api::{Called, Fields};
 use super::mover::Mover;
 use super::report::{Cause, Fault, KV_MOUNT, Outcome, SECRET};
-use super::settings::{Record, only, text};
+use super::settings::{Record, has, only, text};
 use super::value::Secret;
 use super::versions::{self, RULES, limit_versions};
 use crate::cli::common::out::Done;
@@ -50,7 +50,7 @@ pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>)
         .map(drop)
 }
 
-/// Returns the mount if the target has it, whatever became of its settings.
+/// Returns the mount if its secrets can be copied.
 async fn carry_mount<'a>(
     mover: &Mover<'_>,
     path: &'a str,
@@ -61,26 +61,30 @@ async fn carry_mount<'a>(
     let Some(enabled) = mover.attempt(KV_MOUNT, path, enable).await? else { return Ok(None) };
     let mount = Mount { path, is_versioned, is_pretended: mover.args.dry_run && enabled == Outcome::Copied };
     let configure = async || Ok(enabled.max(mount.configure(mover).await?).max(mount.tune(mover, fields).await?));
-    mover.carry(KV_MOUNT, path, configure).await?;
-    Ok(Some(mount))
+    if mover.carry(KV_MOUNT, path, configure).await? {
+        return Ok(Some(mount));
+    }
+    let checked = mover.attempt("folder", &format!("{path}/"), async || mount.check_lifetime(mover).await).await?;
+    Ok(checked.map(|()| mount))
 }
 
 async fn enable(mover: &Mover<'_>, path: &str, fields: &Fields, versioned: bool) -> Called<Outcome> {
-    let exists = async || {
-        let mounts = mover.target.mounts("sys/mounts").await?;
-        Called::Ok(mounts.get(path).and_then(is_versioned) == Some(versioned))
-    };
-    if exists().await? {
-        return Ok(Outcome::Unchanged);
-    }
-    if mover.args.dry_run {
-        return Ok(Outcome::Copied);
+    let present = async || Called::Ok(mover.target.mounts("sys/mounts").await?.remove(path));
+    let fits = |mount: &Fields| is_versioned(mount) == Some(versioned);
+    match present().await? {
+        Some(mount) if fits(&mount) => return Ok(Outcome::Unchanged),
+        // An agent lists `secret` before anybody has chosen its version.
+        Some(_) if path != "secret" => {
+            return Err(Fault::new(Cause::Differs, "the target has another engine or KV version at this path"));
+        }
+        _ if mover.args.dry_run => return Ok(Outcome::Copied),
+        _ => {}
     }
     let mut body = only(fields, "options local seal_wrap");
     body.insert("type".to_owned(), "kv".into());
     let warnings = mover.target.write(&format!("sys/mounts/{path}"), json!(body).to_string()).await?;
     // Policies reach only the mounts that are listed.
-    match exists().await? {
+    match present().await?.as_ref().is_some_and(fits) {
         true => Ok(Outcome::Copied),
         false => Err(Fault::new(Cause::Refused, format!("the target does not list it: {}", warnings.join("; ")))),
     }
@@ -149,6 +153,21 @@ impl Mount<'_> {
         record.converge(mover, Some(&present), is_vacant, async || mover.target.read(&path).await).await
     }
 
+    /// A version's lifetime is fixed when it is written, so no later run could add it.
+    async fn check_lifetime(&self, mover: &Mover<'_>) -> Called {
+        const LIFETIME: &str = "delete_version_after";
+        if !self.is_versioned {
+            return Ok(());
+        }
+        let path = format!("{}/config", self.path);
+        let wanted: Fields = mover.source.existing(&path).await?;
+        let present = mover.target.read(&path).await?.unwrap_or_default();
+        match has(&wanted, LIFETIME) && wanted.get(LIFETIME) != present.get(LIFETIME) {
+            true => Err(Fault::new(Cause::Held, format!("its secrets would lack the mount's `{LIFETIME}`"))),
+            false => Ok(()),
+        }
+    }
+
     async fn secret(&self, mover: &Mover<'_>, path: &str) -> Called<Outcome> {
         self.check_path(path)?;
         if self.is_versioned {
@@ -160,7 +179,7 @@ impl Mount<'_> {
         if !self.is_pretended {
             match mover.target.query::<Secret>(&path, "").await? {
                 Some(present) if present == wanted => return Ok(Outcome::Unchanged),
-                Some(_) => mover.may_replace("another value")?,
+                Some(_) => mover.may_replace(SECRET, &path, "another value")?,
                 None => {}
             }
         }

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use symbolon_files::secret::SecretFile;
 use zeroize::Zeroizing;
 
-use self::api::{Source, Target};
+use self::api::{Server, Target};
 use self::mover::Mover;
 use super::read_secret;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
@@ -58,6 +58,9 @@ pub(crate) struct Args {
     /// Replace policies, roles, settings and KV version 1 secrets that differ in the target
     #[arg(long)]
     overwrite: bool,
+    /// Add a KV version 2 secret's later versions although the target's own can no longer be compared with the source
+    #[arg(long)]
+    append_versions: bool,
     /// Also copy the roles whose logins Vault may restrict by MFA, entities or groups; those restrictions are lost
     #[arg(long)]
     ignore_identity: bool,
@@ -81,7 +84,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let from_token = token(args.from_token_file.as_ref(), "from")?;
     let to_token = token(args.to_token_file.as_ref(), "to")?;
     let deadline = context.deadline(KEY_DEADLINE);
-    let source = Source::new(
+    let source = Server::new(
         "source",
         &args.from,
         args.from_ca_file.as_deref(),
@@ -90,7 +93,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         deadline,
     )?;
     let target =
-        Source::new("target", &args.to, args.to_ca_file.as_deref(), args.to_namespace.clone(), to_token, deadline)?;
+        Server::new("target", &args.to, args.to_ca_file.as_deref(), args.to_namespace.clone(), to_token, deadline)?;
     let mover = Mover::new(context, &args, source, Target::new(target));
 
     let engines = mover

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Args;
-use super::api::{Called, Source, Target};
+use super::api::{Called, Server, Target};
 use super::report::{Cause, Fault, Outcome, Report};
 use crate::cli::common::context::Context;
 use crate::cli::common::meter::Meter;
@@ -17,14 +17,14 @@ const PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1
 
 pub(super) struct Mover<'a> {
     pub(super) args: &'a Args,
-    pub(super) source: Source,
+    pub(super) source: Server,
     pub(super) target: Target,
     meter: Meter,
     report: RefCell<Report>,
 }
 
 impl<'a> Mover<'a> {
-    pub(super) fn new(context: &Context, args: &'a Args, source: Source, target: Target) -> Self {
+    pub(super) fn new(context: &Context, args: &'a Args, source: Server, target: Target) -> Self {
         Self { args, source, target, meter: Meter::new(context), report: RefCell::new(Report::new(args.dry_run)) }
     }
 
@@ -84,18 +84,23 @@ impl<'a> Mover<'a> {
     }
 
     /// Refuses to replace something in the target, unless that was asked for.
-    pub(super) fn may_replace(&self, what: &str) -> Called {
-        match self.args.overwrite {
-            true => Ok(()),
-            false => Err(Fault::new(Cause::Differs, format!("the target has {what}; --overwrite replaces that"))),
+    pub(super) fn may_replace(&self, kind: &'static str, name: &str, what: &str) -> Called {
+        if !self.args.overwrite {
+            return Err(Fault::new(Cause::Differs, format!("the target has {what}; --overwrite replaces that")));
+        }
+        self.report.borrow_mut().replace(kind, name);
+        Ok(())
+    }
+
+    /// Lists the target's warnings about an item, which say what will not work as in Vault.
+    pub(super) fn warn(&self, kind: &'static str, name: &str, warnings: Vec<String>) {
+        for warning in warnings {
+            self.leave(kind, name, Cause::Partial, warning);
         }
     }
 
-    /// Writes to the target. Its warnings say what will not work as in Vault.
     pub(super) async fn write(&self, kind: &'static str, name: &str, path: &str, body: String) -> Called {
-        for warning in self.target.write(path, body).await? {
-            self.leave(kind, name, Cause::Partial, warning);
-        }
+        self.warn(kind, name, self.target.write(path, body).await?);
         Ok(())
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::api::{Called, Source};
+use symbolon_client::delegation::DEFAULT_POLICY;
+
+use super::api::{Called, Server};
 use super::mover::Mover;
 use super::report::{Cause, Fault, Outcome, POLICY};
 use super::settings::{Record, only, text};
@@ -11,8 +13,6 @@ use crate::cli::common::out::Done;
 const FOLDER: &str = "sys/policies/acl";
 /// No role can have the first, and the second bounds only the agents in Vault's own registry.
 const BUILT_IN: [&str; 2] = ["root", "default-ceiling"];
-/// What an agent shows until an owner writes `default`.
-const AGENT_DEFAULT: &str = include_str!("../../../../../agent/src/auth/acl/default.hcl");
 const UNENFORCED: [&str; 8] = [
     "allowed_parameters",
     "denied_parameters",
@@ -42,7 +42,7 @@ async fn carry_one(mover: &Mover<'_>, name: &str) -> Called<Outcome> {
     let read = async || mover.target.read(&path).await;
     let present = read().await?;
     let is_vacant =
-        name == "default" && present.as_ref().is_some_and(|present| text(present, "policy") == AGENT_DEFAULT);
+        name == "default" && present.as_ref().is_some_and(|present| text(present, "policy") == DEFAULT_POLICY);
     let record = Record { kind: POLICY, name, path: &path, wanted: &wanted };
     let outcome = record.converge(mover, present.as_ref(), is_vacant, read).await?;
     match unenforced(text(&wanted, "policy")).filter(|_| mover.args.dry_run && outcome == Outcome::Copied) {
@@ -64,7 +64,7 @@ impl Carried {
     /// Checks that a role's policy means the same on both sides. A missing one may deny, or narrow a wider path of another.
     pub(super) async fn check(&self, mover: &Mover<'_>, name: &str) -> Called {
         let name = name.trim().to_lowercase();
-        let exists = async |server: &Source| match server.read(&format!("{FOLDER}/{name}")).await {
+        let exists = async |server: &Server| match server.read(&format!("{FOLDER}/{name}")).await {
             Err(fault) if fault.cause == Cause::Denied => Ok(true),
             found => found.map(|policy| policy.is_some()),
         };

@@ -9,7 +9,7 @@ use symbolon_protocol::error::ErrorCode;
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Stop};
 
-/// Why something is left behind. The last one in a report decides the exit code.
+/// Why something is left behind. The greatest in a report decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     /// The agent has no such thing, or Vault does not give it out.
@@ -17,7 +17,7 @@ pub(super) enum Cause {
     /// The item was copied without this.
     Partial,
     Refused,
-    /// A role would have more access than it had.
+    /// A role would have more access than it had, or secrets would last longer.
     Held,
     Denied,
     Differs,
@@ -59,7 +59,7 @@ impl Serialize for Cause {
 pub(super) struct Fault {
     pub(super) cause: Cause,
     /// It never holds a secret's value, or the name of one of its fields.
-    reason: String,
+    pub(super) reason: String,
 }
 
 impl Fault {
@@ -95,11 +95,19 @@ struct Left {
     fault: Fault,
 }
 
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Replaced {
+    kind: &'static str,
+    name: String,
+}
+
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
     dry_run: bool,
     /// By kind.
     carried: BTreeMap<&'static str, Count>,
+    /// What `--overwrite` applies to.
+    replaced: BTreeSet<Replaced>,
     left_behind: BTreeSet<Left>,
 }
 
@@ -112,7 +120,7 @@ pub(super) const ROLE: &str = "role";
 impl Report {
     pub(super) fn new(dry_run: bool) -> Self {
         let carried = [KV_MOUNT, SECRET, POLICY, AUTH_MOUNT, ROLE].map(|kind| (kind, Count::default()));
-        Self { dry_run, carried: carried.into(), left_behind: BTreeSet::new() }
+        Self { dry_run, carried: carried.into(), replaced: BTreeSet::new(), left_behind: BTreeSet::new() }
     }
 
     pub(super) fn count(&mut self, kind: &'static str, outcome: Outcome) {
@@ -121,6 +129,10 @@ impl Report {
             Outcome::Copied => count.copied += 1,
             Outcome::Unchanged => count.unchanged += 1,
         }
+    }
+
+    pub(super) fn replace(&mut self, kind: &'static str, name: &str) {
+        self.replaced.insert(Replaced { kind, name: name.to_owned() });
     }
 
     pub(super) fn leave(&mut self, kind: &'static str, name: &str, fault: Fault) {
@@ -141,6 +153,11 @@ impl Report {
         let rows = (self.carried.iter())
             .map(|(kind, count)| vec![kind.replace('_', " "), count.copied.to_string(), count.unchanged.to_string()]);
         out.table(&["KIND", if self.dry_run { "TO COPY" } else { "COPIED" }, "UNCHANGED"], rows.collect())?;
+        if !self.replaced.is_empty() {
+            out.block(if self.dry_run { "\nTo replace:" } else { "\nReplaced:" })?;
+            let rows = self.replaced.iter().map(|Replaced { kind, name }| vec![kind.replace('_', " "), name.clone()]);
+            out.table(&["KIND", "NAME"], rows.collect())?;
+        }
         if self.left_behind.is_empty() {
             out.block("\nNothing is left behind.")?;
         } else {

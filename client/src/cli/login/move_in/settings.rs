@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::api::{Called, Fields};
 use super::mover::Mover;
-use super::report::{Cause, Fault, Outcome};
+use super::report::{Cause, Fault, KV_MOUNT, Outcome, SECRET};
 
 /// Vault's earlier names, which it shows beside the present ones.
 const FORMER_NAMES: [(&str, &str); 7] = [
@@ -127,8 +127,12 @@ impl Record<'_> {
         read: impl AsyncFn() -> Called<Option<Fields>>,
     ) -> Called<Outcome> {
         match present.map(|present| differences(self.wanted, present)) {
-            Some(None) => return Ok(Outcome::Unchanged),
-            Some(Some(names)) if !is_vacant => mover.may_replace(&format!("another {names}"))?,
+            Some(None) if matches!(self.kind, KV_MOUNT | SECRET) => return Ok(Outcome::Unchanged),
+            Some(None) => {
+                mover.warn(self.kind, self.name, mover.target.warnings(self.path).await?);
+                return Ok(Outcome::Unchanged);
+            }
+            Some(Some(names)) if !is_vacant => mover.may_replace(self.kind, self.name, &format!("another {names}"))?,
             _ => {}
         }
         if mover.args.dry_run {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use symbolon_protocol::limits::SECRET_VERSIONS;
 
-use super::api::{Called, Fields, Source};
+use super::api::{Called, Fields, Server};
 use super::mover::Mover;
 use super::report::{Cause, Fault, Outcome, SECRET};
 use super::settings::{Record, only};
@@ -65,7 +65,7 @@ pub(super) fn limit_versions(mover: &Mover<'_>, kind: &'static str, name: &str, 
 }
 
 impl History {
-    async fn read(server: &Source, place: &Place) -> Called<Option<Self>> {
+    async fn read(server: &Server, place: &Place) -> Called<Option<Self>> {
         #[derive(Deserialize)]
         struct Version {
             data: Option<Secret>,
@@ -92,7 +92,7 @@ impl History {
     }
 
     /// Checks that `copy` is this history or a start of it, so that further versions hide no change of the target's.
-    fn check_start(&self, copy: &Self, overwrite: bool) -> Called {
+    fn check_start(&self, copy: &Self, appends: bool) -> Called {
         let current = copy.current_version;
         if current > self.current_version || copy.states().any(|(number, _)| *number > current) {
             return differs("the target has later versions".to_owned());
@@ -103,9 +103,9 @@ impl History {
         }
         match (self.values.contains_key(&current), copy.values.contains_key(&current)) {
             (true, false) => differs(format!("version {current} is deleted in the target")),
-            (false, true) if current < self.current_version && !overwrite => differs(format!(
-                "the target's version {current} is gone from the source, so it cannot be compared; --overwrite adds the \
-                 later ones"
+            (false, true) if current < self.current_version && !appends => differs(format!(
+                "the target's version {current} is gone from the source, so it cannot be compared; --append-versions adds \
+                 the later ones"
             )),
             _ => Ok(()),
         }
@@ -127,11 +127,13 @@ impl History {
         leave(Cause::Differs, "versions that are deleted only in the source", &|number, _| {
             is_copied(number) && !self.values.contains_key(number)
         });
-        leave(Cause::Partial, "versions whose `delete_version_after` counts from the copy", &|number, state| {
-            let expires = |state: &State| !state.deletion_time.is_empty();
-            is_copied(number)
-                && self.values.contains_key(number)
-                && (expires(state) || copy.state(*number).is_some_and(expires))
+        let is_in_both = |number: &u32| is_copied(number) && self.values.contains_key(number);
+        let copy_expires = |number: &u32| copy.state(*number).is_some_and(|state| !state.deletion_time.is_empty());
+        leave(Cause::Partial, "versions whose `delete_version_after` counts from the copy", &|number, _| {
+            is_in_both(number) && copy_expires(number)
+        });
+        leave(Cause::Differs, "versions that expire only in the source", &|number, state| {
+            is_in_both(number) && !state.deletion_time.is_empty() && !copy_expires(number)
         });
     }
 }
@@ -153,7 +155,7 @@ pub(super) async fn carry(mover: &Mover<'_>, mount: &str, path: &str, is_pretend
     source.values.retain(|_, value| value.check_size().is_ok());
 
     let present = if is_pretended { None } else { History::read(&mover.target, &place).await? };
-    present.iter().try_for_each(|present| source.check_start(present, mover.args.overwrite))?;
+    present.iter().try_for_each(|present| source.check_start(present, mover.args.append_versions))?;
     let mut outcome = carry_settings(mover, &place, &source, present.as_ref()).await?;
     let mut copy = present.unwrap_or_default();
     if copy.current_version < source.current_version || !copy.placeholders.is_empty() {
