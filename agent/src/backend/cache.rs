@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::Error;
 use symbolon_protocol::limits::DELEGATION_CACHE_MS;
+use tokio::sync::watch;
 
 /// How long a change that another client made can go unnoticed. A change of an owner's records waits as long.
 const TTL: Duration = Duration::from_millis(DELEGATION_CACHE_MS);
@@ -46,15 +47,32 @@ struct Entry<V> {
     value: V,
     asked: Instant,
     changes: u64,
-    is_being_renewed: bool,
+    /// Closes when the caller that renews the entry has its answer, or gives up.
+    renewal: Option<watch::Receiver<()>>,
+}
+
+/// What a caller does about an entry.
+enum Turn<V> {
+    Use(V),
+    /// It asks the cluster, and holds this meanwhile if it does so for all.
+    Ask(Option<watch::Sender<()>>),
+    /// It waits for the renewal. If all asked whenever an answer is slow, the next one would be slower still.
+    Wait(watch::Receiver<()>),
 }
 
 impl<V: Clone> Entry<V> {
-    /// The value, unless the caller has to ask the cluster.
-    fn serve(&mut self, now: Instant, changes: u64) -> Option<V> {
-        let age = now - self.asked;
-        let renews = age >= RENEWAL_AGE && !std::mem::replace(&mut self.is_being_renewed, true);
-        (age < TTL && self.changes == changes && !renews).then(|| self.value.clone())
+    fn turn(&mut self, now: Instant, changes: u64) -> Turn<V> {
+        let age = now.saturating_duration_since(self.asked);
+        match self.renewal.as_ref().filter(|renewal| renewal.has_changed().is_ok()) {
+            _ if self.changes != changes => Turn::Ask(None),
+            Some(renewal) if age >= TTL => Turn::Wait(renewal.clone()),
+            None if age >= RENEWAL_AGE => {
+                let (sender, receiver) = watch::channel(());
+                self.renewal = Some(receiver);
+                Turn::Ask(Some(sender))
+            }
+            _ => Turn::Use(self.value.clone()),
+        }
     }
 }
 
@@ -84,20 +102,34 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         fetch: impl Future<Output = Result<Option<V>, Error>>,
     ) -> Result<Option<V>, Error> {
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let arrived = Instant::now();
+        let next_turn = || match lock().get_mut(key).filter(|_| age == Age::Recent) {
+            Some(entry) => entry.turn(arrived, self.changes.load(Ordering::SeqCst)),
+            None => Turn::Ask(None),
+        };
+        let mut turn = next_turn();
+        if let Turn::Wait(renewal) = &mut turn {
+            _ = Box::pin(tokio::time::timeout(TTL, renewal.changed())).await;
+            turn = next_turn();
+        }
+        let _renewing = match turn {
+            Turn::Use(value) => return Ok(Some(value)),
+            Turn::Ask(renewing) => renewing,
+            Turn::Wait(_) => None,
+        };
         let asked = Instant::now();
         let changes = self.changes.load(Ordering::SeqCst);
-        let cached = lock().get_mut(key).filter(|_| age == Age::Recent).and_then(|entry| entry.serve(asked, changes));
-        if cached.is_some() {
-            return Ok(cached);
-        }
         let found = Box::pin(fetch).await?;
         let mut entries = lock();
         if entries.len() >= CAPACITY {
             entries.clear();
         }
+        // A later question may have had its answer first.
+        if entries.get(key).is_some_and(|entry| entry.asked > asked) {
+            return Ok(found);
+        }
         entries.remove(key);
-        entries
-            .extend(found.clone().map(|value| (key.clone(), Entry { value, asked, changes, is_being_renewed: false })));
+        entries.extend(found.clone().map(|value| (key.clone(), Entry { value, asked, changes, renewal: None })));
         Ok(found)
     }
 }
@@ -109,11 +141,24 @@ mod tests {
     #[test]
     fn one_caller_renews_an_entry_and_none_gets_it_once_it_has_expired() {
         let callers = |age_ms, changes| {
-            let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, is_being_renewed: false };
+            let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, renewal: None };
             let now = entry.asked + Duration::from_millis(age_ms);
-            [(); 3].map(|()| entry.serve(now, changes).is_some())
+            let turns = [(); 3].map(|()| entry.turn(now, changes));
+            turns.map(|turn| match turn {
+                Turn::Use(()) => "use",
+                Turn::Ask(_) => "ask",
+                Turn::Wait(_) => "wait",
+            })
         };
-        assert_eq!([callers(899, 0), callers(900, 0)], [[true; 3], [false, true, true]]);
-        assert_eq!([callers(1_000, 0), callers(0, 1)], [[false; 3]; 2]);
+        assert_eq!([callers(899, 0), callers(900, 0)], [["use"; 3], ["ask", "use", "use"]]);
+        assert_eq!([callers(1_000, 0), callers(0, 1)], [["ask", "wait", "wait"], ["ask"; 3]]);
+    }
+
+    #[test]
+    fn a_renewal_that_is_given_up_passes_to_the_next_caller() {
+        let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, renewal: None };
+        let now = entry.asked + TTL;
+        drop(entry.turn(now, 0));
+        assert!(matches!(entry.turn(now, 0), Turn::Ask(Some(_))));
     }
 }
