@@ -49,6 +49,19 @@ impl Bearer {
     pub(crate) fn as_owner(&self) -> Option<&Arc<Delegator>> {
         self.minter.delegator.as_ref().filter(|_| self.delegate.is_none())
     }
+
+    /// The owner and the delegate of a delegated token.
+    pub(crate) fn delegated(&self) -> Option<(&Delegator, &Delegate)> {
+        self.minter.delegator.as_deref().zip(self.delegate.as_deref())
+    }
+
+    pub(crate) fn has_owner_of(&self, other: &Self) -> bool {
+        self.minter
+            .delegator
+            .as_ref()
+            .zip(other.minter.delegator.as_ref())
+            .is_some_and(|(own, other)| Arc::ptr_eq(own, other))
+    }
 }
 
 impl Credentials {

@@ -48,7 +48,7 @@ impl Delegator {
 
     /// Its records and sessions, as `client` may see and change them.
     pub(crate) async fn seen_by(&self, client: Client) -> Result<Delegations, Error> {
-        let Some(caller) = self.backend.caller(Age::Recent).await? else {
+        let Some(caller) = self.majority.caller(Age::Recent).await? else {
             let message = "policies and auth methods need state version 4: run `symbolon cluster upgrade`";
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         };

@@ -13,11 +13,11 @@ use symbolon_protocol::limits::{LABELS_BYTES, VALIDITY_SLACK_MS};
 use symbolon_protocol::payload::ContentRule;
 
 use super::catalog::{Labels, entries, named};
-use super::error::{Error, Result, bad, own};
+use super::error::{Error, ErrorKind, Result, bad, own};
 use super::mounted::Mounted;
 use super::settings::Settings;
 use super::state::Engines;
-use crate::backend::{Age, Backend, Input, Key, Template};
+use crate::backend::{Age, Backend, Input, Key, Scope, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;
 
@@ -70,15 +70,17 @@ impl Mounted<'_> {
     pub(super) async fn existing_key(&self, name: &str) -> Result<Key> {
         let missing = || Error::bad(format!("there is no signing key {:?} in the cluster", excerpt(name)));
         // Its policies speak only of this mount, and the owner may control other keys.
-        let is_own = name.starts_with(&format!("{}/", self.mount.path))
-            || self.mount.authority.as_ref().is_some_and(|own| own.as_str() == name);
-        if self.delegated.is_some() && !is_own {
-            let message =
-                format!("permission denied: a token with policies names only keys below {}/", self.mount.path);
-            return Err(Error::new(super::error::ErrorKind::Denied, message));
-        }
+        let is_free = self.delegated.is_none() || self.mount.authority.as_ref().is_some_and(|own| own.as_str() == name);
+        let mount = format!("{}/", self.mount.path);
+        let check_within = |path: &str| {
+            let message = format!("permission denied: a token with policies names only keys below {mount}");
+            (is_free || path.starts_with(&mount)).then_some(()).ok_or(Error::new(ErrorKind::Denied, message))
+        };
+        check_within(name)?;
         let key = Box::pin(self.caller.key(&Name::new(name).map_err(|_| missing())?, Age::Fresh)).await?;
-        key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)
+        let key = key.filter(|key| key.purpose() == KeyPurpose::Sign).ok_or_else(missing)?;
+        // The successor of a Transit key is named below that key, which may be called like this mount.
+        check_within(Scope::of(&key).0.prefix()).map(|()| key)
     }
 
     /// The key of a new CA. It has the `suite` that the call names, and is as strong as its `key_bits`.

@@ -23,12 +23,20 @@ use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
+/// The text of the ACL policy `default`, until an owner writes another.
+pub const DEFAULT_POLICY: &str = include_str!("default-policy.hcl");
+
 /// What one owner has delegated. Reads are one node's word, unless the client [asks a majority](Client::by_majority).
 ///
 /// Every method fails with `permission_denied` unless the owner has the role `delegator`, and otherwise as the table has it.
 pub struct Delegations {
     client: Client,
     owner: Name,
+}
+
+/// Returns once no agent uses the records and mounts that it has read so far.
+pub async fn outlast_caches() {
+    tokio::time::sleep(Duration::from_millis(DELEGATION_CACHE_MS)).await;
 }
 
 impl Client {
@@ -40,7 +48,6 @@ impl Client {
     }
 }
 
-#[expect(clippy::missing_errors_doc, reason = "the type states them")]
 impl Delegations {
     /// Changes take the identity of the owner, or of its own child session. Whoever may list clients can read.
     #[must_use]
@@ -60,10 +67,9 @@ impl Delegations {
         self.client.order_command(self.command(operation)).await.map(drop)
     }
 
-    /// Returns once no agent uses what it has read before.
     async fn change(&self, operation: Delegation) -> Result<AccessChange, Error> {
         let change = self.client.change_access(&self.owner, self.command(operation)).await?;
-        tokio::time::sleep(Duration::from_millis(DELEGATION_CACHE_MS)).await;
+        outlast_caches().await;
         Ok(change)
     }
 

@@ -116,6 +116,14 @@ pub struct Tokens {
     access: Option<Zeroizing<String>>,
 }
 
+impl Tokens {
+    /// The access token, if the issuer gave one.
+    #[must_use]
+    pub fn access(&self) -> Option<&str> {
+        self.access.as_deref().map(String::as_str)
+    }
+}
+
 /// An issuer's error, as RFC 6749 has it.
 struct IssuerError {
     code: String,
@@ -197,14 +205,17 @@ impl SignIn {
 
     /// Posts a form as this application.
     async fn post(&self, url: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
+        let encoded = |text: &str| Zeroizing::new(form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
+        let basic = |secret: &str| {
+            let credentials = Zeroizing::new(format!("{}:{}", *encoded(&self.client_id), *encoded(secret)));
+            Zeroizing::new(STANDARD.encode(&credentials))
+        };
         let mut web = self.web.clone();
         let form = match (&self.client_secret, self.client_auth()) {
             (None, _) => self.form(pairs),
             (Some(secret), ClientAuth::Post) => self.form(&[pairs, &[("client_secret", secret.as_str())]].concat()),
             (Some(secret), ClientAuth::Basic) => {
-                let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-                let credentials = Zeroizing::new(format!("{}:{}", encoded(&self.client_id), encoded(secret)));
-                web.authorization = Some(Zeroizing::new(format!("Basic {}", STANDARD.encode(&credentials))));
+                web.authorization = Some(Zeroizing::new(format!("Basic {}", *basic(secret))));
                 form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
             }
         };
@@ -213,7 +224,9 @@ impl SignIn {
         if let Some((Value::String(text), secret)) =
             answer.get_mut("error_description").zip(self.client_secret.as_ref())
         {
-            *text = text.replace(secret.as_str(), "(hidden)");
+            for spelling in [basic(secret), encoded(secret), secret.clone()] {
+                *text = text.replace(spelling.as_str(), "(hidden)");
+            }
         }
         Ok(answer)
     }

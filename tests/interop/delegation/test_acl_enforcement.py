@@ -1,6 +1,7 @@
 """What policies rely on beyond Vault's algorithm: conditional writes, one path for each thing, and prompt changes."""
 
 import hashlib
+import re
 import threading
 
 import boto3
@@ -250,3 +251,23 @@ def test_a_token_stays_in_its_namespace_however_that_is_spelt(cluster, root, tok
         ("data/db", "kv"),
     ]:
         assert tokens["anything"].call("GET", path, namespace=namespace).status == 403, path
+
+
+def test_an_authority_gets_no_transit_key_that_is_named_like_its_own(cluster, root, tokens, name):
+    root.ok("POST", f"transit/keys/{name}", {"type": "ed25519"})
+    root.ok("POST", f"transit/keys/{name}/config", {"deletion_allowed": True})
+    root.ok("DELETE", f"transit/keys/{name}")
+    root.ok("POST", f"transit/keys/{name}", {"type": "ed25519"})
+    (successor,) = set(re.findall(rf"{name}/[0-9a-f]{{8}}", cluster.cli("key", "list")))
+    root.ok("POST", f"sys/mounts/{name}", {"type": "ssh"})
+    answer = tokens["anything"].call("POST", f"{name}/config/ca", {"key_ref": successor})
+    assert answer.status == 403 and "names only keys below" in answer.text
+
+
+def test_another_agent_knows_a_new_kv_version_when_the_call_returns(root, second, name):
+    other = Caller(second, root.token)
+    root.ok("POST", f"sys/mounts/{name}", {"type": "kv"})
+    other.ok("POST", f"{name}/app", {"n": 1})
+    root.ok("POST", f"sys/mounts/{name}/tune", {"options": {"version": "2"}})
+    other.ok("POST", f"{name}/data/app", {"data": {"n": 2}})
+    assert root.call("GET", f"{name}/data/app").json["data"]["data"] == {"n": 2}

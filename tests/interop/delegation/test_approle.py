@@ -241,3 +241,29 @@ def test_a_changed_role_binds_renewals_and_a_removed_one_ends_its_tokens(twins):
     assert "policies have changed" in token.refusal("auth/token/renew-self")
     api.call("DELETE", path).raise_for_status()
     assert not token.is_valid()
+
+
+def test_a_token_is_not_renewed_past_a_lowered_limit(twins):
+    api = twins.agent
+    path, login = add_role(twins)
+    token = api.using(api.write("auth/approle/login", **login))
+    api.write(path, token_max_ttl=1)
+    assert "past the max TTL" in token.refusal("auth/token/renew-self")
+
+
+def test_only_its_owners_tokens_renew_a_token_for_it(running, twins):
+    _, login = add_role(twins, {"token_bound_cidrs": ELSEWHERE})
+    token = twins.agent.write("auth/approle/login", **login)["client_token"]
+    stranger = Api(running.agent.vault, running.agent.token)
+    for action in ("lookup", "renew"):
+        assert "another owner's" in stranger.refusal(f"auth/token/{action}", token=token)
+        twins.agent.write(f"auth/token/{action}", token=token)
+
+
+def test_an_address_that_keeps_failing_logs_in_with_a_secret_id_that_is_known(twins):
+    _, login = add_role(twins)
+    _, other = add_role(twins)
+    api = twins.agent
+    assert api.log_in("approle", **login).ok
+    wait_for("the limit", lambda: api.log_in("approle", **login | {"secret_id": "x"}).status_code == 429, interval=0)
+    assert api.log_in("approle", **login).ok and api.log_in("approle", **other).ok

@@ -151,3 +151,12 @@ def test_a_token_ends_on_time_with_its_children_unless_it_is_renewed(twins):
     assert periodic.is_valid()
     assert parent.call("POST", "auth/token/renew-self").status_code == 403
     wait_for("the end of the period", lambda: not periodic.is_valid(), 0.3)
+
+
+def test_a_mistyped_policy_gets_vaults_warning(twins):
+    found = twins.each(lambda api: api.call("POST", CREATE, policies=["reader", "raeder"]).json()["warnings"])
+    assert found == (['Policy "raeder" does not exist'],) * 2
+
+
+def test_a_refusal_to_administer_names_no_capability(twins):
+    assert "no policy grants that" in child(twins.agent, policies=["reader"]).refusal("sys/policies/acl/x", policy="#")

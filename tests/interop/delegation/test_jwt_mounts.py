@@ -170,7 +170,6 @@ def test_keys_and_registered_claims_are_checked_as_in_vault(twins, issuer, ellip
     assert surprises(cases, decide) == {}
 
 
-@pytest.mark.xfail(reason="a key without an id verifies every token that it has signed")
 def test_a_token_that_names_its_key_needs_a_key_with_that_id(twins, elliptic, monkeypatch):
     (key,) = elliptic.key_set()["keys"]
     monkeypatch.setattr(elliptic, "key_set", lambda: {"keys": [{name: key[name] for name in key.keys() - {"kid"}}]})
@@ -294,10 +293,11 @@ def test_sign_ins_are_decided_as_in_vault(twins, issuer):
     assert {name: decided for name, decided in found.items() if decided != cases[name][0]} == {}
 
 
-@pytest.mark.xfail(reason="both tokens come in one reply of the issuer, and `at_hash` is not checked")
 def test_an_id_token_with_the_hash_of_another_access_token_is_refused(twins, issuer, monkeypatch):
     monkeypatch.setattr(issuer, "changes", {"at_hash": b64url(sha256(b"other").digest()[:16])})
     assert twins.accept(lambda api: sign_in(api, "oidc")) == NEITHER
+    monkeypatch.setattr(issuer, "changes", {"at_hash": b64url(sha256(b"a").digest()[:16])})
+    assert twins.accept(lambda api: sign_in(api, "oidc")) == BOTH
 
 
 def test_the_vault_command_signs_in_with_the_scopes_of_the_default_role(twins, running, issuer, tool, tmp_path):
@@ -358,3 +358,7 @@ def test_an_agent_calls_no_stored_server_that_its_own_configuration_lacks(twins,
         assert not sign_in(api, "oidc").ok
         assert len(issuer.requests) == before
         assert api.log_in("static", role="job", jwt=token_of(issuer)).ok
+
+
+def test_a_leeway_has_a_limit(twins):
+    assert "clock_skew_leeway" in twins.agent.refusal("auth/jwt/role/lax", **JOBS, clock_skew_leeway=9_999_999_999)

@@ -176,3 +176,19 @@ def test_the_approval_of_an_owners_command_carries_it_out(cluster, approver, nam
                 assert f"policy/{policy}" not in records(owner.root)
                 cluster.cli("approval", "approve", proposal, identity=approver)
                 assert records(owner.root)[f"policy/{policy}"] == encrypting("orders")
+
+
+def test_an_approved_policy_binds_when_the_approval_returns(cluster, approver, name, tmp_path):
+    with serving(cluster, name, tmp_path) as owner:
+        put_policies(owner.root, app=encrypting("orders"))
+        token = child_of(owner.root, "app")
+        with cedar_policy(cluster, name, f'@approval("1 of {name}")' + forbid_adding(name)):
+            proposal = proposal_of(owner.root.call("POST", "/sys/policies/acl/app", policy=encrypting("other")))
+
+            def rights():
+                reply = token.call("POST", "/sys/capabilities-self", paths=["transit/encrypt/orders"])
+                return reply.json()["capabilities"]
+
+            assert rights() != ["deny"]
+            cluster.cli("approval", "approve", proposal, identity=approver)
+            assert rights() == ["deny"]

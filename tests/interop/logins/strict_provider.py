@@ -6,7 +6,7 @@ import ssl
 import threading
 from base64 import b64decode
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import unquote_plus
+from urllib.parse import quote_plus, unquote_plus
 
 from harness import BIN, run
 from issuer import AUDIENCE, PERSON, Handler, Issuer
@@ -58,7 +58,9 @@ class Provider(Issuer):
         else:
             way, client, secret = POST, given.get("client_id"), given.get("client_secret")
         if client != AUDIENCE or (self.takes and (way, secret) != (self.takes, SECRET)):
-            return {"error": "invalid_client", "error_description": f"No client has the secret {secret} by {way}."}
+            sent = header or quote_plus(secret or "")
+            description = f"No client has the secret {secret} by {way}. It was sent as {sent}."
+            return {"error": "invalid_client", "error_description": description}
         return None
 
     def answer(self, path, given):

@@ -83,7 +83,7 @@ def test_the_command_sends_its_secret_in_one_way(broker, add_role, secret_file, 
 
 
 def test_a_refusal_has_the_providers_words_but_not_the_secret(add_role, broker_with, secret_file, tmp_path):
-    words = f"invalid_client: No client has the secret (hidden) by {BASIC}."
+    words = f"invalid_client: No client has the secret (hidden) by {BASIC}. It was sent as (hidden)."
     with Provider(POST) as provider:
         role, broker = add_role(method=for_people(provider.url)), broker_with(entry(provider, WITH_SECRET))
         refused = sign_in(broker, role)

@@ -54,8 +54,8 @@ pub(super) struct Call<'a> {
     pub(super) fields: Fields,
     /// For a delegated session.
     pub(super) permit: Option<Permit<'a>>,
-    /// Whether the token is an owner's, or delegated by one. Policies reach no mount that is not recorded.
-    pub(super) records_mounts: bool,
+    /// Whether the token is an owner's, or delegated by one.
+    pub(super) has_owner: bool,
 }
 
 impl Call<'_> {

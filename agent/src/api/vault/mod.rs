@@ -90,10 +90,10 @@ impl http::Api for Api {
         }
         let body = request.body(BODY_BYTES).await?;
         let fields = if matches!(verb, Verb::Write | Verb::Patch) { Fields::parse(&body)? } else { query };
-        let records_mounts = bearer.minter.delegator.is_some();
-        let mut call = Call { backend: &bearer.backend, engines, verb, fields, permit: None, records_mounts };
+        let has_owner = bearer.minter.delegator.is_some();
+        let mut call = Call { backend: &bearer.backend, engines, verb, fields, permit: None, has_owner };
         let caller = Caller { credentials, bearer: &bearer, token: &token };
-        let delegated = bearer.minter.delegator.as_deref().zip(bearer.delegate.as_deref());
+        let delegated = bearer.delegated();
         // These need no name, and so work while the cluster is down.
         if let ["auth", "token", "lookup" | "lookup-self" | "renew" | "renew-self" | "revoke" | "revoke-self"]
         | ["sys", "tools", ..] = segments.as_slice()
@@ -107,6 +107,10 @@ impl http::Api for Api {
         if let Some((delegator, delegate)) = delegated {
             acl = guard::acl(delegator, delegate, request.peer()).await?;
             guard::check_spelling(request.method(), path)?;
+            // Otherwise the refusal would name a capability, and granting that would not help.
+            if access::is_served(own) {
+                access::owner(&bearer)?;
+            }
             match Permit::new(delegator, &acl, verb, &namespace, own, path.ends_with('/')) {
                 Ok(permit) => call.permit = Some(permit),
                 Err(refusal) => return published(tenant.as_ref(), refusal).await,

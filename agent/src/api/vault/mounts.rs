@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use symbolon_client::Name;
+use symbolon_client::delegation::outlast_caches;
 use symbolon_client::mounts::{Engine, Mount, MountPage};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
@@ -357,7 +358,8 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         _ => return bad("only Transit, KV, PKI, SSH and database engines are supported"),
     };
     let needs_record = is_v1 || !matches!(engine, Engine::Kv | Engine::Transit);
-    let is_strict = place.page.is_strict || needs_record || call.records_mounts;
+    // An owner's policies reach no mount that is not recorded.
+    let is_strict = place.page.is_strict || needs_record || call.has_owner;
     if engine.is_authority() && place.path.len() > AUTHORITY_PATH_BYTES {
         return bad(format!("the path of a PKI or SSH mount has at most {AUTHORITY_PATH_BYTES} bytes"));
     }
@@ -371,7 +373,7 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
                     let mount = unversioned(call, mount, place).await?;
                     let mount = configured(mount, &call.fields, &call.fields.object("config")?)?;
                     call.backend.put_mount(mount, None).await?;
-                    no_content()
+                    changed(true).await
                 }
                 (true, false) => bad(format!("path is already in use at {}/, by KV version 1", mount.path)),
                 // It would tune the mount, at a path that policies take for another call.
@@ -407,9 +409,10 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
                             .await?
                             .is_some_and(|now| now.engine == engine && is_unversioned(&now) == is_v1) =>
                 {
-                    return no_content();
+                    return changed(is_v1).await;
                 }
-                recorded => return recorded.map_err(Error::from).and_then(|()| no_content()),
+                Err(error) => return Err(error.into()),
+                Ok(()) => return changed(is_v1).await,
             }
         }
     };
@@ -417,6 +420,14 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
         return bad(format!("the mount cannot be recorded: {why}"));
     }
     enable_unrecorded(own, engine, Some(&why))
+}
+
+/// The reply to a change of a mount. After one of its KV version, other agents would misread paths until they know it.
+async fn changed(has_other_version: bool) -> Result<Reply> {
+    if has_other_version {
+        outlast_caches().await;
+    }
+    no_content()
 }
 
 /// Vault refuses this, but scripts for release 0.2.0 enable their mounts at every start.
@@ -433,7 +444,7 @@ async fn enable_again(call: &Call<'_>, present: Mount, place: &Place) -> Result<
         Err(error) if Failure::of(&error) == Failure::Denied && !changes_leases => {
             warned(format!("the mount exists, and keeps its settings: {error}"))
         }
-        changed => changed.map_err(Error::from).and_then(|()| no_content()),
+        stored => stored.map_err(Error::from).and_then(|()| no_content()),
     }
 }
 
@@ -468,10 +479,11 @@ async fn tune(call: &Call<'_>, place: &Place) -> Result<Reply> {
         }
         _ => return bad("a KV mount goes only from version 1 to version 2"),
     }
+    let has_other_version = is_unversioned(&mount) != is_unversioned(&before);
     if mount != before {
         call.backend.put_mount(mount, place.recorded().cloned()).await?;
     }
-    no_content()
+    changed(has_other_version).await
 }
 
 async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
@@ -479,5 +491,5 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
         return bad("this mount is not recorded, and only a prefix of names: delete its keys or secrets");
     };
     call.backend.remove_mount(mount).await?;
-    no_content()
+    changed(is_unversioned(mount)).await
 }

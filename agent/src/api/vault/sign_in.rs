@@ -12,6 +12,7 @@ use super::auth::{Entrance, Found};
 use super::error::{Error, Result, bad};
 use super::reply::{Reply, data};
 use crate::auth::login::{Failure, Login, Nonce, user_info};
+use crate::auth::methods::jwt::check_tokens;
 use crate::base::fields::{Fields, URL_SAFE, decode};
 
 const LIFETIME_MS: u64 = 600_000;
@@ -79,7 +80,7 @@ pub(super) async fn finish(entrance: &Entrance<'_>, query: &Fields) -> Result<Re
     let tokens = match &found {
         Found::Brokered(broker) => broker.exchange(peer, &state.role, exchange).await?,
         Found::Delegated(mount, role) => {
-            mount.call(peer, role, async { exchange.await.map_err(Failure::Unavailable) }).await?
+            mount.call(peer, role, async { check_tokens(exchange.await.map_err(Failure::Unavailable)?) }).await?
         }
     };
     let user_info = user_info(&issuer, &tokens).await;

@@ -12,13 +12,13 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 
+pub(crate) use symbolon_client::delegation::DEFAULT_POLICY as DEFAULT_TEXT;
+
 use self::pattern::Pattern;
 pub(crate) use self::policy::{Capabilities, Capability, Policy};
 
 /// The name of the policy that tokens have unless they are made without it.
 pub(crate) const DEFAULT: &str = "default";
-/// Its text, until an owner writes another.
-pub(crate) const DEFAULT_TEXT: &str = include_str!("default.hcl");
 /// What Vault calls an owner's own rights. No policy has this name.
 pub(crate) const ROOT: &str = "root";
 

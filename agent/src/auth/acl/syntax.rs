@@ -156,12 +156,16 @@ fn token_length(text: &str) -> Result<usize, &'static str> {
         Some('{' | '}' | '[' | ']' | ',' | '=') if !text.starts_with("==") => Ok(1),
         Some(c) if c.is_whitespace() => Ok(until(|c| !c.is_whitespace())),
         Some(c) if is_word(c) => Ok(until(|c| !is_word(c))),
-        _ if text.starts_with('#') || text.starts_with("//") => Ok(until(|c| c == '\n')),
+        // An editor may show what follows such a character as rules.
+        _ if text.starts_with('#') || text.starts_with("//") => match text.split_at(until(|c| c == '\n')).0 {
+            comment if comment.trim_end().contains('\r') => Err("a comment has a carriage return: end lines with LF"),
+            comment => Ok(comment.len()),
+        },
         _ if let Some(comment) = text.strip_prefix("/*") => {
             comment.find("*/").map(|end| end + "/**/".len()).ok_or("the comment is not closed")
         }
         Some('"') => string_length(text),
-        _ => Err("a character is not expected here"),
+        _ => Err("a character is not expected here: a policy is UTF-8, with straight double quotes"),
     }
 }
 

@@ -60,6 +60,13 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
 }
 
 #[test]
+fn a_comment_hides_no_rule_behind_a_carriage_return() {
+    let denial = rule("a", "deny");
+    assert!(Policy::parse(&format!("# secrets\r{denial}")).is_err());
+    assert_eq!(acl(&[&format!("# secrets\r\n{denial}")]).at("a").names(), ["deny"]);
+}
+
+#[test]
 fn no_text_exhausts_the_stack() {
     for piece in ["[", "{", "!", "-", "(", "a ", "a = ", "\"${", "a {", "\"a\" ", "[for a in ", "= ", "[] ", "{\"a\":"]
     {

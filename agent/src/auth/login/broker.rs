@@ -292,6 +292,7 @@ impl Broker {
             algorithms: &[],
             leeway_s: LEEWAY_S,
             is_reviewed: settings.token_review.is_some() && matches!(role.role.method, LoginMethod::Kubernetes(_)),
+            needs_key_id: false,
         };
         let mut claims = jwt::verify(&issuer, &expected, login.credential).await?;
         jwt::check_party(rule, &expected.audiences, &claims)?;

@@ -16,6 +16,10 @@ pub(crate) enum Failure {
     Unavailable(Error),
 }
 
+pub(in crate::auth) fn refused<T>(reason: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure::Refused(reason.into()))
+}
+
 impl Failure {
     pub(in crate::auth) const fn outcome(&self) -> Outcome {
         match self {

@@ -215,11 +215,13 @@ pub(in crate::auth) fn client_secret(settings: &IssuerSettings) -> Result<Option
     settings.client_secret_file.as_ref().map(read).transpose()
 }
 
+/// The position of an issuer's entry, and its URL as a role spells it.
+type IssuerId = (Option<usize>, String);
+
 /// The issuers that are configured, or that a login role has named.
 pub(super) struct Issuers {
     entries: Vec<IssuerSettings>,
-    /// By the position of their entry, and by their URL as roles spell it.
-    known: Mutex<HashMap<(Option<usize>, String), Arc<Issuer>>>,
+    known: Mutex<HashMap<IssuerId, Arc<Issuer>>>,
 }
 
 impl Issuers {

@@ -1,5 +1,6 @@
 //! Checks a signed token against what a role expects. No reason for a refusal repeats any part of the token.
 
+use aws_lc_rs::digest;
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,7 +14,7 @@ use symbolon_client::logins::TokenRule;
 use symbolon_client::oidc::NONCE_PREFIX;
 use symbolon_protocol::internal::check_subject;
 
-use super::failure::Failure;
+use super::failure::{Failure, refused};
 use super::issuers::Issuer;
 use super::key_set::IssuerKey;
 
@@ -27,10 +28,6 @@ const NOT_YET_VALID: &str = "the token is not valid yet";
 /// Algorithms that a refusal may name.
 const OTHER_ALGORITHMS: [&str; 7] = ["none", "HS256", "HS384", "HS512", "ES256K", "Ed25519", "Ed448"];
 const ES512: &str = "ES512";
-
-fn refused<T>(reason: impl Into<String>) -> Result<T, Failure> {
-    Err(Failure::Refused(reason.into()))
-}
 
 fn invalid_claim(name: &str) -> Failure {
     Failure::Refused(format!("the token has no valid claim `{name}`"))
@@ -46,6 +43,8 @@ pub(in crate::auth) struct Expected<'a> {
     pub(in crate::auth) leeway_s: u64,
     /// Whether Kubernetes reviews the token afterwards. That of a legacy Secret has neither an audience nor an expiry.
     pub(in crate::auth) is_reviewed: bool,
+    /// Whether a key without an id is left out for a token that names its key.
+    pub(in crate::auth) needs_key_id: bool,
 }
 
 impl Expected<'_> {
@@ -111,8 +110,8 @@ pub(in crate::auth) async fn verify(issuer: &Issuer, expected: &Expected<'_>, to
     let validation = expected.validation(header.alg);
     let check = |keys: &[IssuerKey]| {
         let fits = |key: &&IssuerKey| {
-            key.key.family() == signed.family()
-                && key.id.as_ref().zip(header.kid.as_ref()).is_none_or(|(one, other)| one == other)
+            let is_named = header.kid.is_none() || key.id == header.kid || (key.id.is_none() && !expected.needs_key_id);
+            is_named && key.key.family() == signed.family()
         };
         keys.iter().filter(fits).find_map(|key| match signed.decode(&key.key, &validation) {
             Ok(claims) => Some(Ok(claims)),
@@ -138,6 +137,25 @@ pub(in crate::auth) fn unverified_claims(token: &str) -> Result<Value, Failure> 
     parse(token)?;
     let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
     claims.and_then(|json| serde_json::from_slice(&json).ok()).map_or_else(|| refused("the token has no claims"), Ok)
+}
+
+/// Refuses an ID token whose `at_hash` is that of another access token (OpenID Connect Core, 3.1.3.8).
+pub(in crate::auth) fn check_access_token(id_token: &str, access_token: &str) -> Result<(), Failure> {
+    let algorithm = match parse(id_token)?.algorithm.get(2..) {
+        Some("256") => &digest::SHA256,
+        Some("384") => &digest::SHA384,
+        Some("512") => &digest::SHA512,
+        // The standard names no hash for EdDSA.
+        _ => return Ok(()),
+    };
+    let hash = digest::digest(algorithm, access_token.as_bytes());
+    let (left_half, _) = hash.as_ref().split_at(algorithm.output_len() / 2);
+    match unverified_claims(id_token)?.get("at_hash").and_then(Value::as_str) {
+        Some(given) if given != URL_SAFE_NO_PAD.encode(left_half) => {
+            refused("the token's `at_hash` is that of another access token")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Adds the claims that only the UserInfo endpoint has, if it speaks of the same subject.

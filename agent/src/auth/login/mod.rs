@@ -12,5 +12,6 @@ mod web_identity;
 
 pub(crate) use self::broker::{Broker, ConsoleLogin, Login, NO_BROKER, user_info};
 pub(crate) use self::failure::Failure;
+pub(super) use self::failure::refused;
 pub(crate) use self::jwt::Nonce;
 pub(crate) use self::web_identity::{DURATIONS_S, WebIdentity};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
 use symbolon_client::delegation::AuthRole;
-use symbolon_client::oidc::SignIn;
+use symbolon_client::oidc::{SignIn, Tokens};
 use symbolon_client::{Error, now_ms};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
@@ -19,12 +19,13 @@ use super::settings::{Subject, TokenSettings, matches};
 use crate::auth::login::issuers::{Issuer, client_secret};
 use crate::auth::login::jwt::{self, Expected, LEEWAY_S};
 use crate::auth::login::key_set::IssuerKey;
-use crate::auth::login::{Failure, Login, Nonce};
+use crate::auth::login::{Failure, Login, Nonce, refused};
 
 /// How long before its expiry a token is valid that has no other time, unless the role says.
 const NOT_BEFORE_LEEWAY_S: u64 = 150;
 /// The algorithm of ID tokens, unless the mount lists others.
 const SIGN_IN_ALGORITHM: &str = "RS256";
+const NO_SECRET: &str = "sign-ins send no client secret: the agent's [[client.issuer]] has no `client_secret_file`";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -43,10 +44,6 @@ pub(crate) struct Config {
 
 fn invalid<T>(message: &str) -> Result<T, Error> {
     Err(Error::new(ErrorCode::InvalidArgument, message))
-}
-
-fn refused<T>(reason: impl Into<String>) -> Result<T, Failure> {
-    Err(Failure::Refused(reason.into()))
 }
 
 impl Config {
@@ -83,6 +80,12 @@ impl Config {
             );
         }
         issuer.keys().await.map(drop).or_else(|failure| invalid(&failure.to_string()))
+    }
+
+    /// A warning if people are to sign in without a client secret, which most issuers demand.
+    pub(crate) fn warning(&self, servers: &Servers) -> Option<String> {
+        let has_no_secret = |issuer: Arc<Issuer>| issuer.settings.client_secret_file.is_none();
+        (!self.oidc_client_id.is_empty() && self.issuer(servers).is_ok_and(has_no_secret)).then(|| NO_SECRET.to_owned())
     }
 
     /// The application with which the people of a role sign in.
@@ -133,6 +136,11 @@ fn check_types(claims: &Value) -> Result<(), Failure> {
     let is_wrong = |name: &&str| claims.get(name).is_some_and(|given| !given.is_null() && !fits(name, given));
     let wrong = ["iss", "sub", "jti", "iat"].into_iter().find(is_wrong);
     wrong.map_or(Ok(()), |name| refused(format!("the token has no valid claim `{name}`")))
+}
+
+/// Refuses the answer to a sign-in unless its two tokens belong together.
+pub(crate) fn check_tokens(tokens: Tokens) -> Result<Tokens, Failure> {
+    tokens.access().map_or(Ok(()), |access| jwt::check_access_token(&tokens.id, access)).map(|()| tokens)
 }
 
 /// Refuses an ID token unless it has a subject, and was issued to this application (OpenID Connect Core, 3.1.3.7).
@@ -187,6 +195,7 @@ impl RoleSettings {
             algorithms: if has_signed_in && listed.is_empty() { &usual } else { listed },
             leeway_s: if self.clock_skew_leeway == 0 { LEEWAY_S } else { self.clock_skew_leeway },
             is_reviewed: false,
+            needs_key_id: config.jwt_validation_pubkeys.is_empty(),
         };
         let mut claims = jwt::verify(&*config.issuer(servers)?, &expected, login.credential).await?;
         login.nonce.check(&claims)?;

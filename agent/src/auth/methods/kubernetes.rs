@@ -11,7 +11,7 @@ use symbolon_protocol::error::ErrorCode;
 use super::servers::{Named, Servers};
 use super::settings::{Subject, TokenSettings, matches};
 use crate::auth::login::token_review::Reviewer;
-use crate::auth::login::{Failure, jwt};
+use crate::auth::login::{Failure, jwt, refused};
 
 const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// The claim that names the Secret of a legacy token.
@@ -66,10 +66,6 @@ pub(crate) struct RoleSettings {
     pub(crate) alias_name_source: String,
     #[serde(flatten)]
     pub(crate) token: TokenSettings,
-}
-
-fn refused<T>(reason: &str) -> Result<T, Failure> {
-    Err(Failure::Refused(reason.to_owned()))
 }
 
 impl RoleSettings {

@@ -17,16 +17,16 @@ use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
 use super::settings::{MountSettings, Subject, TokenSettings, admits, parse};
-use super::{approle, jwt, kubernetes};
+use super::{Sought, approle, jwt, kubernetes};
 use crate::auth::delegator::Delegator;
 use crate::auth::login::limiter::{Source, network};
-use crate::auth::login::{Failure, Login};
+use crate::auth::login::{Failure, Login, refused};
 use crate::auth::sessions::{Minter, Purpose};
 use crate::backend::Age;
 use crate::base::metrics::{METRICS, Outcome};
 
-/// The roles that are remembered as found.
-const KNOWN_ROLES: usize = 65_536;
+/// The roles and secret ids that are remembered as found.
+const KNOWN: usize = 65_536;
 /// How often a login is checked again because its role has changed.
 const ATTEMPTS: usize = 3;
 
@@ -48,10 +48,6 @@ pub(crate) struct Granted {
     pub(crate) text: Zeroizing<String>,
     pub(crate) policies: BTreeSet<Name>,
     pub(crate) token: NewToken,
-}
-
-fn refused<T>(reason: &str) -> Result<T, Failure> {
-    Err(Failure::Refused(reason.to_owned()))
 }
 
 impl Mount {
@@ -116,19 +112,35 @@ impl Mount {
 
     /// The role that a login names. An address that keeps failing finds only those that were found before.
     pub(crate) async fn role(&self, peer: IpAddr, name: &str) -> Result<Option<Role>, Error> {
+        self.look_up(&self.source(peer, None), Sought::Role(self.key(name)), self.fetch_role(name, Age::Recent)).await
+    }
+
+    /// Asks the cluster, unless a source that keeps failing seeks something that was not found before.
+    async fn look_up<T>(
+        &self,
+        source: &Source,
+        sought: Sought,
+        ask: impl Future<Output = Result<Option<T>, Error>>,
+    ) -> Result<Option<T>, Error> {
         let methods = &self.delegator.methods;
-        let key = self.key(name);
         let known = || methods.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if !known().contains(&key) && !methods.failures.allows(&(network(peer), None), Instant::now()) {
+        if !known().contains(&sought) && !methods.failures.allows(source, Instant::now()) {
             return Ok(None);
         }
-        let role = self.fetch_role(name, Age::Recent).await?;
+        let found = ask.await?;
         let mut known = known();
-        if known.len() >= KNOWN_ROLES {
+        if known.len() >= KNOWN {
             known.clear();
         }
-        _ = if role.is_some() { known.insert(key) } else { known.remove(&key) };
-        Ok(role)
+        _ = if found.is_some() { known.insert(sought) } else { known.remove(&sought) };
+        Ok(found)
+    }
+
+    /// What a failure counts against.
+    fn source(&self, peer: IpAddr, role: Option<&Role>) -> Source {
+        let in_mount =
+            |name: &Name| Name::new(&format!("{}/{name}", self.record.path)).unwrap_or_else(|_| name.clone());
+        (network(peer), role.map(|role| in_mount(&role.record.name)))
     }
 
     /// Vault ignores the case of a role's name, and not that of a role id.
@@ -153,13 +165,12 @@ impl Mount {
     pub(crate) fn unknown_role(&self, peer: IpAddr) -> Failure {
         let reason = if self.method() == AuthMethod::AppRole { approle::INVALID } else { "invalid role name" };
         METRICS.logins.count(Outcome::Refused);
-        self.limited((network(peer), None), Failure::Invalid(reason.to_owned()))
+        self.limited(peer, None, Failure::Invalid(reason.to_owned()))
     }
 
-    fn limited(&self, source: Source, failure: Failure) -> Failure {
-        let (peer, role) = source.clone();
-        if self.delegator.methods.failures.admits_failure(source, Instant::now()) {
-            let role = role.map_or_else(|| "an unknown role".to_owned(), |role| role.to_string());
+    fn limited(&self, peer: IpAddr, role: Option<&Role>, failure: Failure) -> Failure {
+        if self.delegator.methods.failures.admits_failure(self.source(peer, role), Instant::now()) {
+            let role = role.map_or("an unknown role", |role| role.record.name.as_str());
             let reason = escape::line(&failure.to_string());
             tracing::warn!("a login at auth/{} as {role} from {peer} failed: {reason}", self.record.path);
             return failure;
@@ -175,7 +186,7 @@ impl Mount {
         call: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let calls = &self.delegator.methods.calls;
-        let source = (network(peer), Some(role.record.name.clone()));
+        let source = self.source(peer, Some(role));
         if !calls.allows(&source, Instant::now()) {
             return Err(Failure::Limited);
         }
@@ -208,7 +219,7 @@ impl Mount {
         }
         METRICS.logins.count(granted.as_ref().map_or_else(Failure::outcome, |_| Outcome::Ok));
         let name = &role.record.name;
-        let granted = granted.map_err(|failure| self.limited((network(login.peer), Some(name.clone())), failure))?;
+        let granted = granted.map_err(|failure| self.limited(login.peer, Some(role), failure))?;
         let NewToken { subject, identity, .. } = &granted.token;
         let subject = escape::line(subject);
         let Self { record: AuthMount { path, .. }, .. } = self;
@@ -238,11 +249,13 @@ impl Mount {
         let record = &role.record;
         match self.method() {
             AuthMethod::AppRole => {
-                let id =
-                    RecordId::SecretId(record.mount.clone(), record.name.clone(), secret_id_hash(login.credential));
+                let hash = secret_id_hash(login.credential);
+                let id = RecordId::SecretId(record.mount.clone(), record.name.clone(), hash);
                 // The cluster does not check its networks again.
                 let delegations = self.delegator.seen_by(self.delegator.backend().client().by_majority()).await?;
-                let Some(Stored { record: Record::SecretId(secret_id), .. }) = delegations.get(&id).await? else {
+                let source = self.source(login.peer, Some(role));
+                let found = self.look_up(&source, Sought::SecretId(hash), delegations.get(&id)).await?;
+                let Some(Stored { record: Record::SecretId(secret_id), .. }) = found else {
                     return refused(approle::INVALID);
                 };
                 parse::<approle::RoleSettings>(&record.settings)?.check(&secret_id, login.peer)

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use symbolon_client::delegation::Stored;
 use symbolon_client::{Error, Name};
+use symbolon_protocol::id::Digest;
 
 pub(crate) use self::login::{Granted, Mount, Role};
 pub(crate) use self::servers::Servers;
@@ -23,13 +24,19 @@ use crate::base::config::IssuerSettings;
 /// A mount, and what a login calls a role.
 type RoleKey = (Name, String);
 
+#[derive(PartialEq, Eq, Hash)]
+enum Sought {
+    Role(RoleKey),
+    SecretId(Digest),
+}
+
 /// What the logins of one owner share.
 pub(crate) struct Methods {
     pub(crate) servers: Servers,
     mounts: Cache<(), Arc<Vec<Stored>>>,
     roles: Cache<RoleKey, Arc<Stored>>,
-    /// The roles that were found. Asking for any other counts against one limit.
-    known: Mutex<HashSet<RoleKey>>,
+    /// What was found before.
+    known: Mutex<HashSet<Sought>>,
     failures: Limiter,
     /// Counts the failed calls to issuers and API servers.
     calls: Limiter,

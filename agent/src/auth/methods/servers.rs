@@ -110,5 +110,20 @@ fn ca_pem(entry: &IssuerSettings, given: &str) -> Result<Option<String>, Error> 
             "this CA certificate is not in the `ca_file` of the agent's [[client.issuer]] for the server",
         ));
     }
-    Ok(Some(given.to_owned()))
+    // Another parser might find other certificates in the same text.
+    Ok(Some(chosen.into_iter().map(|der| pem::encode(&pem::Pem::new("CERTIFICATE", der))).collect()))
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_certificates_that_were_checked_are_trusted() {
+        let checked = "x-----BEGIN X\n-----AAAA\n-----END X\n";
+        let hidden = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
+        let trusted = ca_pem(&IssuerSettings::default(), &format!("{checked}{hidden}")).unwrap().unwrap();
+        assert!(trusted.contains("AAAA") && !trusted.contains("BBBB"), "{trusted}");
+    }
 }

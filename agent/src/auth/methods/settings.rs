@@ -25,7 +25,7 @@ pub(crate) fn parse<T: Serialize + DeserializeOwned>(stored: &str) -> Result<T, 
         let known = serde_json::to_value(&parsed).ok()?;
         given.as_object()?.keys().all(|name| known.get(name).is_some()).then_some(parsed)
     };
-    parse().ok_or_else(|| Error::new(ErrorCode::WrongState, "this agent cannot read the stored settings"))
+    parse().ok_or_else(|| Error::new(ErrorCode::Unsupported, "this agent cannot read the stored settings"))
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -65,7 +65,13 @@ pub(super) async fn holding<'a, 's>(records: &Delegations, path: &'a [&'s str]) 
     let names = (1..=path.len()).map_while(|end| Name::new(&path.get(..end)?.join("/")).ok());
     let found = records.show(names.map(RecordId::Mount).collect()).await?.records.pop().and_then(Found::of);
     let rest = found.as_ref().and_then(|found| path.get(found.record.path.as_str().split('/').count()..));
-    found.zip(rest).ok_or_else(|| Error::no_route(&format!("auth/{}", path.join("/"))))
+    found.zip(rest).ok_or_else(|| {
+        let route = excerpt(&format!("auth/{}", path.join("/"))).to_string();
+        Error::new(
+            404,
+            format!("no handler for route {route:?}: route entry not found; `vault auth list` shows the mounts"),
+        )
+    })
 }
 
 fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
@@ -227,12 +233,13 @@ impl Administration<'_> {
                     "unsupported_critical_cert_extensions": [],
                 });
                 extend(&mut shown, json!(config));
-                data(shown)
+                Ok(Reply { warnings: Vec::from_iter(config.warning(servers)), ..Reply::new(shown) })
             }
             (Verb::Write, AuthMethod::Jwt | AuthMethod::Oidc) => {
                 let config = jwt::Config { namespace_in_state: true, ..jwt::Config::default() }.updated(fields)?;
                 config.check(servers, fields.text("oidc_client_secret")?.filter(|secret| !secret.is_empty())).await?;
-                store(text(&config)).await
+                let reply = store(text(&config)).await?;
+                config.warning(servers).map_or(Ok(reply), warned)
             }
             _ => unsupported_path(),
         }

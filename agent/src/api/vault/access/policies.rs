@@ -17,6 +17,10 @@ const ADMINISTRATION: [&str; 3] = ["sys/policies/", "sys/policy/", "sys/auth/"];
 const NOT_GRANTED: &str = "only an owner's token administers policies and auth methods, so this policy's rules for \
                            them grant nothing";
 
+fn warning(policy: &Policy) -> Option<String> {
+    ADMINISTRATION.iter().any(|folder| policy.grants_below(folder)).then(|| NOT_GRANTED.to_owned())
+}
+
 impl Administration<'_> {
     pub(super) async fn policy(&self, path: &[&str], text_field: &str) -> Result<Reply> {
         if path.is_empty() {
@@ -36,7 +40,8 @@ impl Administration<'_> {
                     _ if name.as_str() == ROOT => String::new(),
                     _ => return Err(Error::absent()),
                 };
-                Ok(Reply::flat(json!({"name": name.as_str(), text_field: text})))
+                let warnings = Vec::from_iter(Policy::parse(&text).ok().as_ref().and_then(warning));
+                Ok(Reply { warnings, ..Reply::flat(json!({"name": name.as_str(), text_field: text})) })
             }
             (Verb::Write, Ok(name)) if name.as_str() == ROOT => bad("cannot update \"root\" policy"),
             (Verb::Write, Ok(name)) => self.write_policy(name).await,
@@ -69,7 +74,6 @@ impl Administration<'_> {
         record.check().map_err(|refusal| Error::bad(refusal.message))?;
         let policy = Policy::parse(&text).or_else(|problem| bad(format!("failed to parse policy: {problem}")))?;
         let reply = self.update(&record.id(), |_| Ok(record.clone())).await?;
-        let is_administrative = ADMINISTRATION.iter().any(|folder| policy.grants_below(folder));
-        if is_administrative { warned(NOT_GRANTED.to_owned()) } else { Ok(reply) }
+        warning(&policy).map_or(Ok(reply), warned)
     }
 }

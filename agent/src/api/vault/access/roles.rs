@@ -56,6 +56,11 @@ fn choose(name: &str, setting: &mut String, words: &[&str]) -> EngineResult<()> 
     if words.contains(&setting.as_str()) { Ok(()) } else { invalid(format!("`{name}` is one of {}", words.join(", "))) }
 }
 
+fn warning(token: &TokenSettings) -> Option<String> {
+    let is_cut_short = token.token_period > 0 && !(1..=LONGEST_S).contains(&token.token_explicit_max_ttl);
+    is_cut_short.then(|| PERIOD_ENDS.to_owned())
+}
+
 fn validate_token(token: &mut TokenSettings) -> EngineResult<()> {
     choose("token_type", &mut token.token_type, &["default", "service", "batch", "default-service"])?;
     if token.token_max_ttl > 0 && token.token_ttl > token.token_max_ttl {
@@ -123,6 +128,7 @@ impl Settings for jwt::RoleSettings {
             _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => {
                 invalid("a bound claim is a string, a number or a boolean, or a list of those; a glob is a string")
             }
+            _ if self.clock_skew_leeway > LONGEST_S => invalid("`clock_skew_leeway` is at most 32 days"),
             _ if keys.contains("role") => invalid("metadata key \"role\" is reserved"),
             _ if keys.len() < self.claim_mappings.len() => invalid("multiple claims are mapped to one metadata key"),
             _ => validate_token(&mut self.token),
@@ -197,9 +203,10 @@ impl Administration<'_> {
         };
         match (self.call.verb, rest) {
             (Verb::Read, []) => {
-                let mut shown = parse::<S>(&existing().await?.settings)?.shown();
+                let settings = parse::<S>(&existing().await?.settings)?;
+                let mut shown = settings.shown();
                 extend(&mut shown, json!({"token_num_uses": 0, "alias_metadata": {}}));
-                data(shown)
+                Ok(Reply { warnings: Vec::from_iter(warning(settings.token())), ..Reply::new(shown) })
             }
             (Verb::Write, []) => self.write_role::<S>(mount, name, is_app_role).await,
             (Verb::Delete, []) => self.remove(id).await,
@@ -226,13 +233,13 @@ impl Administration<'_> {
     async fn write_role<S: RoleSettings>(&self, mount: &Name, name: Name, is_app_role: bool) -> Result<Reply> {
         let fields = with_present_names(&self.call.fields);
         let chosen_id = self.role_id()?;
-        let mut is_cut_short = false;
+        let mut doubt = None;
         let change = |before: Option<&Record>| {
             let before = if let Some(Record::Role(role)) = before { Some(role) } else { None };
             let settings =
                 before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().updated(&fields)?;
             let token = settings.token();
-            is_cut_short = token.token_period > 0 && !(1..=LONGEST_S).contains(&token.token_explicit_max_ttl);
+            doubt = warning(token);
             let mut policies = policy_names(&token.token_policies)?;
             if policies.iter().any(|policy| policy.as_str() == ROOT) {
                 return bad("auth methods cannot create root tokens");
@@ -244,6 +251,6 @@ impl Administration<'_> {
             Ok(Record::Role(AuthRole { mount: mount.clone(), name: name.clone(), role_id, policies, settings }))
         };
         let reply = self.update(&RecordId::Role(mount.clone(), name.clone()), change).await?;
-        if is_cut_short { warned(PERIOD_ENDS.to_owned()) } else { Ok(reply) }
+        doubt.map_or(Ok(reply), warned)
     }
 }

@@ -308,7 +308,7 @@ async fn list(call: &Call<'_>, folder: &str) -> Result<Reply> {
     let backend = call.backend;
     let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
     let hidden = match call.permit {
-        _ if call.records_mounts && prefix.is_empty() => vec!["@".to_owned()],
+        _ if call.has_owner && prefix.is_empty() => vec!["@".to_owned()],
         // Recorded mounts do not overlap, so only the default one has others inside it.
         Some(_) => Vec::new(),
         None => other_mounts(backend, &prefix).await?,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use symbolon_client::delegation::{NewToken, TokenDetails, TokenKind};
+use symbolon_client::delegation::{NewToken, RecordId, TokenDetails, TokenKind};
 use symbolon_client::logins::SessionKey;
 use symbolon_client::{Name, millis};
 
@@ -26,7 +26,7 @@ use crate::engines::settings::{list, map};
 /// The lifetime of a child without policies that asks for none.
 const DEFAULT_TTL: Duration = Duration::from_secs(3600);
 const SAME_RIGHTS: &str = "a child token has all of its parent's rights; for fewer, log in under a login role, or use the \
-                           token of a client with the role `delegator`";
+                           token of a client with the role `delegator`, and `delegator = true` in the agent's configuration";
 
 /// The lifetimes that a call asks for.
 struct Lifetime {
@@ -157,7 +157,17 @@ async fn with_policies(
         max_ttl_ms: millis(max_ttl),
         details,
     };
-    delegator.seen_by(call.backend.patient_client()).await?.create_token(policies, is_orphan, token).await?;
+    delegator.seen_by(call.backend.patient_client()).await?.create_token(policies.clone(), is_orphan, token).await?;
     let session = current(&call.backend.for_session(identity)).await?;
-    Ok(Terms::of(&session, false).grant(&text, &session.identity))
+    let warnings = missing_policies(delegator, policies).await.unwrap_or_default();
+    Ok(Reply { warnings, ..Terms::of(&session, false).grant(&text, &session.identity) })
+}
+
+/// Vault's warning for each policy that does not exist.
+async fn missing_policies(delegator: &Delegator, mut names: BTreeSet<Name>) -> Result<Vec<String>> {
+    let shown = delegator.own().await?.show(names.iter().cloned().map(RecordId::Policy).collect()).await?;
+    let is_stored =
+        |name: &Name| shown.records.iter().any(|stored| stored.record.id() == RecordId::Policy(name.clone()));
+    names.retain(|name| name.as_str() != acl::DEFAULT && !is_stored(name));
+    Ok(names.iter().map(|name| format!("Policy \"{name}\" does not exist")).collect())
 }

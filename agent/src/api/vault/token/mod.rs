@@ -60,6 +60,10 @@ pub(super) async fn dispatch(
         (Verb::Write, [action @ ("lookup" | "renew" | "revoke")]) => {
             let token = call.fields.text("token")?.ok_or_else(|| Error::bad("missing token"))?;
             match caller.credentials.by_any_token(token).await? {
+                // The caller's policies and networks were checked only if it is a token of the same owner.
+                Some(bearer) if bearer.delegate.is_some() && !bearer.has_owner_of(caller.bearer) => {
+                    Err(Error::new(403, "permission denied: that token is another owner's"))
+                }
                 Some(bearer) => use_token(call, Caller { bearer: &bearer, token, ..caller }, action).await,
                 None if *action == "revoke" && caller.credentials.is_foreign(token) => {
                     bad("this agent did not issue that token: use `symbolon session revoke`")
@@ -69,6 +73,7 @@ pub(super) async fn dispatch(
             }
         }
         _ if caller.bearer.minter.delegator.is_none() => bad(UNSUPPORTED),
+        (Verb::List, ["roles"]) => Err(Error::absent()),
         (Verb::List, ["accessors"]) => {
             let delegations = access::owner(caller.bearer)?.seen_by(call.backend.patient_client()).await?;
             let sessions = delegations.tokens(None, usize::try_from(SESSIONS).unwrap_or(usize::MAX)).await?;
@@ -94,8 +99,7 @@ async fn use_token(call: &Call<'_>, Caller { bearer, token, .. }: Caller<'_>, ac
             Ok(reply)
         }
         ("renew", Some(session)) => {
-            let delegated = bearer.minter.delegator.as_deref().zip(bearer.delegate.as_deref());
-            backend.client().renew_session(increment(call, session, delegated).await?).await?;
+            backend.client().renew_session(increment(call, session, bearer.delegated()).await?).await?;
             renewed(call, &current(backend).await?, token, is_owner)
         }
         (_, None) => bad(FROM_FILE),
@@ -157,6 +161,9 @@ async fn increment(call: &Call<'_>, session: &Session, delegated: Option<(&Deleg
     let mount: MountSettings = parse(&mount.settings)?;
     let limit_ms = session.opened_ms.saturating_add(settings.max_ttl_s(&mount) * 1_000);
     let mut left = Duration::from_millis(limit_ms.saturating_sub(now_ms()));
+    if left.is_zero() {
+        return bad("past the max TTL, cannot renew");
+    }
     if settings.token_period > 0 {
         left = left.min(Duration::from_secs(settings.ttl_s(&mount)));
     }
