@@ -103,6 +103,15 @@ start_agent() {
   wait_for "the agent" 30 curl --silent --fail --noproxy '*' --output /dev/null "http://$VAULT/v1/sys/health"
 }
 
+# The same, with the owner `platform`. Its token is owner/kms/token.
+start_agent_with_owner() {
+  "$BIN/symbolon-agent" --init owner/kms >/dev/null
+  symbolon identity new --file owner/identity
+  symbolon client add platform --public-key owner/identity.pub --role delegator,signer --key '*'
+  printf '[[client]]\nidentity = "identity"\ntoken_file = "kms/token"\ndelegator = true\n' >owner/agent.toml
+  start_agent --config owner/agent.toml
+}
+
 stop_agent() {
   kill -TERM "$AGENT"
   wait_for "the agent to be gone" 20 gone "$AGENT"

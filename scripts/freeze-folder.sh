@@ -32,7 +32,14 @@ trap 'rm -rf "$files"' EXIT
   printf second | symbolon secret put db
   symbolon secret delete gone
   symbolon key delete deleted --confirm deleted
-  start_agent
+  start_agent_with_owner
+  (
+    cd owner
+    vault POST sys/policies/acl/app '{"policy":"path \"transit/*\" { policy = \"read\" }"}'
+    vault POST sys/auth/approle '{"type":"approle"}'
+    vault POST auth/approle/role/web '{"token_policies":"app"}'
+    vault POST auth/approle/role/web/secret-id
+  )
   vault POST transit/keys/labelled
   vault POST transit/keys/labelled/config '{"deletion_allowed":true}'
   vault POST sys/mounts/apps/prod '{"type":"kv-v2"}'
@@ -58,5 +65,5 @@ trap 'rm -rf "$files"' EXIT
   symbolon restore deal keys.backup --key bob.key "${terms[@]}" --out bob.handover
   symbolond restore deal --config node1/symbolond.toml "${terms[@]}" --out node1.handover
 )
-rm -r "$files"/{node1,kms}
+rm -r "$files"/{node1,kms,owner}
 pack "$files" "$fixture"

@@ -447,6 +447,27 @@ strict_restore() {
   save 15-strict-restore
 }
 
+# An owner, its records and its delegated sessions.
+owners() {
+  local role_id secret_id accessor
+  start_cluster 3
+  symbolon audit init
+  start_agent_with_owner
+  as_owner() { (cd owner && vault "$@"); }
+  as_owner POST sys/policies/acl/app '{"policy":"path \"transit/*\" { policy = \"read\" }"}'
+  as_owner POST sys/auth/approle '{"type":"approle"}'
+  as_owner POST auth/approle/role/web '{"token_policies":"app","secret_id_num_uses":2}'
+  role_id=$(as_owner GET auth/approle/role/web/role-id | value role_id)
+  secret_id=$(as_owner POST auth/approle/role/web/secret-id | value secret_id)
+  as_owner POST auth/approle/login '{"role_id":"'"$role_id"'","secret_id":"'"$secret_id"'"}'
+  accessor=$(as_owner POST auth/token/create '{"policies":["app"],"ttl":"1h"}' | value accessor)
+  as_owner POST auth/token/renew-accessor '{"accessor":"'"$accessor"'"}'
+  as_owner POST auth/token/revoke-accessor '{"accessor":"'"$accessor"'"}'
+  as_owner DELETE auth/approle/role/web
+  symbolon client remove-role platform --role delegator
+  save 16-owners
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -454,7 +475,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -9,6 +9,7 @@ use symbolon_protocol::audit::Record;
 use symbolon_protocol::entry::{LogEntry, Payload};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::Command;
 use symbolon_protocol::state::{StreamDigest, apply, records};
 use symbolon_protocol::table::{Overlay, write_to};
 use symbolon_protocol::wire::{Wire, decode, encode};
@@ -79,8 +80,12 @@ const VERSION_3: Tags = &[
 ];
 
 /// The ordered commands that state version 4 adds.
-const VERSION_4: Tags =
-    &[("LoginCommand", &[9..=9]), ("ConfigCommand", &[1..=2]), ("RestoreCommand", &[15..=15, 17..=18])];
+const VERSION_4: Tags = &[
+    ("LoginCommand", &[9..=9]),
+    ("ConfigCommand", &[1..=2]),
+    ("Delegation", &[1..=6]),
+    ("RestoreCommand", &[15..=15, 17..=18]),
+];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()
@@ -142,7 +147,11 @@ fn tags(record: &Record) -> Vec<(&'static str, u8)> {
     if let Payload::Request(request) = entry.payload {
         let command = request.unverified_body().unwrap().action;
         let area = AREAS.iter().find(|(first, _)| *first == tag(&command, 0));
-        tags.push(area.map_or(("Action", tag(&command, 0)), |(_, name)| (name, tag(&command, 1))));
+        tags.push(match (&command, area) {
+            (Command::Delegation(command), _) => ("Delegation", tag(&command.operation, 0)),
+            (_, Some((_, name))) => (name, tag(&command, 1)),
+            (_, None) => ("Action", tag(&command, 0)),
+        });
     }
     tags
 }
