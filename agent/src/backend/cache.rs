@@ -102,9 +102,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         fetch: impl Future<Output = Result<Option<V>, Error>>,
     ) -> Result<Option<V>, Error> {
         let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let arrived = Instant::now();
         let next_turn = || match lock().get_mut(key).filter(|_| age == Age::Recent) {
-            Some(entry) => entry.turn(arrived, self.changes.load(Ordering::SeqCst)),
+            Some(entry) => entry.turn(Instant::now(), self.changes.load(Ordering::SeqCst)),
             None => Turn::Ask(None),
         };
         let mut turn = next_turn();
@@ -152,6 +151,21 @@ mod tests {
         };
         assert_eq!([callers(899, 0), callers(900, 0)], [["use"; 3], ["ask", "use", "use"]]);
         assert_eq!([callers(1_000, 0), callers(0, 1)], [["ask", "wait", "wait"], ["ask"; 3]]);
+    }
+
+    #[tokio::test]
+    async fn callers_that_find_an_expired_entry_share_one_question() {
+        static NO_CHANGES: AtomicU64 = AtomicU64::new(0);
+        let asked = Instant::now().checked_sub(TTL).unwrap_or_else(Instant::now);
+        let entries = Mutex::new(HashMap::from([((), Entry { value: 0, asked, changes: 0, renewal: None })]));
+        let cache = Cache { entries, changes: &NO_CHANGES };
+        let get = |answer| {
+            cache.get(&(), Age::Recent, async move {
+                tokio::task::yield_now().await;
+                Ok(Some(answer))
+            })
+        };
+        assert!(matches!(tokio::join!(get(1), get(2), get(3)), (Ok(Some(1)), Ok(Some(1)), Ok(Some(1)))));
     }
 
     #[test]

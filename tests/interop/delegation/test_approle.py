@@ -260,10 +260,19 @@ def test_only_its_owners_tokens_renew_a_token_for_it(running, twins):
         twins.agent.write(f"auth/token/{action}", token=token)
 
 
-def test_an_address_that_keeps_failing_logs_in_with_a_secret_id_that_is_known(twins):
-    _, login = add_role(twins)
+def test_an_address_that_keeps_failing_logs_in_only_with_a_secret_id_that_is_known(twins):
+    path, login = add_role(twins)
     _, other = add_role(twins)
     api = twins.agent
     assert api.log_in("approle", **login).ok
-    wait_for("the limit", lambda: api.log_in("approle", **login | {"secret_id": "x"}).status_code == 429, interval=0)
+
+    def is_limited(secret_id):
+        return api.log_in("approle", **login | {"secret_id": secret_id}).status_code == 429
+
+    def refuses_a_new_one():
+        new = api.write(f"{path}/secret-id")["secret_id"]
+        wait_for("the limit", lambda: is_limited("wrong"), interval=0)
+        return is_limited(new)
+
+    wait_for("a login while the limit is reached", refuses_a_new_one)
     assert api.log_in("approle", **login).ok and api.log_in("approle", **other).ok

@@ -289,6 +289,8 @@ def test_a_repeated_move_catches_up_and_keeps_what_the_target_has_changed(move):
     others = dict.fromkeys([("secret", "plain/a"), ("policy", "app"), ("role", "approle/brief")], "differs")
     assert move.run() == (6, {**secrets, **others, ("role", "approle/app"): "differs"}), move.report
     assert move.writes == ["/v1/secret/data/behind"] and "admits logins" in move.reason("approle/app")
+    move.run("--overwrite", intercept=lambda method, *_: 403 if method == "POST" else None)
+    assert move.report["replaced"] == []
     assert move.run("--overwrite") == (6, secrets), move.report
     assert {(one["kind"], one["name"]) for one in move.report["replaced"]} == others.keys()
     assert not any("rotated" in path for path in move.writes)

@@ -156,7 +156,7 @@ fn token_length(text: &str) -> Result<usize, &'static str> {
         Some('{' | '}' | '[' | ']' | ',' | '=') if !text.starts_with("==") => Ok(1),
         Some(c) if c.is_whitespace() => Ok(until(|c| !c.is_whitespace())),
         Some(c) if is_word(c) => Ok(until(|c| !is_word(c))),
-        // An editor may show what follows such a character as rules.
+        // An editor may show what follows a carriage return as rules.
         _ if text.starts_with('#') || text.starts_with("//") => match text.split_at(until(|c| c == '\n')).0 {
             comment if comment.trim_end().contains('\r') => Err("a comment has a carriage return: end lines with LF"),
             comment => Ok(comment.len()),

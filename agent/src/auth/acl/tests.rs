@@ -47,7 +47,7 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         (r#"path "a" { capabilities = [read] }"#, "invalid capability"),
         (r#"path "a" { capability = ["read"] }"#, "invalid key"),
         (r#"paths "a" { capabilities = ["read"] }"#, "invalid key"),
-        (r#"path = { "a" = { policy = "deny" } "a" = { policy = "read" } }"#, "a block is expected"),
+        (r#"path = { "a" = { policy = "deny" } "a" = { policy = "read" } }"#, "redefined"),
         (r#"{"path": {"a": {"policy": "deny", "policy": "read"}}}"#, "twice"),
         ("\n\npath \"a\" {\n capabilities = [\"read\" \"list\"]\n}", "line 4"),
         ("path \"a {\n}", "line 1: the string is not closed"),

@@ -233,13 +233,13 @@ impl Administration<'_> {
     async fn write_role<S: RoleSettings>(&self, mount: &Name, name: Name, is_app_role: bool) -> Result<Reply> {
         let fields = with_present_names(&self.call.fields);
         let chosen_id = self.role_id()?;
-        let mut doubt = None;
+        let mut role_warning = None;
         let change = |before: Option<&Record>| {
             let before = if let Some(Record::Role(role)) = before { Some(role) } else { None };
             let settings =
                 before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().updated(&fields)?;
             let token = settings.token();
-            doubt = warning(token);
+            role_warning = warning(token);
             let mut policies = policy_names(&token.token_policies)?;
             if policies.iter().any(|policy| policy.as_str() == ROOT) {
                 return bad("auth methods cannot create root tokens");
@@ -251,6 +251,6 @@ impl Administration<'_> {
             Ok(Record::Role(AuthRole { mount: mount.clone(), name: name.clone(), role_id, policies, settings }))
         };
         let reply = self.update(&RecordId::Role(mount.clone(), name.clone()), change).await?;
-        doubt.map_or(Ok(reply), warned)
+        role_warning.map_or(Ok(reply), warned)
     }
 }

@@ -42,7 +42,8 @@ pub(super) struct Caller<'a> {
     pub(super) token: &'a str,
 }
 
-/// The calls below `auth/token/`. Whoever has a token may look it up, renew it and revoke it.
+/// The calls below `auth/token/`. Whoever has a token may look it up, renew it and revoke it; a delegated one, only
+/// with a token of its owner.
 pub(super) async fn dispatch(
     call: &Call<'_>,
     caller: Caller<'_>,

@@ -176,18 +176,20 @@ impl Mount<'_> {
         let path = format!("{}/{path}", self.path);
         let wanted: Secret = mover.source.existing(&path).await?;
         wanted.check_size()?;
-        if !self.is_pretended {
-            match mover.target.query::<Secret>(&path, "").await? {
-                Some(present) if present == wanted => return Ok(Outcome::Unchanged),
-                Some(_) => mover.may_replace(SECRET, &path, "another value")?,
-                None => {}
-            }
+        let present = if self.is_pretended { None } else { mover.target.query::<Secret>(&path, "").await? };
+        match &present {
+            Some(present) if *present == wanted => return Ok(Outcome::Unchanged),
+            Some(_) => mover.may_replace("another value")?,
+            None => {}
         }
         if !mover.args.dry_run {
             mover.target.write(&path, wanted.json().to_owned()).await?;
-            if mover.target.query::<Secret>(&path, "").await? != Some(wanted) {
-                return Err(Fault::new(Cause::Differs, "after the copy, the target has another value"));
-            }
+        }
+        if present.is_some() {
+            mover.note_replaced(SECRET, &path);
+        }
+        if !mover.args.dry_run && mover.target.query::<Secret>(&path, "").await? != Some(wanted) {
+            return Err(Fault::new(Cause::Differs, "after the copy, the target has another value"));
         }
         Ok(Outcome::Copied)
     }

@@ -84,12 +84,15 @@ impl<'a> Mover<'a> {
     }
 
     /// Refuses to replace something in the target, unless that was asked for.
-    pub(super) fn may_replace(&self, kind: &'static str, name: &str, what: &str) -> Called {
+    pub(super) fn may_replace(&self, what: &str) -> Called {
         if !self.args.overwrite {
             return Err(Fault::new(Cause::Differs, format!("the target has {what}; --overwrite replaces that")));
         }
-        self.report.borrow_mut().replace(kind, name);
         Ok(())
+    }
+
+    pub(super) fn note_replaced(&self, kind: &'static str, name: &str) {
+        self.report.borrow_mut().replace(kind, name);
     }
 
     /// Lists the target's warnings about an item, which say what will not work as in Vault.

@@ -126,19 +126,24 @@ impl Record<'_> {
         is_vacant: bool,
         read: impl AsyncFn() -> Called<Option<Fields>>,
     ) -> Called<Outcome> {
-        match present.map(|present| differences(self.wanted, present)) {
+        let replaces = match present.map(|present| differences(self.wanted, present)) {
             Some(None) if matches!(self.kind, KV_MOUNT | SECRET) => return Ok(Outcome::Unchanged),
             Some(None) => {
                 mover.warn(self.kind, self.name, mover.target.warnings(self.path).await?);
                 return Ok(Outcome::Unchanged);
             }
-            Some(Some(names)) if !is_vacant => mover.may_replace(self.kind, self.name, &format!("another {names}"))?,
-            _ => {}
+            Some(Some(names)) if !is_vacant => mover.may_replace(&format!("another {names}")).map(|()| true)?,
+            _ => false,
+        };
+        if !mover.args.dry_run {
+            mover.write(self.kind, self.name, self.path, body(self.wanted, present)).await?;
+        }
+        if replaces {
+            mover.note_replaced(self.kind, self.name);
         }
         if mover.args.dry_run {
             return Ok(Outcome::Copied);
         }
-        mover.write(self.kind, self.name, self.path, body(self.wanted, present)).await?;
         match differences(self.wanted, &read().await?.unwrap_or_default()) {
             None => Ok(Outcome::Copied),
             Some(names) => Err(Fault::new(Cause::Differs, format!("after the copy, the target has another {names}"))),
