@@ -308,7 +308,6 @@ TEXTS = [
     f'path "a/b" {{ {READ} policy = "write" }}',
     f'path "a/b" {{ {READ} policy = "deny" }}',
     f'path "a/b" {{ {READ} colour = "red" }}',
-    f'# x\rpath "a/b" {{ {READ} }}',
     'path "a/*" { policy = "sudo" } path "a/b" {}',
     'path "a/*" { policy = "read" } path "a/b" { capabilities = [] }',
     'path "a/b" { policy = "list" }',
@@ -334,6 +333,7 @@ TEXTS = [
 ]
 # Only Vault takes these: features that the agent does not enforce, rare syntax, and mistakes that Vault passes over.
 REFUSED = [
+    f'# x\rpath "a/b" {{ {READ} }}',
     f'path "a/b" {{ {READ} allowed_parameters = {{ "n" = [] }} }}',
     f'path "a/b" {{ {READ} required_parameters = ["n"] }}',
     f'path "a/b" {{ {READ} max_wrapping_ttl = "1h" }}',
