@@ -203,6 +203,8 @@ def test_a_key_has_no_path_under_the_name_that_the_cluster_gives_it(cluster, roo
     (successor,) = (one.split("/")[1] for one in names if one.startswith(f"{name}/") and "/hmac" not in one)
     assert root.call("POST", f"{name}/encrypt/{successor}", PLAIN).ok
     assert token.call("POST", f"{name}/encrypt/{successor}", PLAIN).status == 403
+    # Nor may it take such a name before the agent needs it.
+    assert token.call("POST", f"{name}/keys/0123abcd").status == 403
 
 
 def test_a_key_has_no_path_through_an_alias(owner, root, tokens, start_agent, name):
