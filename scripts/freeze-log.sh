@@ -464,6 +464,10 @@ owners() {
   as_owner POST auth/token/renew-accessor '{"accessor":"'"$accessor"'"}'
   as_owner POST auth/token/revoke-accessor '{"accessor":"'"$accessor"'"}'
   as_owner DELETE auth/approle/role/web
+  symbolon client add platform --public-key owner/identity.pub --role secret-writer --secret '*'
+  as_owner POST sys/policies/acl/creator '{"policy":"path \"secret/*\" { capabilities = [\"create\"] }"}'
+  as_owner POST auth/token/create '{"policies":["creator"]}' | value client_token >owner/creator
+  (cd owner && vault_as creator POST secret/metadata/planned '{"custom_metadata":{"team":"shop"}}')
   symbolon client remove-role platform --role delegator
   save 16-owners
 }

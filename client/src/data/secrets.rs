@@ -222,6 +222,25 @@ impl Client {
             .await
     }
 
+    /// [`Client::change_secret_metadata`], on the condition that the path has a secret or metadata already, or that it
+    /// has neither. It returns `None` if the condition does not hold, and needs state version 4.
+    ///
+    /// # Errors
+    /// Those of that method.
+    pub async fn change_secret_metadata_if(
+        &self,
+        exists: bool,
+        path: &SecretPath,
+        labels: BTreeMap<String, Option<String>>,
+        rules: Option<SecretRules>,
+    ) -> Result<Option<SecretChange>, Error> {
+        let command = SecretCommand::ChangeMetadataIf { exists, path: path.clone(), labels, rules };
+        match self.change_secret(self.prepare(command)?, None).await {
+            Err(error) if is_conflict(&error) => Ok(None),
+            changed => changed.map(Some),
+        }
+    }
+
     /// Reads a version of a secret, by default the current one. One that is past its grace period takes the right `read old secret`.
     ///
     /// # Errors

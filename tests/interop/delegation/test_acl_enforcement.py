@@ -74,6 +74,11 @@ def race(token, second, path, body):
     ("folder", "body", "field"),
     [
         ("kv/data", lambda number: {"data": {"n": number}}, lambda data: data["data"]["n"]),
+        (
+            "kv/metadata",
+            lambda number: {"custom_metadata": {"n": str(number)}},
+            lambda data: int(data["custom_metadata"]["n"]),
+        ),
         ("old", lambda number: {"n": number}, lambda data: data["n"]),
         (
             "db/roles",
@@ -81,7 +86,7 @@ def race(token, second, path, body):
             lambda data: data["default_ttl"] - 60,
         ),
     ],
-    ids=["kv-v2", "kv-v1", "database"],
+    ids=["kv-v2", "metadata", "kv-v1", "database"],
 )
 def test_one_of_several_creators_wins_and_its_value_stays(root, second, tokens, name, folder, body, field):
     for path in (f"{folder}/{name}-{attempt}" for attempt in range(3)):
@@ -105,15 +110,18 @@ def test_simultaneous_updaters_all_succeed(root, second, tokens, name):
     assert race(tokens["updater"], second, f"kv/data/{name}", lambda number: {"data": {"n": number}}) == [200] * RIVALS
 
 
-def test_an_updater_does_not_bring_back_what_is_being_deleted(root, second, tokens, name):
-    updater = tokens["updater"]._replace(url=second)
-    for path in (f"old/{name}-{attempt}" for attempt in range(5)):
-        root.ok("POST", path, {"n": 0})
-        calls = [(updater, "POST", path, {"n": 1}), (root, "DELETE", path), (updater, "POST", path, {"n": 2})]
+@pytest.mark.parametrize(("folder", "method"), [("old", "POST"), ("kv/metadata", "POST"), ("kv/metadata", "PATCH")])
+def test_an_updater_does_not_bring_back_what_is_being_deleted(root, second, tokens, name, folder, method):
+    updater = tokens["updater" if method == "POST" else "anything"]._replace(url=second)
+    absent = 403 if method == "POST" else 404
+    initial, one, another = ({"custom_metadata": {"n": number}} for number in "123")
+    for path in (f"{folder}/{name}-{attempt}" for attempt in range(5)):
+        root.ok("POST", path, initial)
+        calls = [(root, "DELETE", path), (updater, method, path, one), (updater, method, path, another)]
         answers = in_parallel(lambda call: Caller.call(*call), calls)
-        assert answers[1].ok and {answer.status for answer in answers} <= {204, 403}, answers
+        assert answers[0].ok and {answer.status for answer in answers} <= {204, absent}, answers
         assert root.call("GET", path).status == 404
-        tokens["creator"].ok("POST", path, {"n": 3})
+        tokens["creator"].ok("POST", path, initial)
 
 
 def test_a_deleted_version_still_counts_as_a_secret(root, tokens, name):
@@ -253,6 +261,11 @@ def test_a_token_stays_in_its_namespace_however_that_is_spelt(cluster, root, tok
         ("data/db", "kv"),
     ]:
         assert tokens["anything"].call("GET", path, namespace=namespace).status == 403, path
+    root.ok("POST", "sys/mounts/acme-like/kv", {"type": "kv-v2"})
+    assert "acme/kv/" in root.ok("GET", "sys/mounts")["data"]
+    for path in ("sys/mounts", "sys/internal/ui/mounts"):
+        listed = tokens["anything"].call("GET", path).text
+        assert "acme-like/kv/" in listed and "acme/" not in listed, path
 
 
 def test_an_authority_gets_no_transit_key_that_is_named_like_its_own(cluster, root, tokens, name):

@@ -1,5 +1,6 @@
 //! Mounts: finding the one that a path lies in, and `sys/mounts`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
@@ -188,10 +189,9 @@ pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&
         Ok::<_, Error>(place)
     };
     match (call.verb, path) {
-        (Verb::Read, ["mounts"]) => data(list(call.backend, namespace).await?.into()),
+        (Verb::Read, ["mounts"]) => data(list(call, namespace, |_| true).await?.into()),
         (Verb::Read, ["internal", "ui", "mounts"]) => {
-            let mut all = list(call.backend, namespace).await?;
-            all.retain(|path, _| call.permit.is_none_or(|permit| permit.acl.reaches(path)));
+            let all = list(call, namespace, |path| call.permit.is_none_or(|permit| permit.acl.reaches(path))).await?;
             data(json!({"secret": all, "auth": {}}))
         }
         (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => match call.permit {
@@ -246,15 +246,29 @@ fn tuning(mount: &Mount) -> Value {
     tuning
 }
 
-async fn list(backend: &Backend, namespace: &Namespace<'_>) -> Result<Map<String, Value>> {
+async fn list(
+    call: &Call<'_>,
+    namespace: &Namespace<'_>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Map<String, Value>> {
     let prefix = namespace.prefix();
     let mut all = Map::new();
     for engine in [Engine::Kv, Engine::Transit] {
         let default = Name::new(engine.default_path()).map(|path| shown(&Mount::new(path, engine)));
         all.extend(default.ok().map(|shown| (format!("{}/", engine.default_path()), shown)));
     }
-    for mount in &backend.mounts(&prefix, Age::Fresh).await?.mounts {
+    for mount in &call.backend.mounts(&prefix, Age::Fresh).await?.mounts {
         all.extend(mount.path.as_str().strip_prefix(&prefix).map(|own| (format!("{own}/"), shown(mount))));
+    }
+    all.retain(|path, _| is_wanted(path));
+    // A token with policies does not see into tenants.
+    if call.permit.is_some() && namespace.len() == 0 {
+        let folders = all.keys().filter_map(|path| Some(path.trim_end_matches('/').split_once('/')?.0.to_owned()));
+        for folder in folders.collect::<BTreeSet<_>>() {
+            if call.backend.mounts(&folder, Age::Recent).await?.is_tenant {
+                all.retain(|path, _| !path.starts_with(&format!("{folder}/")));
+            }
+        }
     }
     Ok(all)
 }

@@ -128,6 +128,17 @@ pub enum SecretCommand {
     ShowDetails(SecretPath),
     /// Asks for the `SealedSecret` of the current version and the `SecretDetails`, which takes the rights to both.
     FetchWithDetails(SecretPath),
+    /// [`SecretCommand::ChangeMetadata`], on a condition.
+    ChangeMetadataIf {
+        /// Whether the path must have a secret or metadata already, or must have neither.
+        exists: bool,
+        /// The path.
+        path: SecretPath,
+        /// Labels to set or remove.
+        labels: BTreeMap<String, Option<String>>,
+        /// New rules.
+        rules: Option<SecretRules>,
+    },
 }
 crate::wire_enum!(SecretCommand {
     1 => Show(path),
@@ -144,6 +155,7 @@ crate::wire_enum!(SecretCommand {
     12 => ChangeMetadata { path, labels, rules },
     13 => ShowDetails(path),
     14 => FetchWithDetails(path),
+    15 => ChangeMetadataIf { exists, path, labels, rules },
 });
 
 impl SecretCommand {
@@ -157,6 +169,7 @@ impl SecretCommand {
             | Self::ShowDetails(path)
             | Self::FetchWithDetails(path)
             | Self::ChangeMetadata { path, .. }
+            | Self::ChangeMetadataIf { path, .. }
             | Self::Fetch { path, .. }
             | Self::Prepare { path, .. }
             | Self::Rollback { path, .. }
@@ -182,10 +195,10 @@ impl Area for SecretCommand {
         // Without a grace period, the replaced version becomes unreadable at once.
         let replaces = |grace_ms: &u64| if *grace_ms == 0 { Withdraws } else { Neutral };
         match self {
-            Self::ChangeMetadata { rules: None, .. } => {
+            Self::ChangeMetadata { rules: None, .. } | Self::ChangeMetadataIf { rules: None, .. } => {
                 row("label secret", Ordered, Secret, Neutral, WRITER).decided_as("write secret")
             }
-            Self::ChangeMetadata { .. } => {
+            Self::ChangeMetadata { .. } | Self::ChangeMetadataIf { .. } => {
                 row("set rules of secret", Ordered, Secret, Neutral, ADMIN).decided_as("delete secret")
             }
             Self::Show(_) | Self::ShowDetails(_) => row("show secret", Read, Secret, Neutral, VIEWER),
@@ -224,7 +237,9 @@ impl Area for SecretCommand {
             {
                 invalid("a secret has no time lock".to_owned())
             }
-            Self::ChangeMetadata { rules, .. } => rules.as_ref().map_or(Ok(()), SecretRules::check),
+            Self::ChangeMetadata { rules, .. } | Self::ChangeMetadataIf { rules, .. } => {
+                rules.as_ref().map_or(Ok(()), SecretRules::check)
+            }
             Self::Show(_)
             | Self::ShowDetails(_)
             | Self::FetchWithDetails(_)
@@ -255,7 +270,7 @@ impl Area for SecretCommand {
             Self::Fetch { path, version: Some(version) } | Self::Delete { path, version: Some(version) } => {
                 format!("version {version} of secret `{path}`")
             }
-            Self::ChangeMetadata { path, labels, rules } => {
+            Self::ChangeMetadata { path, labels, rules } | Self::ChangeMetadataIf { path, labels, rules, .. } => {
                 let rules = rules.map(|rules| format!(", {}", rules.describe())).unwrap_or_default();
                 format!("secret `{path}`, labels {labels:?}{rules}")
             }
@@ -284,6 +299,7 @@ impl Area for SecretCommand {
             | Self::Rollback { .. }
             | Self::Delete { .. }
             | Self::ChangeMetadata { .. }
+            | Self::ChangeMetadataIf { .. }
             | Self::SetAvailability { .. } => Some(Kind::KeyChanged),
             Self::Share { .. } | Self::Unshare { .. } => Some(Kind::PolicyChanged),
         }

@@ -37,6 +37,7 @@ const TAGS: Tags = &[
     ("RestoreCommand", &[15..=18]),
     ("RestoreStep", &[1..=18]),
     ("RevertedFor", &[1..=3]),
+    ("SecretCommand", &[15..=15]),
     ("ServiceCommand", &[13..=14]),
     ("SessionCommand", &[10..=10]),
     ("TokenKind", &[1..=4]),

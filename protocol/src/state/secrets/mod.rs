@@ -284,6 +284,12 @@ impl Handler for SecretCommand {
                 Ok(save(tables, &record)?)
             }
             Self::ChangeMetadata { path, labels, rules } => metadata::change(tables, path, labels, *rules, time_ms),
+            Self::ChangeMetadataIf { exists, path, labels, rules } => {
+                if (record(tables, path)?.is_some() || metadata::of(tables, path)?.is_some()) != *exists {
+                    return Err(conflict(path).into());
+                }
+                metadata::change(tables, path, labels, *rules, time_ms)
+            }
             Self::Show(_)
             | Self::ShowDetails(_)
             | Self::List { .. }

@@ -44,7 +44,7 @@ impl Updater<'_> {
                 self.change_supplement(|saved| saved.secret_metadata.remove(path));
                 self.snapshot.secrets.remove(path).map(|()| "was deleted")
             }
-            SecretCommand::ChangeMetadata { path, rules, .. } => {
+            SecretCommand::ChangeMetadata { path, rules, .. } | SecretCommand::ChangeMetadataIf { path, rules, .. } => {
                 // Later writes are replayed under them.
                 if let Some(rules) = rules.map(|rules| self.restorable(rules)) {
                     self.change_supplement(|saved| {

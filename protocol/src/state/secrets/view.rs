@@ -94,6 +94,7 @@ pub fn answer(
         | SecretCommand::Share { .. }
         | SecretCommand::Unshare { .. }
         | SecretCommand::ChangeMetadata { .. }
+        | SecretCommand::ChangeMetadataIf { .. }
         | SecretCommand::SetAvailability { .. } => {
             refuse(ErrorCode::InvalidArgument, "a change to a secret is not a query")
         }

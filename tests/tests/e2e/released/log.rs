@@ -81,6 +81,7 @@ const VERSION_3: Tags = &[
 
 /// The ordered commands that state version 4 adds.
 const VERSION_4: Tags = &[
+    ("SecretCommand", &[15..=15]),
     ("LoginCommand", &[9..=9]),
     ("ConfigCommand", &[1..=2]),
     ("Delegation", &[1..=6]),

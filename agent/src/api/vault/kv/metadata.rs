@@ -13,6 +13,7 @@ use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::mounts;
 use crate::api::vault::reply::{Reply, data, no_content};
+use crate::backend::Writes;
 use crate::base::fields::{Fields, extend};
 
 /// The widest range of versions for which metadata also lists those that are gone.
@@ -65,10 +66,13 @@ pub(crate) async fn config(call: &Call<'_>, path: &str) -> Result<Reply> {
 
 /// A write replaces all labels if it gives any, and a patch merges them.
 pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDetails, body: &[u8]) -> Result<Reply> {
-    let is_new = details.record.is_none() && details.metadata.is_none();
-    if call.verb == Verb::Patch && is_new {
-        return Err(Error::absent());
-    }
+    let is_new = !super::exists(&details);
+    let writes = match call.verb {
+        Verb::Patch if is_new => return Err(Error::absent()),
+        Verb::Patch if call.permit.is_some() => Writes::OnlyUpdate,
+        _ => call.writes(),
+    };
+    writes.check(!is_new)?;
     let present = details.metadata.unwrap_or_default();
     let mut labels: BTreeMap<String, Option<String>> = BTreeMap::new();
     let is_cleared =
@@ -80,7 +84,16 @@ pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDe
     labels.retain(|name, value| present.labels.get(name) != value.as_ref());
     let rules = Some(changed(present.rules, &call.fields)?).filter(|rules| *rules != present.rules);
     if rules.is_some() || !labels.is_empty() || (is_new && call.backend.is_upgraded().await?) {
-        call.backend.client().change_secret_metadata(path, labels, rules).await?;
+        let client = call.backend.client();
+        if writes == Writes::Both {
+            client.change_secret_metadata(path, labels, rules).await?;
+        } else if client.change_secret_metadata_if(!is_new, path, labels, rules).await?.is_none() {
+            // Another call has just created or deleted it.
+            if call.verb == Verb::Patch {
+                return Err(Error::absent());
+            }
+            writes.check(is_new)?;
+        }
     }
     no_content()
 }

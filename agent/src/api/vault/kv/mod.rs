@@ -77,9 +77,7 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
         (Verb::Read, "metadata") => metadata::read(&secret.details().await?),
         (Verb::Write | Verb::Patch, "metadata") => {
-            let details = secret.details().await?;
-            call.writes().check(exists(&details))?;
-            metadata::change(call, &secret.path, details, body).await
+            metadata::change(call, &secret.path, secret.details().await?, body).await
         }
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;

@@ -354,6 +354,29 @@ fn the_rules_of_a_secret_and_its_mount_bind_every_write_and_read() {
 }
 
 #[test]
+fn a_conditional_change_of_metadata_either_creates_or_updates() {
+    let (mut cluster, key) = Cluster::with_data();
+    cluster.put("written", key, 1);
+    let rules = SecretRules { max_versions: Some(2), ..SecretRules::default() };
+    let change =
+        |at, exists, rules| SecretCommand::ChangeMetadataIf { exists, path: path(at), labels: [].into(), rules };
+    for (at, exists) in [("written", false), ("new", true)] {
+        assert_eq!(code(cluster.ask(change(at, exists, Some(rules)))), ErrorCode::WrongState, "{at}");
+    }
+    assert!(cluster.rows(schema::SECRET_METADATA).is_empty());
+    for (at, exists) in [("written", true), ("new", false), ("new", true)] {
+        cluster.ask(change(at, exists, Some(rules))).unwrap();
+    }
+    assert_eq!(code(cluster.ask(change("new", false, None))), ErrorCode::WrongState);
+    assert_eq!(cluster.rows(schema::SECRET_METADATA).len(), 2);
+
+    let grant = DataGrant { role: DataRole::SecretWriter, pattern: "*".to_owned() };
+    cluster.ask(GrantCommand::Add { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+    let allowed = [None, Some(rules)].map(|rules| cluster.may(APP, None, change("new", true, rules)));
+    assert_eq!(allowed, [Ok(()), Err(PermissionDenied)]);
+}
+
+#[test]
 fn a_child_key_is_decided_on_its_parents_name_alone() {
     let mut cluster = Cluster::with_custodians();
     let orders = cluster.create_for_data("orders", false);
