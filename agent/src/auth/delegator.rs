@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use symbolon_client::delegation::{Delegations, Record, RecordId};
 use symbolon_client::{Client, Error, Name};
+use symbolon_files::escape;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 
 use super::acl::{self, Acl, Policy};
@@ -29,6 +30,11 @@ pub(crate) struct Delegator {
     revision: Cache<(), u64>,
     compiled: Mutex<HashMap<BTreeSet<Name>, Compiled>>,
     pub(crate) methods: Methods,
+}
+
+/// Whether a read of an owner's records failed because the client is none.
+pub(crate) fn is_no_owner(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::PermissionDenied | ErrorCode::UnknownClient | ErrorCode::InvalidArgument)
 }
 
 impl Delegator {
@@ -58,6 +64,15 @@ impl Delegator {
     /// The same under its own identity.
     pub(crate) async fn own(&self) -> Result<Delegations, Error> {
         self.seen_by(self.backend.patient_client()).await
+    }
+
+    /// Warns if the cluster does not take it for an owner. That may change, so the agent serves all the same.
+    pub(crate) async fn warn_unless_owner(self: Arc<Self>) {
+        if let Err(error) = async { self.own().await?.show(BTreeSet::new()).await }.await
+            && is_no_owner(&error)
+        {
+            tracing::warn!("`delegator = true` has no effect yet: {}", escape::line(error.message()));
+        }
     }
 
     /// The rules of some policies, as they were at most a second ago. One that does not exist has none.

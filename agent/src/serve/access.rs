@@ -34,6 +34,9 @@ pub(crate) async fn load(args: &Args, identities: &mut Identities<'_>) -> Result
             tracing::info!("{file} has the rights of the identity {identity}");
         }
     }
+    for delegator in credentials.delegators() {
+        tokio::spawn(Arc::clone(delegator).warn_unless_owner());
+    }
     if let Some(login) = settings.login.clone().or_else(|| args.broker.then(LoginSettings::default)) {
         let broker = ClientSettings { identity: login.identity.clone(), ..ClientSettings::default() };
         credentials.set_broker(Broker::new(identities.of(&broker).await?, login)?);

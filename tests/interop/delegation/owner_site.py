@@ -25,6 +25,7 @@ def marking(cluster, identity, directory):
     file.write_text(token)
     config.write_text(f'[[client]]\nidentity = "{identity}"\ntoken_file = "{file}"\ndelegator = true\n')
     with Agent(cluster, directory / "agent", args=["--config", config]) as agent:
+        agent.wait_for("its warning", lambda: "`delegator = true` has no effect" in agent.log())
         yield Api(agent.vault, token)
 
 

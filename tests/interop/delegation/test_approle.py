@@ -1,10 +1,15 @@
 """An owner's AppRole mounts, beside Vault's."""
 
+import json
+import re
 import secrets
 import time
 from collections import Counter
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 
 import pytest
+import requests
 
 from auth_support import (
     BOTH,
@@ -18,7 +23,8 @@ from auth_support import (
     differences,
     surprises,
 )
-from harness import wait_for
+from harness import MeteredCluster, wait_for
+from owners import Owner
 
 ROLES = "auth/approle/role"
 
@@ -276,3 +282,52 @@ def test_an_address_that_keeps_failing_logs_in_only_with_a_secret_id_that_is_kno
 
     wait_for("a login while the limit is reached", refuses_a_new_one)
     assert api.log_in("approle", **login).ok and api.log_in("approle", **other).ok
+
+
+def test_a_secret_id_that_was_refused_is_not_known(twins):
+    path, login = add_role(twins)
+    api = twins.agent
+    assert api.log_in("approle", **login).ok
+
+    def is_limited(secret_id):
+        return api.log_in("approle", **login | {"secret_id": secret_id}).status_code == 429
+
+    def is_refused_unread():
+        """A read would find it valid again."""
+        api.write(path, secret_id_bound_cidrs=ELSEWHERE)
+        assert not api.log_in("approle", **login).ok
+        api.write(path, secret_id_bound_cidrs=[])
+        wait_for("the limit", lambda: is_limited("wrong"), interval=0)
+        return is_limited(login["secret_id"])
+
+    wait_for("a login while the limit is reached", is_refused_unread)
+
+
+def test_simultaneous_wrong_logins_do_not_each_cost_a_read(tmp_path):
+    with MeteredCluster(tmp_path / "cluster") as cluster, ExitStack() as stack:
+        owner = Owner(cluster, "platform")
+        api = Api(stack.enter_context(owner.agent(tmp_path)).vault, owner.token)
+        api.write("sys/auth/approle", type="approle")
+        api.write(f"{ROLES}/app", role_id="app-id")
+        # The agent now has the mount and the role in its caches.
+        assert api.log_in("approle", role_id="app-id", secret_id="wrong").status_code == 400
+
+        def requests_to_nodes():
+            pages = (
+                requests.get(f"http://{cluster.metrics_address(node)}/metrics", timeout=60) for node in cluster.NODES
+            )
+            counts = re.findall(
+                r"^symbolon_requests_total.* (\d+)$", "".join(page.text for page in pages), re.MULTILINE
+            )
+            return sum(map(int, counts))
+
+        address = api.url.removeprefix("http://")
+        callers = [stack.enter_context(closing(HTTPConnection(address, timeout=120))) for _ in range(200)]
+        before, start = requests_to_nodes(), time.monotonic()
+        for caller in callers:
+            login = {"role_id": "app-id", "secret_id": secrets.token_hex(16)}
+            caller.request("POST", "/v1/auth/approle/login", json.dumps(login))
+        assert {caller.getresponse().status for caller in callers} == {400, 429}
+        # The limit allows 20, 16 may be under way, and each second adds a few.
+        reads = 20 + 16 + 5 * (1 + time.monotonic() - start)
+        assert 0 < requests_to_nodes() - before <= reads * len(cluster.NODES)

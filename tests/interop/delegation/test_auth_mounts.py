@@ -3,7 +3,7 @@
 import pytest
 
 from auth_support import BOTH, NEITHER, ONLY_VAULT, Api, at_once, beside_vault, deployment, differences, surprises
-from harness import BIN, Agent, run
+from harness import BIN, Agent, run, wait_for
 from owners import Owner
 
 SECRET_ID = "5f0c1b9e6a7d4c3b8e2f9a1d0c7b6e54"
@@ -119,6 +119,11 @@ def test_a_login_role_works_at_the_path_of_a_mount(running, tmp_path):
         assert (old["metadata"]["subject"], new["policies"]) == ("host", ["default", "new"])
         assert not api.log_in("shared", role_id="old", secret_id=SECRET_ID).ok
 
+        # A broker that fails does not stop the owner's logins.
+        cluster.cli("client", "remove", "shared-broker")
+        wait_for("its failure", lambda: api.log_in("shared", role_id="absent", secret_id=SECRET_ID).status_code != 400)
+        assert api.log_in("shared", role_id="new-id", secret_id=SECRET_ID).ok
+
 
 def test_a_path_has_one_owner_in_a_tenant_and_a_login_names_the_namespace(running, tmp_path):
     places = {"red": "red", "red-too": "red", "blue": "blue"}
@@ -147,6 +152,15 @@ def test_a_path_has_one_owner_in_a_tenant_and_a_login_names_the_namespace(runnin
         by_path = outside.using(outside.write("blue/auth/apps/login", **of_blue))
         assert by_header.read("red/secret/data/whose")["data"] == {"tenant": "red"}
         assert by_path._replace(namespace="blue").read("secret/data/whose")["data"] == {"tenant": "blue"}
+        # The `vault` command sends whatever token it has.
+        revoked = blue.log_in("apps", **of_blue).json()["auth"]
+        blue.write("auth/token/revoke-accessor", accessor=revoked["accessor"])
+        for token in (blue.token, revoked["client_token"], "expired"):
+            assert outside.using(Api(agent.vault, token).write("blue/auth/apps/login", **of_blue)).is_valid()
+        assert Api(agent.vault, "expired").call("POST", "blue/auth/other/login", **of_blue).status_code == 403
+        red.write("sys/mounts/blue", type="kv")
+        Api(agent.vault, red.token).write("blue/auth/apps/login", note="of red")
+        assert red.read("blue/auth/apps/login") == {"note": "of red"}
         assert not by_header.call("GET", "blue/secret/data/whose").ok
         assert [api.log_in("apps", **of_red).status_code for api in (blue, outside)] == [400, 403]
         assert not red._replace(namespace="blue").call("POST", "auth/apps/role/app/secret-id").ok

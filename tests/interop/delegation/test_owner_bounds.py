@@ -259,5 +259,5 @@ def test_an_owner_is_never_an_administrator_or_operator(own_cluster, tmp_path):
 def test_marking_an_administrator_does_not_make_it_an_owner(cluster, tmp_path):
     with marking(cluster, cluster.admin, tmp_path) as root:
         root.refuses(403, "delegator", "/sys/policies/acl/everything", policy=EVERYTHING)
-        root.refuses(403, "delegator", "/sys/auth/approle", type="approle")
+        root.refuses(403, "except to an administrator", "/sys/auth/approle", type="approle")
         root.refuses(403, "delegator", "/auth/token/create", policies=["default"])

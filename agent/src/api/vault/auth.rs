@@ -1,6 +1,6 @@
 //! Logins: the calls below `auth/` that need no token.
 //!
-//! A role of an owner's mount at that path comes first. A login role works at any path, and no two have the same name.
+//! A login names a login role, which works at any path, or a role of an owner's mount at that path. No two have the same name.
 
 use std::net::IpAddr;
 
@@ -45,6 +45,8 @@ pub(super) struct Anonymous<'a> {
     namespace: String,
     /// The path below `auth/`.
     mount: String,
+    /// The token of a call whose path may also lie in a mount of secrets.
+    ambiguous_token: Option<&'a str>,
 }
 
 /// Where a login arrives.
@@ -63,11 +65,11 @@ pub(super) enum Found<'a> {
 }
 
 impl<'a> Anonymous<'a> {
-    pub(super) fn of(verb: Verb, path: &[&'a str], header: Option<&str>, has_token: bool) -> Option<Self> {
+    pub(super) fn of(verb: Verb, path: &[&'a str], header: Option<&str>, token: &'a str) -> Option<Self> {
+        let has_token = !token.is_empty();
         let (tenant, below) = match path {
             ["auth", below @ ..] => (None, below),
-            // With a token, such a path may lie in a mount.
-            [tenant, "auth", below @ ..] if !has_token => (Some(*tenant), below),
+            [tenant, "auth", below @ ..] => (Some(*tenant), below),
             _ => return None,
         };
         let (step, mount) = match (verb, below) {
@@ -81,12 +83,24 @@ impl<'a> Anonymous<'a> {
             _ => return None,
         };
         let given = header.unwrap_or_default().split('/').filter(|one| !matches!(*one, "" | "root"));
-        Some(Self { step, namespace: Vec::from_iter(given.chain(tenant)).join("/"), mount: mount.join("/") })
+        let namespace = Vec::from_iter(given.chain(tenant)).join("/");
+        Some(Self {
+            step,
+            namespace,
+            mount: mount.join("/"),
+            ambiguous_token: (has_token && tenant.is_some()).then_some(token),
+        })
     }
 
-    pub(super) async fn handle(self, credentials: &Credentials, request: &mut Request) -> Result<Reply> {
+    /// `None` if the call is no login after all.
+    pub(super) async fn handle(self, credentials: &Credentials, request: &mut Request) -> Result<Option<Reply>> {
         let tenant = Some(self.namespace.as_str()).filter(|namespace| !namespace.is_empty());
         let mount = Mount::find(credentials.delegators(), tenant, &self.mount).await?;
+        if let Some(token) = self.ambiguous_token
+            && (mount.is_none() || is_of_other_tenant(credentials, token, &self.namespace).await?)
+        {
+            return Ok(None);
+        }
         let entrance = Entrance { peer: request.peer(), path: &self.mount, mount, broker: credentials.broker() };
         match (&entrance.mount, entrance.broker, credentials.delegators()) {
             (None, None, []) => return bad(NO_BROKER),
@@ -107,7 +121,7 @@ impl<'a> Anonymous<'a> {
         let admitted = admitted.map_err(Malformed::from)?;
         let mut reply = self.answer(&entrance, &admitted.fields).await?;
         reply.warnings.extend(admission::warning(&admitted));
-        Ok(reply)
+        Ok(Some(reply))
     }
 
     async fn answer(&self, entrance: &Entrance<'_>, fields: &Fields) -> Result<Reply> {
@@ -148,6 +162,12 @@ impl<'a> Anonymous<'a> {
     }
 }
 
+/// The paths of such a token lie in its own tenant.
+async fn is_of_other_tenant(credentials: &Credentials, token: &str, namespace: &str) -> Result<bool> {
+    let Some(bearer) = credentials.by_any_token(token).await? else { return Ok(false) };
+    Ok(bearer.backend.tenant().await?.is_some_and(|own| own.name().as_str() != namespace))
+}
+
 impl Entrance<'_> {
     /// The parameter `role`, or else the default one.
     pub(super) fn role_name(&self, fields: &Fields) -> Result<String> {
@@ -161,11 +181,20 @@ impl Entrance<'_> {
         let Some(mount) = &self.mount else {
             return self.broker.map(Found::Brokered).ok_or_else(|| Error::bad(NO_BROKER));
         };
-        match (mount.role(self.peer, name).await?, self.broker) {
-            (Some(role), _) => Ok(Found::Delegated(mount, Box::new(role))),
-            (None, Some(broker)) if broker.has_role(name).await => Ok(Found::Brokered(broker)),
-            (None, _) => Err(mount.unknown_role(self.peer).into()),
+        // The broker comes first, since it answers from its cache: the mount asks the cluster for each name that it lacks.
+        let mut failing_broker = None;
+        if let Some(broker) = self.broker {
+            match broker.has_role(name).await {
+                Some(true) => return Ok(Found::Brokered(broker)),
+                Some(false) => {}
+                None => failing_broker = Some(broker),
+            }
         }
+        if let Some(role) = mount.role(self.peer, name).await? {
+            return Ok(Found::Delegated(mount, Box::new(role)));
+        }
+        let unknown = mount.unknown_role(self.peer);
+        failing_broker.map(Found::Brokered).ok_or_else(|| unknown.into())
     }
 
     /// Opens a session, and replies with its token.

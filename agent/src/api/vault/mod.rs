@@ -73,8 +73,10 @@ impl http::Api for Api {
         admission::check_request(request, &query)?;
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
         let header = request.header("x-vault-namespace").map(str::to_owned);
-        if let Some(login) = auth::Anonymous::of(verb, &segments, header.as_deref(), !token.is_empty()) {
-            return Box::pin(login.handle(credentials, request)).await?.send();
+        if let Some(login) = auth::Anonymous::of(verb, &segments, header.as_deref(), &token)
+            && let Some(reply) = Box::pin(login.handle(credentials, request)).await?
+        {
+            return reply.send();
         }
         let engines = engines.as_deref();
         let published = async |tenant, refusal: Error| {

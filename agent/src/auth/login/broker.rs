@@ -136,9 +136,13 @@ impl Broker {
         Box::pin(self.limited(peer, role, find)).await
     }
 
-    /// Whether it may broker a role of this name.
-    pub(crate) async fn has_role(&self, name: &str) -> bool {
-        !matches!(self.role(name, Age::Recent).await, Err(Failure::Refused(_)))
+    /// Whether it may broker a role of this name; `None` if it cannot find out.
+    pub(crate) async fn has_role(&self, name: &str) -> Option<bool> {
+        match self.role(name, Age::Recent).await {
+            Ok(_) => Some(true),
+            Err(Failure::Refused(_)) => Some(false),
+            Err(_) => None,
+        }
     }
 
     /// The role of a login at a mount that names none.

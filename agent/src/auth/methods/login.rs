@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use super::settings::{MountSettings, Subject, TokenSettings, admits, parse};
 use super::{Sought, approle, jwt, kubernetes};
-use crate::auth::delegator::Delegator;
+use crate::auth::delegator::{Delegator, is_no_owner};
 use crate::auth::login::limiter::{Source, network};
 use crate::auth::login::{Failure, Login, refused};
 use crate::auth::sessions::{Minter, Purpose};
@@ -69,15 +69,8 @@ impl Mount {
     async fn of(delegator: &Arc<Delegator>, path: &str, age: Age) -> Result<Option<Self>, Error> {
         let list = async {
             match async { delegator.own().await?.list(&Collection::Mounts).await }.await {
-                // It is no owner, or not yet, which must not stop other logins.
-                Err(error)
-                    if matches!(
-                        error.code(),
-                        ErrorCode::PermissionDenied | ErrorCode::UnknownClient | ErrorCode::InvalidArgument
-                    ) =>
-                {
-                    Ok(Some(Arc::default()))
-                }
+                // That must not stop other logins.
+                Err(error) if is_no_owner(&error) => Ok(Some(Arc::default())),
                 listed => Ok(Some(Arc::new(listed?))),
             }
         };
@@ -112,28 +105,33 @@ impl Mount {
 
     /// The role that a login names. An address that keeps failing finds only those that were found before.
     pub(crate) async fn role(&self, peer: IpAddr, name: &str) -> Result<Option<Role>, Error> {
-        self.look_up(&self.source(peer, None), Sought::Role(self.key(name)), self.fetch_role(name, Age::Recent)).await
+        let sought = Sought::Role(self.key(name));
+        let found = self.look_up(&self.source(peer, None), &sought, self.fetch_role(name, Age::Recent)).await?;
+        self.remember(sought, found.is_some());
+        Ok(found)
     }
 
-    /// Asks the cluster, unless a source that keeps failing seeks something that was not found before.
+    /// Asks the cluster, unless a source that keeps failing seeks something that is not known.
     async fn look_up<T>(
         &self,
         source: &Source,
-        sought: Sought,
+        sought: &Sought,
         ask: impl Future<Output = Result<Option<T>, Error>>,
     ) -> Result<Option<T>, Error> {
         let methods = &self.delegator.methods;
-        let known = || methods.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if !known().contains(&sought) && !methods.failures.allows(source, Instant::now()) {
-            return Ok(None);
+        if methods.known.lock().unwrap_or_else(PoisonError::into_inner).contains(sought) {
+            return ask.await;
         }
-        let found = ask.await?;
-        let mut known = known();
+        let _turn = methods.searches.acquire().await;
+        if methods.failures.allows(source, Instant::now()) { ask.await } else { Ok(None) }
+    }
+
+    fn remember(&self, sought: Sought, is_valid: bool) {
+        let mut known = self.delegator.methods.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= KNOWN {
             known.clear();
         }
-        _ = if found.is_some() { known.insert(sought) } else { known.remove(&sought) };
-        Ok(found)
+        _ = if is_valid { known.insert(sought) } else { known.remove(&sought) };
     }
 
     /// What a failure counts against.
@@ -254,11 +252,15 @@ impl Mount {
                 // The cluster does not check its networks again.
                 let delegations = self.delegator.seen_by(self.delegator.backend().client().by_majority()).await?;
                 let source = self.source(login.peer, Some(role));
-                let found = self.look_up(&source, Sought::SecretId(hash), delegations.get(&id)).await?;
-                let Some(Stored { record: Record::SecretId(secret_id), .. }) = found else {
-                    return refused(approle::INVALID);
+                let sought = Sought::SecretId(hash);
+                let checked = match self.look_up(&source, &sought, delegations.get(&id)).await? {
+                    Some(Stored { record: Record::SecretId(secret_id), .. }) => {
+                        parse::<approle::RoleSettings>(&record.settings)?.check(&secret_id, login.peer)
+                    }
+                    _ => refused(approle::INVALID),
                 };
-                parse::<approle::RoleSettings>(&record.settings)?.check(&secret_id, login.peer)
+                self.remember(sought, checked.is_ok());
+                checked
             }
             AuthMethod::Kubernetes => {
                 let settings: kubernetes::RoleSettings = parse(&record.settings)?;

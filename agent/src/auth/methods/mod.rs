@@ -14,12 +14,17 @@ use std::sync::{Arc, Mutex};
 use symbolon_client::delegation::Stored;
 use symbolon_client::{Error, Name};
 use symbolon_protocol::id::Digest;
+use tokio::sync::Semaphore;
 
 pub(crate) use self::login::{Granted, Mount, Role};
 pub(crate) use self::servers::Servers;
 use super::login::limiter::Limiter;
 use crate::backend::Cache;
 use crate::base::config::IssuerSettings;
+
+/// The roles and secret ids, not found before, that are sought at once. A failure counts only when its answer is in, so
+/// this is by how much simultaneous ones can pass the limit.
+const SEARCHES: usize = 16;
 
 /// A mount, and what a login calls a role.
 type RoleKey = (Name, String);
@@ -35,8 +40,9 @@ pub(crate) struct Methods {
     pub(crate) servers: Servers,
     mounts: Cache<(), Arc<Vec<Stored>>>,
     roles: Cache<RoleKey, Arc<Stored>>,
-    /// What was found before.
+    /// The roles that were found, and the secret ids that were accepted, when they were last sought.
     known: Mutex<HashSet<Sought>>,
+    searches: Semaphore,
     failures: Limiter,
     /// Counts the failed calls to issuers and API servers.
     calls: Limiter,
@@ -49,6 +55,7 @@ impl Methods {
             mounts: Cache::default(),
             roles: Cache::default(),
             known: Mutex::default(),
+            searches: Semaphore::new(SEARCHES),
             failures: Limiter::default(),
             calls: Limiter::default(),
         })

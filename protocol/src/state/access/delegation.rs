@@ -59,7 +59,10 @@ fn existing_owner(tables: &impl Tables, name: &Name) -> Result<OwnerRecord, Stop
 }
 
 fn no_owner<T>(name: &Name) -> Result<T, Stop> {
-    refuse(ErrorCode::PermissionDenied, format!("client `{name}` does not have the role `delegator`"))
+    let remedy = format!(
+        "`symbolon client add {name} --public-key KEY --role delegator` grants it, except to an administrator or operator"
+    );
+    refuse(ErrorCode::PermissionDenied, format!("client `{name}` does not have the role `delegator`: {remedy}"))
 }
 
 /// Makes a client an owner without records.
