@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::PublicKey;
@@ -32,6 +33,14 @@ pub const DEFAULT_POLICY: &str = include_str!("default-policy.hcl");
 pub struct Delegations {
     client: Client,
     owner: Name,
+}
+
+/// An auth mount and all its roles.
+pub struct MountWithRoles {
+    /// The mount.
+    pub mount: AuthMount,
+    /// Its roles, in order.
+    pub roles: Vec<AuthRole>,
 }
 
 /// Returns once no agent uses the records and mounts that it has read so far.
@@ -99,6 +108,22 @@ impl Delegations {
                 Some(_) => all.extend(page),
             }
         }
+    }
+
+    /// The auth mounts, in order.
+    pub async fn mounts_with_roles(&self) -> Result<Vec<MountWithRoles>, Error> {
+        let with_roles = async |mount: AuthMount| {
+            let stored = self.list(&Collection::Roles(mount.path.clone())).await?.into_iter();
+            let roles = stored.filter_map(|one| if let Record::Role(role) = one.record { Some(role) } else { None });
+            Ok(MountWithRoles { mount, roles: roles.collect() })
+        };
+        let mut mounts = Vec::new();
+        for stored in self.list(&Collection::Mounts).await? {
+            if let Record::Mount(mount) = stored.record {
+                mounts.push(with_roles(mount));
+            }
+        }
+        try_join_all(mounts).await
     }
 
     /// The role that a login names: by its role id for AppRole, and else by its name. Only a hash of that is sent.

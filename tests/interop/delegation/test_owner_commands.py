@@ -93,6 +93,26 @@ def test_the_clusters_file_keeps_an_owner_and_warns_before_its_records_go(own_cl
     assert cluster.json("owner", "show", "platform")["policies"] == []
 
 
+def test_approvers_are_warned_when_the_clusters_file_removes_an_owner(own_cluster, tmp_path):
+    cluster, file = own_cluster, tmp_path / "cluster.toml"
+    owner = Owner(cluster, "platform", grants=[("secret-reader", "*")])
+    with owner.agent(tmp_path) as agent:
+        hvac.Client(agent.vault, owner.token).write("sys/policies/acl/shop", policy=POLICY)
+    approver = cluster.identity("erin", ("auditor", "*"))
+    cluster.cli("group", "add", "leads", "erin")
+    rule = tmp_path / "careful.cedar"
+    rule.write_text('@approval("1 of leads") forbid (principal, action == Action::"remove client", resource);')
+    cluster.cli("policy", "put", "careful", rule)
+    cluster.cli("config", "show", "--out", file)
+    file.write_text(re.sub(r"\[clients\.platform\].*?(\n\n|\Z)", "", file.read_text(), flags=re.DOTALL))
+
+    applied = attempt(cluster, "config", "apply", "--prune", file)
+    assert "waits for approvals" in applied.stderr, applied
+    (proposal,) = cluster.json("approval", "list")["proposals"]
+    shown = attempt(cluster, "approval", "show", proposal["digest"], identity=approver)
+    assert "its ACL policies (1) and auth mounts (0) are deleted" in shown.stdout + shown.stderr, shown
+
+
 def test_a_restore_shows_which_waiting_clients_are_owners(own_cluster, tmp_path):
     old = own_cluster
     Owner(old, "platform", grants=[("signer", "*")])

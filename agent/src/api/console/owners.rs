@@ -1,7 +1,6 @@
 //! The list of owners, and the pages of one owner and of one of its ACL policies.
 
-use futures::future::try_join_all;
-use symbolon_client::delegation::{AuthMount, AuthRole, Collection, Delegations, Record, RecordId, Stored};
+use symbolon_client::delegation::{AuthRole, Collection, Delegations, MountWithRoles, Record, RecordId, Stored};
 use symbolon_client::logins::{Owner, Session};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, DataGrant, Error, Name, Registered};
@@ -44,7 +43,7 @@ pub(super) async fn one(client: &Client, query: &Query) -> Page {
         Err(error) => return Page::failed(client, "Owner", &error),
     };
     let (policies, mounts, sessions) =
-        tokio::join!(records.list(&Collection::Policies), mounts(&records), sessions(&records, query));
+        tokio::join!(records.list(&Collection::Policies), records.mounts_with_roles(), sessions(&records, query));
     let command = format!("symbolon owner show {name}");
     let sections = vec![
         Section::facts("Owner", [("Within the rights of", client_link(&name))]),
@@ -65,25 +64,9 @@ fn policy_row(stored: &Stored) -> Option<[Cell; 2]> {
     Some([text(&policy.name).linked("/acl-policy", query), moment(stored.created_ms)])
 }
 
-async fn mounts(records: &Delegations) -> Result<Vec<(AuthMount, Vec<AuthRole>)>, Error> {
-    let mounts = records.list(&Collection::Mounts).await?.into_iter();
-    let mounts = Vec::from_iter(
-        mounts.filter_map(|stored| if let Record::Mount(mount) = stored.record { Some(mount) } else { None }),
-    );
-    try_join_all(mounts.into_iter().map(|mount| with_roles(records, mount))).await
-}
-
-async fn with_roles(records: &Delegations, mount: AuthMount) -> Result<(AuthMount, Vec<AuthRole>), Error> {
-    let roles = records.list(&Collection::Roles(mount.path.clone())).await?.into_iter();
-    Ok((
-        mount,
-        roles.filter_map(|stored| if let Record::Role(role) = stored.record { Some(role) } else { None }).collect(),
-    ))
-}
-
-fn role_table(heading: &'static str, mounts: &[(AuthMount, Vec<AuthRole>)], command: &str) -> Section {
+fn role_table(heading: &'static str, mounts: &[MountWithRoles], command: &str) -> Section {
     let mut rows = Vec::new();
-    for (mount, roles) in mounts {
+    for MountWithRoles { mount, roles } in mounts {
         let row = |role: Option<&AuthRole>| {
             let policies = cell::list(role.into_iter().flat_map(|role| &role.policies));
             [text(&mount.path), text(mount.method), optional(role.map(|role| &role.name)), policies]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_client::Name;
-use symbolon_client::delegation::{self, Record, Stored};
+use symbolon_client::delegation::{self, MountWithRoles};
 use symbolon_client::logins::{self, LoginRoleRecord, Owner};
 
 use crate::cli::common::clients::held;
@@ -218,16 +218,10 @@ pub(crate) struct AuthRole {
 }
 
 impl AuthMount {
-    pub(crate) fn new(mount: &delegation::AuthMount, roles: &[Stored]) -> Self {
-        let role = |stored: &Stored| match &stored.record {
-            Record::Role(role) => Some(AuthRole { name: role.name.to_string(), policies: texts(&role.policies) }),
-            _ => None,
-        };
-        Self {
-            path: mount.path.to_string(),
-            method: mount.method.name(),
-            roles: roles.iter().filter_map(role).collect(),
-        }
+    pub(crate) fn new(MountWithRoles { mount, roles }: &MountWithRoles) -> Self {
+        let role =
+            |role: &delegation::AuthRole| AuthRole { name: role.name.to_string(), policies: texts(&role.policies) };
+        Self { path: mount.path.to_string(), method: mount.method.name(), roles: roles.iter().map(role).collect() }
     }
 }
 

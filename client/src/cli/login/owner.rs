@@ -1,7 +1,6 @@
 //! `symbolon owner`.
 
 use clap::Subcommand;
-use futures::future::try_join_all;
 use symbolon_client::delegation::{Collection, Delegations, Record, RecordId};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, Error, Name};
@@ -86,27 +85,20 @@ async fn list(context: &Context, client: &Client) -> Done {
 }
 
 async fn read(context: &Context, client: &Client, name: &Name) -> Result<json::OwnerDetails, Error> {
-    let records = &delegations(context, client, name);
+    let records = delegations(context, client, name);
     let (policies, mounts, mut sessions) = tokio::try_join!(
         records.list(&Collection::Policies),
-        records.list(&Collection::Mounts),
+        records.mounts_with_roles(),
         records.tokens(None, usize::MAX)
     )?;
     sessions.sort_by_key(|session| session.opened_ms);
-    let mounts = mounts
-        .into_iter()
-        .filter_map(|stored| if let Record::Mount(mount) = stored.record { Some(mount) } else { None });
-    let mounts = mounts.map(|mount| async move {
-        let roles = records.list(&Collection::Roles(mount.path.clone())).await?;
-        Ok::<_, Error>(json::AuthMount::new(&mount, &roles))
-    });
     let policies = policies
         .into_iter()
         .filter_map(|stored| if let Record::Policy(policy) = stored.record { Some(policy) } else { None });
     Ok(json::OwnerDetails {
         name: name.to_string(),
         policies: policies.map(|policy| policy.name.to_string()).collect(),
-        auth_mounts: try_join_all(mounts).await?,
+        auth_mounts: mounts.iter().map(json::AuthMount::new).collect(),
         sessions: sessions.iter().map(json::Session::new).collect(),
     })
 }
