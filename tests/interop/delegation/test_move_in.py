@@ -212,8 +212,7 @@ def test_an_oidc_mount_uses_the_client_secret_of_the_agent(vault, cluster, name,
             move.old.put("auth/oidc/config", oidc_discovery_url=url, default_role="staff", **client)
             move.old.put("auth/oidc/role/staff", user_claim="email", allowed_redirect_uris=redirect)
             assert move.run() == (0, {}), move.report
-            move.new.session.headers["X-Vault-Namespace"] = name
-            started = move.new.put("auth/oidc/oidc/auth_url", redirect_uri=redirect)
+            started = move.new.put(f"{name}/auth/oidc/oidc/auth_url", redirect_uri=redirect)
         with owner.agent(tmp_path, f'[[client.issuer]]\nurl = "{url}"\n') as agent:
             assert Move(vault, agent, owner).run() == (5, {("auth_mount", "oidc"): "partial"})
     assert started["data"]["auth_url"].startswith(f"{url}/authorize?")
@@ -317,6 +316,7 @@ def test_secrets_wait_for_their_lifetime_and_warnings_are_repeated(move):
     assert move.run("--dry-run") == (6, mounts), move.report
     for _ in range(2):
         assert move.run() == (6, mounts | warned), move.report
+    assert move.reason("admin").startswith("the target warns: ")
     assert new.get("secret/data/brief") is None
     move.run("--overwrite")
     assert new.get("secret/data/brief")["metadata"]["deletion_time"]
@@ -484,6 +484,31 @@ def test_the_default_mount_may_be_of_version_1_and_tokens_and_certificates_come_
         headers = {"X-Vault-Token": owner.token}
         reply = requests.get(f"{agent.vault}/v1/secret/data/a", headers=headers, verify=agent.ca, timeout=120)
         assert reply.json()["data"] == {"v": VALUE}
+
+
+def test_the_source_may_be_a_namespace_behind_a_ca_of_its_own(vault, cluster, name, tmp_path):
+    owner = Owner(cluster, name, tenant=name)
+    tls = '[tls]\ncertificate = "agent/tls.crt"\nkey = "agent/tls.key"\n'
+    with Agent(cluster, tmp_path / "agent", args=["--config", owner.config(tmp_path, tls)]) as agent:
+        url, headers = f"{agent.vault}/v1/secret/data/a", {"X-Vault-Token": owner.token}
+        requests.post(
+            url, json={"data": {"v": VALUE}}, headers=headers, verify=agent.ca, timeout=120
+        ).raise_for_status()
+        env = {"SYMBOLON_FROM_TOKEN": owner.token, "SYMBOLON_TO_TOKEN": vault.token}
+
+        def move(*flags):
+            return run(
+                BIN / "symbolon", "move-in", "--from", agent.vault, "--to", vault.url, *flags, env=env, check=False
+            )
+
+        untrusted = move("--from-namespace", name)
+        assert untrusted.returncode == 4 and "the source does not answer" in untrusted.stderr, untrusted
+        elsewhere = move("--from-ca-file", agent.ca, "--from-namespace", "other")
+        assert elsewhere.returncode == 3 and "not other" in elsewhere.stderr, elsewhere
+        target = Api(vault.url, vault.token)
+        assert target.get("secret/data/a") is None
+        move("--from-ca-file", agent.ca, "--from-namespace", name)
+        assert target.get("secret/data/a")["data"] == {"v": VALUE}
 
 
 def test_wrong_addresses_and_tokens_stop_it_before_any_write(move):

@@ -95,10 +95,10 @@ impl<'a> Mover<'a> {
         self.report.borrow_mut().replace(kind, name);
     }
 
-    /// Lists the target's warnings about an item, which say what will not work as in Vault.
+    /// Lists the target's warnings about an item, since any may name something that will not work as in the source.
     pub(super) fn warn(&self, kind: &'static str, name: &str, warnings: Vec<String>) {
         for warning in warnings {
-            self.leave(kind, name, Cause::Partial, warning);
+            self.leave(kind, name, Cause::Partial, format!("the target warns: {warning}"));
         }
     }
 
