@@ -1,12 +1,15 @@
 """The unmodified `vault` command and `vault agent`, through what Vault's guides to policies and AppRole begin with."""
 
 import json
+import os
+import re
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from auth_support import Api, at_once, deployment, output, vault_command
-from harness import Process
+from harness import BIN, ROOT, Process, free_ports, run
 
 WRITER = """
 path "secret/data/notes/*" {
@@ -111,3 +114,24 @@ def test_vault_agent_logs_in_renews_renders_and_logs_in_again(api, tool, tmp_pat
         api.write("auth/token/revoke", token=token)
         running.wait_for("another login", lambda: content("sink") != token)
         assert Api(api.url, content("sink")).read("secret/data/shop/web")["data"] == {"password": "hunter2"}
+
+
+def test_our_own_guide_works_as_written(own_cluster, tool, tmp_path):
+    guide = (ROOT / "docs/vault-access.md").read_text().replace("8200", str(free_ports()))
+    register, start, policies, approle, _ = re.findall(r"```bash\n(.*?)```", guide, re.DOTALL)
+    config = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)[0]
+    script = [
+        f"cd {tmp_path}",
+        register,
+        'printf %s "$CONFIG" >kms/owner.toml',
+        start,
+        "trap 'kill %1' EXIT",
+        "until vault status >/dev/null; do kill -0 %1; sleep 0.1; done",
+        policies,
+        approle,
+    ]
+    path = f"{BIN}:{Path(tool('vault')).parent}:{os.environ['PATH']}"
+    env = own_cluster.env() | {"PATH": path, "CONFIG": config, "DBUS_SESSION_BUS_ADDRESS": "disabled:"}
+    shown = run("bash", "-euo", "pipefail", "-c", "\n".join(script), env=env).stdout
+    for line in (r"password +first", "deny", r'token_policies +\["default" "shop"\]'):
+        assert re.search(f"^{line}$", shown, re.MULTILINE), line
