@@ -103,7 +103,12 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
         accepted.handover(source, (loaded.me, &loaded.identity), dealings).to_file()
     };
     create_new(out, PRIVATE, &file).map_err(|e| format!("cannot create {}: {e}", out.display()))?;
-    Ok(format!("{report}dealt {count} shares as of entry {index} to {}\nwrote {}", invitation.summary(), out.display()))
+    let shares = if count == 1 { "share" } else { "shares" };
+    Ok(format!(
+        "{report}dealt {count} {shares} as of entry {index} to {}\nwrote {}",
+        invitation.summary(),
+        out.display()
+    ))
 }
 
 /// The sharings of a key's versions that can be restored, by the row of this node's share.
