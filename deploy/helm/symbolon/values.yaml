@@ -6,6 +6,10 @@ imagePullSecrets: []
 clusterDomain: cluster.local
 # "[::]" for IPv6.
 listenAddress: 0.0.0.0
+# The user and group of all pods. Choose it at the installation: it owns the files on the volumes.
+userId: 10001
+# Leaves that choice to an admission controller, as OpenShift requires.
+platformAssignsUser: false
 
 nodes:
   replicas: 3
@@ -28,13 +32,19 @@ nodes:
   # Secrets to mount, each at /secrets/extra/NAME.
   secrets: []
   env: []
+  # Kubernetes refuses to change these after the installation.
   storage:
     size: 32Gi
     className: ""
+    labels: {}
+    annotations: {}
   resources:
     requests: {cpu: 500m, memory: 512Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
 
 # For nodes in several Kubernetes clusters.
 external:
@@ -62,6 +72,9 @@ agent:
     requests: {cpu: 100m, memory: 128Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
 
 backup:
   enabled: true
@@ -70,10 +83,15 @@ backup:
   storage:
     size: 8Gi
     className: ""
+    labels: {}
+    annotations: {}
   resources:
     requests: {cpu: 50m, memory: 128Mi}
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  priorityClassName: ""
+  podAnnotations: {}
 
 networkPolicy:
   enabled: true

@@ -10,7 +10,15 @@ from chart import CHART, IMAGE, control_plane, objects, render
 from harness import ROOT, run
 
 DATABASE = {"to": [{"ipBlock": {"cidr": "192.0.2.9/32"}}], "ports": [{"port": 5432}]}
-PLACEMENT = {"nodeSelector": {"pool": "kms"}, "tolerations": [{"key": "kms", "operator": "Exists"}]}
+AVOIDED = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "ci"}}}
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+PLACEMENT = {
+    "nodeSelector": {"pool": "kms"},
+    "tolerations": [{"key": "kms", "operator": "Exists"}],
+    "affinity": {"podAntiAffinity": {REQUIRED: [AVOIDED]}},
+    "priorityClassName": "system-cluster-critical",
+    "podAnnotations": {"team": "kms"},
+}
 EXTRAS = {"secrets": ["one", "two"], "env": [{"name": "A", "value": "1"}]}
 VALUES = {
     "usual": {},
@@ -23,12 +31,13 @@ VALUES = {
     "most": {
         "imagePullSecrets": [{"name": "pull"}],
         "listenAddress": "[::]",
+        "userId": 1000650000,
         "nodes": {
             "replicas": 5,
             "zone": "east",
             "seal": {"method": "pkcs11", "secret": "pins", "module": "/usr/lib/vendor.so"},
             "config": 'log_format = "json"\n[audit]\nretention_days = 90\n',
-            "storage": {"className": "local"},
+            "storage": {"className": "local", "labels": {"backup": "no"}, "annotations": {"snapshots": "no"}},
             **PLACEMENT,
             **EXTRAS,
         },
@@ -88,6 +97,8 @@ def test_every_field_is_in_the_schemas_of_the_oldest_and_the_newest_kubernetes(t
         ({"node": {}}, "'node' not allowed"),
         ({"nodes": {"storage": {"class": "local"}}}, "'class' not allowed"),
         ({"networkPolicy": {"egress": {"agent": [{"too": []}]}}}, "'too' not allowed"),
+        ({"userId": 0}, "/userId"),
+        ({"agent": {"affinity": {"nodeAfinity": {}}}}, "'nodeAfinity' not allowed"),
         ({"agent": {"listeners": ["azure"]}}, "/agent/listeners/0"),
         ({"nodes": {"seal": {"secret": "seal"}}}, "nodes.seal.secret is needed"),
         ({"nodes": {"seal": {"method": "passphrase"}}}, "nodes.seal.secret is needed"),
@@ -112,10 +123,37 @@ def test_nodes_start_together_are_spread_and_keep_their_volumes(rendered):
     zones = nodes["template"]["spec"]["topologySpreadConstraints"][0]
     assert (zones["topologyKey"], zones["whenUnsatisfiable"]) == ("topology.kubernetes.io/zone", "DoNotSchedule")
     budget = of_kind(rendered["usual"], "PodDisruptionBudget")["prod"]["spec"]
-    assert budget["maxUnavailable"] == 1
+    assert (budget["maxUnavailable"], budget["unhealthyPodEvictionPolicy"]) == (1, "AlwaysAllow")
     assert budget["selector"] == zones["labelSelector"] == {"matchLabels": nodes["template"]["metadata"]["labels"]}
     for name, service in of_kind(rendered["most"], "Service").items():
         assert service["spec"].get("publishNotReadyAddresses", False) == (name != "prod-agent")
+
+
+def test_every_pod_takes_its_values_and_nodes_stay_apart(rendered):
+    workloads = of_kind(rendered["most"], "StatefulSet", "Deployment")
+    assert len(workloads) == 3
+    for name, workload in workloads.items():
+        metadata, pod = (workload["spec"]["template"][part] for part in ("metadata", "spec"))
+        apart = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": metadata["labels"]}}
+        assert pod["affinity"]["podAntiAffinity"][REQUIRED] == ([AVOIDED, apart] if name == "prod" else [AVOIDED])
+        assert (pod["priorityClassName"], metadata["annotations"]["team"]) == ("system-cluster-critical", "kms")
+        assert ("checksum/config" in metadata["annotations"]) == (name != "prod-backup")
+        assert {pod["securityContext"][field] for field in ("runAsUser", "runAsGroup", "fsGroup")} == {1000650000}
+    claim = workloads["prod"]["spec"]["volumeClaimTemplates"][0]["metadata"]
+    assert claim == {"name": "data", "labels": {"backup": "no"}, "annotations": {"snapshots": "no"}}
+
+
+def test_the_platform_may_assign_the_user(tool):
+    manifests = render(tool, {"platformAssignsUser": True})
+    assert "runAsNonRoot: true" in manifests and not re.search("(runAsUser|runAsGroup|fsGroup):", manifests)
+
+
+def test_the_values_of_an_earlier_chart_give_the_same_objects(tool, rendered):
+    """`helm upgrade --reuse-values` does not add new defaults. Null removes one."""
+    pod = dict.fromkeys(["affinity", "priorityClassName", "podAnnotations"])
+    with_storage = pod | {"storage": dict.fromkeys(["labels", "annotations"])}
+    values = {"userId": None, "platformAssignsUser": None, "nodes": with_storage, "backup": with_storage, "agent": pod}
+    assert objects(render(tool, values)) == objects(rendered["usual"])
 
 
 def test_only_an_agent_that_asks_gets_a_service_account_token(rendered):

@@ -24,14 +24,30 @@ automountServiceAccountToken: {{ $own.serviceAccountToken | default false }}
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
+  {{- if not $values.platformAssignsUser }}
+  {{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+  {{ . }}: {{ $values.userId | default 10001 | int64 }}
+  {{- end }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 imagePullSecrets: {{ toJson $values.imagePullSecrets }}
 nodeSelector: {{ toJson $own.nodeSelector }}
 tolerations: {{ toJson $own.tolerations }}
+{{- with $own.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- $affinity := $own.affinity | default dict | deepCopy }}
+{{- if $own.strictSpread }}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $selector := dict "matchLabels" (include "symbolon.labels" . | fromYaml) }}
+{{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- $anti := $affinity.podAntiAffinity | default dict }}
+{{- $_ := set $affinity "podAntiAffinity" (set $anti $required (append (get $anti $required | default list) $apart)) }}
+{{- end }}
+{{- with $affinity }}
+affinity: {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "symbolon.container" -}}
@@ -93,7 +109,14 @@ securityContext:
 {{- $storage := (get (first .).Values (last .)).storage -}}
 persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
 volumeClaimTemplates:
-  - metadata: {name: data}
+  - metadata:
+      name: data
+      {{- with $storage.labels }}
+      labels: {{ toJson . }}
+      {{- end }}
+      {{- with $storage.annotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: {{ quote $storage.size }}}}
@@ -108,6 +131,8 @@ kind: PodDisruptionBudget
 metadata: {{- include "symbolon.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: 1
+  # No node is ready before the cluster is founded, or without a majority. A drain would wait for ever.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "symbolon.labels" . | nindent 6 }}
 {{- end }}

@@ -31,8 +31,8 @@ spec:
   template:
     metadata:
       labels: {{- include "symbolon.labels" $agent | nindent 8 }}
-      annotations:
-        checksum/config: {{ sha256sum .Values.agent.config | quote }}
+      {{- $checksum := dict "checksum/config" (sha256sum .Values.agent.config) }}
+      annotations: {{ .Values.agent.podAnnotations | default dict | merge $checksum | toJson }}
     spec:
       {{- include "symbolon.pod" $agent | nindent 6 }}
       {{- include "symbolon.spread" (list "ScheduleAnyway" $agent) | nindent 6 }}

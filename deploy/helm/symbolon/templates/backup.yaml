@@ -14,6 +14,9 @@ spec:
   template:
     metadata:
       labels: {{- include "symbolon.labels" $backup | nindent 8 }}
+      {{- with .Values.backup.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "symbolon.pod" $backup | nindent 6 }}
       containers:

@@ -73,19 +73,11 @@ spec:
   template:
     metadata:
       labels: {{- include "symbolon.labels" $nodes | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "symbolon.nodeFiles" . | sha256sum | quote }}
+      {{- $checksum := dict "checksum/config" (include "symbolon.nodeFiles" . | sha256sum) }}
+      annotations: {{ .Values.nodes.podAnnotations | default dict | merge $checksum | toJson }}
     spec:
       {{- include "symbolon.pod" $nodes | nindent 6 }}
       {{- include "symbolon.spread" (list (ternary "DoNotSchedule" "ScheduleAnyway" .Values.nodes.strictSpread) $nodes) | nindent 6 }}
-      {{- if .Values.nodes.strictSpread }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "symbolon.labels" $nodes | nindent 18 }}
-      {{- end }}
       containers:
         - {{- include "symbolon.container" $nodes | nindent 10 }}
           command: [sh, /chart/node.sh]
