@@ -33,7 +33,7 @@ install_packages() {
   have jarsigner || wanted+=(default-jdk-headless)
   ((${#engine[@]})) || wanted+=(libengine-pkcs11-openssl)
   # The tests start their own on loopback. Installing these must not open a port.
-  for service in prometheus nginx; do
+  for service in prometheus nginx pgbouncer; do
     ! PATH=$PATH:/usr/sbin have "$service" || continue
     printf 'masking %s.service, so that it stays off; unmask it to run one\n' "$service" >&2
     mkdir -p /etc/systemd/system && ln -sf /dev/null "/etc/systemd/system/$service.service"

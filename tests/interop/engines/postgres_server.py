@@ -1,4 +1,4 @@
-"""Debian's PostgreSQL server on loopback, and a database in it that the agent serves."""
+"""Debian's PostgreSQL server and PgBouncer on loopback, and a database in it that the agent serves."""
 
 import json
 import os
@@ -18,6 +18,7 @@ PROGRAMS = VERSIONS[-1].parent if VERSIONS else Path("/usr/lib/postgresql/VERSIO
 # The server refuses to run as root.
 UNPRIVILEGED = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"] if os.geteuid() == 0 else []
 PSQL = [PROGRAMS / "psql", "--no-psqlrc", "--no-password", "--quiet", "-At", "-vON_ERROR_STOP=1"]
+PGBOUNCER = "/usr/sbin/pgbouncer"
 SUPERUSER = {"username": "postgres", "password": "of-the-superuser"}
 PLUGIN = "postgresql-database-plugin"
 CREATE = """CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"""
@@ -49,7 +50,7 @@ class Postgres:
         require(str(PROGRAMS / "postgres"))
         self._log, self._server, self.port = directory / "postgres.log", None, free_ports()
         # Only their owner can enter pytest's directories.
-        self._home = home = Path(tempfile.mkdtemp(prefix="postgres."))
+        self.home = home = Path(tempfile.mkdtemp(prefix="postgres."))
         try:
             self.ca = certify(home / "ca", "database CA")
             leaf = ["-addext", "subjectAltName=DNS:localhost", "-addext", "basicConstraints=CA:FALSE"]
@@ -73,15 +74,16 @@ class Postgres:
 
     def __exit__(self, *_):
         self.stop()
-        shutil.rmtree(self._home)
+        shutil.rmtree(self.home)
 
-    def start(self):
+    def start(self, *more):
         settings = [
             *("--listen_addresses=127.0.0.1", f"--port={self.port}", "--unix_socket_directories="),
-            *("--ssl=on", f"--ssl_cert_file={self._home}/server.crt", f"--ssl_key_file={self._home}/server.key"),
+            *("--ssl=on", f"--ssl_cert_file={self.home}/server.crt", f"--ssl_key_file={self.home}/server.key"),
             *("--fsync=off", "--autovacuum=off", "--shared_buffers=16MB", "--log_statement=all"),
+            *more,
         ]
-        self._server = Process([*UNPRIVILEGED, PROGRAMS / "postgres", "-D", self._home / "data", *settings], self._log)
+        self._server = Process([*UNPRIVILEGED, PROGRAMS / "postgres", "-D", self.home / "data", *settings], self._log)
         self._server.wait_for("PostgreSQL", lambda: self.admits(SUPERUSER))
 
     def stop(self):
@@ -90,6 +92,34 @@ class Postgres:
             self._server.process.send_signal(signal.SIGINT)
             self._server.process.wait(PATIENCE_SECONDS)
             self._server.kill()
+
+    @contextmanager
+    def restarted(self, *settings):
+        """Runs with other settings for a while."""
+        self.stop()
+        try:
+            self.start(*settings)
+            yield
+        finally:
+            self.stop()
+            self.start()
+
+    def presenting(self, stem, *settings):
+        """The same with the certificate STEM.crt."""
+        copies = [shutil.copy(stem.with_suffix(suffix), self.home / f"other{suffix}") for suffix in (".crt", ".key")]
+        if UNPRIVILEGED:
+            run("chown", "nobody", *copies)
+        return self.restarted(f"--ssl_cert_file={copies[0]}", f"--ssl_key_file={copies[1]}", *settings)
+
+    def admits_over_tls(self, mode, ca, directory):
+        """Whether libpq connects to `localhost`. `ca` may be empty."""
+        (directory / "root.crt").write_text(ca)
+        tls = {
+            "PGHOST": "localhost",
+            "PGSSLMODE": mode,
+            "PGSSLROOTCERT": str(directory / ("root.crt" if ca else "none")),
+        }
+        return run(*PSQL, env=self._env(SUPERUSER, "postgres") | tls, check=False).returncode == 0
 
     def log(self):
         return self._server.log()
@@ -128,6 +158,46 @@ class Postgres:
         with subprocess.Popen(PSQL, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, bufsize=0) as psql:
             assert answers(statements)
             yield answers
+
+
+class PgBouncer:
+    """Takes passwords from the server. In transaction mode, it gives each transaction another connection if it can."""
+
+    def __init__(self, directory, require, server, mode):
+        require(PGBOUNCER)
+        self._server, self._mode, self.port = server, mode, free_ports()
+        self._home = Path(tempfile.mkdtemp(prefix="pgbouncer."))
+        self._home.chmod(0o755)
+        (self._home / "users").write_text('"{username}" "{password}"\n'.format(**SUPERUSER))
+        self._configure()
+        self._process = Process([*UNPRIVILEGED, PGBOUNCER, self._home / "ini"], directory / "pgbouncer.log")
+        self._process.wait_for("PgBouncer", lambda: "process up" in self._process.log())
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self._process.kill()
+        shutil.rmtree(self._home)
+
+    def _configure(self):
+        lines = [
+            *("[databases]", f"* = host=127.0.0.1 port={self._server.port}", "[pgbouncer]"),
+            *("listen_addr = 127.0.0.1", f"listen_port = {self.port}", "unix_socket_dir =", "admin_users = postgres"),
+            *("auth_type = scram-sha-256", f"auth_file = {self._home}/users", "auth_user = postgres"),
+            *(f"pool_mode = {self._mode}", "server_round_robin = 1"),
+        ]
+        (self._home / "ini").write_text("\n".join(lines) + "\n")
+
+    def lead_to(self, server):
+        """Its clients stay connected."""
+        self._server = server
+        self._configure()
+        self.sql("RELOAD; WAIT_CLOSE;", SUPERUSER, "pgbouncer")
+
+    def sql(self, statements, user, database):
+        env = self._server._env(user, database) | {"PGPORT": str(self.port), "PGOPTIONS": ""}
+        return run(*PSQL, input=statements, env=env).stdout.splitlines()
 
 
 class Lease(dict):

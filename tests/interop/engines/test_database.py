@@ -13,7 +13,7 @@ import pytest
 from hvac.exceptions import InternalServerError, InvalidRequest, VaultDown, VaultError
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
-from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, certify, identifier
+from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, identifier
 from vault_support import client_of
 
 NO_DBUS = {"DBUS_SESSION_BUS_ADDRESS": "disabled:"}
@@ -407,20 +407,3 @@ def test_a_rotation_that_sets_no_password_keeps_the_old_one(shop):
             shop.vault.write_data(f"db/rotate-root/{shop.name}")
     shop.vault.write_data(f"db/reset/{shop.name}")
     assert shop.holds(shop.lease()) and shop.postgres.admits(shop.admin)
-
-
-def test_tls_verifies_the_server(shop, tmp_path):
-    ca, wrong_ca = shop.postgres.ca, certify(tmp_path / "wrong", "database CA")
-    for url, tls_ca in (
-        (shop.url("localhost"), wrong_ca),
-        (shop.url("localhost", query="?sslmode=require"), ""),
-        (shop.url("127.0.0.1"), ca),
-    ):
-        with pytest.raises(InvalidRequest, match="certificate"):
-            shop.configure(connection_url=url, tls_ca=tls_ca)
-    note_tls = "INSERT INTO orders SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
-    shop.define(creation_statements=[CREATE, note_tls])
-    for query in "", "?sslmode=verify-full", "?sslmode=disable":
-        shop.configure(connection_url=shop.url("localhost", query=query), tls_ca=ca)
-        shop.lease()
-    assert shop.sql("SELECT item FROM orders") == ["tea", "true", "true", "false"]

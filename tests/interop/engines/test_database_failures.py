@@ -211,9 +211,9 @@ def test_the_database_goes_down_and_comes_back(shop, postgres):
 
 
 def test_only_the_primary_is_believed_and_a_standby_keeps_its_sessions(shop, postgres, require, tmp_path):
-    def connect_to(*servers, query=""):
+    def connect_to(*servers, **more):
         hosts = ",".join(f"127.0.0.1:{server.port}" for server in servers)
-        shop.configure(connection_url=shop.url(query=query).replace(f"127.0.0.1:{postgres.port}", hosts))
+        shop.configure(connection_url=shop.url().replace(f"127.0.0.1:{postgres.port}", hosts), **more)
 
     reader = shop.lease()
     with Postgres(tmp_path, require, primary=postgres) as standby, standby.connection(reader, shop.name) as answers:
@@ -224,8 +224,7 @@ def test_only_the_primary_is_believed_and_a_standby_keeps_its_sessions(shop, pos
         shop.vault.sys.revoke_lease(first.id)
         assert shop.holds(reader, second)
 
-        # As if a pooler had chosen the standby.
-        connect_to(standby, query="?target_session_attrs=read-only")
+        connect_to(standby, verify_connection=False)
         with pytest.raises(VaultDown, match="the database is a standby"):
             shop.vault.sys.revoke_lease(second.id)
         assert shop.holds(reader, second)

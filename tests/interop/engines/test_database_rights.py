@@ -172,14 +172,15 @@ def test_a_writer_cannot_redirect_the_password(cluster, agent, shop):
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         listener.settimeout(PATIENCE_SECONDS)
         elsewhere = {"connection_url": shop.url(port=listener.getsockname()[1])}
-        received = pool.submit(ask_for_the_password)
+        received = pool.map(lambda _: ask_for_the_password(), range(2))
         for change in elsewhere, {"username": "postgres"}, {"tls_ca": shop.postgres.ca}:
             for more in {}, {"password": None}, {"verify_connection": False}:
                 with pytest.raises(InvalidRequest, match="takes `password` too"):
                     writer.write_data(shop.config, data=change | more)
         with pytest.raises(InvalidRequest, match="error verifying connection"):
             writer.write_data(shop.config, data=elsewhere | {"password": "the writer's"})
-        assert received.result() == b"the writer's"
+        # The first connection only tries the transport.
+        assert list(received) == [b"", b"the writer's"]
     writer.write_data(shop.config, data={"max_open_connections": 2})
     assert shop.stored(cluster) == [shop.admin["password"]] and shop.holds(shop.lease())
 

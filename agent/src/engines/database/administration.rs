@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use symbolon_client::Name;
 use symbolon_client::secrets::{Secret, SecretPath};
 
-use super::connection::{Connection, PLAIN_TEXT, PLUGIN};
+use super::connection::{Connection, PLAIN_TEXT, PLUGIN, Strictness};
 use super::pools::unknown;
 use super::postgres::Password;
 use super::records::Folder;
@@ -52,7 +52,7 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
     let stored = mounted.record("write secret", &path).await?;
     mounted.check_write(stored.is_some())?;
     let before = stored.as_ref().and_then(|secret| Connection::parse(&secret.value).ok()).unwrap_or_default();
-    let mut settings = before.updated(fields)?;
+    let mut settings = before.with(Strictness::Strict).updated(fields)?;
     let destination = |of: &Connection| [of.connection_url.clone(), of.username.clone(), of.tls_ca.clone()];
     let is_moved = destination(&before) != destination(&settings);
     if fields.get("password").is_some() {
@@ -62,17 +62,37 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
         // A writer may not read the password, and so must not send it elsewhere.
         return bad("changing `connection_url`, `username` or `tls_ca` takes `password` too");
     }
+    // Once a server has passed the checks, neither a writer nor an attacker on the network can do away with them.
+    settings.strictness = if is_moved { Strictness::Untried } else { before.strictness };
+    let may_choose = is_moved || fields.get("password").is_some();
+    if settings.strictness == Strictness::Untried && settings.verify_connection && may_choose {
+        settings.strictness = strictest(mounted, &settings).await?;
+    }
     let server = mounted.engines.server(&mounted.mount.path, &settings).await?;
-    if settings.verify_connection {
-        server.connect().await.map_err(|error| Error::bad(format!("error verifying connection: {}", error.message)))?;
+    if settings.verify_connection
+        && let Err(error) = server.connect().await
+    {
+        let warning = settings.tls_warning().map(|warning| format!("; {warning}")).unwrap_or_default();
+        return bad(format!("error verifying connection: {}{warning}", error.message));
     }
     mounted.store(&path, &settings, stored.map(|secret| secret.version)).await?;
-    if settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT {
-        // Terraform does not show the warnings of an answer.
-        tracing::warn!("database connection `{path}`: {PLAIN_TEXT_WARNING}");
-        return Ok(Some(PLAIN_TEXT_WARNING.to_owned()));
+    let is_plain_text = settings.password_authentication == PLAIN_TEXT && before.password_authentication != PLAIN_TEXT;
+    let warnings =
+        Vec::from_iter(is_plain_text.then_some(PLAIN_TEXT_WARNING).into_iter().chain(settings.tls_warning()));
+    // Terraform does not show the warnings of an answer.
+    for warning in &warnings {
+        tracing::warn!("database connection `{path}`: {warning}");
     }
-    Ok(None)
+    Ok((!warnings.is_empty()).then(|| warnings.join("; ")))
+}
+
+/// Lenient only if a host cannot be reached otherwise.
+async fn strictest(mounted: &Mounted<'_>, strict: &Connection) -> Result<Strictness> {
+    let lenient = strict.with(Strictness::Lenient);
+    let server = |settings| mounted.engines.server(&mounted.mount.path, settings);
+    let needs_leniency = strict.transports()? != lenient.transports()?
+        && server(strict).await?.reaches_fewer_than(&server(&lenient).await?).await;
+    Ok(if needs_leniency { Strictness::Lenient } else { Strictness::Strict })
 }
 
 /// The cluster refuses this while the connection has leases.
@@ -98,10 +118,11 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
     session.begin_rotation().await?;
     // Only under the lock can no other rotation change which password works.
     let (path, secret, mut settings) = existing(mounted, name).await?;
-    if (&settings.connection_url, &settings.username) != (&first.connection_url, &first.username) {
+    if !settings.has_login_of(&first) {
         return bad("the connection was changed meanwhile");
     }
     statements::ROTATION.check_password(&settings.root_rotation_statements)?;
+    statements::check_rotation_stays_locked(&settings.root_rotation_statements)?;
     let server = mounted.engines.server(mount, &settings).await?;
     let next = Password::random();
     settings.password = server.connect().await?.1;
@@ -109,22 +130,48 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
     let version = mounted.store(&path, &settings, Some(secret.version)).await?;
     let username = server.config.get_user().unwrap_or_default();
     session.finish_rotation(username, &settings.encode(&next), &settings.root_rotation_statements).await?;
-    // Custom statements may have set no password.
-    let working = mounted.engines.server(mount, &settings).await?.preferring_last().connect().await?.1;
-    if working != next {
-        return bad("`root_rotation_statements` did not set the new password");
-    }
-    settings.password = next.clone();
-    settings.next_password = None;
-    let Err(error) = mounted.store(&path, &settings, Some(version)).await else {
-        return Ok(backup_warning(mounted).await);
+    // The commit has released the lock.
+    let confirmed = async {
+        session.begin_rotation().await?;
+        confirm_rotation(mounted, name, &settings, &next).await
     };
-    let (.., now) = existing(mounted, name).await?;
-    if now.password != next && now.next_password != Some(next) {
-        let message = format!(
-            "the connection was changed during the rotation; the new password is in version {version} of `{path}`"
+    let warning = confirmed.await.map_err(|error| {
+        let place = format!("The statements have run, and their password is in version {version} of `{path}`");
+        Error::new(error.kind, format!("{}. {place}", error.message))
+    })?;
+    drop(session);
+    Ok(if warning.is_some() { warning } else { backup_warning(mounted).await })
+}
+
+/// Checks that the password of `rotated` was replaced, and leaves only the next one in the secret, unless another rotation
+/// has followed. May return a warning.
+async fn confirm_rotation(
+    mounted: &Mounted<'_>,
+    name: &Name,
+    rotated: &Connection,
+    next: &Password,
+) -> Result<Option<String>> {
+    let changed = || Error::new(ErrorKind::Internal, "the connection was changed during the rotation");
+    let (path, secret, mut now) = existing(mounted, name).await?;
+    if !now.has_login_of(rotated) {
+        return Err(changed());
+    }
+    let working = mounted.engines.server(&mounted.mount.path, &now).await?.preferring_last().connect().await?.1;
+    if working == rotated.password {
+        return bad(
+            "`root_rotation_statements` did not set the new password, or a pooler has its own copy of the old \
+                    one: in that case, do not rotate again",
         );
-        return Err(Error::new(ErrorKind::Internal, message));
+    }
+    if working != *next || now.next_password.as_ref() != Some(next) {
+        return Ok(None);
+    }
+    now.password = working;
+    now.next_password = None;
+    let Err(error) = mounted.store(&path, &now, Some(secret.version)).await else { return Ok(None) };
+    let (.., now) = existing(mounted, name).await?;
+    if now.password != *next && now.next_password.as_ref() != Some(next) {
+        return Err(changed());
     }
     Ok(Some(format!("the password is rotated, and the secret still has the old one too: {}", error.message)))
 }

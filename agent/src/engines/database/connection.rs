@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use symbolon_client::Name;
 use symbolon_files::escape::excerpt;
-use symbolon_rpc::http::post::{tls_config, tls_config_of};
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{self, SslMode, TargetSessionAttrs};
 
-use super::postgres::{Password, Server};
+use super::postgres::Password;
+use super::server::{Host, Server};
 use super::statements;
+use super::tls::{self, Check};
 use crate::base::config::EngineSettings;
 use crate::engines::error::{Error, Result, bad};
 use crate::engines::settings::{Settings, matches};
@@ -19,8 +20,40 @@ pub(super) const PLUGIN: &str = "postgresql-database-plugin";
 pub(super) const PLAIN_TEXT: &str = "password";
 const SCRAM: &str = "scram-sha-256";
 const MAX_CONNECTIONS: u32 = 32;
+const DEFAULT_PORT: u16 = 5432;
+const VERIFY_FULL: &str = "sslmode=verify-full";
+const VERIFY_CA: &str = "sslmode=verify-ca";
+const ALLOW: &str = "sslmode=allow";
+/// libpq's options that the parser lacks, and what it gets instead. The agent always looks for the primary.
+const SUBSTITUTES: [(&str, &str); 6] = [
+    (VERIFY_FULL, "sslmode=require"),
+    (VERIFY_CA, "sslmode=require"),
+    (ALLOW, "sslmode=prefer"),
+    ("target_session_attrs=primary", "target_session_attrs=any"),
+    ("target_session_attrs=prefer-standby", "target_session_attrs=any"),
+    ("target_session_attrs=standby", "target_session_attrs=read-only"),
+];
 /// Stand for the templates while a URL is parsed, so that no name or password needs escaping.
 const PLACEHOLDERS: [(&str, &str); 2] = [("{{username}}", "symbolon-username"), ("{{password}}", "symbolon-password")];
+
+/// How a connection reads its `sslmode`.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Strictness {
+    /// The server must pass every check, unless it is local or the URL disables TLS.
+    Strict,
+    /// The same, until the server has been tried.
+    Untried,
+    /// As libpq does.
+    Lenient,
+}
+
+impl Strictness {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn is_strict(&self) -> bool {
+        *self == Self::Strict
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +67,8 @@ pub(super) struct Connection {
     pub(super) next_password: Option<Password>,
     /// The CA certificates of the server, in PEM.
     pub(super) tls_ca: String,
+    #[serde(skip_serializing_if = "Strictness::is_strict")]
+    pub(super) strictness: Strictness,
     pub(super) verify_connection: bool,
     pub(super) allowed_roles: Vec<String>,
     pub(super) max_open_connections: u32,
@@ -51,6 +86,7 @@ impl Default for Connection {
             password: Password::default(),
             next_password: None,
             tls_ca: String::new(),
+            strictness: Strictness::Strict,
             verify_connection: true,
             allowed_roles: Vec::new(),
             max_open_connections: 4,
@@ -74,6 +110,10 @@ impl Settings for Connection {
     }
 
     fn check_new(&self) -> Result<()> {
+        if self.config()?.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
+            return bad("`target_session_attrs` must allow the primary: only that can create and drop users");
+        }
+        statements::check_rotation_stays_locked(&self.root_rotation_statements)?;
         statements::ROTATION.check(&self.root_rotation_statements)
     }
 }
@@ -84,20 +124,23 @@ impl Connection {
         if self.password_authentication == PLAIN_TEXT { password.clone() } else { password.scram_verifier() }
     }
 
+    pub(super) fn with(&self, strictness: Strictness) -> Self {
+        Self { strictness, ..self.clone() }
+    }
+
+    pub(super) fn has_login_of(&self, other: &Self) -> bool {
+        self.connection_url == other.connection_url && self.username == other.username
+    }
+
     pub(super) fn allows(&self, role: &Name) -> bool {
         self.allowed_roles.iter().any(|pattern| matches(pattern, role.as_str()))
     }
 
-    /// Its URL, without a password. TLS is always verified, and required unless the host is local or the URL disables it.
+    /// Its URL, without a password.
     fn config(&self) -> Result<Config> {
-        let modes = [
-            ("sslmode=verify-full", "sslmode=require"),
-            ("sslmode=verify-ca", "sslmode=require"),
-            ("sslmode=allow", "sslmode=prefer"),
-        ];
         let url = PLACEHOLDERS
             .iter()
-            .chain(&modes)
+            .chain(&SUBSTITUTES)
             .fold(self.connection_url.clone(), |url, (from, to)| url.replace(from, to));
         // The parser's error may quote a password.
         let mut config: Config = url.parse().or_else(|_| {
@@ -112,45 +155,75 @@ impl Connection {
             None if !self.username.is_empty() => drop(config.user(&self.username)),
             _ => return bad("give `username`, and write {{username}} in `connection_url`"),
         }
-        let hosts = hosts(&config)?;
-        let is_local = hosts
-            .iter()
-            .all(|host| *host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
-        if config.get_ssl_mode() == SslMode::Prefer {
-            config.ssl_mode(if is_local && self.tls_ca.is_empty() { SslMode::Disable } else { SslMode::Require });
-        }
-        // Of several hosts, only the primary can create and drop users.
-        if config.get_target_session_attrs() == TargetSessionAttrs::Any {
-            config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-        }
+        hosts(&config)?;
         Ok(config)
+    }
+
+    /// The ways to connect, in order. `None` is plain TCP.
+    pub(super) fn transports(&self) -> Result<Vec<Option<Check>>> {
+        let config = self.config()?;
+        let has = |option| self.connection_url.contains(option);
+        let is_local = hosts(&config)?.iter().all(|Host { name, .. }| {
+            name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        });
+        let is_lenient = self.strictness == Strictness::Lenient;
+        let has_ca = !self.tls_ca.is_empty();
+        Ok(match config.get_ssl_mode() {
+            SslMode::Disable => vec![None],
+            SslMode::Prefer if !is_lenient && is_local && !has_ca => vec![None],
+            _ if !is_lenient || has(VERIFY_FULL) || (has(VERIFY_CA) && !has_ca) => {
+                vec![Some(Check::IssuerAndHost)]
+            }
+            _ if has_ca => vec![Some(Check::Issuer)],
+            SslMode::Prefer if has(ALLOW) => vec![None, Some(Check::Nothing)],
+            SslMode::Prefer => vec![Some(Check::Nothing), None],
+            _ => vec![Some(Check::Nothing)],
+        })
+    }
+
+    /// What leniency has cost, unless the URL asks for exactly that.
+    pub(super) fn tls_warning(&self) -> Option<&'static str> {
+        match self.tls_ca.as_str() {
+            _ if self.strictness != Strictness::Lenient || self.connection_url.contains(VERIFY_CA) => None,
+            "" => Some(
+                "the server is not verified, and may not use TLS, so whoever intercepts the connection gets the password: \
+                 give the server a certificate, and that or its CA as `tls_ca`",
+            ),
+            _ => Some("the server's certificate does not name its host, so any certificate from `tls_ca` is accepted"),
+        }
     }
 
     /// Checks its hosts against the agent's configuration.
     pub(super) fn server(&self, settings: &EngineSettings, has_tenant: bool) -> Result<Server> {
         let config = self.config()?;
-        let is_allowed = |host: &&str| match &settings.database_hosts {
-            Some(patterns) => patterns.iter().any(|pattern| matches(pattern, host)),
+        let hosts = hosts(&config)?;
+        let is_allowed = |host: &&Host| match &settings.database_hosts {
+            Some(patterns) => patterns.iter().any(|pattern| matches(pattern, &host.name)),
             None => !has_tenant,
         };
-        if let Some(host) = hosts(&config)?.into_iter().find(|host| !is_allowed(host)) {
-            return bad(format!("host {} is not among `database_hosts` in the agent's configuration", excerpt(host)));
+        if let Some(Host { name, .. }) = hosts.iter().find(|host| !is_allowed(host)) {
+            return bad(format!("host {} is not among `database_hosts` in the agent's configuration", excerpt(name)));
         }
-        let tls = match self.tls_ca.as_bytes() {
-            _ if config.get_ssl_mode() == SslMode::Disable => None,
-            [] => Some(tls_config(None).map_err(Error::bad)?),
-            pem => Some(tls_config_of(pem).map_err(|problem| Error::bad(format!("`tls_ca`: {problem}")))?),
-        };
+        let transport = |check: Option<Check>| check.map(|check| tls::client_config(check, &self.tls_ca)).transpose();
+        let transports = self.transports()?.into_iter().map(transport).collect::<std::result::Result<_, _>>();
         let passwords = [&self.password].into_iter().chain(&self.next_password).cloned();
-        Ok(Server { config, tls, passwords: passwords.collect() })
+        Ok(Server { config, hosts, transports: transports.map_err(Error::bad)?, passwords: passwords.collect() })
     }
 }
 
 /// A Unix socket would admit the agent's own user, and `hostaddr` would evade the check of names.
-fn hosts(config: &Config) -> Result<Vec<&str>> {
-    let names =
-        config.get_hosts().iter().map(|host| if let Host::Tcp(name) = host { Some(name.as_str()) } else { None });
-    let names =
-        names.collect::<Option<Vec<_>>>().filter(|names| !names.is_empty() && config.get_hostaddrs().is_empty());
-    names.ok_or_else(|| Error::bad("`connection_url` must name a host, and no socket or hostaddr"))
+fn hosts(url: &Config) -> Result<Vec<Host>> {
+    let ports = url.get_ports();
+    let host = |(index, host): (usize, &config::Host)| {
+        let config::Host::Tcp(name) = host else { return None };
+        let port = ports.get(index).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
+        Some(Host { name: name.clone(), port })
+    };
+    match url.get_hosts().iter().enumerate().map(host).collect::<Option<Vec<_>>>() {
+        Some(hosts) if ports.len() > 1 && ports.len() != hosts.len() => {
+            bad("`connection_url` must have one port, or one for each host")
+        }
+        Some(hosts) if !hosts.is_empty() && url.get_hostaddrs().is_empty() => Ok(hosts),
+        _ => bad("`connection_url` must name a host, and no socket or hostaddr"),
+    }
 }

@@ -6,8 +6,9 @@ use symbolon_client::Name;
 use symbolon_client::tenants::Tenant;
 
 use super::connection::Connection;
-use super::postgres::{Pool, Server};
+use super::postgres::Pool;
 use super::records::Folder;
+use super::server::Server;
 use super::state::Database;
 use crate::backend::Age;
 use crate::engines::error::{Error, Result};

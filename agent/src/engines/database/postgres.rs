@@ -2,28 +2,28 @@
 //!
 //! A user is created in one transaction, which holds an advisory lock on its name from before its lease exists. Whoever drops
 //! it takes the same lock, and so cannot miss a creation that is still under way.
+//!
+//! No setting or lock outlasts a transaction, since a pooler may give the next one another connection, and this one to others.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use postgres_protocol::password::scram_sha_256;
-use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use symbolon_client::Name;
 use symbolon_client::leases::LeaseId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
-use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Client, SimpleQueryMessage};
 use zeroize::{Zeroize as _, Zeroizing};
 
+use super::server::Server;
 use super::statements::{self, expiration};
 use crate::base::random::random;
 use crate::engines::error::{Error, ErrorKind, Result};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The wait for a connection of a pool.
 const POOL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -36,11 +36,13 @@ const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '200ms'";
 const LONG_WAITS: &str = "SET LOCAL lock_timeout = '1500ms'";
 /// The lock for [`LONG_WAITS`]. Several such drops in a row would make creations time out.
 const LONG_DROP: &str = "long drop";
-/// The agent's own queries must not find functions or operators that a database user has defined.
-const OWN_PATH: &str = "SET search_path = pg_catalog, pg_temp";
-/// An agent that hangs must not hold its locks for ever.
-const LIMITS: &str =
-    "SET statement_timeout = '15s'; SET lock_timeout = '5s'; SET idle_in_transaction_session_timeout = '60s'";
+/// Precedes every query. The agent's own must not find functions or operators that a database user has defined, and an
+/// agent that hangs must not hold its locks for ever.
+const SETTINGS: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL statement_timeout = '15s'; \
+                        SET LOCAL lock_timeout = '5s'; SET LOCAL idle_in_transaction_session_timeout = '120s'";
+/// The limits again, for a role's statements, which may end the transaction.
+const LASTING_LIMITS: &str = "SET statement_timeout = '15s'; SET lock_timeout = '5s'";
+const RESET: &str = "RESET ROLE; RESET ALL";
 /// The lock for changes to privileges. PostgreSQL fails one of two concurrent grants on a table.
 const GRANTS: &str = "grants";
 
@@ -131,9 +133,10 @@ pub(super) enum Standing {
     Expired,
 }
 
-/// A role's statements, which run with the administrator's usual `search_path`.
+/// A role's statements. They run with the administrator's usual `search_path`, and what they set is undone.
 fn render(own: &[String], name: &str, password: Option<&str>, expires_ms: Option<u64>) -> String {
-    format!("RESET search_path; {}; RESET ROLE; {OWN_PATH}", statements::render(own, name, password, expires_ms))
+    let own = statements::render(own, name, password, expires_ms);
+    format!("{LASTING_LIMITS}; SET LOCAL search_path TO DEFAULT; {own}; {RESET}; {SETTINGS}")
 }
 
 fn lock_key(name: &str) -> i64 {
@@ -155,7 +158,7 @@ fn mark(mount: &Name) -> String {
 }
 
 /// The server's own message is the cause. Its details may quote a statement.
-fn failed(error: &tokio_postgres::Error) -> Error {
+pub(super) fn failed(error: &tokio_postgres::Error) -> Error {
     match (error.as_db_error(), std::error::Error::source(error)) {
         (Some(refusal), _) => Error::new(
             ErrorKind::Internal,
@@ -168,63 +171,24 @@ fn failed(error: &tokio_postgres::Error) -> Error {
     }
 }
 
-fn late() -> Error {
+pub(super) fn late() -> Error {
     Error::new(ErrorKind::Unavailable, "the database did not answer in time")
-}
-
-/// Where and how to connect.
-pub(super) struct Server {
-    pub(super) config: Config,
-    pub(super) tls: Option<ClientConfig>,
-    /// Tried in order.
-    pub(super) passwords: Vec<Password>,
-}
-
-impl Server {
-    pub(super) fn preferring_last(mut self) -> Self {
-        self.passwords.reverse();
-        self
-    }
-
-    /// A new session, and the password that opened it.
-    pub(super) async fn connect(&self) -> Result<(Session, Password)> {
-        let mut refusal = late();
-        for password in &self.passwords {
-            match timeout(CONNECT_TIMEOUT, self.connect_with(password)).await.map_err(|_| late())? {
-                Ok(client) => {
-                    let session = Session(client);
-                    session.query(&format!("{OWN_PATH}; {LIMITS}")).await?;
-                    return Ok((session, password.clone()));
-                }
-                // With several hosts this is only the last one's error, and another may have refused the password.
-                Err(error) => refusal = failed(&error),
-            }
-        }
-        Err(Error::new(ErrorKind::Unavailable, refusal.message))
-    }
-
-    async fn connect_with(&self, password: &str) -> std::result::Result<Client, tokio_postgres::Error> {
-        let mut config = self.config.clone();
-        config.password(password).application_name("symbolon-agent");
-        Ok(match &self.tls {
-            Some(tls) => {
-                config
-                    .connect(MakeRustlsConnect::new(tls.clone()))
-                    .await
-                    .map(|(client, io)| (client, tokio::spawn(io)))?
-                    .0
-            }
-            None => config.connect(NoTls).await.map(|(client, io)| (client, tokio::spawn(io)))?.0,
-        })
-    }
 }
 
 /// A connection. Dropping it rolls its transaction back.
 pub(super) struct Session(Client);
 
 impl Session {
-    /// Runs statements, and returns the first column of their rows.
+    pub(super) const fn new(client: Client) -> Self {
+        Self(client)
+    }
+
+    /// Runs statements, and returns the first column of their rows. Outside a transaction, they form one.
     async fn query(&self, sql: &str) -> Result<Vec<String>> {
+        self.send(&format!("{SETTINGS}; {sql}")).await
+    }
+
+    async fn send(&self, sql: &str) -> Result<Vec<String>> {
         let messages = timeout(QUERY_TIMEOUT, self.0.simple_query(sql))
             .await
             .map_err(|_| late())?
@@ -236,9 +200,9 @@ impl Session {
     }
 
     /// The same for a query of which roles exist. A standby's answer may be out of date, and a pooler may choose one
-    /// for any transaction, and forget the session's search path.
+    /// for any transaction.
     async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
-        match self.query(&format!("{OWN_PATH}; SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
+        match self.query(&format!("SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
             Some((is_standby, rows)) if is_standby == "f" => Ok(rows.to_vec()),
             _ => Err(Error::new(
                 ErrorKind::Unavailable,
@@ -247,22 +211,27 @@ impl Session {
         }
     }
 
+    pub(super) async fn check_writable(&self) -> Result<()> {
+        if self.query_primary("SHOW transaction_read_only").await? == ["off"] {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Unavailable, "the database is read-only"))
+    }
+
     async fn oid(&self, name: &str) -> Result<Option<u32>> {
         let sql = format!("SELECT oid FROM pg_catalog.pg_roles WHERE rolname = {}", escape_literal(name));
         Ok(self.query_primary(&sql).await?.first().and_then(|oid| oid.parse().ok()))
     }
 
-    /// Excludes other rotations until the session is dropped.
+    /// Excludes other rotations until this one is finished, or the session is dropped.
     pub(super) async fn begin_rotation(&self) -> Result<()> {
-        // PostgreSQL has this setting from release 14.
-        let _ = self.query("SET idle_session_timeout = '120s'").await;
-        self.query(&format!("SELECT pg_catalog.pg_advisory_lock({})", lock_key("rotation"))).await.map(drop)
+        self.query(&format!("BEGIN; {}", lock("rotation"))).await.map(drop)
     }
 
     pub(super) async fn finish_rotation(&self, name: &str, password: &Password, statements: &[String]) -> Result<()> {
         let default = [r#"ALTER ROLE "{{name}}" PASSWORD '{{password}}'"#.to_owned()];
         let statements = if statements.is_empty() { &default } else { statements };
-        let sql = format!("BEGIN; {}; COMMIT", render(statements, name, Some(password), None));
+        let sql = format!("{}; COMMIT", render(statements, name, Some(password), None));
         self.query(&sql).await.map(drop).map_err(|error| password.redact(error))
     }
 
@@ -347,7 +316,7 @@ impl Session {
         for attempt in 1..=DROP_ATTEMPTS {
             let Err(error) = self.try_drop((user, oid), statements, attempt).await else { break };
             // Another agent may be changing the role too, or have dropped it.
-            self.query("ROLLBACK").await?;
+            self.send(&format!("ROLLBACK; {RESET}")).await?;
             if self.oid(&user.name).await?.is_none() {
                 break;
             }
@@ -365,22 +334,22 @@ impl Session {
         let try_lock = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(LONG_DROP));
         let may_wait = attempt == DROP_ATTEMPTS && !self.query(&try_lock).await?.is_empty();
         let waits = if may_wait { LONG_WAITS } else { BRIEF_WAITS };
-        self.query(&format!("{}; {}; {waits}", lock(&user.name), lock(GRANTS))).await?;
+        self.query(&format!("{}; {}", lock(&user.name), lock(GRANTS))).await?;
         if !statements.is_empty() && self.oid(&user.name).await?.is_some() {
-            self.query(&render(statements, &user.name, None, None)).await?;
+            self.query(&render(&[&[waits.to_owned()], statements].concat(), &user.name, None, None)).await?;
         }
         if self.oid(&user.name).await?.is_some() {
-            self.drop_role(user, oid).await?;
+            self.drop_role(user, oid, waits).await?;
         }
         self.query("COMMIT").await.map(drop)
     }
 
     /// Its last query is atomic, even if a role's statements have ended the transaction.
-    async fn drop_role(&self, user: &User, oid: u32) -> Result<()> {
+    async fn drop_role(&self, user: &User, oid: u32, waits: &str) -> Result<()> {
         let name = escape_identifier(&user.name);
         let heir = escape_identifier(&user.heir());
         let owned = format!("pg_shdepend WHERE refobjid = {oid}::oid AND deptype = 'o'");
-        let mut sql = Vec::new();
+        let mut sql = vec![waits.to_owned()];
         if !self.query(&format!("SELECT 1 FROM {owned} LIMIT 1")).await?.is_empty() {
             sql.push(format!("CREATE ROLE {heir} NOLOGIN"));
             if self.query("SELECT 1 FROM pg_roles WHERE rolname = current_user AND rolsuper").await?.is_empty() {
@@ -445,8 +414,8 @@ impl Pool {
             .ok_or_else(late)?;
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let session = match idle {
-            // This also undoes what a role's statements have set, and finds a connection that the server has closed.
-            Some(idle) if idle.query(&format!("RESET ROLE; RESET ALL; {OWN_PATH}; {LIMITS}")).await.is_ok() => idle,
+            // Its server may have closed it, fallen silent, or ceased to be the primary.
+            Some(idle) if matches!(timeout(self.server.patience(), idle.check_writable()).await, Ok(Ok(()))) => idle,
             _ => self.server.connect().await?.0,
         };
         Ok(Borrowed { pool: self, session, _place: place })

@@ -66,6 +66,17 @@ impl Kind {
     }
 }
 
+/// Refuses statements that end the transaction, and so release its lock, before they have set the password.
+pub(super) fn check_rotation_stays_locked(statements: &[String]) -> Result<()> {
+    let all = statements.join(";").to_ascii_lowercase();
+    let before = all.rsplit_once(PASSWORD).map_or("", |(before, _)| before);
+    let mut commands = before.split(';').filter_map(|sql| sql.split_whitespace().next());
+    if commands.any(|command| matches!(command, "commit" | "rollback" | "abort")) {
+        return bad("`root_rotation_statements` must not end the transaction before they have set the password");
+    }
+    Ok(())
+}
+
 /// The words in double braces. PostgreSQL's nested arrays and JSON have such braces too, around other things.
 fn templates(sql: &str) -> impl Iterator<Item = &str> {
     sql.match_indices("{{").filter_map(|(start, _)| {
@@ -114,6 +125,13 @@ mod tests {
             render(&statements.map(str::to_owned), r#"a"b'c"#, Some("hunter2"), None),
             "ALTER ROLE \"a\"\"b'c\" PASSWORD 'hunter2' -- \"a\"\"b'c\"\n;SELECT 'a\"b''c'\n"
         );
+    }
+
+    #[test]
+    fn a_rotation_may_commit_only_after_its_password() {
+        let passes = |sql: [&str; 2]| check_rotation_stays_locked(&sql.map(str::to_owned)).is_ok();
+        let alter = "BEGIN; ALTER ROLE a PASSWORD '{{password}}'";
+        assert!(passes([alter, "COMMIT"]) && !passes(["SELECT 1;\n Commit", alter]));
     }
 
     #[test]

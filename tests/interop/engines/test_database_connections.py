@@ -1,0 +1,248 @@
+"""How the agent reaches PostgreSQL: TLS beside libpq, several hosts, and PgBouncer."""
+
+import json
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from hvac.exceptions import InvalidRequest, VaultDown
+
+from harness import Agent, run, wait_for
+from postgres_server import CREATE, GRANT, PgBouncer, Postgres, Shop, certify
+from vault_support import client_of
+
+MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+NOTE_TLS = "INSERT INTO orders SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+LEAF = ("-addext", "basicConstraints=CA:FALSE")
+
+
+@pytest.fixture(scope="module")
+def agent(cluster, tmp_path_factory):
+    with Agent(cluster, tmp_path_factory.mktemp("agent")) as agent:
+        yield agent
+
+
+@pytest.fixture
+def shop(agent, postgres, name):
+    with Shop(agent, postgres, name) as shop:
+        yield shop
+
+
+def make_certificate(kind, directory):
+    """Writes server.crt and server.key, and returns the certificate that a client would trust."""
+    server = directory / "server"
+    if kind == "self-signed":
+        return certify(server, "localhost")
+    if kind == "self-signed for another host":
+        return certify(server, "localhost", "-addext", "subjectAltName=DNS:db.example.org")
+    if kind == "expired":
+        certify(server, "localhost")
+        key = load_pem_private_key(server.with_suffix(".key").read_bytes(), None)
+        subject, end = x509.Name.from_rfc4514_string("CN=localhost"), datetime.now(UTC) - timedelta(days=1)
+        builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, end - timedelta(days=1), end)
+        server.with_suffix(".crt").write_bytes(builder.sign(key, SHA256()).public_bytes(Encoding.PEM))
+        return server.with_suffix(".crt").read_text()
+    limit = ["-addext", "nameConstraints=permitted;DNS:example.org"] if kind == "beyond its CA's names" else []
+    ca = certify(directory / "ca", "database CA", *limit)
+    issuer = ["-CA", directory / "ca.crt", "-CAkey", directory / "ca.key"]
+    if kind == "version 1":
+        key = ["-newkey", "rsa:2048", "-nodes", "-keyout", f"{server}.key"]
+        request = run("openssl", "req", "-new", *key, "-subj", "/CN=localhost").stdout
+        run("openssl", "x509", "-req", *issuer, "-out", f"{server}.crt", input=request)
+        return ca
+    extensions = {
+        "common name only": [],
+        "for another host": ["-addext", "subjectAltName=DNS:db.example.org"],
+        "for clients only": ["-addext", "extendedKeyUsage=clientAuth"],
+        "beyond its CA's names": ["-addext", "subjectAltName=DNS:localhost"],
+    }
+    certify(server, "localhost", *issuer, *LEAF, *extensions[kind])
+    return ca
+
+
+def connect(shop, mode, ca="", **more):
+    """Returns the reply's warnings, or None if the certificate is refused."""
+    try:
+        reply = shop.configure(connection_url=shop.url("localhost", query=f"?sslmode={mode}"), tls_ca=ca, **more)
+    except InvalidRequest as refusal:
+        assert "certificate" in str(refusal)
+        return None
+    return " ".join(reply["warnings"]) if isinstance(reply, dict) else ""
+
+
+@pytest.mark.parametrize(
+    ("kind", "accepted"),
+    [
+        ("self-signed", 3),
+        ("version 1", 3),
+        ("common name only", 3),
+        ("for another host", 2),
+        ("self-signed for another host", 2),
+        ("expired", 1),
+        ("for clients only", 1),
+        ("beyond its CA's names", 1),
+    ],
+)
+def test_certificates_are_judged_as_by_libpq(shop, postgres, tmp_path, kind, accepted):
+    ca = make_certificate(kind, tmp_path)
+    subject = x509.load_pem_x509_certificate(ca.encode()).subject.rfc4514_string().removeprefix("CN=")
+    namesake = certify(tmp_path / "namesake", subject)
+    cases = [("require", ""), ("verify-ca", ca), ("verify-full", ca), ("require", namesake), ("verify-ca", "")]
+    expected = [number < accepted for number in range(len(cases))]
+    with postgres.presenting(tmp_path / "server"):
+        assert [postgres.admits_over_tls(mode, trusted, tmp_path) for mode, trusted in cases] == expected
+        assert [connect(shop, mode, trusted) is not None for mode, trusted in cases] == expected
+
+
+def test_tls_1_2_takes_a_certificate_of_version_1(shop, postgres, tmp_path):
+    ca = make_certificate("version 1", tmp_path)
+    with postgres.presenting(tmp_path / "server", "--ssl_max_protocol_version=TLSv1.2"):
+        assert connect(shop, "verify-full", ca) == ""
+
+
+def test_every_mode_works_and_says_what_it_does_not_check(shop, postgres):
+    shop.define(creation_statements=[CREATE, NOTE_TLS])
+    for mode in MODES:
+        assert connect(shop, mode, postgres.ca) == "", mode
+        shop.lease()
+    assert "is not verified" in connect(shop, "require")
+    shop.lease()
+    assert shop.sql("SELECT item FROM orders") == ["tea", "false", *["true"] * 6]
+    reply = shop.configure(connection_url=shop.url("127.0.0.1", query="?sslmode=require"), tls_ca=postgres.ca)
+    assert "does not name its host" in reply["warnings"][0]
+    with postgres.restarted("--ssl=off"), pytest.raises(InvalidRequest, match="does not support TLS"):
+        shop.configure(connection_url=shop.url("localhost", query="?sslmode=require"))
+
+
+def test_a_connection_that_passed_every_check_keeps_needing_them(cluster, shop, postgres, tmp_path):
+    ca = make_certificate("common name only", tmp_path)
+    with postgres.presenting(tmp_path / "server"):
+        assert connect(shop, "require", ca) == ""
+    assert "strictness" not in json.loads(cluster.cli("secret", "get", f"@{shop.config}"))
+    certify(tmp_path / "other", "db.example.org", "-CA", tmp_path / "ca.crt", "-CAkey", tmp_path / "ca.key", *LEAF)
+    with postgres.presenting(tmp_path / "other"):
+        shop.vault.write_data(shop.config, data={"verify_connection": False, "strictness": "lenient"})
+        assert connect(shop, "require", ca, verify_connection=True) is None
+        with pytest.raises(VaultDown, match="certificate"):
+            shop.lease()
+
+
+def test_an_untried_connection_needs_every_check_until_it_is_tried(shop):
+    assert connect(shop, "require", verify_connection=False) == ""
+    with pytest.raises(VaultDown, match="certificate"):
+        shop.lease()
+    with pytest.raises(InvalidRequest, match="certificate"):
+        shop.vault.write_data(shop.config, data={"verify_connection": True})
+    assert "is not verified" in connect(shop, "require", verify_connection=True)
+    shop.vault.write_data(shop.config, data={"allowed_roles": shop.name})
+    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    assert shop.holds(shop.lease())
+
+
+def test_a_host_that_fails_the_checks_gets_no_password_without_a_warning(shop):
+    with pytest.raises(InvalidRequest, match="password authentication failed.*is not verified"):
+        shop.configure(connection_url=shop.url("localhost", query="?sslmode=require"), password="wrong")
+
+
+def test_a_local_server_may_insist_on_tls(shop, postgres):
+    rules = postgres.home / "tls-only.conf"
+    rules.write_text("host all postgres all scram-sha-256\nhostssl all all all scram-sha-256\n")
+    with postgres.restarted(f"--hba_file={rules}"):
+        for mode in ("allow", "prefer"):
+            assert "is not verified" in connect(shop, mode)
+            shop.lease()
+
+
+def test_statements_that_commit_keep_their_time_limits(shop):
+    note = "INSERT INTO orders SELECT current_setting('lock_timeout') || current_setting('statement_timeout')"
+    shop.define(creation_statements=[CREATE, "COMMIT", note])
+    shop.lease()
+    assert shop.sql("SELECT item FROM orders") == ["tea", "5s15s"]
+
+
+def with_hosts(shop, *ports, query=""):
+    hosts = ",".join(f"127.0.0.1:{port}" for port in ports)
+    return shop.url(query=query).replace(f"127.0.0.1:{shop.postgres.port}", hosts)
+
+
+@pytest.mark.parametrize("query", ["", "?connect_timeout=2&target_session_attrs=primary"])
+def test_a_host_that_accepts_and_hangs_is_passed_over(shop, postgres, query):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = with_hosts(shop, silent.getsockname()[1], postgres.port, query=query)
+        shop.configure(connection_url=url, verify_connection=False)
+        assert shop.holds(shop.lease())
+
+
+def test_the_agent_follows_a_promotion(agent, require, name, tmp_path_factory):
+    with Postgres(tmp_path_factory.mktemp("old"), require) as old:
+        shop = Shop(agent, old, name)
+        lease = shop.lease()
+        with Postgres(tmp_path_factory.mktemp("new"), require, primary=old) as new, shop:
+            for wanted in ("standby", "read-only"):
+                with pytest.raises(InvalidRequest, match="must allow the primary"):
+                    shop.configure(connection_url=shop.url(query=f"?target_session_attrs={wanted}"))
+            for wanted in ("any", "read-write", "primary", "prefer-standby"):
+                shop.configure(
+                    connection_url=with_hosts(shop, new.port, old.port, query=f"?target_session_attrs={wanted}")
+                )
+            shop.vault.sys.renew_lease(lease.id)
+            old.stop()
+            shop.postgres = new
+            with pytest.raises(VaultDown, match=f"{new.port}: the database is a standby.*{old.port}: .*unavailable"):
+                shop.lease()
+            new.sql("SELECT pg_promote()")
+            shop.vault.sys.revoke_lease(lease.id)
+            assert shop.holds(shop.lease())
+
+
+@pytest.mark.parametrize("mode", ["session", "transaction"])
+def test_through_pgbouncer(cluster, shop, postgres, start_agent, require, tmp_path, mode):
+    def rotate(vault=shop.vault):
+        assert vault.write_data(f"db/rotate-root/{shop.name}").status_code == 204
+
+    with PgBouncer(tmp_path, require, postgres, mode) as pooler:
+        shop.configure(connection_url=shop.url(port=pooler.port))
+        shop.define(creation_statements=[CREATE, GRANT, "SET work_mem = '77MB'"])
+        with ThreadPoolExecutor(6) as pool:
+            rotations = pool.map(rotate, [shop.vault, client_of(start_agent(cluster))] * 2)
+            leases = list(pool.map(lambda _: shop.lease(), range(6)))
+            list(rotations)
+        assert shop.holds(*leases) and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
+
+        # As a rotation leaves it that was cut off after its commit.
+        secret = json.loads(cluster.cli("secret", "get", f"@{shop.config}"))
+        cut_off = secret | {"password": "the-former-one", "next_password": secret["password"]}
+        cluster.cli("secret", "put", f"@{shop.config}", input=json.dumps(cut_off))
+        rotate()
+
+        assert pooler.sql("SELECT item FROM orders", leases[0], shop.name) == ["tea"]
+        shop.vault.sys.renew_lease(leases[0].id)
+        shop.vault.sys.revoke_prefix(shop.prefix)
+        assert shop.holds()
+
+        shop.lease()
+        admin = shop.admin | {"password": shop.stored(cluster)[0]}
+        settings = "SHOW search_path; SHOW work_mem; SHOW statement_timeout; SHOW lock_timeout"
+        usual = shop.sql(settings, admin)
+        assert [pooler.sql(settings, admin, shop.name) for _ in range(8)] == [usual] * 8
+        wait_for("the locks to go", lambda: not shop.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
+        shop.configure(**admin)
+
+
+def test_a_standby_that_a_pooler_chooses_later_is_not_believed(shop, postgres, require, tmp_path):
+    with Postgres(tmp_path, require, primary=postgres) as standby:
+        standby.sql("SELECT pg_wal_replay_pause()")
+        wait_for("the pause", lambda: standby.sql("SELECT pg_get_wal_replay_pause_state()") == ["paused"])
+        with PgBouncer(tmp_path, require, postgres, "transaction") as pooler:
+            shop.configure(connection_url=shop.url(port=pooler.port))
+            lease = shop.lease()
+            pooler.lead_to(standby)
+            with pytest.raises(VaultDown, match="the database is a standby"):
+                shop.vault.sys.revoke_lease(lease.id)
+            assert shop.holds(lease)
+        shop.configure()
+    shop.wait_until_it_holds()
