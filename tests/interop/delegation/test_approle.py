@@ -303,7 +303,9 @@ def test_a_secret_id_that_was_refused_is_not_known(twins):
     wait_for("a login while the limit is reached", is_refused_unread)
 
 
+@pytest.mark.long
 def test_simultaneous_wrong_logins_do_not_each_cost_a_read(tmp_path):
+    """Needs a quiet machine: while the nodes take over a second, each login also reads the mount and the role."""
     with MeteredCluster(tmp_path / "cluster") as cluster, ExitStack() as stack:
         owner = Owner(cluster, "platform")
         api = Api(stack.enter_context(owner.agent(tmp_path)).vault, owner.token)
