@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use symbolon_client::Error;
+use symbolon_protocol::error::Fault;
 use symbolon_protocol::limits::DELEGATION_CACHE_MS;
 use tokio::sync::watch;
 
@@ -43,36 +44,90 @@ pub(crate) enum Age {
     Fresh,
 }
 
-struct Entry<V> {
-    value: V,
-    asked: Instant,
+type Found<V> = Result<Option<V>, Error>;
+
+/// When a call began, or a question was asked.
+#[derive(Clone, Copy)]
+struct Moment {
+    at: Instant,
     changes: u64,
-    /// Closes when the caller that renews the entry has its answer, or gives up.
-    renewal: Option<watch::Receiver<()>>,
+}
+
+impl Moment {
+    /// Whether the answer to a question of this moment may serve a call.
+    fn serves(self, call: Self) -> bool {
+        self.changes >= call.changes && call.at.saturating_duration_since(self.at) < TTL
+    }
+}
+
+struct Answer<V> {
+    value: V,
+    asked: Moment,
+}
+
+/// A question that one caller asks for all. If each asked whenever an answer is slow, the next one would be slower still.
+#[derive(Clone)]
+struct Question<V> {
+    asked: Moment,
+    /// Closes when that caller has its answer, or gives up.
+    found: watch::Receiver<Option<Found<V>>>,
+}
+
+impl<V: Clone> Question<V> {
+    fn is_open(&self) -> bool {
+        self.found.has_changed().is_ok()
+    }
+
+    /// What it has found, unless that was nothing or a refusal, and the call began later.
+    async fn outcome(mut self, call: Moment) -> Option<Found<V>> {
+        let found = self.found.wait_for(Option::is_some).await.ok()?.clone()?;
+        let is_negative =
+            found.as_ref().map_or_else(|error| error.code().row().fault == Fault::Caller, Option::is_none);
+        (!is_negative || self.asked.at >= call.at).then_some(found)
+    }
+}
+
+struct Entry<V> {
+    answer: Option<Answer<V>>,
+    question: Option<Question<V>>,
 }
 
 /// What a caller does about an entry.
 enum Turn<V> {
     Use(V),
-    /// It asks the cluster, and holds this meanwhile if it does so for all.
-    Ask(Option<watch::Sender<()>>),
-    /// It waits for the renewal. If all asked whenever an answer is slow, the next one would be slower still.
-    Wait(watch::Receiver<()>),
+    Ask(Moment, watch::Sender<Option<Found<V>>>),
+    Wait(Question<V>),
 }
 
 impl<V: Clone> Entry<V> {
-    fn turn(&mut self, now: Instant, changes: u64) -> Turn<V> {
-        let age = now.saturating_duration_since(self.asked);
-        match self.renewal.as_ref().filter(|renewal| renewal.has_changed().is_ok()) {
-            _ if self.changes != changes => Turn::Ask(None),
-            Some(renewal) if age >= TTL => Turn::Wait(renewal.clone()),
-            None if age >= RENEWAL_AGE => {
-                let (sender, receiver) = watch::channel(());
-                self.renewal = Some(receiver);
-                Turn::Ask(Some(sender))
+    const EMPTY: Self = Self { answer: None, question: None };
+
+    fn turn(&mut self, call: Moment, now: Moment, age: Age) -> Turn<V> {
+        let serves = |asked: Moment| age == Age::Recent && asked.serves(call);
+        let answer = self.answer.as_ref().filter(|answer| serves(answer.asked));
+        let question = self.question.as_ref().filter(|question| question.is_open() && serves(question.asked));
+        let is_due = |answer: &Answer<V>| call.at.saturating_duration_since(answer.asked.at) >= RENEWAL_AGE;
+        match (answer, question) {
+            (Some(answer), question) if question.is_some() || !is_due(answer) => Turn::Use(answer.value.clone()),
+            (_, Some(question)) => Turn::Wait(question.clone()),
+            (_, None) => {
+                let (sender, found) = watch::channel(None);
+                self.question = Some(Question { asked: now, found });
+                Turn::Ask(now, sender)
             }
-            _ => Turn::Use(self.value.clone()),
         }
+    }
+
+    /// Takes what a question has found. Returns whether the entry is still of use.
+    fn settle(&mut self, asked: Moment, found: &Found<V>) -> bool {
+        self.question.take_if(|question| question.asked.at == asked.at);
+        // A later question may have had its answer first.
+        if let Ok(found) = found
+            && self.answer.as_ref().is_none_or(|answer| answer.asked.at <= asked.at)
+        {
+            self.answer = found.clone().map(|value| Answer { value, asked });
+        }
+        self.answer.is_some() || self.question.is_some()
     }
 }
 
@@ -94,85 +149,122 @@ impl<K, V> Default for Cache<K, V> {
 }
 
 impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
-    /// Absence is not cached, so what another agent has just created is found.
-    pub(crate) async fn get(
-        &self,
-        key: &K,
-        age: Age,
-        fetch: impl Future<Output = Result<Option<V>, Error>>,
-    ) -> Result<Option<V>, Error> {
-        let lock = || self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        let next_turn = || match lock().get_mut(key).filter(|_| age == Age::Recent) {
-            Some(entry) => entry.turn(Instant::now(), self.changes.load(Ordering::SeqCst)),
-            None => Turn::Ask(None),
+    /// A recent answer was asked for less than a second before this call, and after the last change. Absence is not cached,
+    /// so what another agent has just created is found.
+    pub(crate) async fn get(&self, key: &K, age: Age, fetch: impl Future<Output = Found<V>>) -> Found<V> {
+        let call = self.now();
+        let (asked, sender) = loop {
+            let question = match self.turn(key, call, age) {
+                Turn::Use(value) => return Ok(Some(value)),
+                Turn::Ask(asked, sender) => break (asked, sender),
+                Turn::Wait(question) => question,
+            };
+            if let Some(found) = Box::pin(question.outcome(call)).await {
+                return found;
+            }
         };
-        let mut turn = next_turn();
-        if let Turn::Wait(renewal) = &mut turn {
-            _ = Box::pin(tokio::time::timeout(TTL, renewal.changed())).await;
-            turn = next_turn();
+        let found = Box::pin(fetch).await;
+        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.get_mut(key).is_some_and(|entry| !entry.settle(asked, &found)) {
+            entries.remove(key);
         }
-        let _renewing = match turn {
-            Turn::Use(value) => return Ok(Some(value)),
-            Turn::Ask(renewing) => renewing,
-            Turn::Wait(_) => None,
-        };
-        let asked = Instant::now();
-        let changes = self.changes.load(Ordering::SeqCst);
-        let found = Box::pin(fetch).await?;
-        let mut entries = lock();
+        if !sender.is_closed() {
+            sender.send_replace(Some(found.clone()));
+        }
+        found
+    }
+
+    fn now(&self) -> Moment {
+        Moment { at: Instant::now(), changes: self.changes.load(Ordering::SeqCst) }
+    }
+
+    fn turn(&self, key: &K, call: Moment, age: Age) -> Turn<V> {
+        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(entry) = entries.get_mut(key) {
+            return entry.turn(call, self.now(), age);
+        }
         if entries.len() >= CAPACITY {
             entries.clear();
         }
-        // A later question may have had its answer first.
-        if entries.get(key).is_some_and(|entry| entry.asked > asked) {
-            return Ok(found);
-        }
-        entries.remove(key);
-        entries.extend(found.clone().map(|value| (key.clone(), Entry { value, asked, changes, renewal: None })));
-        Ok(found)
+        entries.entry(key.clone()).or_insert(Entry::EMPTY).turn(call, self.now(), age)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::future::join_all;
+    use symbolon_protocol::error::ErrorCode;
+
     use super::*;
+
+    fn later(start: Moment, ms: u64, changes: u64) -> Moment {
+        Moment { at: start.at + Duration::from_millis(ms), changes }
+    }
+
+    fn word(turn: &Turn<()>) -> &'static str {
+        match turn {
+            Turn::Use(()) => "use",
+            Turn::Ask(..) => "ask",
+            Turn::Wait(_) => "wait",
+        }
+    }
+
+    /// The turns of calls that begin at these times and counts of changes, while no question is answered.
+    fn turns<const N: usize>(age: Age, calls: [(u64, u64); N]) -> [&'static str; N] {
+        let asked = Moment { at: Instant::now(), changes: 0 };
+        let mut entry = Entry { answer: Some(Answer { value: (), asked }), question: None };
+        let calls = calls.map(|(ms, changes)| later(asked, ms, changes));
+        calls.map(|call| entry.turn(call, call, age)).each_ref().map(word)
+    }
 
     #[test]
     fn one_caller_renews_an_entry_and_none_gets_it_once_it_has_expired() {
-        let callers = |age_ms, changes| {
-            let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, renewal: None };
-            let now = entry.asked + Duration::from_millis(age_ms);
-            let turns = [(); 3].map(|()| entry.turn(now, changes));
-            turns.map(|turn| match turn {
-                Turn::Use(()) => "use",
-                Turn::Ask(_) => "ask",
-                Turn::Wait(_) => "wait",
-            })
-        };
-        assert_eq!([callers(899, 0), callers(900, 0)], [["use"; 3], ["ask", "use", "use"]]);
-        assert_eq!([callers(1_000, 0), callers(0, 1)], [["ask", "wait", "wait"], ["ask"; 3]]);
-    }
-
-    #[tokio::test]
-    async fn callers_that_find_an_expired_entry_share_one_question() {
-        static NO_CHANGES: AtomicU64 = AtomicU64::new(0);
-        let asked = Instant::now().checked_sub(TTL).unwrap_or_else(Instant::now);
-        let entries = Mutex::new(HashMap::from([((), Entry { value: 0, asked, changes: 0, renewal: None })]));
-        let cache = Cache { entries, changes: &NO_CHANGES };
-        let get = |answer| {
-            cache.get(&(), Age::Recent, async move {
-                tokio::task::yield_now().await;
-                Ok(Some(answer))
-            })
-        };
-        assert!(matches!(tokio::join!(get(1), get(2), get(3)), (Ok(Some(1)), Ok(Some(1)), Ok(Some(1)))));
+        let calls = [(899, 0), (900, 0), (999, 0), (1_000, 0)];
+        assert_eq!(turns(Age::Recent, calls), ["use", "ask", "use", "wait"]);
+        assert_eq!(turns(Age::Fresh, calls), ["ask"; 4]);
     }
 
     #[test]
-    fn a_renewal_that_is_given_up_passes_to_the_next_caller() {
-        let mut entry = Entry { value: (), asked: Instant::now(), changes: 0, renewal: None };
-        let now = entry.asked + TTL;
-        drop(entry.turn(now, 0));
-        assert!(matches!(entry.turn(now, 0), Turn::Ask(Some(_))));
+    fn no_call_shares_a_question_from_before_a_change_or_a_second_ago() {
+        assert_eq!(turns(Age::Recent, [(0, 1), (0, 1), (0, 2), (0, 2)]), ["ask", "wait", "ask", "wait"]);
+        assert_eq!(turns(Age::Recent, [(1_000, 0), (1_999, 0), (2_000, 0)]), ["ask", "wait", "ask"]);
+    }
+
+    #[test]
+    fn a_question_that_is_given_up_passes_to_the_next_caller() {
+        let now = Moment { at: Instant::now(), changes: 0 };
+        let mut entry = Entry::EMPTY;
+        drop(entry.turn(now, now, Age::Recent));
+        assert_eq!(word(&entry.turn(now, now, Age::Recent)), "ask");
+    }
+
+    /// The number of questions that ten simultaneous calls cause in an empty cache, and of the entries that they leave.
+    async fn questions(found: Found<u8>) -> [usize; 2] {
+        static NO_CHANGES: AtomicU64 = AtomicU64::new(0);
+        let cache = Cache { entries: Mutex::default(), changes: &NO_CHANGES };
+        let asked = std::cell::Cell::new(0);
+        let fetch = || async {
+            asked.set(asked.get() + 1);
+            // So that the next call begins later, on a coarse clock too.
+            std::thread::sleep(Duration::from_micros(1));
+            tokio::task::yield_now().await;
+            found.clone()
+        };
+        for got in join_all((0..10).map(|_| cache.get(&(), Age::Recent, fetch()))).await {
+            assert_eq!(got.map_err(|error| error.code()), found.clone().map_err(|error| error.code()));
+        }
+        [asked.get(), cache.entries.into_inner().unwrap_or_default().len()]
+    }
+
+    #[tokio::test]
+    async fn simultaneous_calls_share_an_answer_or_an_outage() {
+        assert_eq!(questions(Ok(Some(7))).await, [1, 1]);
+        assert_eq!(questions(Err(Error::new(ErrorCode::NoQuorum, ""))).await, [1, 0]);
+    }
+
+    #[tokio::test]
+    async fn an_absence_or_a_refusal_serves_only_the_calls_that_began_before_its_question() {
+        assert_eq!(questions(Ok(None)).await, [2, 0]);
+        assert_eq!(questions(Err(Error::new(ErrorCode::PermissionDenied, ""))).await, [2, 0]);
     }
 }

@@ -303,16 +303,12 @@ def test_a_secret_id_that_was_refused_is_not_known(twins):
     wait_for("a login while the limit is reached", is_refused_unread)
 
 
-@pytest.mark.long
 def test_simultaneous_wrong_logins_do_not_each_cost_a_read(tmp_path):
-    """Needs a quiet machine: while the nodes take over a second, each login also reads the mount and the role."""
     with MeteredCluster(tmp_path / "cluster") as cluster, ExitStack() as stack:
         owner = Owner(cluster, "platform")
         api = Api(stack.enter_context(owner.agent(tmp_path)).vault, owner.token)
         api.write("sys/auth/approle", type="approle")
         api.write(f"{ROLES}/app", role_id="app-id")
-        # The agent now has the mount and the role in its caches.
-        assert api.log_in("approle", role_id="app-id", secret_id="wrong").status_code == 400
 
         def requests_to_nodes():
             pages = (
