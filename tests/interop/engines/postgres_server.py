@@ -168,7 +168,7 @@ class PgBouncer:
         self._server, self._mode, self.port = server, mode, free_ports()
         self._home = Path(tempfile.mkdtemp(prefix="pgbouncer."))
         self._home.chmod(0o755)
-        (self._home / "users").write_text('"{username}" "{password}"\n'.format(**SUPERUSER))
+        self._write_users()
         self._configure()
         self._process = Process([*UNPRIVILEGED, PGBOUNCER, self._home / "ini"], directory / "pgbouncer.log")
         self._process.wait_for("PgBouncer", lambda: "process up" in self._process.log())
@@ -188,6 +188,15 @@ class PgBouncer:
             *(f"pool_mode = {self._mode}", "server_round_robin = 1"),
         ]
         (self._home / "ini").write_text("\n".join(lines) + "\n")
+
+    def _write_users(self, *users):
+        lines = (f"{identifier(user['username'])} {identifier(user['password'])}\n" for user in (SUPERUSER, *users))
+        (self._home / "users").write_text("".join(lines))
+
+    def copy_password(self, user):
+        """Puts it into `auth_file`."""
+        self._write_users(user)
+        self.sql("RELOAD", SUPERUSER, "pgbouncer")
 
     def lead_to(self, server):
         """Its clients stay connected."""

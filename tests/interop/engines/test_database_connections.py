@@ -127,6 +127,9 @@ def test_a_connection_that_passed_every_check_keeps_needing_them(cluster, shop, 
     with postgres.presenting(tmp_path / "other"):
         shop.vault.write_data(shop.config, data={"verify_connection": False, "strictness": "lenient"})
         assert connect(shop, "require", ca, verify_connection=True) is None
+        with pytest.raises(InvalidRequest, match="certificate"):
+            edited = shop.url("localhost", query="?sslmode=require&connect_timeout=3")
+            shop.configure(connection_url=edited, tls_ca=ca, verify_connection=True)
         with pytest.raises(VaultDown, match="certificate"):
             shop.lease()
 
@@ -169,7 +172,7 @@ def with_hosts(shop, *ports, query=""):
     return shop.url(query=query).replace(f"127.0.0.1:{shop.postgres.port}", hosts)
 
 
-@pytest.mark.parametrize("query", ["", "?connect_timeout=2&target_session_attrs=primary"])
+@pytest.mark.parametrize("query", ["", "?connect_timeout=2&target_session_attrs=primary", "?connect_timeout=60"])
 def test_a_host_that_accepts_and_hangs_is_passed_over(shop, postgres, query):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = with_hosts(shop, silent.getsockname()[1], postgres.port, query=query)
@@ -231,6 +234,21 @@ def test_through_pgbouncer(cluster, shop, postgres, start_agent, require, tmp_pa
         assert [pooler.sql(settings, admin, shop.name) for _ in range(8)] == [usual] * 8
         wait_for("the locks to go", lambda: not shop.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
         shop.configure(**admin)
+
+
+def test_a_rotation_says_that_a_pooler_has_its_own_copy_and_loses_no_password(
+    cluster, shop, postgres, require, tmp_path
+):
+    with PgBouncer(tmp_path, require, postgres, "transaction") as pooler:
+        pooler.copy_password(shop.admin)
+        shop.configure(connection_url=shop.url(port=pooler.port))
+        with pytest.raises((InvalidRequest, VaultDown), match="their password is in version"):
+            shop.vault.write_data(f"db/rotate-root/{shop.name}")
+        [new] = filter(shop.admits_admin, shop.stored(cluster))
+        assert new != shop.admin["password"]
+        pooler.copy_password(shop.admin | {"password": new})
+        assert shop.holds(shop.lease())
+        shop.configure(**shop.admin | {"password": new})
 
 
 def test_a_standby_that_a_pooler_chooses_later_is_not_believed(shop, postgres, require, tmp_path):

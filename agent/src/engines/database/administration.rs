@@ -42,6 +42,8 @@ pub(crate) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Value> {
     Ok(json!({
         "connection_details": details, "plugin_name": PLUGIN, "plugin_version": "", "password_policy": "", "verify_connection": settings.verify_connection,
         "allowed_roles": settings.allowed_roles, "root_credentials_rotate_statements": settings.root_rotation_statements,
+        "disable_automated_rotation": false, "rotation_period": 0, "rotation_policy": "", "rotation_schedule": "", "rotation_window": 0,
+        "skip_static_role_import_rotation": false,
     }))
 }
 
@@ -63,7 +65,8 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
         return bad("changing `connection_url`, `username` or `tls_ca` takes `password` too");
     }
     // Once a server has passed the checks, neither a writer nor an attacker on the network can do away with them.
-    settings.strictness = if is_moved { Strictness::Untried } else { before.strictness };
+    let stays_strict = before.strictness == Strictness::Strict && before.has_tls_of(&settings);
+    settings.strictness = if is_moved && !stays_strict { Strictness::Untried } else { before.strictness };
     let may_choose = is_moved || fields.get("password").is_some();
     if settings.strictness == Strictness::Untried && settings.verify_connection && may_choose {
         settings.strictness = strictest(mounted, &settings).await?;

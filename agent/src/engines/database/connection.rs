@@ -132,6 +132,16 @@ impl Connection {
         self.connection_url == other.connection_url && self.username == other.username
     }
 
+    /// Whether both name the same servers, with the same `sslmode` and CA.
+    pub(super) fn has_tls_of(&self, other: &Self) -> bool {
+        let terms = |of: &Self| {
+            let hosts =
+                Vec::from_iter(hosts(&of.config().ok()?).ok()?.into_iter().map(|Host { name, port }| (name, port)));
+            Some((hosts, of.with(Strictness::Lenient).transports().ok()?))
+        };
+        self.tls_ca == other.tls_ca && terms(self).is_some_and(|own| Some(own) == terms(other))
+    }
+
     pub(super) fn allows(&self, role: &Name) -> bool {
         self.allowed_roles.iter().any(|pattern| matches(pattern, role.as_str()))
     }

@@ -199,7 +199,7 @@ impl Session {
         Ok(messages.into_iter().filter_map(first).collect())
     }
 
-    /// The same for a query of which roles exist. A standby's answer may be out of date, and a pooler may choose one
+    /// The same for what only the primary knows: its roles, locks and connections. A standby's answer may be out of date, and a pooler may choose one
     /// for any transaction.
     async fn query_primary(&self, sql: &str) -> Result<Vec<String>> {
         match self.query(&format!("SELECT pg_is_in_recovery(); {sql}")).await?.split_first() {
@@ -267,7 +267,7 @@ impl Session {
         );
         let (polls, pause) = DISCONNECT_POLLS;
         for _ in 0..polls {
-            if self.query(&sql).await?.is_empty() {
+            if self.query_primary(&sql).await?.is_empty() {
                 return Ok(());
             }
             sleep(pause).await;
@@ -292,7 +292,11 @@ impl Session {
         }
         // An open transaction of the user can block the change of its role.
         let _ = self.disconnect(oid).await;
-        if !self.query(&format!("SELECT 1 FROM pg_roles WHERE oid = {oid}::oid AND rolcanlogin")).await?.is_empty() {
+        if !self
+            .query_primary(&format!("SELECT 1 FROM pg_roles WHERE oid = {oid}::oid AND rolcanlogin"))
+            .await?
+            .is_empty()
+        {
             self.query(&format!("ALTER ROLE {name} NOLOGIN")).await?;
         }
         self.disconnect(oid).await
@@ -308,7 +312,7 @@ impl Session {
         let oid = match self.oid(&user.name).await? {
             Some(oid) => oid,
             None => {
-                self.query(&lock(&user.name)).await?;
+                self.query_primary(&lock(&user.name)).await?;
                 let Some(oid) = self.oid(&user.name).await? else { return Ok(()) };
                 oid
             }

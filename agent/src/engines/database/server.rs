@@ -64,9 +64,10 @@ impl Server {
         self
     }
 
-    /// How long an address may take to answer.
+    /// How long an address may take to answer. The last host gets its turn, also if each before it has two addresses.
     pub(super) fn patience(&self) -> Duration {
-        self.config.get_connect_timeout().copied().unwrap_or(ADDRESS_TIMEOUT)
+        let share = SEARCH_TIMEOUT / u32::try_from(2 * self.hosts.len().max(1) - 1).unwrap_or(u32::MAX);
+        self.config.get_connect_timeout().copied().unwrap_or(ADDRESS_TIMEOUT).min(share)
     }
 
     /// A new session with the primary, and the password that opened it.
@@ -149,7 +150,12 @@ impl Server {
                 is_ruled_out &= rules_out_transport(&error);
                 causes.push(failed(&error).message);
             }
-            if !is_ruled_out {
+            // A server gives the same code if LDAP or PAM fails, after it has taken the password.
+            if !is_ruled_out
+                || !open(self.options(host, address), tls.as_ref())
+                    .await
+                    .is_err_and(|error| rules_out_transport(&error))
+            {
                 break;
             }
         }
