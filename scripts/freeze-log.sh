@@ -472,6 +472,20 @@ owners() {
   save 16-owners
 }
 
+# A PKI mount with two keys, and its stored certificates.
+issuers() {
+  start_cluster 3
+  symbolon audit init
+  start_agent
+  vault POST sys/mounts/pki '{"type":"pki"}'
+  vault POST pki/root/generate/internal '{"common_name":"Root","key_type":"ed25519","issuer_name":"first"}'
+  vault POST pki/root/rotate/internal '{"common_name":"Next","key_type":"ed25519"}'
+  vault POST pki/root/replace
+  vault DELETE pki/issuer/first
+  vault DELETE sys/mounts/pki
+  save 17-issuers
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -479,7 +493,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -140,7 +140,7 @@ pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingK
 #[doc(hidden)]
 pub use self::access::registry::Registered;
 #[doc(hidden)]
-pub use self::access::{delegation, oidc};
+pub use self::access::{delegation, oidc, pki};
 #[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]

@@ -87,3 +87,8 @@ pub mod import {
     pub use crate::state::keys::import::{ImportRecord, PROOF_ATTRIBUTE, proof_message};
     pub use crate::state::shares::turns::pending_imports;
 }
+
+/// The further keys and the stored certificates of PKI mounts.
+pub mod pki {
+    pub use crate::command::request::pki::{IssuedCertificate, PkiCommand, PkiOperation};
+}

@@ -5,10 +5,12 @@
 //! - `configuration` reads all rules at once, and changes access atomically.
 //! - `logins` and `oidc`: sessions for those who have no identity of their own.
 //! - `approvals`: requests that wait for others.
-//! - `mounts` and `leases`: what agents keep in the cluster.
+//! - `mounts`, `pki` and `leases`: what agents keep in the cluster.
 
 #[doc(hidden)]
 pub mod oidc;
+#[doc(hidden)]
+pub mod pki;
 
 // In the order of their sections on the page of `Client`.
 pub mod logins;

@@ -210,6 +210,20 @@ pub const MOUNTS_OF_TENANT: usize = 128;
 pub const MOUNT_PATH_BYTES: usize = 56;
 /// The labels of a mount, bytes in all.
 pub const MOUNT_LABEL_BYTES: usize = 1024;
+/// The further keys of a PKI mount.
+pub const KEYS_OF_MOUNT: usize = 32;
+/// The stored size of the certificates of all PKI mounts, bytes.
+pub const CERTIFICATES_BYTES: u64 = 1 << 30;
+/// That of the mounts whose paths have the same first segment, bytes.
+pub const CERTIFICATES_BYTES_OF_TENANT: u64 = 128 << 20;
+/// Certificates that one request stores.
+pub const CERTIFICATES_PER_REQUEST: usize = 64;
+/// Those that one request removes.
+pub const CERTIFICATES_PER_REMOVAL: usize = 512;
+/// Those that one page lists.
+pub const CERTIFICATES_PER_PAGE: usize = 1024;
+/// The serial number of a certificate, bytes.
+pub const SERIAL_NUMBER_BYTES: usize = 21;
 /// Credential leases in a cluster, including ended ones that are not closed yet.
 pub const CREDENTIAL_LEASES: u64 = 100_000;
 /// Those of one mount.

@@ -26,6 +26,7 @@ mod key_policy;
 mod lease;
 mod login;
 mod mount;
+pub(crate) mod pki;
 mod planned;
 mod restore;
 pub(crate) mod restore_step;

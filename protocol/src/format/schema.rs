@@ -266,6 +266,14 @@ pub mod replicated {
         DELEGATION_SIZES = 0x8a, delegation_size(owner: &str => owner.as_bytes());
         /// The records of an owner in [`RESTORED_CLIENTS`], until it is confirmed.
         RESTORED_OWNERS = 0x8b, restored_owner(client: &Name => client.as_str().as_bytes());
+        /// The keys with which a PKI mount signs beside its `authority`.
+        MOUNT_KEYS = 0x8c, mount_keys(mount: &Name => mount.as_str().as_bytes());
+        /// A certificate that a PKI mount has issued, by its serial number.
+        CERTIFICATES = 0x8d, certificate(mount: &Name => mount.as_str().as_bytes(), serial: &[u8] => [&[0], serial].concat());
+        /// An index of those, by mount and expiry.
+        CERTIFICATE_EXPIRIES = 0x8e, certificate_expiry(mount: &Name => [mount.as_str().as_bytes(), &[0]].concat(), at_s: u64 => at_s.to_be_bytes(), serial: &[u8] => serial);
+        /// The stored size of those whose mounts have a first segment, or under the empty name of all.
+        CERTIFICATES_SIZES = 0x8f, certificates_size(first: &str => first.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.
@@ -291,6 +299,10 @@ pub mod replicated {
     #[must_use]
     pub fn credential_leases_of(mount: &Name) -> Vec<u8> {
         key(b'\\', &[mount.as_str().as_bytes(), &[0]])
+    }
+    /// Prefix of one mount's rows in [`certificate_expiry`].
+    pub(crate) fn certificate_expiries_of(mount: &Name) -> Vec<u8> {
+        [CERTIFICATE_EXPIRIES, mount.as_str().as_bytes(), &[0]].concat()
     }
     /// Prefix of one node's erasures.
     #[must_use]

@@ -16,6 +16,7 @@ pub(crate) mod handler;
 pub(crate) mod keys;
 pub mod leases;
 pub mod mounts;
+pub(crate) mod pki;
 pub mod records;
 pub(crate) mod rules;
 pub mod secrets;

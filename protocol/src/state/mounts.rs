@@ -9,7 +9,7 @@ use super::cluster::settings;
 use super::handler::{Executed, Execution, Handler, Query};
 use super::keys::deletion::DeletionStatus;
 use super::secrets::SecretRecord;
-use super::{Stop, leases, records, refuse};
+use super::{Stop, leases, pki, records, refuse};
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, Name};
 use crate::base::limits;
@@ -51,7 +51,8 @@ pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Mount>, StoreFault> {
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
 pub fn authorities(tables: &impl Tables) -> Result<BTreeSet<Name>, StoreFault> {
-    Ok(all(tables)?.into_iter().filter_map(|mount| mount.authority).collect())
+    let further = pki::all_keys(tables)?.into_values().flatten();
+    Ok(all(tables)?.into_iter().filter_map(|mount| mount.authority).chain(further).collect())
 }
 
 /// The recorded mount whose path is a proper prefix of this one.
@@ -133,7 +134,7 @@ fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>,
 }
 
 /// The requester's rights were checked against the key as it is now, so it must exist.
-fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
+pub(super) fn check_authority(tables: &impl Tables, name: &Name) -> Result<(), Stop> {
     match records::key_named(tables, name)? {
         Some(key) if key.current.is_some() && !key.id.purpose().protects_data() => Ok(()),
         _ => refuse(ErrorCode::NotFound, format!("there is no signing key `{name}`")),
@@ -185,6 +186,7 @@ impl Handler for MountCommand {
             }
             (Self::Remove(..), Some(_)) => {
                 tables.remove(schema::mount(path));
+                pki::set_keys(tables, path, &BTreeSet::new())?;
                 add(tables, schema::mount_count(), -1)?;
             }
             (Self::Remove(..), None) => return refuse(ErrorCode::NotFound, format!("there is no mount `{path}`")),
@@ -208,7 +210,10 @@ impl Handler for MountCommand {
         };
         updater.change_supplement(|saved| match mount {
             Some(mount) => saved.tenancy.mounts.insert(path.clone(), mount),
-            None => saved.tenancy.mounts.remove(path),
+            None => {
+                saved.additions.mount_keys.remove(path);
+                saved.tenancy.mounts.remove(path)
+            }
         });
         updater.report_once(format!("mount `{path}` was changed"));
     }

@@ -1,7 +1,8 @@
 //! The rule by which earlier versions of a key keep signing: its options, and how it is shown.
 
-use symbolon_client::mounts::{Engine, Mount};
-use symbolon_client::{Client, EarlierSigning, EarlierVersions, KeyChange, KeyPurpose, VerifiedKey, now_ms};
+use symbolon_client::mounts::Engine;
+use symbolon_client::pki::PkiMount;
+use symbolon_client::{Client, EarlierSigning, EarlierVersions, KeyChange, KeyPurpose, Name, VerifiedKey, now_ms};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{PayloadRule, X509};
@@ -79,14 +80,22 @@ struct Authority {
     is_known: bool,
 }
 
+async fn is_of_a_pki_mount(client: &Client, key: &Name) -> Result<bool, symbolon_client::Error> {
+    for mount in client.mounts("").await?.mounts.iter().filter(|mount| mount.engine == Engine::Pki) {
+        let pki = PkiMount::new(client, &mount.path);
+        if mount.authority.as_ref() == Some(key) || (pki.is_supported().await? && pki.keys().await?.contains(key)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 impl Authority {
     async fn of(client: &Client, key: &VerifiedKey) -> Option<Self> {
         let is_known = match key.view.policy.content.decoded() {
             PayloadRule::X509(rule) if rule.allows(X509::CRL) => true,
             PayloadRule::Raw if key.purpose() == KeyPurpose::Sign && key.suite().signs("x509") => {
-                let uses =
-                    |mount: &Mount| mount.engine == Engine::Pki && mount.authority.as_ref() == Some(&key.view.name);
-                client.mounts("").await.is_ok_and(|page| page.mounts.iter().any(uses))
+                is_of_a_pki_mount(client, &key.view.name).await.unwrap_or(false)
             }
             _ => return None,
         };

@@ -12,6 +12,7 @@ use symbolon_protocol::events::Event;
 use symbolon_protocol::events::question::{EventPage, Reader};
 use symbolon_protocol::id::{KeyId, KeyVersion};
 use symbolon_protocol::internal::import::Asked;
+use symbolon_protocol::internal::pki::{PkiCommand, PkiOperation};
 use symbolon_protocol::internal::{Query, is_known_at};
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::request::{
@@ -286,6 +287,7 @@ impl<P: Platform> Reads<P> {
             | Command::Client(ClientCommand::ListUsers(_))
             | Command::Config(_)
             | Command::Lease(LeaseCommand::List { .. })
+            | Command::Pki(PkiCommand { operation: PkiOperation::List { .. }, .. })
             | Command::Login(LoginCommand::ListRoles { .. })
             | Command::Session(SessionCommand::List { .. }) => self.list_from_tables(query).await,
             _ => Self::read_tables(&self.cx, &query),

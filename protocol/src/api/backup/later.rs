@@ -164,6 +164,8 @@ impl LaterChanges {
         }
         if let Some((old, new)) = restored.additions.as_ref().zip(later.additions.as_ref()) {
             self.compare_owners(old, new, is_full);
+            let rules = old.rules.as_ref().zip(new.rules.as_ref());
+            self.has_other_settings |= rules.is_some_and(|(old, new)| old.mount_keys != new.mount_keys);
         }
         self.revoking_files.push(file);
         self.revoking_files = revocations.needed_files(restored, std::mem::take(&mut self.revoking_files));

@@ -82,7 +82,7 @@ impl SavedState {
         };
         let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
         let Additions { rules: added_rules, keys: mut added_keys, leases, delegations } = additions.unwrap_or_default();
-        let RuleAdditions { next_custodians, mut steps, owners } = added_rules.unwrap_or_default();
+        let RuleAdditions { next_custodians, mut steps, owners, mount_keys } = added_rules.unwrap_or_default();
         steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
         for step in &mut steps {
             // That number is of the cluster before the saved one.
@@ -95,8 +95,15 @@ impl SavedState {
         for ((owner, _), record) in delegations {
             owners.entry(owner).and_modify(|saved| saved.extend(record.map(|record| (record.id(), record))));
         }
-        let additions =
-            SupplementAdditions { has_all_rules: true, steps, leases, next_custodians, exposed: [].into(), owners };
+        let additions = SupplementAdditions {
+            has_all_rules: true,
+            steps,
+            leases,
+            next_custodians,
+            exposed: [].into(),
+            owners,
+            mount_keys,
+        };
         let mut supplement =
             Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata, additions };
         let mut all_staged = BTreeMap::new();
@@ -270,7 +277,9 @@ pub fn choose(
         for (other, SavedState { snapshot, supplement, .. }) in &states {
             let mut differences = differences(&own, snapshot);
             let Supplement { keys, settings, tenancy, .. } = &chosen.supplement;
-            if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy) {
+            if (keys, settings, tenancy) != (&supplement.keys, &supplement.settings, &supplement.tenancy)
+                || chosen.supplement.additions.mount_keys != supplement.additions.mount_keys
+            {
                 differences.push("deletion rules, settings, tenants, login roles or mounts".to_owned());
             }
             if chosen.supplement.additions.owners != supplement.additions.owners {

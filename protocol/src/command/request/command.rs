@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use super::config::ConfigCommand;
 use super::delegation::DelegationCommand;
+use super::pki::PkiCommand;
 use super::properties::{About, Effect, Properties};
 use super::{
     Action, BackupCommand, CatalogCommand, ClientCommand, DeletionCommand, Description, EvaluateCommand, GrantCommand,
@@ -74,6 +75,9 @@ pub enum Command {
     /// The ACL policies, auth methods and delegated sessions of an owner. Any release may change its Rust type.
     #[doc(hidden)]
     Delegation(DelegationCommand),
+    /// The further keys and the stored certificates of a PKI mount. Any release may change its Rust type.
+    #[doc(hidden)]
+    Pki(PkiCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -146,6 +150,7 @@ areas! {
     140 => Lease,
     141 => Config,
     142 => Delegation,
+    143 => Pki,
 }
 
 impl Command {
@@ -216,6 +221,7 @@ impl Command {
         match self {
             Self::Mount(command) => command.changes(),
             Self::Lease(command) => Some((command.mount(), Engine::Database)),
+            Self::Pki(command) => Some((&command.mount, Engine::Pki)),
             _ => None,
         }
     }
@@ -266,7 +272,8 @@ from_areas!(
     Import(ImportCommand),
     Lease(LeaseCommand),
     Config(ConfigCommand),
-    Delegation(DelegationCommand)
+    Delegation(DelegationCommand),
+    Pki(PkiCommand)
 );
 
 mod sealed {

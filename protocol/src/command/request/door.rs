@@ -23,6 +23,8 @@ pub(crate) struct LargeRequests {
     pub(crate) has_atomic_changes: bool,
     /// Whether the commands of owners are.
     pub(crate) has_delegation: bool,
+    /// Whether storing certificates is one.
+    pub(crate) has_stored_certificates: bool,
 }
 
 /// A decoded request whose signatures are not yet verified.
@@ -96,7 +98,7 @@ impl SignedRequest {
             .collect()
     }
 
-    /// Checks the size of the body. Only one that stores a secret or labels, restores an RSA version, or edits access,
+    /// Checks the size of the body. Only one that stores a secret, labels or certificates, restores an RSA version, or edits access,
     /// may exceed the usual limit, up to `secret_bytes`.
     ///
     /// # Errors
@@ -107,18 +109,20 @@ impl SignedRequest {
             has_rsa: true,
             has_atomic_changes: true,
             has_delegation: true,
+            has_stored_certificates: true,
         })
     }
 
     /// Like [`SignedRequest::check_size`], for any state version.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
-        let LargeRequests { bytes, has_rsa, has_atomic_changes, has_delegation } = large;
+        let LargeRequests { bytes, has_rsa, has_atomic_changes, has_delegation, has_stored_certificates } = large;
         let size = self.body.0.len();
         let stores = |body: RequestBody<Command>| match body.action {
             Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
             Command::Restore(RestoreCommand::Activate { core, .. }) => has_rsa && core.key.suite() == KeySuite::Rsa,
             Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => has_atomic_changes,
             Command::Delegation(_) => has_delegation,
+            Command::Pki(_) => has_stored_certificates,
             _ => false,
         };
         if size <= limits::REQUEST_BODY_BYTES || (size <= bytes && self.unverified_body().is_ok_and(stores)) {

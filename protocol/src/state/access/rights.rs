@@ -73,7 +73,8 @@ fn subject_of(
         }
         (About::Secret, command) if let Some(path) = command.secret() => secrets::key_facts(tables, path, secret)?,
         (About::Mount, command) if let Some((path, _)) = command.mount() => {
-            KeyFacts::missing(Name::new(&format!("{path}/mount")).map_err(Refusal::from)?)
+            let resource = if let Command::Pki(command) = command { command.resource() } else { "mount" };
+            KeyFacts::missing(Name::new(&format!("{path}/{resource}")).map_err(Refusal::from)?)
         }
         (About::KeyName, command)
             if let Some(CreateKey { name, kind, origin, plan, tags, policy, parent, .. }) = command.creates_key() =>
@@ -167,9 +168,12 @@ fn find_cases(
         }
     }
     // Agents sign with the key for whoever has a role of the mount, so the requester must control the key and be a signer.
-    if let Command::Mount(command) = &body.action
-        && let Some(key) = command.new_authority()
-    {
+    let mount_key = match &body.action {
+        Command::Mount(command) => command.new_authority(),
+        Command::Pki(command) => crate::state::pki::new_key(tables, command)?,
+        _ => None,
+    };
+    if let Some(key) = mount_key {
         let principal = Principal::of(tables, client)?;
         let key = Subject::Key(KeyFacts::named(tables, key)?);
         cases.extend([principal.case_on_key("set key policy", &key)?, principal.case_on_key(SIGN, &key)?]);

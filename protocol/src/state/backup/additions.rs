@@ -14,6 +14,7 @@ use crate::state::access::delegation;
 use crate::state::keys::post_quantum;
 use crate::state::keys::schedules::Scheduled;
 use crate::state::leases::Lease;
+use crate::state::pki::{self, MountKeys};
 use crate::state::records::{self, ClusterRecord, KeyRecord};
 
 /// Credential leases, by mount and id.
@@ -44,8 +45,9 @@ pub(crate) struct RuleAdditions {
     pub(crate) steps: Vec<RestoreStep>,
     /// The clients with the role `delegator`.
     pub(crate) owners: BTreeSet<Name>,
+    pub(crate) mount_keys: MountKeys,
 }
-crate::wire_struct!(RuleAdditions { next_custodians, steps, owners });
+crate::wire_struct!(RuleAdditions { next_custodians, steps, owners, mount_keys });
 
 impl RuleAdditions {
     pub(super) fn of(tables: &impl Tables) -> Result<Self, StoreFault> {
@@ -57,6 +59,7 @@ impl RuleAdditions {
             next_custodians: next.map(with_keys).transpose()?,
             steps: steps::all(tables)?,
             owners: delegation::restore::owners(tables)?,
+            mount_keys: pki::all_keys(tables)?,
         })
     }
 }

@@ -51,7 +51,7 @@ impl Table {
             Self::CLIENTS | Self::GROUPS | Self::DATA_GRANTS | Self::POLICIES | Self::CLASSES => Saved(Unit::Rules),
             Self::CUSTODY | Self::REVOCATIONS | Self::SETTINGS | Self::LOST_NAMES => Saved(Unit::Rules),
             Self::TENANTS | Self::LOGIN_ROLES | Self::SUBJECTS | Self::MOUNTS => Saved(Unit::Rules),
-            Self::RESTORE_STEPS => Saved(Unit::Rules),
+            Self::RESTORE_STEPS | Self::MOUNT_KEYS => Saved(Unit::Rules),
             Self::KEYS | Self::VERSIONS | Self::KEY_CONTROLS | Self::DELETIONS | Self::STAGED => Saved(Unit::Key),
             Self::EARLIER_SIGNING | Self::POST_QUANTUM | Self::RESTORED_EXPOSURES => Saved(Unit::Key),
             Self::INCLUSIONS | Self::EXCLUSIONS => Saved(Unit::Key),
@@ -81,6 +81,8 @@ impl Table {
 
             // That a version was imported is part of its certificate.
             Self::CEREMONIES | Self::APPOINTMENTS | Self::APPOINTED | Self::IMPORTS => Dropped(OnlyDescribes),
+            // A certificate can be revoked without its record, and revocations are in the catalog.
+            Self::CERTIFICATES | Self::CERTIFICATE_EXPIRIES | Self::CERTIFICATES_SIZES => Dropped(OnlyDescribes),
 
             Self::CLUSTER | Self::CLOCK | Self::TREE | Self::ROOTS | Self::ARCHIVED | Self::ANCHORS => {
                 Dropped(OfOldCluster)

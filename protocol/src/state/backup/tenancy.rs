@@ -24,8 +24,14 @@ pub struct Tenancy {
 crate::wire_struct!(Tenancy { tenants, login_roles, subjects, mounts });
 
 impl Tenancy {
-    pub(crate) const TABLES: [&[u8]; 5] =
-        [schema::TENANTS, schema::LOGIN_ROLES, schema::SUBJECTS, schema::MOUNTS, schema::MOUNT_COUNT];
+    pub(crate) const TABLES: [&[u8]; 6] = [
+        schema::TENANTS,
+        schema::LOGIN_ROLES,
+        schema::SUBJECTS,
+        schema::MOUNTS,
+        schema::MOUNT_COUNT,
+        schema::MOUNT_KEYS,
+    ];
 
     pub(crate) fn of(tables: &impl Tables) -> Result<Self, StoreFault> {
         let subjects = rows(tables, schema::SUBJECTS).map(|row| {

@@ -114,6 +114,8 @@ pub(crate) struct Rules {
     pub(crate) has_refresh_on_restore: bool,
     /// Whether a client can subdivide its rights.
     pub(crate) has_delegation: bool,
+    /// Whether a PKI mount can store the certificates that it issues.
+    pub(crate) has_stored_certificates: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -185,6 +187,7 @@ impl Rules {
             has_rsa: self.has_import,
             has_atomic_changes: self.has_atomic_changes,
             has_delegation: self.has_delegation,
+            has_stored_certificates: self.has_stored_certificates,
         }
     }
 

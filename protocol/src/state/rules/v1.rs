@@ -54,6 +54,7 @@ pub(super) const RULES: Rules = Rules {
     has_restore_steps: false,
     has_refresh_on_restore: false,
     has_delegation: false,
+    has_stored_certificates: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

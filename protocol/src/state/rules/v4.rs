@@ -18,11 +18,12 @@ pub(super) const RULES: Rules = Rules {
     has_restore_steps: true,
     has_refresh_on_restore: true,
     has_delegation: true,
+    has_stored_certificates: true,
     ..v3::RULES
 };
 
 const TAGS: Tags = &[
-    ("Action", &[141..=142]),
+    ("Action", &[141..=143]),
     ("AuthMethod", &[1..=4]),
     ("Collection", &[1..=4]),
     ("ConfigCommand", &[1..=5]),
@@ -32,6 +33,7 @@ const TAGS: Tags = &[
     ("GrantCommand", &[3..=3]),
     ("KeyCommand", &[9..=9]),
     ("LoginCommand", &[9..=9]),
+    ("PkiOperation", &[1..=8]),
     ("Record", &[1..=4]),
     ("RecordId", &[1..=4]),
     ("RestoreCommand", &[15..=18]),

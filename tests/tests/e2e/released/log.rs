@@ -85,6 +85,7 @@ const VERSION_4: Tags = &[
     ("LoginCommand", &[9..=9]),
     ("ConfigCommand", &[1..=2]),
     ("Delegation", &[1..=6]),
+    ("PkiOperation", &[1..=4]),
     ("RestoreCommand", &[15..=15, 17..=18]),
 ];
 
@@ -150,6 +151,7 @@ fn tags(record: &Record) -> Vec<(&'static str, u8)> {
         let area = AREAS.iter().find(|(first, _)| *first == tag(&command, 0));
         tags.push(match (&command, area) {
             (Command::Delegation(command), _) => ("Delegation", tag(&command.operation, 0)),
+            (Command::Pki(command), _) => ("PkiOperation", tag(&command.operation, 0)),
             (_, Some((_, name))) => (name, tag(&command, 1)),
             (_, None) => ("Action", tag(&command, 0)),
         });

@@ -7,6 +7,7 @@ mod engines;
 mod history;
 mod identities;
 mod numbers;
+mod pki;
 mod service;
 mod sessions;
 mod steps;

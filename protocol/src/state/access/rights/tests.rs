@@ -7,6 +7,7 @@ use crate::base::id::{Digest, OperationId, RequestId};
 use crate::base::wire::{WireError, decode};
 use crate::command::event_filter::Filter;
 use crate::command::query::Question;
+use crate::command::request::pki::{PkiCommand, PkiOperation};
 use crate::command::request::properties::{Effect, Properties};
 use crate::command::request::{CredentialKind, Grant, KeyPolicy, Path, Planned, Role, TimeCommand, UsageCommand};
 use crate::format::v1::genesis::MemberRole;
@@ -87,7 +88,17 @@ fn tenancy() -> Vec<Command> {
         MountCommand::Remove(name("team/kv"), Engine::Database).into(),
         LeaseCommand::Close(name("team/kv"), [].into()).into(),
         LeaseCommand::Show(name("team/kv"), [].into()).into(),
+        pki(PkiOperation::RemoveKey(name(KEY))),
+        pki(PkiOperation::Store(Vec::new())),
+        pki(PkiOperation::Forget { before_s: 1 }),
+        pki(PkiOperation::ShowKeys),
+        pki(PkiOperation::Show(vec![1].into())),
+        pki(PkiOperation::CountExpiring { before_s: 1 }),
     ]
+}
+
+fn pki(operation: PkiOperation) -> Command {
+    PkiCommand { mount: name("team/kv"), operation }.into()
 }
 
 fn actions() -> Vec<Action> {

@@ -21,12 +21,13 @@ use crate::state::backup::snapshot::{SavedClient, SavedKey, SavedVersion};
 use crate::state::backup::{custody, journal};
 use crate::state::cluster::settings;
 use crate::state::keys::controls::Controls;
+use crate::state::pki;
 use crate::state::records::{self, ClientRecord, ClusterRecord, KeyRecord, VersionRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, mounts, refuse};
 
 /// The tables whose changes can complete a step of [`Scope::Cluster`].
-const OF_CLUSTER: [&[u8]; 7] = [
+const OF_CLUSTER: [&[u8]; 8] = [
     schema::KEYS,
     schema::CLIENTS,
     schema::CUSTODY,
@@ -34,6 +35,7 @@ const OF_CLUSTER: [&[u8]; 7] = [
     schema::BACKUPS,
     schema::SETTINGS,
     schema::MOUNTS,
+    schema::MOUNT_KEYS,
 ];
 /// The same for [`Scope::Key`]. Their row keys begin with a key id.
 const OF_KEY: [&[u8]; 3] = [schema::KEYS, schema::VERSIONS, schema::KEY_CONTROLS];
@@ -276,6 +278,9 @@ pub(super) fn add_derived(tables: &mut Transaction<'_>) -> Result<(), StoreFault
     for Mount { path, authority, .. } in mounts::all(tables)? {
         steps.extend(authority.map(|key| RestoreStep::MountKey { mount: path, key }));
     }
+    for (mount, keys) in pki::all_keys(tables)? {
+        steps.extend(keys.into_iter().map(|key| RestoreStep::MountKey { mount: mount.clone(), key }));
+    }
     steps.iter().for_each(|step| add(tables, step));
     remove_done(tables, schema::RESTORE_STEPS)
 }
@@ -327,7 +332,7 @@ fn is_done(tables: &impl Tables, step: &RestoreStep) -> Result<bool, StoreFault>
         }
         Step::BackupRequire => settings::is_enabled(tables, Setting::BackupRequire)?,
         Step::MountKey { mount, key } => {
-            read::<Mount>(tables, &schema::mount(mount))?.is_none_or(|mount| mount.authority.as_ref() != Some(key))
+            !pki::has_key(tables, mount, key)?
                 || records::key_named(tables, key)?.is_some_and(|key| key.current.is_some())
         }
         Step::Database(mount) => tables.get(&schema::mount(mount))?.is_none(),

@@ -23,6 +23,7 @@ use crate::state::cluster::settings;
 use crate::state::handler::Execution;
 use crate::state::keys::deletion::DeletionStatus;
 use crate::state::leases::{self, Lease};
+use crate::state::pki::{self, MountKeys};
 use crate::state::records::ClusterRecord;
 use crate::state::rules::Rules;
 use crate::state::secrets::metadata::{self, SecretMetadata};
@@ -72,20 +73,23 @@ pub struct SupplementAdditions {
     /// The post-quantum versions whose PRF key a lost node may know.
     pub(crate) exposed: BTreeSet<VersionId>,
     pub(crate) owners: delegation::restore::Owners,
+    pub(crate) mount_keys: MountKeys,
 }
-crate::wire_struct!(SupplementAdditions { has_all_rules, steps, leases, next_custodians, exposed, owners });
+crate::wire_struct!(SupplementAdditions { has_all_rules, steps, leases, next_custodians, exposed, owners, mount_keys });
 
 impl SupplementAdditions {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether a restore without it would drop a restriction, or owners. Leases are none: their users expire in the database too.
+    /// Whether a restore without it would drop a restriction, owners or the keys of a mount. Leases are none: their
+    /// users expire in the database too.
     #[must_use]
     pub fn is_needed(&self) -> bool {
         self.next_custodians.is_some()
             || !self.exposed.is_empty()
             || !self.owners.is_empty()
+            || !self.mount_keys.is_empty()
             || self.steps.iter().any(RestoreStep::is_hold)
     }
 
@@ -104,6 +108,7 @@ impl SupplementAdditions {
             enable(tables, [Setting::StrictMounts].into())?;
         }
         delegation::restore::stage(tables, self.owners)?;
+        pki::import(tables, &self.mount_keys)?;
         self.leases.into_iter().try_for_each(|((mount, _), lease)| leases::import(tables, &mount, lease))?;
         self.exposed.iter().for_each(|(key, version)| tables.put(schema::restored_exposure(key, *version), &true));
         let Some(next) = self.next_custodians else { return Ok(()) };

@@ -14,7 +14,7 @@ use crate::state::secrets::metadata::SecretMetadata;
 use crate::state::sessions;
 use ErrorCode::{AlreadyExists, NotFound, PermissionDenied, TooLarge, WrongState};
 
-const OTHER: u16 = 140;
+pub(super) const OTHER: u16 = 140;
 const CHILD: u16 = 141;
 
 pub(super) fn id(number: u16) -> LeaseId {
@@ -42,7 +42,7 @@ impl Cluster {
         cluster
     }
 
-    fn grant(&mut self, role: Role, keys: &str) {
+    pub(super) fn grant(&mut self, role: Role, keys: &str) {
         let grant = Grant { role, keys: keys.to_owned() };
         self.ask(Action::AddClient { name: name("other"), key: identity(OTHER).public(), grant }).unwrap();
     }
@@ -68,7 +68,7 @@ impl Cluster {
         self.ask(LeaseCommand::Close(name("db"), [id(number)].into())).unwrap();
     }
 
-    fn query(&mut self, by: u16, command: impl Into<Command>) -> Result<Vec<u8>, ErrorCode> {
+    pub(super) fn query(&mut self, by: u16, command: impl Into<Command>) -> Result<Vec<u8>, ErrorCode> {
         let body = self.body(by, None, command);
         let requester = sessions::requester(&self.world.tables, &body.client, self.time_ms).unwrap().unwrap();
         let query = Query { client: &requester.client, body: &body, now_ms: self.time_ms };
