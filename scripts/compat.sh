@@ -132,6 +132,10 @@ use_version_3() {
   pem certificate <issued.json | openssl verify -CAfile root.crt
   vault POST pki/revoke "{\"serial_number\":\"$(value serial_number <issued.json)\"}"
   same "the revocations" "$round" "$(vault GET pki/cert/crl | pem certificate | openssl crl -noout -text | grep -c 'Serial Number')"
+  if [[ $BIN == "$NEW" ]] && ((current == 3)); then
+    same "a new role" true "$(vault POST pki/roles/new '{}' | grep -o '"no_store":[a-z]*' | cut -d: -f2)"
+    if vault POST pki/root/rotate/internal '{"common_name":"Next"}' &>refusal; then fail "a mount gets a second key"; fi
+  fi
   stop_agent
 }
 
@@ -258,6 +262,26 @@ delegated_tokens() {
   symbolon session list
 }
 
+# The released agent follows a rotation of the root, and refuses the mount while it has settings that this agent would ignore.
+several_issuers() {
+  local change issue=(POST pki/issue/web '{"common_name":"www.example.org"}')
+  with_new_agent() { BIN=$NEW start_agent && vault "$@" && stop_agent; }
+  with_new_agent POST pki/root/rotate/internal '{"common_name":"Next","key_type":"ed25519"}' >next.json
+  with_new_agent POST pki/root/replace
+  start_agent
+  vault "${issue[@]}" | pem certificate | openssl verify -CAfile <(pem certificate <next.json)
+  stop_agent
+  for change in 'issuer/next {"issuer_name":"next","usage":"crl-signing"}' \
+    'config/urls {"enable_templating":true,"crl_distribution_points":"http://ca.test/{{issuer_id}}"}'; do
+    with_new_agent POST pki/issuer/next '{"issuer_name":"next"}'
+    with_new_agent POST "pki/${change%% *}" "${change#* }"
+    start_agent
+    if vault "${issue[@]}" &>refusal; then fail "the released agent issues after $change"; fi
+    grep -q 'error: 400' refusal || fail "$(<refusal)"
+    stop_agent
+  done
+}
+
 rolling_upgrade() (
   local BIN=$OLD round=0 released node version
   start_cluster 3
@@ -286,6 +310,7 @@ rolling_upgrade() (
   done
   ((released != 2)) || post_quantum_version
   ((released != 3)) || delegated_tokens >/dev/null
+  ((released != 3)) || several_issuers >/dev/null
   imported_key
   degraded_key
 )

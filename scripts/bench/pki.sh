@@ -45,7 +45,8 @@ prepare() {
   post "transit/keys/$1" "{\"type\": \"$1\"}"
   post "sys/mounts/pki-$1" '{"type": "pki"}'
   post "pki-$1/root/generate/internal" "{\"common_name\": \"Root\", \"key_type\": \"${CA_TYPES[$1]}\"}"
-  post "pki-$1/roles/web" '{"allowed_domains": "example.org", "allow_subdomains": true, "key_type": "ec", "ttl": "1h"}'
+  post "pki-$1/roles/web" '{"allowed_domains": "example.org", "allow_subdomains": true, "key_type": "ec", "ttl": "1h",
+    "no_store": true}'
   for ((number = 0; number < CALLS; number++)); do
     echo "transit/sign/$1 {\"input\":\"$(printf '%032d' "$number" | base64)\"}"
   done >"transit.$1"

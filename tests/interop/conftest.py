@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import Agent, Argument, Cluster, Process
+from harness import Agent, Argument, Cluster, Process, run
 
 # Where scripts/interop.sh installs everything, the virtual environment included.
 TOOLS = Path(sys.prefix).parent
@@ -158,3 +158,22 @@ def bip340_vectors() -> list[dict[str, str]]:
     if not file.is_file():
         lacking("btclib-ecc's source distribution")
     return list(csv.DictReader(file.read_text().splitlines()))
+
+
+@pytest.fixture
+def apply(tool: Callable[[str], str], tmp_path: Path) -> Callable[[str, dict[str, str]], Callable[..., str]]:
+    """Applies a configuration, checks that the next plan is empty, and returns a function that runs Terraform."""
+    program = Path(tool("terraform"))
+
+    def apply(configuration: str, env: dict[str, str]) -> Callable[..., str]:
+        def terraform(*args: str) -> str:
+            return run(program, f"-chdir={tmp_path}", *args, env=env, timeout=600).stdout
+
+        (tmp_path / "main.tf").write_text(configuration)
+        terraform("init", f"-plugin-dir={program.parents[1] / 'plugins'}")
+        terraform("apply", "-auto-approve")
+        plan = terraform("plan", "-no-color")
+        assert "No changes." in plan, plan
+        return terraform
+
+    return apply

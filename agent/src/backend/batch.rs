@@ -6,10 +6,11 @@ use std::time::Duration;
 use symbolon_client::batch::batcher::{Operation, Results};
 use symbolon_client::encryption::{Ciphertext, EncryptOptions, EncryptionContext};
 use symbolon_client::logins::{LoginRoleRecord, NewSession};
+use symbolon_client::pki::{IssuedCertificate, PkiMount};
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
-use symbolon_protocol::limits::{LOGINS_PER_REQUEST, REQUEST_BODY_BYTES};
+use symbolon_protocol::limits::{CERTIFICATES_PER_REQUEST, LOGINS_PER_REQUEST, REQUEST_BODY_BYTES, SECRET_BYTES};
 use symbolon_protocol::wire::encode;
 
 use crate::base::fields::Bytes;
@@ -81,6 +82,32 @@ impl Operation for LogIn {
         let Some((checked, _)) = inputs.first() else { return Ok(Vec::new()) };
         client.open_sessions(checked, inputs.iter().map(|(_, session)| session.clone()).collect()).await?;
         Ok(vec![Ok(()); inputs.len()])
+    }
+}
+
+/// Stores a certificate of a PKI mount.
+pub(crate) struct StoreCertificate;
+
+impl Operation for StoreCertificate {
+    type Input = IssuedCertificate;
+    type Output = ();
+    type Context = ();
+
+    const MAX_ITEMS: usize = CERTIFICATES_PER_REQUEST;
+    const MAX_BYTES: usize = SECRET_BYTES;
+    /// This leaves the agent's identity most of its rate of ordered requests.
+    const PACE: Option<Duration> = Some(Duration::from_millis(25));
+
+    fn context(_: &IssuedCertificate) {}
+
+    fn bytes(certificate: &IssuedCertificate) -> usize {
+        encode(certificate).len()
+    }
+
+    async fn run(client: &Client, mount: &Name, inputs: Vec<&IssuedCertificate>) -> Result<Results<Self>, Error> {
+        // No refusal is about one certificate, so none is tried again alone.
+        let stored = PkiMount::new(client, mount).store(inputs.iter().copied().cloned().collect()).await;
+        Ok(vec![stored; inputs.len()])
     }
 }
 

@@ -5,8 +5,9 @@ use std::sync::{Arc, PoisonError};
 
 use symbolon_client::delegation::Delegate;
 use symbolon_client::logins::{Caller, Owner, Session};
+use symbolon_client::pki::PkiMount;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Error, now_ms};
+use symbolon_client::{Error, Name, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
 use super::cache::Age;
@@ -23,6 +24,16 @@ impl Backend {
             is_upgraded.fetch_or(version_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
         }
         Ok(is_upgraded.load(Ordering::Relaxed))
+    }
+
+    /// Whether the cluster is at state version 4 or later, where a PKI mount has several keys and stores certificates.
+    pub(crate) async fn has_pki_records(&self, mount: &Name) -> Result<bool, Error> {
+        let Known { has_pki_records, pki_check, .. } = &self.known;
+        if !has_pki_records.load(Ordering::Relaxed) {
+            let ask = async { PkiMount::new(self.client(), mount).is_supported().await.map(Some) };
+            has_pki_records.fetch_or(pki_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
+        }
+        Ok(has_pki_records.load(Ordering::Relaxed))
     }
 
     /// `None` below state version 3.
@@ -62,7 +73,9 @@ impl Backend {
         if confirmed().as_ref() == Some(&caller.tenant) {
             return Ok(caller.tenant.clone());
         }
-        let tenant = Box::pin(self.client().tenant()).await?;
+        let claimed = caller.tenant.as_ref().map(|tenant| tenant.name().clone());
+        let confirm = async { self.client().tenant().await.map(Some) };
+        let tenant = self.known.tenant_check.get(&claimed, Age::Recent, confirm).await?.flatten();
         *confirmed() = Some(tenant.clone());
         Ok(tenant)
     }

@@ -54,7 +54,7 @@ impl<'a> Input<'a> {
         Ok((signed.version, signed.signatures.concat()))
     }
 
-    fn verifies(self, key: &VerifyingKey, signature: &[u8]) -> bool {
+    pub(crate) fn verifies(self, key: &VerifyingKey, signature: &[u8]) -> bool {
         match (self.scheme, self.is_digest) {
             (Some(scheme), true) => scheme.verifies_digest(key, self.data, signature),
             (Some(scheme), false) => scheme.verifies(key, self.data, signature),

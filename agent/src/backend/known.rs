@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use symbolon_client::Name;
 use symbolon_client::delegation::Delegate;
 use symbolon_client::logins::Caller;
 use symbolon_client::tenants::Tenant;
@@ -15,9 +16,14 @@ pub(super) struct Known {
     /// Whether the cluster has reached state version 3, which it never leaves.
     pub(super) is_upgraded: AtomicBool,
     pub(super) version_check: Cache<(), bool>,
+    /// The same for state version 4.
+    pub(super) has_pki_records: AtomicBool,
+    pub(super) pki_check: Cache<(), bool>,
     pub(super) caller: Cache<(), Arc<Caller>>,
     /// The tenant that a majority of the voters last confirmed.
     pub(super) tenant: Mutex<Option<Option<Tenant>>>,
+    /// Their answer, by the tenant that one node has named.
+    pub(super) tenant_check: Cache<Option<Name>, Option<Tenant>>,
     /// Whom a delegated session acts for, which never changes.
     pub(super) delegate: OnceCell<Arc<Delegate>>,
 }

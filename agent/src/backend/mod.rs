@@ -21,12 +21,12 @@ mod secrets;
 mod signing_keys;
 mod writes;
 
-pub(crate) use self::batch::LogIn;
+pub(crate) use self::batch::{LogIn, StoreCertificate};
 pub(crate) use self::cache::{Age, Cache, changing, logging_out};
 pub(crate) use self::failure::{Failure, describe};
 pub(crate) use self::generation::Template;
 pub(crate) use self::handle::Backend;
 pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};
 pub(crate) use self::names::{Scope, fit};
-pub(crate) use self::signing_keys::{SigningKeys, log_refusal};
+pub(crate) use self::signing_keys::{MAX_KEYS, SigningKeys, log_refusal};
 pub(crate) use self::writes::Writes;

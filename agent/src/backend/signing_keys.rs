@@ -5,7 +5,7 @@ use symbolon_client::{Client, Error, Name, VerifiedKey};
 use symbolon_files::escape;
 
 /// Keys offered at most; the list must fit into one message.
-const MAX_KEYS: usize = 1024;
+pub(crate) const MAX_KEYS: usize = 1024;
 const PAGE: u32 = 100;
 
 /// Describes the active version of a key for one protocol, or says why it cannot be offered.

@@ -30,6 +30,8 @@ const PARAMETER_BYTES: usize = 256 * 1024;
 pub(super) enum KeySource<'a> {
     /// The cluster has a key of this name.
     Existing(&'a str),
+    /// The mount has it already.
+    Own(Key),
     /// It is generated with a payload rule, and in a default suite unless the call names one.
     New { default: KeySuite, rule: ContentRule },
 }
@@ -94,18 +96,17 @@ impl Mounted<'_> {
         let bits = self.fields.integer("key_bits")?.unwrap_or(0);
         // Without `key_type`, the size is that of Vault's default, RSA. A curve of 256 bits is as strong as 3072 of those.
         let fits_curve = suite == Some(KeySuite::Ed25519) || [0, 256, 2048, 3072].contains(&bits);
-        match source {
-            KeySource::Existing(name) => {
-                let key = self.existing_key(name).await?;
-                let is_strong = key.rsa_bits(key.current).map_or(fits_curve, |own| i64::from(own) >= bits);
-                if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
-                    return bad(format!(
-                        "key `{name}` is {}, and does not match `key_type` and `key_bits`",
-                        key.suite()
-                    ));
-                }
-                Ok(key)
+        let checked = |key: Key| {
+            let is_strong = key.rsa_bits(key.current).map_or(fits_curve, |own| i64::from(own) >= bits);
+            if !is_strong || suite.is_some_and(|suite| suite != key.suite()) {
+                let name = key.name();
+                return bad(format!("key `{name}` is {}, and does not match `key_type` and `key_bits`", key.suite()));
             }
+            Ok(key)
+        };
+        match source {
+            KeySource::Existing(name) => checked(self.existing_key(name).await?),
+            KeySource::Own(key) => checked(key),
             KeySource::New { .. } if suite == Some(KeySuite::Rsa) => bad(format!(
                 "RSA keys cannot be generated without a dealer: run `symbolon key import NAME FILE`, and then {use_imported}"
             )),
@@ -123,9 +124,9 @@ impl Mounted<'_> {
     }
 
     /// Makes a key the mount's authority.
-    pub(super) async fn bind(&self, key: Option<&Key>) -> Result<()> {
+    pub(super) async fn bind(&self, key: Option<&Name>) -> Result<()> {
         let mut mount = self.mount.clone();
-        mount.authority = key.map(|key| key.name().clone());
+        mount.authority = key.cloned();
         if mount != self.mount {
             Box::pin(self.caller.put_mount(mount, Some(self.mount.clone()))).await?;
         }
@@ -147,7 +148,7 @@ impl Mounted<'_> {
         let now = self.refreshed().await?;
         let Some(key) = &now.mount.authority else { return Ok(None) };
         now.bind(None).await?;
-        Ok(Some(format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it")))
+        Ok(Some(key_stays(key)))
     }
 
     /// Sets or removes labels of a catalog entry, with the caller's rights.
@@ -185,12 +186,9 @@ impl Mounted<'_> {
         parse_role(entry.map(|entry| entry.labels).as_ref())?.ok_or_else(Error::absent)
     }
 
-    /// Stores `before` with the call's parameters applied, and returns that.
-    pub(crate) async fn write_role<R: Settings>(&self, role: &str, before: R) -> Result<Value> {
+    pub(crate) async fn write_role<R: Settings>(&self, role: &str, settings: &R) -> Result<()> {
         let name = named(&self.mount.roles_prefix(), role)?;
-        let role = json!(before.updated(self.fields)?);
-        self.label(&name, [(ROLE.to_owned(), Some(label_text(ROLE, &role)?))]).await?;
-        Ok(role)
+        self.label(&name, [(ROLE.to_owned(), Some(label_text(ROLE, &json!(settings))?))]).await
     }
 
     pub(crate) async fn delete_role(&self, role: &str) -> Result<()> {
@@ -200,6 +198,11 @@ impl Mounted<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// The warning for a key that a mount no longer has.
+pub(super) fn key_stays(key: &Name) -> String {
+    format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it")
 }
 
 /// The bytes of all texts in a value.

@@ -9,7 +9,7 @@ use symbolon_protocol::limits::NAME_BYTES;
 use super::error::{Error, Result};
 use crate::backend::Backend;
 
-pub(super) type Labels = BTreeMap<String, String>;
+pub(crate) type Labels = BTreeMap<String, String>;
 
 /// The name of a role or connection, after a prefix.
 pub(crate) fn named(prefix: &str, own: &str) -> Result<Name> {
@@ -21,7 +21,7 @@ pub(crate) fn named(prefix: &str, own: &str) -> Result<Name> {
 }
 
 /// The catalog entries below a prefix that an identity may see, according to a majority of the voters.
-pub(super) async fn entries(
+pub(crate) async fn entries(
     backend: &Backend,
     prefix: &str,
 ) -> std::result::Result<Vec<(Name, Labels)>, symbolon_client::Error> {

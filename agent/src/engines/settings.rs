@@ -20,6 +20,9 @@ pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         Ok(())
     }
 
+    /// Takes from a request what no field of the same name can hold.
+    fn complete(&mut self, _: &Fields) {}
+
     /// The record as Vault shows it.
     fn shown(&self) -> Value {
         json!(self)
@@ -31,7 +34,9 @@ pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
         for (name, value) in record.iter_mut().filter(|(name, _)| fields.get(name).is_some()) {
             *value = match value {
                 Value::Bool(_) => json!(fields.flag(name)?),
-                Value::Number(_) if ["_bits", "_connections", "_uses"].iter().any(|end| name.ends_with(end)) => {
+                Value::Number(_)
+                    if ["_bits", "_connections", "_entries", "_uses"].iter().any(|end| name.ends_with(end)) =>
+                {
                     json!(count(fields, name)?)
                 }
                 Value::Number(_) => json!(fields.duration(name)?.unwrap_or_default().as_secs()),
@@ -44,6 +49,7 @@ pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync 
             };
         }
         let mut changed: Self = serde_json::from_value(record.into()).map_err(|_| damaged())?;
+        changed.complete(fields);
         changed.validate()?;
         changed.check_new()?;
         Ok(changed)

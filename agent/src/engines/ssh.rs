@@ -25,6 +25,7 @@ use super::outcome::Outcome;
 use super::settings::{self, Settings, check_lifetimes, split};
 use super::state::Engines;
 use crate::backend::{Age, Key};
+use crate::base::fields::extend;
 
 const NO_KEY: &str = "keys haven't been configured yet";
 const KEY_ID_BYTES: usize = 512;
@@ -101,6 +102,16 @@ impl Settings for Role {
         self.scheme()?;
         check_critical(&self.default_critical_options)?;
         check_lifetimes(self.ttl, self.max_ttl)
+    }
+
+    fn shown(&self) -> Value {
+        let mut shown = json!(self);
+        let refused = json!({
+            "allow_empty_principals": false, "allowed_domains_template": false, "allowed_user_key_lengths": {},
+            "default_extensions_template": false,
+        });
+        extend(&mut shown, refused);
+        shown
     }
 }
 
@@ -259,9 +270,10 @@ pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
         (None, Some(false)) => return bad("missing key_ref"),
         (None, _) => KeySource::New { default: KeySuite::Ed25519, rule: ContentRule::default() },
     };
-    let key = mounted.provide_key(source, suite, "give its name as `key_ref`").await?;
+    let key =
+        mounted.provide_key(source, suite, "give its name as `key_ref`; or set `key_type` to ssh-ed25519").await?;
     let public_key = public_key(&key)?;
-    mounted.bind(Some(&key)).await?;
+    mounted.bind(Some(key.name())).await?;
     let warnings = Vec::from_iter(mounted.backup_warning(&key).await);
     Ok(Outcome { data: json!({"public_key": public_key, "key_name": key.name().as_str()}), warnings })
 }

@@ -34,7 +34,8 @@ pub(crate) struct Engines {
 
 impl Engines {
     pub(crate) fn new(backend: Arc<Backend>, settings: EngineSettings) -> Self {
-        let (mounts, entries, deputies, public_lookups, ssh_keys, pki, database) = Default::default();
+        let (mounts, entries, deputies, public_lookups, ssh_keys, database) = Default::default();
+        let pki = PkiState::new(&backend);
         Self { backend, settings, mounts, entries, deputies, public_lookups, ssh_keys, pki, database }
     }
 

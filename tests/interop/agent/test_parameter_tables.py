@@ -177,6 +177,7 @@ def test_a_handler_names_every_applied_parameter(endpoints):
     # The handlers put these together from parts.
     composed = re.compile(
         r"(Source|Destination)?Encryption(Context|Algorithm)|SourceKeyId|\w+Crc32c|additionalAuthenticatedData|sha\d+"
+        r"|(permitted|excluded)_(dns_domains|ip_ranges|email_addresses|uri_domains)"
     )
     applied = {name.split(".")[-1] for own in endpoints.values() for one in own for name in one.having("applied")}
     assert not {name for name in applied - named if not composed.fullmatch(name)}

@@ -122,6 +122,7 @@ def test_a_connection_that_passed_every_check_keeps_needing_them(cluster, shop, 
     ca = make_certificate("common name only", tmp_path)
     with postgres.presenting(tmp_path / "server"):
         assert connect(shop, "require", ca) == ""
+    assert shop.vault.read(shop.config)["data"]["tls_checks"] == "issuer and host"
     assert "strictness" not in json.loads(cluster.cli("secret", "get", f"@{shop.config}"))
     certify(tmp_path / "other", "db.example.org", "-CA", tmp_path / "ca.crt", "-CAkey", tmp_path / "ca.key", *LEAF)
     with postgres.presenting(tmp_path / "other"):

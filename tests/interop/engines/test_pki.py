@@ -15,45 +15,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from engine_support import BROKER, Api, Issuer, assert_same, guide_blocks, open_site, refusal, shell
 from harness import BIN, Agent, Cluster, FavouredCluster, Process, run, wait_for
+from pki_support import WEB, crl_of, issue, minutes_left, names_of, new_root, number_of, serials
 from vault_support import DevVault, b64
 from x509_support import WWW, OutsideRoot, extensions_of, key_usage, parse, request
-
-WEB = {"allowed_domains": "example.org", "allow_subdomains": True, "key_type": "ec", "ttl": "1h", "max_ttl": "2160h"}
-
-
-def names_of(certificate):
-    found = [one.value for one in certificate.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
-    return sorted(str(name.value) for names in found for name in names)
-
-
-def minutes_left(certificate):
-    return round((certificate.not_valid_after_utc - datetime.now(UTC)).total_seconds() / 60)
-
-
-def crl_of(api):
-    return x509.load_der_x509_crl(api.ok("GET", "crl").content)
-
-
-def number_of(crl):
-    return crl.extensions.get_extension_for_class(x509.CRLNumber).value.crl_number
-
-
-def serials(api):
-    return {entry.serial_number for entry in crl_of(api)}
-
-
-def new_root(api, mount, **settings):
-    """A mount with the role `web`. `root` is its certificate, and `key` the name of its key."""
-    ca = api.enable("pki", mount)
-    kind = "existing" if "key_ref" in settings else "internal"
-    made = ca.write(f"root/generate/{kind}", common_name="Root", ttl="8760h", key_type="ed25519", **settings)
-    ca.root, ca.key = made["certificate"], made["key_name"]
-    ca.write("roles/web", **WEB)
-    return ca
-
-
-def issue(api):
-    return api.write("issue/web", common_name=WWW)["certificate"]
 
 
 @pytest.fixture(scope="module")
@@ -76,22 +40,6 @@ def own_ca(site, name):
 
 
 @pytest.fixture
-def verify(tmp_path):
-    """What OpenSSL says about a certificate."""
-
-    def check(root, certificate, chain=(), crl=None):
-        files = {"root": root, "leaf": "\n".join([certificate, *chain]), "crl": crl or ""}
-        for file, text in files.items():
-            (tmp_path / file).write_text(text + "\n")
-        flags = ["-x509_strict", "-purpose", "sslserver", "-CAfile", tmp_path / "root", "-untrusted", tmp_path / "leaf"]
-        flags += ["-crl_check", "-CRLfile", tmp_path / "crl"] if crl else []
-        done = run("openssl", "verify", *flags, tmp_path / "leaf", check=False)
-        return "OK" if done.returncode == 0 else re.search(r"lookup: ?(.*)|$", done.stderr)[1] or done.stderr
-
-    return check
-
-
-@pytest.fixture
 def ecdsa_site(tmp_path_factory):
     with open_site(tmp_path_factory, FavouredCluster) as site:
         yield site
@@ -110,14 +58,16 @@ def test_the_guide_with_keys_of_p256(ecdsa_site, tool, verify, tmp_path, monkeyp
     root, issued = (tmp_path / "root.crt").read_text(), json.loads((tmp_path / "www.json").read_text())["data"]
     assert parse(root).public_key().curve.name == "secp256r1"
     assert verify(root, issued["certificate"], crl=(tmp_path / "pki.crl").read_text()) == "OK"
+    default = site.admin.ok("GET", "/pki/config/issuers").json()["data"]["default"]
     [point] = parse(issued["certificate"]).extensions.get_extension_for_class(x509.CRLDistributionPoints).value
-    assert point.full_name[0].value == f"{site.agent.vault}/v1/pki/crl"
+    assert point.full_name[0].value == f"{site.agent.vault}/v1/pki/issuer/{default}/crl/der"
 
     tls = site.admin.at("tls")
     tls.write("roles/web", allow_any_name=True, key_type="ec")
     below = tls.write("issue/web", common_name=WWW)
     assert verify(root, below["certificate"], below["ca_chain"], tls.ok("GET", "crl/pem").text) == "OK"
-    tls.refuses(403, "signs only", "issue/web", common_name="www.example.com")
+    tls.refuses(400, "do not permit", "issue/web", common_name="www.example.com")
+    tls.refuses(403, "signs only", "issue/web", common_name="example.org")
     assert [key["included"] for key in site.cluster.json("backup", "status")["keys"]] == [True, True]
 
 
@@ -155,6 +105,8 @@ CALLS = {
     "no common name": ({}, "issue", {"common_name": "", "alt_names": WWW}),
     "optional common name": ({"require_cn": False}, "issue", {"common_name": "", "alt_names": WWW}),
     "free common name": ({"cn_validations": "disabled"}, "issue", {"common_name": "Ann Lee"}),
+    "default validations": ({"cn_validations": []}, "issue", {}),
+    "without the root": ({}, "issue", {"remove_roots_from_chain": True}),
     "no addresses": ({"allow_ip_sans": False}, "issue", {"ip_sans": "10.0.0.1"}),
     "bad address": ({}, "issue", {"ip_sans": "10.0.0"}),
     "no URIs": ({}, "issue", {"uri_sans": URI}),
@@ -211,9 +163,8 @@ DIFFERENCES = {
     # A certificate always has a key usage.
     "usages: KeyUsage": (True, x509.KeyUsage(True, *[False] * 8)),
     "intermediate: fields: authority_key_id": True,
-    # Certificates are not stored.
+    # It may be of a certificate that was not stored.
     "revoke an unknown serial": (200, None, "revoked", None),
-    "stored certificate": (404, None, None, None),
 }
 
 
@@ -588,6 +539,7 @@ def test_a_renewed_root_undoes_no_revocation(own_ca, verify):
     def renew(common_name="Root", **more):
         return own_ca.warnings("root/generate/existing", key_ref=own_ca.key, common_name=common_name, **more)
 
+    own_ca.ok("PATCH", "roles/web", no_store=True)
     lasting = own_ca.write("issue/web", common_name=WWW)
     assert "no longer covers" not in renew(ttl=2, max_path_length=1)
     own_ca.write("revoke", serial_number=lasting["serial_number"])
@@ -601,7 +553,11 @@ def test_a_renewed_root_undoes_no_revocation(own_ca, verify):
     wait_for("the expiry", lambda: own_ca.write("tidy", **tidy) and number not in serials(own_ca), 0.3)
     assert verify(own_ca.root, lasting["certificate"], crl=own_ca.ok("GET", "crl/pem").text) == "certificate revoked"
 
-    assert "name was `CN=Root`, so the revocation list no longer covers" in renew("Other")
+    assert "name was `CN=Root`, so `crl` no longer covers" in renew("Other")
+    for issuer, details in own_ca.ok("LIST", "issuers").json()["data"]["key_info"].items():
+        if not details["is_default"]:
+            own_ca.write("revoke", certificate=lasting["certificate"])
+            own_ca.ok("DELETE", f"issuer/{issuer}")
     own_ca.refuses(400, "does not cover it", "revoke", certificate=lasting["certificate"])
 
 
@@ -698,6 +654,14 @@ def test_a_role_gives_nothing_else(site, ca, name):
         ("POST", "config/urls", {"crl_distribution_points": "http://other.test/"}),
         ("POST", "config/crl", {"expiry": "1h"}),
         ("DELETE", "root", {}),
+        ("POST", "root/rotate/internal", {"common_name": "Next", "key_type": "ed25519"}),
+        ("POST", "config/issuers", {"default": "default"}),
+        ("POST", "issuers/import/cert", {"pem_bundle": OutsideRoot().pem}),
+        ("POST", "issuer/default/revoke", {}),
+        ("PATCH", "issuer/default", {"usage": "read-only"}),
+        ("DELETE", "issuer/default", {}),
+        ("LIST", "certs", {}),
+        ("LIST", "keys", {}),
     ):
         app.refuses(403, "denied", path, method, **body)
     app.refuses(403, "may not", f"/transit/sign/{ca.key}", input=b64(b"anything"))
@@ -749,6 +713,8 @@ def test_the_payload_rule_bounds_a_wider_role(site, ca, name):
     bound.refuses(403, "signs only", "sign-verbatim", csr=request("example.com"))
     bound.refuses(403, "signs only", "root/sign-intermediate", csr=request())
     bound.refuses(403, "signs only", "crl", "GET")
+    bound.write("root/rotate/internal", common_name="Next", key_type="ed25519")
+    assert "allows others" in bound.warnings("root/replace")
 
 
 def test_backdating_fits_within_the_payload_rule(site, name):
@@ -843,7 +809,7 @@ def test_bad_input_is_named(site, ca, name):
         ("issue/web", {"common_name": WWW, "uri_sans": "a" * (1 << 20)}, "`uri_sans` is too long"),
         ("issue/web", {"common_name": WWW, "uri_sans": "https://a..b/"}, "not valid in uri_sans"),
         ("sign-verbatim", {"csr": request(WWW, x509.UniformResourceIdentifier("https://a/%zz"))}, "malformed"),
-        ("issue/web", {"common_name": WWW, "issuer_ref": "other"}, "one issuer"),
+        ("issue/web", {"common_name": WWW, "issuer_ref": "other"}, "not the issuer of the role"),
         ("issuer/default/roles/bad", {"not_after": "2030-01-01T00:00:00Z"}, "not_after"),
         ("roles/bad", {"allowed_domains": [f"service-{n}.example.org" for n in range(1000)]}, "allowed_domains.*24566"),
         ("roles/bad", {"allowed_ip_sans_cidr": "10.0.0.0/8"}, "allowed_ip_sans_cidr"),
@@ -859,7 +825,14 @@ def test_bad_input_is_named(site, ca, name):
         ("revoke", {"certificate": ca.root}, "own certificate"),
         ("config/crl", {"expiry": "1s"}, "expiry"),
         ("config/urls", {"crl_distribution_points": "no url"}, "URI"),
-        ("root/generate/internal", {"common_name": "Second"}, "has an issuer"),
+        ("root/sign-intermediate", {"csr": request(), "excluded_dns_domains": "*.a.test"}, "excluded_dns_domains"),
+        ("root/sign-intermediate", {"csr": request(), "permitted_ip_ranges": "10.0.0.1"}, "permitted_ip_ranges"),
+        ("issuer/default", {"usage": "issuing"}, "unknown `usage`"),
+        ("issuer/default", {"issuer_name": "a/b"}, "issuer_name"),
+        ("issuer/default", {"manual_chain": "none"}, "unable to find"),
+        ("issuer/default/revoke", {"serial_number": "01:02"}, "the issuer itself"),
+        ("config/auto-tidy", {"enabled": True}, "scheduled job"),
+        ("keys/import", {"pem_bundle": "key"}, "key import"),
         ("root/generate/exported", {"common_name": "Second"}, "export|import"),
         ("intermediate/set-signed", {"certificate": issue(ca)}, "no certificate is for"),
     ):
@@ -890,6 +863,8 @@ def test_a_backup_folder_restores_the_mount(tmp_path_factory, tmp_path, monkeypa
         ca = new_root(old.admin, "pki")
         revoked = issue(ca)
         ca.write("revoke", certificate=revoked)
+        ca.write("root/rotate/internal", common_name="Next", key_type="ed25519")
+        ca.ok("PATCH", "issuer/next", usage="crl-signing")
         old.cluster.cli("backup", "run", "--dir", "folder", "--once")
     with Cluster(tmp_path_factory.mktemp("cluster")) as new:
         begun = new.cli("restore", "begin", "--from", "folder", "--out", "invitation")
@@ -905,3 +880,5 @@ def test_a_backup_folder_restores_the_mount(tmp_path_factory, tmp_path, monkeypa
                 "OK",
                 "certificate revoked",
             ]
+            assert restored.ok("GET", "issuer/next/crl")
+            restored.refuses(400, "lacks issuing-certificates", "issuer/next/issue/web", common_name=WWW)

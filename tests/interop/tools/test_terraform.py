@@ -2,13 +2,11 @@
 
 import json
 import time
-from pathlib import Path
 
 import hvac
 import pytest
 
 from aws_client import REGION, connect, decrypt, describe, encrypt
-from harness import run
 from logins.issuer import AUDIENCE, Issuer
 from owners import Owner
 from vault_support import b64, client_of
@@ -227,25 +225,6 @@ output "made" {
   }
 }
 """
-
-
-@pytest.fixture
-def apply(tool, tmp_path):
-    """Applies a configuration, checks that the next plan is empty, and returns a function that runs Terraform."""
-    program = Path(tool("terraform"))
-
-    def apply(configuration, env):
-        def terraform(*args):
-            return run(program, f"-chdir={tmp_path}", *args, env=env, timeout=600).stdout
-
-        (tmp_path / "main.tf").write_text(configuration)
-        terraform("init", f"-plugin-dir={program.parents[1] / 'plugins'}")
-        terraform("apply", "-auto-approve")
-        plan = terraform("plan", "-no-color")
-        assert "No changes." in plan, plan
-        return terraform
-
-    return apply
 
 
 def test_the_aws_provider(agent, apply):

@@ -13,6 +13,7 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::internal::COMPANION_SUFFIX;
 
 use super::call::Verb;
+use super::engine_routes::pki::is_below_issuer;
 use super::error::{Error, Result, bad, unsupported_path};
 use super::namespace::Namespace;
 use super::route::{Endpoint, KeyAction, Route};
@@ -143,8 +144,21 @@ impl<'a> Permit<'a> {
             (Engine::Pki, Endpoint::Engine(["root"])) if !self.acl.at(&own.join("/")).allows(Capability::Sudo) => {
                 return Err(lacks("sudo", own));
             }
-            (Engine::Pki, Endpoint::Engine(["issuer", "default", rest @ ..])) if !is_below_issuer(verb, rest) => {
+            (Engine::Pki, Endpoint::Engine(["issuer", "default", rest @ ..])) if !is_below_issuer(rest) => {
                 return unsupported_path();
+            }
+            // In Vault a key's id is one segment, so a rule such as `pki/key/+` must bind here too.
+            (Engine::Pki, Endpoint::Engine(["key", folders @ .., last])) if !folders.is_empty() => {
+                let short = [own.get(..own.len() - folders.len() - 1).unwrap_or_default(), &[last]].concat();
+                let needed = match verb {
+                    Verb::Read => Capability::Read,
+                    Verb::Delete => Capability::Delete,
+                    Verb::Write | Verb::Patch | Verb::List => Capability::Update,
+                };
+                if !self.acl.at(&short.join("/")).allows(needed) {
+                    return Err(lacks(verb.capability(), &short));
+                }
+                false
             }
             // Vault lacks these calls, so no policy was written with them in mind.
             (Engine::Pki, Endpoint::Engine(["sign-intermediate"])) => return unsupported_path(),
@@ -171,12 +185,4 @@ fn is_literal_name(mount: &Mount, id: &str) -> bool {
     let is_suffix = COMPANION_SUFFIX.trim_start_matches('/') == id
         || (id.len() == SUCCESSOR_DIGITS && id.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f')));
     looks_shortened(id) || (is_suffix && !mount.engine.prefix(mount.path.as_str()).is_empty())
-}
-
-/// Whether Vault has this call below an issuer too. The agent takes any call there for the one at the mount's top.
-fn is_below_issuer(verb: Verb, rest: &[&str]) -> bool {
-    match verb {
-        Verb::Write => matches!(rest, ["issue" | "sign" | "sign-verbatim" | "sign-intermediate", ..]),
-        _ => matches!(rest, [] | ["der" | "pem" | "json" | "crl"] | ["crl", "der" | "pem"]),
-    }
 }

@@ -81,8 +81,8 @@ impl http::Api for Api {
         let engines = engines.as_deref();
         let published = async |tenant, refusal: Error| {
             let (namespace, own) = Namespace::of(tenant, header.as_deref(), &segments)?;
-            let Some(engines) = engines.filter(|_| verb == Verb::Read) else { return Err(refusal) };
-            Box::pin(engine_routes::published(engines, &namespace.with(own))).await?.ok_or(refusal)?.send()
+            let Some(engines) = engines else { return Err(refusal) };
+            Box::pin(engine_routes::published(engines, verb, &namespace.with(own))).await?.ok_or(refusal)?.send()
         };
         let Some(bearer) = credentials.by_any_token(&token).await? else {
             return published(None, Error::invalid_token()).await;

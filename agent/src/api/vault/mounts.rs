@@ -22,6 +22,7 @@ use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
+use crate::engines::pki::management::forget_mount;
 
 const DESCRIPTION: &str = "description";
 const FLAGS: [&str; 3] = ["local", "seal_wrap", "external_entropy_access"];
@@ -504,6 +505,15 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
     let Some(mount) = place.recorded().filter(|mount| mount.path.as_str() == place.path) else {
         return bad("this mount is not recorded, and only a prefix of names: delete its keys or secrets");
     };
+    let pki = if mount.engine == Engine::Pki { call.in_mount(&place.path).await.ok() } else { None };
     call.backend.remove_mount(mount).await?;
+    if let Some(pki) = pki
+        && let Err(error) = Box::pin(forget_mount(&pki)).await
+    {
+        return warned(format!(
+            "the mount is disabled, but its issuers or stored certificates remain: {}",
+            error.message
+        ));
+    }
     changed(is_unversioned(mount)).await
 }

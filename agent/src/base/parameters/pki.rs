@@ -1,9 +1,11 @@
 //! Vault's PKI engine.
 
-use super::table::Row::{self, Applied, AppliedWhen, Inert, Only, Refused, Shared};
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Refused, Shared};
 use super::table::Table;
 
-const ONE_ISSUER: Row = Only("issuer_ref", &["default"], "a mount has one issuer");
+const NO_OCSP: Row = Refused("delta_crl_distribution_points ocsp_servers", "only complete revocation lists are served");
+const NO_MANAGED_KEYS: Row =
+    Refused("managed_key_id managed_key_name", "use generate/existing, and name a key of the cluster in `key_ref`");
 const NO_PSS: Row = Refused("use_pss", "an RSA key signs with PKCS#1 v1.5");
 const NO_USAGE_OIDS: Row = Refused("ext_key_usage_oids", "name the usages in `ext_key_usage`");
 const NAMED_BY_PATH: Row = Inert("name role", "the path names the role");
@@ -20,10 +22,8 @@ const DOCUMENT: &[Row] = &[
 ];
 
 const LEAF: &[Row] = &[
-    Applied("exclude_cn_from_sans"),
-    Refused("cert_metadata", "certificates are not stored"),
-    Refused("remove_roots_from_chain", "give the mount its chain without the root"),
-    ONE_ISSUER,
+    Applied("exclude_cn_from_sans issuer_ref remove_roots_from_chain"),
+    Refused("cert_metadata", "only the certificate is stored"),
     NAMED_BY_PATH,
     NO_USAGE_OIDS,
     Shared(DOCUMENT),
@@ -31,10 +31,9 @@ const LEAF: &[Row] = &[
 
 const CA: &[Row] = &[
     Applied("country locality not_before_duration organization ou postal_code province signature_bits street_address"),
-    Refused(
+    Applied(
         "excluded_dns_domains excluded_email_addresses excluded_ip_ranges excluded_uri_domains permitted_dns_domains
         permitted_email_addresses permitted_ip_ranges permitted_uri_domains",
-        "put name constraints into an intermediate's CSR, and sign that with `use_csr_values`",
     ),
     Refused(
         "ext_key_usage ext_key_usage_oids key_usage",
@@ -42,21 +41,20 @@ const CA: &[Row] = &[
     ),
     Refused("skid", "the key id is derived from the key"),
     Inert("exclude_cn_from_sans", "the common name of a CA never becomes an alternative name"),
-    Inert("issuer_name", "it is only a label, and a mount's one issuer is `default`"),
+    Inert("issuer_name", "this call adds no issuer: name one at `issuer/REF`"),
     Shared(DOCUMENT),
 ];
 
 const NEW_CA: &[Row] = &[
-    Applied("key_bits key_ref key_type"),
-    Refused("managed_key_id managed_key_name", "use generate/existing, and name a key of the cluster in `key_ref`"),
+    Applied("key_bits key_name key_ref key_type"),
+    NO_MANAGED_KEYS,
     Inert("exported", "the path says where the key comes from"),
-    Inert("key_name", "it is only a label, and the reply has the key's name in the cluster"),
     Shared(CA),
 ];
 
 pub(super) const TABLES: &[Table] = &[
     Table {
-        endpoints: &["POST pki/issue/{role}", "POST pki/issuer/default/issue/{role}"],
+        endpoints: &["POST pki/issue/{role}", "POST pki/issuer/{issuer_ref}/issue/{role}"],
         rows: &[
             Applied("private_key_format"),
             AppliedWhen("key_bits key_type", "when the role allows any key; otherwise another value draws a warning"),
@@ -64,15 +62,15 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table {
-        endpoints: &["POST pki/sign/{role}", "POST pki/issuer/default/sign/{role}"],
+        endpoints: &["POST pki/sign/{role}", "POST pki/issuer/{issuer_ref}/sign/{role}"],
         rows: &[Applied("csr"), Shared(LEAF)],
     },
     Table {
         endpoints: &[
             "POST pki/sign-verbatim",
             "POST pki/sign-verbatim/{role}",
-            "POST pki/issuer/default/sign-verbatim",
-            "POST pki/issuer/default/sign-verbatim/{role}",
+            "POST pki/issuer/{issuer_ref}/sign-verbatim",
+            "POST pki/issuer/{issuer_ref}/sign-verbatim/{role}",
         ],
         rows: &[
             Applied("csr signature_bits"),
@@ -83,20 +81,19 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table {
-        endpoints: &["POST pki/root/sign-intermediate", "POST pki/issuer/default/sign-intermediate"],
+        endpoints: &["POST pki/root/sign-intermediate", "POST pki/issuer/{issuer_ref}/sign-intermediate"],
         rows: &[
-            Applied("csr max_path_length use_csr_values"),
-            Inert("enforce_leaf_not_after_behavior", "no certificate outlasts its issuer's"),
-            ONE_ISSUER,
+            Applied("csr issuer_ref max_path_length use_csr_values"),
+            Inert("enforce_leaf_not_after_behavior", "the issuer's `leaf_not_after_behavior` always applies"),
             Shared(CA),
         ],
     },
     Table {
-        endpoints: &["POST pki/root/generate/{exported}", "POST pki/issuers/generate/root/{exported}"],
-        rows: &[Applied("max_path_length"), Shared(NEW_CA)],
+        endpoints: &["POST pki/root/generate/{exported}", "POST pki/issuers/generate/root/{exported}", "POST pki/root/rotate/{exported}"],
+        rows: &[Applied("issuer_name max_path_length"), Shared(NEW_CA)],
     },
     Table {
-        endpoints: &["POST pki/intermediate/generate/{exported}", "POST pki/issuers/generate/intermediate/{exported}"],
+        endpoints: &["POST pki/intermediate/generate/{exported}", "POST pki/issuers/generate/intermediate/{exported}", "POST pki/intermediate/cross-sign"],
         rows: &[
             Inert("add_basic_constraints", "the CSR always has them"),
             Inert("not_before_duration ttl", "a CSR has no lifetime"),
@@ -104,15 +101,44 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table { endpoints: &["POST pki/intermediate/set-signed"], rows: &[Applied("certificate key_ref")] },
-    Table { endpoints: &["POST pki/config/ca"], rows: &[Applied("key_ref pem_bundle")] },
+    Table {
+        endpoints: &["POST pki/config/ca", "POST pki/issuers/import/cert", "POST pki/issuers/import/bundle"],
+        rows: &[Applied("key_ref pem_bundle")],
+    },
+    Table {
+        endpoints: &["POST|PATCH pki/issuer/{issuer_ref}"],
+        rows: &[
+            Applied(
+                "crl_distribution_points enable_aia_url_templating issuer_name issuing_certificates leaf_not_after_behavior
+                manual_chain usage",
+            ),
+            Only(
+                "revocation_signature_algorithm",
+                &["ECDSAWithSHA256", "Ed25519", "PureEd25519", "SHA256WithRSA"],
+                "the key's suite sets it",
+            ),
+            NO_OCSP,
+        ],
+    },
+    Table {
+        endpoints: &["POST pki/issuer/{issuer_ref}/revoke"],
+        rows: &[Refused("certificate serial_number", "this path revokes the issuer itself: use `revoke`")],
+    },
+    Table {
+        endpoints: &["POST pki/config/issuers", "POST pki/root/replace"],
+        rows: &[Applied("default default_follows_latest_issuer")],
+    },
+    Table { endpoints: &["POST pki/config/keys"], rows: &[Applied("default")] },
+    Table { endpoints: &["POST pki/keys/generate/internal"], rows: &[Applied("key_bits key_name key_type"), NO_MANAGED_KEYS] },
+    Table { endpoints: &["POST pki/key/{key_ref..}"], rows: &[Applied("key_name")] },
     Table {
         endpoints: &["POST|PATCH pki/roles/{name}"],
         rows: &[
             Applied(
                 "allow_any_name allow_bare_domains allow_glob_domains allow_ip_sans allow_localhost allow_subdomains
                 allow_wildcard_certificates allowed_domains allowed_uri_sans client_flag cn_validations code_signing_flag
-                country email_protection_flag enforce_hostnames ext_key_usage key_bits key_type key_usage locality max_ttl
-                not_before_duration organization ou postal_code province require_cn server_flag signature_bits
+                country email_protection_flag enforce_hostnames ext_key_usage issuer_ref key_bits key_type key_usage locality
+                max_ttl no_store not_before_duration organization ou postal_code province require_cn server_flag signature_bits
                 street_address ttl use_csr_common_name use_csr_sans",
             ),
             Refused("allow_token_displayname allowed_domains_template allowed_uri_sans_template", "list the names themselves"),
@@ -126,10 +152,9 @@ pub(super) const TABLES: &[Table] = &[
             Only("not_after_bound", &["permit", "forbid", "ttl-limited"], "use `max_ttl`"),
             Only("not_before_bound", &["permit", "forbid", "duration"], "use `not_before_duration`"),
             Inert("backend name", "the path names the mount and the role"),
-            Inert("basic_constraints_valid_for_non_ca", "every leaf says that it is no CA"),
-            Inert("no_store no_store_metadata", "certificates are never stored, and can still be revoked"),
-            Inert("serial_number_source", "a subject never gets a serial number"),
-            ONE_ISSUER,
+            Kept("basic_constraints_valid_for_non_ca", "every leaf says that it is no CA"),
+            Inert("no_store_metadata", "no metadata is ever stored"),
+            Kept("serial_number_source", "a subject never gets a serial number"),
             NO_PSS,
             NO_USAGE_OIDS,
         ],
@@ -138,22 +163,37 @@ pub(super) const TABLES: &[Table] = &[
     Table {
         endpoints: &["POST pki/tidy"],
         rows: &[
-            Applied("safety_buffer tidy_revocation_list tidy_revoked_certs"),
+            Applied(
+                "issuer_safety_buffer safety_buffer tidy_cert_store tidy_expired_issuers tidy_revocation_list
+                tidy_revoked_certs",
+            ),
             Inert("pause_duration", "it only slows the work down"),
             Inert(
-                "acme_account_safety_buffer issuer_safety_buffer revocation_queue_safety_buffer tidy_acme
-                tidy_cert_metadata tidy_cert_store tidy_cmpv2_nonce_store tidy_cross_cluster_revoked_certs
-                tidy_expired_issuers tidy_move_legacy_ca_bundle tidy_revocation_queue tidy_revoked_cert_issuer_associations",
+                "acme_account_safety_buffer revocation_queue_safety_buffer tidy_acme tidy_cert_metadata
+                tidy_cmpv2_nonce_store tidy_cross_cluster_revoked_certs
+                tidy_move_legacy_ca_bundle tidy_revocation_queue tidy_revoked_cert_issuer_associations",
                 "a mount has no such records to remove",
             ),
         ],
     },
     Table {
         endpoints: &["POST pki/config/urls"],
+        rows: &[Applied("crl_distribution_points enable_templating issuing_certificates"), NO_OCSP],
+    },
+    Table { endpoints: &["POST pki/config/cluster"], rows: &[Applied("aia_path path")] },
+    Table {
+        endpoints: &["POST pki/config/auto-tidy"],
         rows: &[
-            Applied("crl_distribution_points issuing_certificates"),
-            Refused("delta_crl_distribution_points ocsp_servers", "only complete revocation lists are served"),
-            Refused("enable_templating", "write the URLs out"),
+            Refused("enabled", "expired certificates make room by themselves; for revocations, call `tidy` from a scheduled job"),
+            Kept(
+                "acme_account_safety_buffer interval_duration issuer_safety_buffer maintain_stored_certificate_counts
+                max_startup_backoff_duration min_startup_backoff_duration pause_duration
+                publish_stored_certificate_count_metrics revocation_queue_safety_buffer safety_buffer tidy_acme
+                tidy_cert_metadata tidy_cert_store tidy_cmpv2_nonce_store tidy_cross_cluster_revoked_certs
+                tidy_expired_issuers tidy_move_legacy_ca_bundle tidy_revocation_list tidy_revocation_queue
+                tidy_revoked_cert_issuer_associations tidy_revoked_certs",
+                "the schedule is never enabled",
+            ),
         ],
     },
     Table {
@@ -163,11 +203,11 @@ pub(super) const TABLES: &[Table] = &[
             Refused("disable", "the list is always served"),
             Refused(
                 "cross_cluster_revocation enable_delta unified_crl unified_crl_on_existing_paths",
-                "a mount has one complete list",
+                "an issuer has one complete list",
             ),
-            Inert("auto_rebuild auto_rebuild_grace_period", "the list is signed again after each revocation, and after half of its lifetime"),
-            Inert("delta_rebuild_interval ocsp_disable ocsp_expiry", "there are no delta lists and no OCSP"),
-            Inert("max_crl_entries", "it guards Vault's storage, and a mount has a limit of its own"),
+            Kept("auto_rebuild auto_rebuild_grace_period", "the list is signed again after each revocation, and after half of its lifetime"),
+            Kept("delta_rebuild_interval ocsp_disable ocsp_expiry", "there are no delta lists and no OCSP"),
+            Kept("max_crl_entries", "it guards Vault's storage, and a mount has a limit of its own"),
         ],
     },
     Table {
@@ -175,25 +215,35 @@ pub(super) const TABLES: &[Table] = &[
             "GET pki/ca",
             "GET pki/ca/pem",
             "GET pki/ca_chain",
-            "GET pki/cert/ca",
-            "GET pki/cert/ca_chain",
-            "GET pki/cert/crl",
+            "GET pki/cert/{serial}",
+            "GET pki/cert/{serial}/raw",
+            "GET pki/cert/{serial}/raw/pem",
+            "LIST pki/certs",
             "LIST pki/certs/revoked",
+            "GET pki/config/acme",
+            "GET pki/config/auto-tidy",
+            "GET pki/config/cluster",
             "GET pki/config/crl",
+            "GET pki/config/issuers",
+            "GET pki/config/keys",
             "GET pki/config/urls",
             "GET pki/crl",
             "GET pki/crl/pem",
             "GET pki/crl/rotate",
-            "GET pki/issuer/default",
-            "GET pki/issuer/default/crl",
-            "GET pki/issuer/default/crl/der",
-            "GET pki/issuer/default/crl/pem",
-            "GET pki/issuer/default/der",
-            "GET pki/issuer/default/json",
-            "GET pki/issuer/default/pem",
+            "GET|DELETE pki/issuer/{issuer_ref}",
+            "GET pki/issuer/{issuer_ref}/crl",
+            "GET pki/issuer/{issuer_ref}/crl/der",
+            "GET pki/issuer/{issuer_ref}/crl/pem",
+            "GET pki/issuer/{issuer_ref}/der",
+            "GET pki/issuer/{issuer_ref}/json",
+            "GET pki/issuer/{issuer_ref}/pem",
+            "LIST pki/issuers",
+            "GET|DELETE pki/key/{key_ref..}",
+            "LIST pki/keys",
             "LIST pki/roles",
             "GET|DELETE pki/roles/{name}",
             "DELETE pki/root",
+            "GET pki/tidy-status",
         ],
         rows: &[],
     },

@@ -43,7 +43,7 @@ pub(crate) async fn show(mounted: &Mounted<'_>, name: &Name) -> Result<Value> {
         "connection_details": details, "plugin_name": PLUGIN, "plugin_version": "", "password_policy": "", "verify_connection": settings.verify_connection,
         "allowed_roles": settings.allowed_roles, "root_credentials_rotate_statements": settings.root_rotation_statements,
         "disable_automated_rotation": false, "rotation_period": 0, "rotation_policy": "", "rotation_schedule": "", "rotation_window": 0,
-        "skip_static_role_import_rotation": false,
+        "skip_static_role_import_rotation": false, "tls_checks": settings.tls_checks()?,
     }))
 }
 

@@ -137,7 +137,11 @@ impl Connection {
         let terms = |of: &Self| {
             let hosts =
                 Vec::from_iter(hosts(&of.config().ok()?).ok()?.into_iter().map(|Host { name, port }| (name, port)));
-            Some((hosts, of.with(Strictness::Lenient).transports().ok()?))
+            Some((
+                hosts,
+                of.config().ok()?.get_ssl_mode(),
+                [VERIFY_FULL, VERIFY_CA, ALLOW].map(|mode| of.connection_url.contains(mode)),
+            ))
         };
         self.tls_ca == other.tls_ca && terms(self).is_some_and(|own| Some(own) == terms(other))
     }
@@ -191,12 +195,23 @@ impl Connection {
         })
     }
 
+    /// The weakest way in which it may connect, in words.
+    pub(super) fn tls_checks(&self) -> Result<&'static str> {
+        let transports = self.transports()?;
+        Ok(match transports.first().filter(|_| !transports.contains(&None)) {
+            Some(Some(Check::IssuerAndHost)) => "issuer and host",
+            Some(Some(Check::Issuer)) => "issuer",
+            Some(Some(Check::Nothing)) => "none",
+            Some(None) | None => "may use plain TCP",
+        })
+    }
+
     /// What leniency has cost, unless the URL asks for exactly that.
     pub(super) fn tls_warning(&self) -> Option<&'static str> {
         match self.tls_ca.as_str() {
             _ if self.strictness != Strictness::Lenient || self.connection_url.contains(VERIFY_CA) => None,
             "" => Some(
-                "the server is not verified, and may not use TLS, so whoever intercepts the connection gets the password: \
+                "the server is not verified, so whoever intercepts the connection gets the password: \
                  give the server a certificate, and that or its CA as `tls_ca`",
             ),
             _ => Some("the server's certificate does not name its host, so any certificate from `tls_ca` is accepted"),

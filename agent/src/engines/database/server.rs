@@ -21,6 +21,8 @@ use crate::engines::error::{Error, ErrorKind, Result};
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// For all addresses together.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+const CERTIFICATE_HINT: &str =
+    "check `tls_ca` and the name of the host, and write the connection again with `password` and `verify_connection`";
 const PGBOUNCER_NEEDS_TLS: &str = "SSL required";
 
 pub(super) struct Host {
@@ -47,13 +49,17 @@ fn has_cause(error: &tokio_postgres::Error, text: &str) -> bool {
     error.source().is_some_and(|cause| cause.to_string() == text)
 }
 
+fn is_bad_certificate(error: &tokio_postgres::Error) -> bool {
+    let of_tls = error.source().and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref());
+    matches!(of_tls, Some(rustls::Error::InvalidCertificate(_)))
+}
+
 /// Whether the certificate was refused, or the server does not take this user with TLS, or not without.
 fn rules_out_transport(error: &tokio_postgres::Error) -> bool {
-    let of_tls = error.source().and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref());
     let is_refusal = |refusal: &DbError| {
         *refusal.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION || refusal.message() == PGBOUNCER_NEEDS_TLS
     };
-    matches!(of_tls, Some(rustls::Error::InvalidCertificate(_)))
+    is_bad_certificate(error)
         || has_cause(error, "server does not support TLS")
         || error.as_db_error().is_some_and(is_refusal)
 }
@@ -149,6 +155,7 @@ impl Server {
                 };
                 is_ruled_out &= rules_out_transport(&error);
                 causes.push(failed(&error).message);
+                causes.extend(is_bad_certificate(&error).then(|| CERTIFICATE_HINT.to_owned()));
             }
             // A server gives the same code if LDAP or PAM fails, after it has taken the password.
             if !is_ruled_out

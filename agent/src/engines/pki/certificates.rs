@@ -7,11 +7,13 @@ use symbolon_client::x509::{Subject, check_issuer};
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::oid::db::rfc5280::ID_KP_OCSP_SIGNING;
 use x509_cert::der::oid::{AssociatedOid as _, ObjectIdentifier};
+use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
 
+use super::constraints::name_constraints;
+use super::documents::unencodable;
 use super::issuance::{Content, Format, Issuance, Signer};
-use super::issuer::unencodable;
 use super::leaf_key::KeyType;
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
@@ -59,9 +61,9 @@ fn allowed_names(
     Ok((role.subject(common_name.unwrap_or_default())?, names))
 }
 
-pub(crate) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> {
+pub(crate) async fn sign(mounted: &Mounted<'_>, issuer: Option<&str>, role: &str) -> Result<Outcome> {
     let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
-    let issuance = Issuance::new(mounted).await?;
+    let issuance = Issuance::new(mounted, issuer, Some(&role)).await?;
     let request = read_request(mounted)?.subject;
     role.key_type()?.map_or(Ok(()), |kind| kind.check(&request.key))?;
     let (name, alternative_names) = allowed_names(mounted, &role, Some(&request))?;
@@ -71,9 +73,9 @@ pub(crate) async fn sign(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> {
     issuance.certify(Signer::Deputy(deputy), &role, content).await
 }
 
-pub(crate) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> {
+pub(crate) async fn issue(mounted: &Mounted<'_>, issuer: Option<&str>, role: &str) -> Result<Outcome> {
     let (role_name, role, caller): (_, Role, _) = mounted.use_role(role).await?;
-    let mut issuance = Issuance::new(mounted).await?;
+    let mut issuance = Issuance::new(mounted, issuer, Some(&role)).await?;
     let (name, alternative_names) = allowed_names(mounted, &role, None)?;
     let asked_type = mounted.text("key_type")?;
     let asked_bits = mounted.fields.integer("key_bits")?.unwrap_or(0);
@@ -108,13 +110,17 @@ pub(crate) async fn issue(mounted: &Mounted<'_>, role: &str) -> Result<Outcome> 
 }
 
 /// No role limits the names, so the caller signs with its own identity, within the key's payload rule.
-pub(crate) async fn sign_verbatim(mounted: &Mounted<'_>, role: Option<&str>) -> Result<Outcome> {
+pub(crate) async fn sign_verbatim(
+    mounted: &Mounted<'_>,
+    issuer: Option<&str>,
+    role_name: Option<&str>,
+) -> Result<Outcome> {
     let fields = mounted.fields;
-    let mut role = if let Some(role) = role { mounted.use_role(role).await?.1 } else { Role::default() };
+    let mut role = if let Some(name) = role_name { mounted.use_role(name).await?.1 } else { Role::default() };
     if fields.is_set("signature_bits") {
         role.signature_bits = ca_role(mounted)?.signature_bits;
     }
-    let mut issuance = Issuance::new(mounted).await?;
+    let mut issuance = Issuance::new(mounted, issuer, role_name.map(|_| &role)).await?;
     let request = read_request(mounted)?;
     if !matches!(issuance.issuer.key.view.policy.content, ContentRule::X509(_)) {
         return bad(format!("sign-verbatim needs an x509 payload rule on key `{}`", issuance.issuer.key.name()));
@@ -152,11 +158,11 @@ fn is_of_a_ca(request: &Request) -> std::result::Result<bool, String> {
 }
 
 /// The caller signs with its own identity.
-pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Outcome> {
-    let mut issuance = Issuance::new(mounted).await?;
+pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str>) -> Result<Outcome> {
+    let mut issuance = Issuance::new(mounted, issuer, None).await?;
     let request = read_request(mounted)?;
     let role = ca_role(mounted)?;
-    let issuer = &issuance.issuer.certificate;
+    let issuer = issuance.issuer.certificate.content();
     let above =
         issuer.get_extension::<BasicConstraints>().map_err(unencodable)?.and_then(|(_, own)| own.path_len_constraint);
     let mut levels = path_length(mounted)?.or(above.map(|levels| levels.saturating_sub(1)));
@@ -165,6 +171,8 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Outcome> 
     let fewer_levels = requested_levels.filter(|asked| levels.is_none_or(|levels| *asked < levels));
     let mut limits = [&CA_LIMITS[..], &[ExtendedKeyUsage::OID]].concat();
 
+    let given = name_constraints(mounted.fields)?;
+    let is_given = |one: &Extension| given.as_ref().is_some_and(|given| given.extn_value == one.extn_value);
     let mut extensions = Vec::new();
     let name = if mounted.fields.flag("use_csr_values")? == Some(true) {
         // Under other usages, the new CA could issue nothing.
@@ -177,17 +185,24 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>) -> Result<Outcome> 
         let copied = Copied::of(&request, &limits, &[KeyUsage::OID])?;
         issuance.warnings.extend(copied.warning);
         extensions = copied.extensions;
+        extensions.retain(|one| !is_given(one));
+        if given.is_some() && extensions.iter().any(|one| one.extn_id == NameConstraints::OID) {
+            return bad("the CSR and the parameters have different name constraints: leave out one of them");
+        }
         levels = fewer_levels.or(levels);
         check_name(&request.subject.name).map_err(Error::bad)?;
         request.subject.name
     } else {
-        if fewer_levels.is_some() || request.extensions.iter().any(|one| limits.contains(&one.extn_id)) {
+        if fewer_levels.is_some()
+            || request.extensions.iter().any(|one| limits.contains(&one.extn_id) && !is_given(one))
+        {
             let warning = "the new CA lacks the constraints or usages of its CSR: set use_csr_values=true to copy them";
             issuance.warnings.push(warning.to_owned());
         }
         let common_name = mounted.text("common_name")?.map(str::to_owned).or_else(|| common_name_of(&request.subject));
         role.subject(&common_name.ok_or_else(|| Error::bad("the common_name field is required"))?)?
     };
+    extensions.extend(given);
     check_issuer(issuer, Some(levels)).map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
     let subject = Subject { name, key: request.subject.key, alternative_names: given_names(mounted)? };
     let constraints = BasicConstraints { ca: true, path_len_constraint: levels };

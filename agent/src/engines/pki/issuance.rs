@@ -5,14 +5,17 @@ use std::sync::Arc;
 use serde_json::json;
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, check_name_constraints, time};
 use symbolon_protocol::date::rfc3339;
-use x509_cert::der::Encode as _;
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::BasicConstraints;
 use x509_cert::time::Validity;
 
-use super::issuer::{Issuer, pem, unencodable};
+use super::documents::{Document, pem, serial_text, unencodable};
+use super::issuer::Issuer;
+use super::issuers::Issuers;
+use super::records::{DEFAULT, ISSUING, Overrun};
 use super::request::name_warnings;
 use super::role::Role;
+use super::store;
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
 use crate::engines::authority::{self, longest_lifetime};
@@ -45,10 +48,6 @@ impl Format {
     }
 }
 
-pub(super) fn serial_text(serial: &[u8]) -> String {
-    Vec::from_iter(serial.iter().map(|byte| format!("{byte:02x}"))).join(":")
-}
-
 /// What a certificate says, beyond what its issuer adds.
 pub(super) struct Content {
     pub(super) subject: Subject,
@@ -72,17 +71,46 @@ pub(super) struct Issuance<'a> {
 }
 
 impl<'a> Issuance<'a> {
-    pub(super) async fn new(mounted: &'a Mounted<'a>) -> Result<Self> {
+    /// Takes the issuer that the path names, or else the role's, or without a role the one in `issuer_ref`.
+    pub(super) async fn new(mounted: &'a Mounted<'a>, in_path: Option<&str>, role: Option<&Role>) -> Result<Self> {
         let format = Format::of(mounted)?;
-        let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
+        let in_body = mounted.text("issuer_ref")?.filter(|reference| *reference != DEFAULT);
+        let of_role = role.map(|role| role.issuer_ref.as_str());
+        let reference = in_path.or(of_role).or(in_body).unwrap_or(DEFAULT);
+        let mut issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Recent).await?;
+        if issuers.find(reference).is_err() {
+            // Another agent may just have added it.
+            issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Fresh).await?;
+        }
+        let entry = issuers.find(reference)?;
+        let is_chosen = |reference| issuers.find(reference).is_ok_and(|other| other.id == entry.id);
+        if in_body.is_some_and(|reference| !is_chosen(reference)) {
+            return bad(
+                "`issuer_ref` is not the issuer of the role or the path: choose another with a path below issuer/REF/",
+            );
+        }
+        // A right to a role reaches only the role's own issuer.
+        if let Some(key) = entry.key.as_ref().filter(|_| of_role.is_some_and(|reference| !is_chosen(reference))) {
+            mounted.caller.authorise("sign", key.as_str()).await?;
+        }
+        let issuer = issuers.signer(mounted.engines, entry).await?;
+        if let Some(revoked) = &issuer.revoked {
+            return bad(format!("{revoked} is revoked"));
+        }
+        if !issuer.record.settings.allows(ISSUING) {
+            return bad(format!("the `usage` of {} lacks {ISSUING}", issuer.description));
+        }
         Ok(Self { mounted, issuer, format, warnings: Vec::new() })
     }
 
-    /// A default lifetime is cut to what the key and the issuer allow, and one that was asked for is refused.
+    /// A default lifetime is cut to what the key and the issuer allow, and one that was asked for is refused, unless the
+    /// issuer's settings say otherwise.
     fn validity(&mut self, role: &Role) -> Result<Validity> {
         let asked = self.mounted.seconds("ttl")?;
         let now_s = now_s();
-        let limit_s = self.issuer.expiry_s();
+        let overrun = self.issuer.record.settings.overrun()?;
+        let expiry_s = self.issuer.certificate.expiry_s();
+        let limit_s = if overrun == Overrun::Permit && now_s < expiry_s { u64::MAX } else { expiry_s };
         let (mut ttl, max_ttl) = self.mounted.lifetime(asked, (role.ttl, role.max_ttl));
         match asked {
             Some(asked) if asked > max_ttl => self.warnings.push(format!(
@@ -96,14 +124,17 @@ impl<'a> Issuance<'a> {
                     .max(1)
             }
         }
+        if overrun == Overrun::Truncate && now_s < limit_s {
+            ttl = ttl.min(limit_s - now_s);
+        }
         if now_s.saturating_add(ttl) > limit_s {
             let limit = rfc3339(limit_s.saturating_mul(1000));
             return bad(format!(
                 "cannot satisfy request, as TTL would result in notAfter beyond the expiration of the CA certificate at {limit}"
             ));
         }
-        let [start, end] =
-            [now_s.saturating_sub(role.not_before_duration), now_s + ttl].map(|at| time(at).map_err(unencodable));
+        let [start, end] = [now_s.saturating_sub(role.not_before_duration), now_s.saturating_add(ttl)]
+            .map(|at| time(at).map_err(unencodable));
         Ok(Validity::new(start?, end?))
     }
 
@@ -116,16 +147,18 @@ impl<'a> Issuance<'a> {
         if subject.name.is_empty() && subject.alternative_names.is_empty() {
             return bad("the certificate would have no name");
         }
-        if subject.name == *issuer.certificate.subject() {
+        let parent = issuer.certificate.content();
+        // A root may cross-sign its successor of the same name, which key ids tell apart.
+        if subject.name == *parent.subject() && (!is_ca || subject.key == *parent.subject_public_key_info()) {
             return bad("the subject equals the issuer's name, so the certificate would look self-signed");
         }
-        check_name_constraints(&subject, is_ca, &issuer.chain).map_err(Error::bad)?;
+        check_name_constraints(&subject, is_ca, &issuer.bounds).map_err(Error::bad)?;
         self.warnings.extend(name_warnings(self.mounted, &subject)?);
         self.warnings.extend(role.hash_warning(&issuer.key));
-        extensions.extend_from_slice(&issuer.extensions);
+        extensions.extend(issuer.extensions.clone()?);
 
         let scheme = role.scheme()?;
-        let profile = Profile { subject, parent: Some(&issuer.certificate), constraints, usages: &[], extensions };
+        let profile = Profile { subject, parent: Some(parent), constraints, usages: &[], extensions };
         let unsigned =
             Unsigned::new(profile, validity, ClusterKey(issuer.public_key.0.clone(), scheme)).map_err(unencodable)?;
         let sign = |backend| authority::sign(backend, (&issuer.key, issuer.version), scheme, &unsigned.payload);
@@ -141,22 +174,22 @@ impl<'a> Issuance<'a> {
             ),
         };
         let signature = signature.map_err(explain)?;
-        let serial = serial_text(&unsigned.serial);
-        let der = unsigned.signed(&signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
-
-        let mut certificate = self.format.encode("CERTIFICATE", der);
-        let chain = match self.format {
-            Format::Der => {
-                issuer.chain.iter().map(|one| one.to_der().map(base64).map_err(unencodable)).collect::<Result<_>>()?
-            }
-            Format::Pem | Format::Bundle => issuer.chain_pem.clone(),
-        };
-        let ca_chain = Vec::from_iter(is_ca.then(|| certificate.clone()).into_iter().chain(chain.iter().cloned()));
-        if self.format == Format::Bundle {
-            certificate = format!("{certificate}\n{}", chain.join("\n"));
+        let issued = Document::new(unsigned.signed(&signature).map_err(unencodable)?)?;
+        if !role.no_store {
+            self.warnings.extend(store::keep(self.mounted, &issued).await?);
         }
-        let expiration = validity.not_after.to_unix_duration().as_secs();
-        let data = json!({"certificate": certificate, "issuing_ca": chain.first(), "ca_chain": ca_chain, "serial_number": serial, "expiration": expiration, "authority_key_id": serial_text(&issuer.key_id())});
+
+        let encode = |one: &Document| if self.format == Format::Der { base64(&one.der) } else { one.pem.clone() };
+        let without_roots = self.mounted.fields.flag("remove_roots_from_chain")? == Some(true);
+        let is_wanted = |one: &&Document| !without_roots || one.content().issuer() != one.content().subject();
+        let chain = Vec::from_iter(issuer.chain.iter().filter(is_wanted).map(encode));
+        let ca_chain = Vec::from_iter(is_ca.then(|| encode(&issued)).into_iter().chain(chain.iter().cloned()));
+        let bundled = chain.into_iter().filter(|_| self.format == Format::Bundle);
+        let data = json!({
+            "certificate": Vec::from_iter([encode(&issued)].into_iter().chain(bundled)).join("\n"),
+            "issuing_ca": encode(&issuer.certificate), "ca_chain": ca_chain, "serial_number": serial_text(issued.serial()),
+            "expiration": issued.expiry_s(), "authority_key_id": issuer.key_id(),
+        });
         Ok(Outcome { data, warnings: self.warnings })
     }
 }

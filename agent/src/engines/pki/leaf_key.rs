@@ -10,7 +10,7 @@ use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
-use super::issuer::unencodable;
+use super::documents::unencodable;
 use crate::base::fields::Bytes;
 use crate::engines::error::{Error, ErrorKind, Result, bad};
 

@@ -1,211 +1,203 @@
-//! Revocations, and the list that each agent signs from them.
-//!
-//! They are labels of the catalog entries `MOUNT/revoked/XX`, by the serial's last byte, so that a few pages hold them all.
+//! The calls that revoke certificates.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
-use symbolon_client::mounts::Mount;
+use serde_json::json;
 use symbolon_client::x509::crl::{self, Serial};
-use symbolon_client::x509::{check_crl_issuer, time};
-use symbolon_client::{RsaScheme, now_ms};
-use symbolon_files::escape;
+use symbolon_client::x509::{check_crl_issuer, issuers_of};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::limits::LABELS;
-use x509_cert::crl::RevokedCert;
-use x509_cert::der::{AnyRef, Encode as _, Tag};
-use x509_cert::serial_number::SerialNumber;
-use x509_cert::time::Validity;
 
-use super::issuance::serial_text;
-use super::issuer::{self, Issuer, unencodable};
-use super::state::{Signed, Slot};
+use super::change::Change;
+use super::documents::{Document, certificates, serial_text};
+use super::issuers::{Entry, Issuers};
+use super::lists::{Revocation, entry_of, list_tag};
+use super::records::{CRL_SIGNING, DEFAULT};
+use super::store;
 use crate::backend::Age;
-use crate::engines::authority::{self, longest_lifetime};
-use crate::engines::catalog::{Labels, entries, named};
-use crate::engines::error::{Error, Result, bad, own};
+use crate::engines::catalog::entries;
+use crate::engines::error::{Error, ErrorKind, Result, bad};
 use crate::engines::lifetimes::now_s;
 use crate::engines::mounted::Mounted;
 use crate::engines::outcome::Outcome;
-use crate::engines::state::Engines;
-
-/// With 128 labels in each, a full list stays below the size of a message.
-const ENTRIES: u8 = 128;
-/// A list starts this long ago, for verifiers whose clocks are behind.
-const BACKDATE_S: u64 = 60;
-
-/// The value of a label, whose name is the serial in hexadecimal. Times are seconds since 1970.
-#[derive(Clone, Copy)]
-struct Revocation {
-    revoked_s: u64,
-    /// When the certificate expires, if that is known.
-    expiry_s: Option<u64>,
-}
-
-impl Revocation {
-    /// Follows an expiry that was read from the certificate. Release 0.3.0 ignores it, and also writes guesses.
-    const EXACT: &str = " exact";
-
-    /// A label that cannot be read still revokes.
-    fn parse(value: &str) -> Self {
-        let mut times = value.split(' ').map(|number| number.parse().ok().filter(|seconds| time(*seconds).is_ok()));
-        let revoked_s = times.next().flatten().unwrap_or(0);
-        Self { revoked_s, expiry_s: times.next().flatten().filter(|_| value.ends_with(Self::EXACT)) }
-    }
-
-    fn encode(self) -> String {
-        let Self { revoked_s, expiry_s } = self;
-        expiry_s.map_or_else(|| revoked_s.to_string(), |expiry_s| format!("{revoked_s} {expiry_s}{}", Self::EXACT))
-    }
-}
-
-/// An entry that the agent may not see would silently be left out, so its grant must reach from the first to the last.
-async fn read_revocations(engines: &Engines, mount: &Mount) -> std::result::Result<Labels, symbolon_client::Error> {
-    for entry in [0, ENTRIES - 1] {
-        engines.backend.authorise("show key", &format!("{}{entry:02x}", mount.revocations_prefix())).await?;
-    }
-    Ok(entries(&engines.backend, &mount.revocations_prefix())
-        .await?
-        .into_iter()
-        .flat_map(|(_, labels)| labels)
-        .collect())
-}
-
-impl Engines {
-    /// A mount's list in DER. It is signed again when the revocations change, after half of its lifetime, or if a fresh one is
-    /// asked for. While that fails, the last one serves as long as it is complete and valid.
-    pub(crate) async fn revocation_list(&self, mount: &Mount, issuer: &Issuer, age: Age) -> Result<Vec<u8>> {
-        let slot = Arc::clone(
-            self.pki.lists.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(mount.path.clone()).or_default(),
-        );
-        let Slot { signed, failure, outage } = &mut *slot.lock().await;
-        let read = async {
-            let started_ms = now_ms();
-            Ok(Some((started_ms, Arc::new(read_revocations(self, mount).await?))))
-        };
-        let read = async { self.pki.lists.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own) };
-        let (read_ms, revocations) = outage.attempt(age, read).await?.unwrap_or_default();
-        let now_s = now_s();
-        let lifetime_s = issuer.crl.expiry.min(longest_lifetime(&issuer.key, BACKDATE_S));
-        let is_valid =
-            |last: &&Signed| last.issuer == issuer.pem() && last.revocations == revocations && now_s < last.expiry_s;
-        let valid = signed.as_ref().filter(is_valid).filter(|_| age == Age::Recent);
-        if let Some(last) = valid.filter(|last| now_s < last.renewal_s && last.lifetime_s == lifetime_s) {
-            return Ok(last.der.clone());
-        }
-        // On any agent, a list that lacks a revocation gets a lower number than the one signed for that revocation.
-        let number = signed.as_ref().map_or(read_ms, |last| read_ms.max(last.number + 1));
-        let renewal_s = now_s + lifetime_s.div_ceil(2);
-        let expiry_s = now_s + lifetime_s;
-        let signing = async {
-            Box::pin(sign(self, issuer, &revocations, (number, expiry_s))).await.inspect_err(|error| {
-                tracing::warn!("cannot sign the revocation list of `{}`: {}", mount.path, escape::line(&error.message));
-            })
-        };
-        match failure.attempt(age, signing).await {
-            Ok(der) => {
-                let issuer = issuer.pem().to_owned();
-                let list = Signed { issuer, revocations, number, lifetime_s, renewal_s, expiry_s, der };
-                Ok(signed.insert(list).der.clone())
-            }
-            Err(error) => valid.map(|last| last.der.clone()).ok_or(error),
-        }
-    }
-}
-
-/// The serial number that a label names. Older CAs have issued some that are negative, or 21 bytes long.
-fn serial_of(label: &str) -> Option<SerialNumber> {
-    AnyRef::new(Tag::Integer, &hex::decode(label).ok()?).ok()?.decode_as().ok()
-}
-
-async fn sign(
-    engines: &Engines,
-    issuer: &Issuer,
-    revocations: &Labels,
-    (number, expiry_s): (u64, u64),
-) -> Result<Vec<u8>> {
-    let entry = |(label, value): (&String, &String)| {
-        let revocation_date = time(Revocation::parse(value).revoked_s).ok()?;
-        Some(RevokedCert { serial_number: serial_of(label)?, revocation_date, crl_entry_extensions: None })
-    };
-    let [start, end] = [now_s().saturating_sub(BACKDATE_S), expiry_s].map(|at| time(at).map_err(unencodable));
-    let signer = (&issuer.public_key, &issuer.certificate);
-    let entries = revocations.iter().filter_map(entry).collect();
-    let list = crl::unsigned(signer, number, Validity::new(start?, end?), entries).map_err(unencodable)?;
-    let payload = list.to_der().map_err(unencodable)?;
-    let key = (&issuer.key, issuer.version);
-    let signature =
-        authority::sign(&engines.backend.with_attributes(BTreeMap::new()), key, RsaScheme::default(), &payload).await;
-    crl::signed(&issuer.public_key, list, &signature.map_err(own)?).map_err(unencodable)?.to_der().map_err(unencodable)
-}
 
 /// Vault also writes hyphens between the bytes of a serial number.
-fn with_colons(serial: &str) -> String {
-    if serial.split('-').all(|byte| byte.len() == 2) { serial.replace('-', ":") } else { serial.to_owned() }
+pub(super) fn parse_serial(text: &str) -> Result<Serial> {
+    let has_hyphens = text.split('-').all(|byte| byte.len() == 2);
+    Serial::parse(&if has_hyphens { text.replace('-', ":") } else { text.to_owned() }).map_err(Error::bad)
 }
 
-/// The certificate that a call names.
-struct Target {
-    serial: SerialNumber,
-    /// Unknown for a serial number. The CA's certificate is no bound: an earlier one may have lasted longer.
-    expiry_s: Option<u64>,
-    warning: Option<String>,
+impl Issuers {
+    /// Those that have a key, best suited to sign a list first.
+    fn with_keys(&self) -> Vec<&Entry> {
+        let mut all = Vec::from_iter(self.all().filter(|entry| entry.key.is_some()));
+        all.sort_by_key(|entry| {
+            let is_unfit =
+                check_crl_issuer(entry.certificate.content()).is_err() || !entry.record.settings.allows(CRL_SIGNING);
+            (is_unfit, !self.is_default(entry), u64::MAX - entry.certificate.expiry_s())
+        });
+        all
+    }
+
+    /// Those of them that may have issued a certificate.
+    pub(super) fn of_certificate(&self, certificate: &Document) -> Vec<&Entry> {
+        let mut all = self.with_keys();
+        let found = issuers_of(&certificate.parsed, all.iter().map(|entry| &entry.certificate.parsed));
+        all.retain(|entry| found.contains(&&entry.certificate.parsed));
+        all
+    }
 }
 
-impl Target {
-    fn of(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Self> {
-        match (mounted.text("serial_number")?, mounted.text("certificate")?) {
-            (Some(text), None) => {
-                let serial = Serial::parse(&with_colons(text)).map_err(Error::bad)?;
-                let warning = serial.check(issuer.key.is_imported(issuer.version)).map_err(Error::bad)?;
-                Ok(Self { serial: serial.number().clone(), expiry_s: None, warning })
-            }
-            (None, Some(text)) => {
-                let first =
-                    issuer::certificates(text)?.into_iter().next().filter(|one| issuer.public_key.has_issued(one));
-                let own = first.ok_or_else(|| Error::bad("this mount's issuer did not sign the certificate"))?;
-                let own = own.tbs_certificate();
-                crl::check_covers(&issuer.certificate, own).map_err(Error::bad)?;
-                let expiry_s = Some(own.validity().not_after.to_unix_duration().as_secs());
-                Ok(Self { serial: own.serial_number().clone(), expiry_s, warning: None })
-            }
-            _ => bad("The serial number or certificate to revoke must be provided, and not both."),
+/// The issuer whose list covers a certificate, if the mount has signed that.
+async fn issuer_of<'a>(mounted: &Mounted<'_>, issuers: &'a Issuers, certificate: &Document) -> Result<&'a Entry> {
+    let mut problem = Error::bad("this mount's issuer did not sign the certificate");
+    for entry in issuers.with_keys() {
+        let covers = crl::check_covers(entry.certificate.content(), certificate.content());
+        match issuers.signer(mounted.engines, entry).await {
+            Ok(issuer) if issuer.public_key.has_issued(&certificate.parsed) => match covers {
+                Ok(()) => return Ok(entry),
+                Err(other_name) => problem = Error::bad(other_name),
+            },
+            Err(error) if covers.is_ok() => problem = error,
+            _ => {}
         }
     }
+    Err(problem)
+}
+
+/// Stores a revocation, and returns the reply for it.
+async fn record(mounted: &Mounted<'_>, serial: &[u8], revocation: Revocation) -> Result<Outcome> {
+    let entry = entry_of(&mounted.mount, serial)?;
+    let label = hex::encode(serial);
+    let stored = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
+    let stored = stored.map(|entry| entry.labels).unwrap_or_default();
+    let revocation = match stored.get(&label) {
+        Some(earlier) => revocation.after(Revocation::parse(earlier)),
+        None if stored.len() < LABELS => revocation,
+        None => {
+            return bad(format!(
+                "`{entry}` has its limit of {LABELS} revocations: `tidy` removes those that have expired"
+            ));
+        }
+    };
+    mounted.label(&entry, [(label, Some(revocation.encode()))]).await?;
+    let at_s = revocation.revoked_s;
+    let data = json!({"revocation_time": at_s, "revocation_time_rfc3339": rfc3339(at_s * 1000), "state": "revoked"});
+    Ok(Outcome { data, warnings: Vec::new() })
+}
+
+/// Signs the lists of some issuers again. The first must succeed; for the others, it returns warnings.
+async fn sign_lists(mounted: &Mounted<'_>, issuers: &Issuers, entries: &[&Entry]) -> Result<Vec<String>> {
+    let Some((first, others)) = entries.split_first() else { return issuers.find(DEFAULT).map(|_| Vec::new()) };
+    issuers.revocation_list(mounted.engines, first, Age::Fresh).await?;
+    let mut warnings = Vec::new();
+    for entry in others.iter().filter(|entry| !entry.has_expired() && entry.record.settings.allows(CRL_SIGNING)) {
+        if let Err(error) = issuers.revocation_list(mounted.engines, entry, Age::Fresh).await {
+            warnings.push(format!("the list of {} could not be signed: {}", entry.describe(), error.message));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Revokes a serial number at some issuers, of which the first must be able to list it.
+async fn revoke_at(
+    mounted: &Mounted<'_>,
+    issuers: &Issuers,
+    entries: &[&Entry],
+    serial: &[u8],
+    revocation: Revocation,
+) -> Result<Outcome> {
+    let first = entries.first().copied().map_or_else(|| issuers.find(DEFAULT), Ok)?;
+    check_crl_issuer(first.certificate.content())
+        .map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
+    let outcome = record(mounted, serial, revocation).await?;
+    let unlisted = |error: Error| {
+        Error::new(error.kind, format!("the revocation is stored, but no list could be signed: {}", error.message))
+    };
+    Ok(Outcome { warnings: sign_lists(mounted, issuers, entries).await.map_err(unlisted)?, ..outcome })
+}
+
+/// Marks an issuer as revoked. Returns the issuers afterwards, its id, and warnings.
+pub(super) async fn stop_issuer(mounted: &Mounted<'_>, reference: &str) -> Result<(Issuers, String, Vec<String>)> {
+    let mut change = Change::begin(mounted).await?;
+    let id = change.issuers.find(reference)?.id.clone();
+    change.entry(&id)?.record.revoked_s.get_or_insert_with(now_s);
+    let (issuers, warnings) = change.save().await?;
+    Ok((issuers, id, warnings))
+}
+
+pub(super) async fn revoke_certificate(
+    mounted: &Mounted<'_>,
+    issuers: &Issuers,
+    certificate: &Document,
+) -> Result<Outcome> {
+    let entry = issuer_of(mounted, issuers, certificate).await?;
+    if certificate.content().subject_public_key_info() == entry.certificate.content().subject_public_key_info()
+        && certificate.content().subject() == entry.certificate.content().subject()
+    {
+        return bad("a root cannot revoke its own certificate");
+    }
+    let lists = BTreeSet::from([list_tag(&entry.certificate)]);
+    let revocation = Revocation { revoked_s: now_s(), expiry_s: Some(certificate.expiry_s()), lists };
+    let mut outcome = revoke_at(mounted, issuers, &[entry], certificate.serial(), revocation).await?;
+    if let Some(own) =
+        issuers.all().find(|own| own.certificate.der == certificate.der && own.record.revoked_s.is_none())
+        && let Err(error) = Box::pin(stop_issuer(mounted, &own.id)).await
+    {
+        outcome.warnings.push(format!("{} is listed, but does not show as revoked: {}", own.describe(), error.message));
+    }
+    Ok(outcome)
+}
+
+/// Without a stored certificate, the issuer and the expiry are unknown. The CA's certificate is no bound on that expiry: an
+/// earlier one may have lasted longer.
+async fn revoke_serial(mounted: &Mounted<'_>, issuers: &Issuers, serial: &Serial) -> Result<Outcome> {
+    let Mounted { engines, mount, .. } = mounted;
+    let bytes = serial.number().as_bytes();
+    let stored = match store::find(engines, mount, bytes).await {
+        Err(error) if error.kind == ErrorKind::Denied => None,
+        found => found?,
+    };
+    let of_an_issuer =
+        issuers.with_keys().into_iter().map(|entry| &entry.certificate).find(|one| one.serial() == bytes);
+    let stored = stored.or_else(|| of_an_issuer.filter(|one| !issuers.of_certificate(one).is_empty()).cloned());
+    if let Some(certificate) = &stored
+        && issuer_of(mounted, issuers, certificate).await.is_ok()
+    {
+        return revoke_certificate(mounted, issuers, certificate).await;
+    }
+    let entries = issuers.with_keys();
+    let mut is_imported = false;
+    for entry in &entries {
+        is_imported |= issuers.signer(engines, entry).await.is_ok_and(|issuer| issuer.key.is_imported(issuer.version));
+    }
+    let warning = match serial.check(is_imported).map_err(Error::bad)? {
+        None if stored.is_some() => Some(
+            "the mount no longer has the issuer of this certificate: import that again to publish its list".to_owned(),
+        ),
+        None if store::is_available(engines, mount).await? => Some(
+            "no stored certificate has this serial number. It is listed anyway: check that it is the right one"
+                .to_owned(),
+        ),
+        warning => warning,
+    };
+    let revocation = Revocation { revoked_s: now_s(), expiry_s: None, lists: BTreeSet::new() };
+    let mut outcome = revoke_at(mounted, issuers, &entries, bytes, revocation).await?;
+    outcome.warnings.extend(warning);
+    Ok(outcome)
 }
 
 pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
-    let issuer = Issuer::of(mounted.engines, &mounted.mount, Age::Recent).await?;
-    let Target { serial, expiry_s, warning } = Target::of(mounted, &issuer)?;
-    check_crl_issuer(&issuer.certificate)
-        .map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
-    if serial == *issuer.certificate.serial_number() && issuer.certificate.issuer() == issuer.certificate.subject() {
-        return bad("a root cannot revoke its own certificate");
+    // An issuer that another agent has just added may have signed it.
+    let issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    match (mounted.text("serial_number")?, mounted.text("certificate")?) {
+        (Some(text), None) => Box::pin(revoke_serial(mounted, &issuers, &parse_serial(text)?)).await,
+        (None, Some(text)) => {
+            let first = certificates(text)?.into_iter().next().ok_or_else(Error::absent)?;
+            Box::pin(revoke_certificate(mounted, &issuers, &Document::new(first)?)).await
+        }
+        _ => bad("The serial number or certificate to revoke must be provided, and not both."),
     }
-    let entry = format!("{:02x}", serial.as_bytes().last().map_or(0, |byte| byte % ENTRIES));
-    let entry = named(&mounted.mount.revocations_prefix(), &entry)?;
-    let label = hex::encode(serial.as_bytes());
-    let stored = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
-    let stored = stored.map(|entry| entry.labels).unwrap_or_default();
-    let earlier = stored.get(&label).map(|value| Revocation::parse(value));
-    if earlier.is_none() && stored.len() >= LABELS {
-        return bad(format!(
-            "`{entry}` has its limit of {LABELS} revocations: `tidy` removes the expired ones that were made with `certificate`"
-        ));
-    }
-    let revoked_s = earlier.map_or_else(now_s, |earlier| earlier.revoked_s);
-    let expiry_s = expiry_s.or(earlier.and_then(|earlier| earlier.expiry_s));
-    mounted.label(&entry, [(label, Some(Revocation { revoked_s, expiry_s }.encode()))]).await?;
-    if let Err(error) = mounted.engines.revocation_list(&mounted.mount, &issuer, Age::Fresh).await {
-        return Err(Error::new(
-            error.kind,
-            format!("the revocation is stored, but no list could be signed: {}", error.message),
-        ));
-    }
-    let data =
-        json!({"revocation_time": revoked_s, "revocation_time_rfc3339": rfc3339(revoked_s * 1000), "state": "revoked"});
-    Ok(Outcome { data, warnings: Vec::from_iter(warning) })
 }
 
 pub(crate) async fn list(mounted: &Mounted<'_>) -> Result<Vec<String>> {
@@ -216,42 +208,15 @@ pub(crate) async fn list(mounted: &Mounted<'_>) -> Result<Vec<String>> {
     Ok(all.filter_map(|serial| hex::decode(serial).ok()).map(|serial| serial_text(&serial)).collect())
 }
 
-pub(crate) async fn rotate(mounted: &Mounted<'_>) -> Result<()> {
-    let Mounted { engines, mount, .. } = mounted;
-    mounted.caller.authorise("set key policy", &format!("{}00", mount.revocations_prefix())).await?;
-    engines.revocation_list(mount, &*Issuer::of(engines, mount, Age::Fresh).await?, Age::Fresh).await?;
+/// Refuses a caller that may not revoke.
+pub(super) async fn authorise(mounted: &Mounted<'_>) -> Result<()> {
+    mounted.caller.authorise("set key policy", &format!("{}00", mounted.mount.revocations_prefix())).await?;
     Ok(())
 }
 
-/// Forgets the revocations of certificates that expired a while ago.
-pub(crate) async fn tidy(mounted: &Mounted<'_>) -> Result<Value> {
-    const SAFETY_BUFFER_S: u64 = 72 * 3600;
-    let fields = mounted.fields;
-    mounted.caller.authorise("set key policy", &format!("{}00", mounted.mount.revocations_prefix())).await?;
-    let before_s = now_s().saturating_sub(mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S));
-    let mut removed = 0;
-    if [fields.flag("tidy_revoked_certs")?, fields.flag("tidy_revocation_list")?].contains(&Some(true)) {
-        for (entry, mut labels) in entries(mounted.caller, &mounted.mount.revocations_prefix()).await? {
-            labels.retain(|_, value| Revocation::parse(value).expiry_s.is_some_and(|expiry_s| expiry_s < before_s));
-            removed += labels.len();
-            mounted.label(&entry, labels.into_keys().map(|label| (label, None))).await?;
-        }
-    }
-    Ok(json!({"revoked_cert_deleted_count": removed}))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// For a serial number, release 0.3.0 stored the expiry of the CA's certificate, which a renewal may have shortened.
-    #[test]
-    fn only_an_expiry_that_is_marked_as_exact_is_known() {
-        let exact = Revocation { revoked_s: 5, expiry_s: Some(9) }.encode();
-        assert_eq!(exact, "5 9 exact");
-        for (label, expiry_s) in [(exact.as_str(), Some(9)), ("5 9", None), ("5", None), ("5 exact", None)] {
-            let revocation = Revocation::parse(label);
-            assert_eq!((revocation.revoked_s, revocation.expiry_s), (5, expiry_s), "{label}");
-        }
-    }
+/// Signs all lists again. Returns warnings.
+pub(crate) async fn rotate(mounted: &Mounted<'_>) -> Result<Vec<String>> {
+    authorise(mounted).await?;
+    let issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    sign_lists(mounted, &issuers, &issuers.with_keys()).await
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use symbolon_client::x509::names::{self, check_name, describe};
 use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_files::escape::excerpt;
@@ -13,10 +14,16 @@ use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, KeyUsages};
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 
-use super::issuer::unencodable;
+use super::documents::unencodable;
+use super::issuers::Issuers;
 use super::leaf_key::KeyType;
-use crate::backend::Key;
+use super::records::{DEFAULT, check_reference};
+use super::store;
+use crate::backend::{Age, Key};
+use crate::base::fields::extend;
 use crate::engines::error::{Error, Result, bad};
+use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
 use crate::engines::settings::{Settings, check_lifetimes, matches};
 
 #[derive(Serialize, Deserialize)]
@@ -56,8 +63,11 @@ pub(crate) struct Role {
     locality: Vec<String>,
     province: Vec<String>,
     country: Vec<String>,
-    issuer_ref: String,
-    no_store: bool,
+    pub(super) issuer_ref: String,
+    pub(super) no_store: bool,
+    /// These two have no effect, and are kept for clients that compare them with what they wrote.
+    basic_constraints_valid_for_non_ca: bool,
+    serial_number_source: String,
 }
 
 impl Default for Role {
@@ -96,8 +106,10 @@ impl Default for Role {
             locality: Vec::new(),
             province: Vec::new(),
             country: Vec::new(),
-            issuer_ref: "default".to_owned(),
-            no_store: true,
+            issuer_ref: DEFAULT.to_owned(),
+            no_store: false,
+            basic_constraints_valid_for_non_ca: false,
+            serial_number_source: "json-csr".to_owned(),
         }
     }
 }
@@ -105,9 +117,12 @@ impl Default for Role {
 impl Settings for Role {
     fn validate(&mut self) -> Result<()> {
         self.key_bits = self.key_type()?.map_or(0, KeyType::bits);
-        self.no_store = true;
-        if self.issuer_ref != "default" {
-            return bad("a mount has one issuer, whose `issuer_ref` is default");
+        if self.issuer_ref.is_empty() {
+            DEFAULT.clone_into(&mut self.issuer_ref);
+        }
+        check_reference("issuer_ref", &self.issuer_ref)?;
+        if self.cn_validations.is_empty() {
+            self.cn_validations = Self::default().cn_validations;
         }
         if self.cn_validations != ["disabled"]
             && !self.cn_validations.iter().all(|kind| kind == "email" || kind == "hostname")
@@ -119,9 +134,39 @@ impl Settings for Role {
         self.subject("")?;
         check_lifetimes(self.ttl, self.max_ttl)
     }
+
+    fn shown(&self) -> Value {
+        let mut shown = json!(self);
+        let refused = json!({
+            "allow_token_displayname": false, "allowed_domains_template": false, "allowed_other_sans": [], "allowed_serial_numbers": [],
+            "allowed_uri_sans_template": false, "allowed_user_ids": [], "ext_key_usage_oids": [], "generate_lease": false, "not_after": "",
+            "policy_identifiers": [], "use_pss": false,
+        });
+        extend(&mut shown, refused);
+        shown
+    }
 }
 
 impl Role {
+    /// Stores it under a name. Below state version 4 it says `no_store`, as that is what happens.
+    pub(crate) async fn write(mut self, mounted: &Mounted<'_>, name: &str) -> Result<Outcome> {
+        let Mounted { engines, mount, fields, .. } = mounted;
+        let mut warnings = Vec::new();
+        if !self.no_store && !store::is_available(engines, mount).await? {
+            self.no_store = true;
+            warnings.extend(fields.get("no_store").map(|_| format!("`no_store` is true: {}", store::NEEDS_UPGRADE)));
+        }
+        mounted.write_role(name, &self).await?;
+        if self.issuer_ref != DEFAULT
+            && Issuers::of(engines, mount, Age::Fresh)
+                .await
+                .is_ok_and(|issuers| issuers.find(&self.issuer_ref).is_err())
+        {
+            warnings.push(format!("the mount has no issuer {:?} yet, so the role issues nothing", self.issuer_ref));
+        }
+        Ok(Outcome { data: self.shown(), warnings })
+    }
+
     /// None for any type.
     pub(super) fn key_type(&self) -> Result<Option<KeyType>> {
         (self.key_type != "any").then(|| KeyType::parse(&self.key_type, self.key_bits.into())).transpose()

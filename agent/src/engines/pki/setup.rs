@@ -1,51 +1,86 @@
-//! Gives a mount its issuer. The certificate is stored first and the key bound last, so a call that is cut off changes no issuer.
+//! Gives a mount its keys and issuers.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use symbolon_client::x509::names::is_same_name;
 use symbolon_client::x509::request::{self, CA_LIMITS};
-use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, time};
+use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, chain, check_issuer, issuers_of, time};
 use symbolon_client::{KeySuite, Name, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
-use x509_cert::TbsCertificate;
 use x509_cert::der::Encode as _;
 use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
 use x509_cert::time::Validity;
+use x509_cert::{Certificate, TbsCertificate};
 
-use super::issuance::{Format, serial_text};
-use super::issuer::{self, CHAIN, Issuer, entry_name, unencodable};
-use super::lookup;
+use super::change::{self, Change, check_key_name, check_several_keys};
+use super::config::{Config as _, Defaults};
+use super::constraints::name_constraints;
+use super::documents::{Document, certificates, serial_text, unencodable};
+use super::issuance::Format;
+use super::issuer::certified_version;
+use super::issuers::{Entry, Issuers};
+use super::management::{key_name, key_type};
+use super::records::{CHAIN, DEFAULT, IssuerRecord, check_reference};
 use super::request::{ca_role, given_names, path_length};
+use super::store;
 use crate::backend::{Age, Key};
-use crate::engines::authority::{self, KeySource, label_text, longest_lifetime};
-use crate::engines::catalog::Labels;
+use crate::engines::authority::{self, KeySource, longest_lifetime};
 use crate::engines::error::{Error, ErrorKind, Result, bad};
-use crate::engines::lifetimes::now_s;
+use crate::engines::lifetimes::{lifetimes, now_s};
 use crate::engines::mounted::Mounted;
 use crate::engines::outcome::Outcome;
-use crate::engines::settings::Settings;
 
-/// What the rule of a generated intermediate allows, in seconds.
-const INTERMEDIATE_VALIDITY: u64 = 10 * 366 * 86_400;
+/// What the rule of a key allows at least, in seconds, if it is generated before its certificate.
+const VALIDITY_S: u64 = 10 * 366 * 86_400;
+/// The name that `root/rotate` gives, and `root/replace` takes, unless the call has another.
+pub(super) const NEXT: &str = "next";
 
-/// The rule of a generated key: any name, for roles to narrow.
-fn any_name(authority: bool, validity_s: u64) -> ContentRule {
+/// What a new certificate for the default issuer's key is meant as.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Intent {
+    /// It becomes the default.
+    Renewal,
+    /// It stands beside the default.
+    Addition,
+}
+
+/// The rule of a generated key: any name and further CAs, for roles and its certificate to narrow.
+fn any_name(validity_s: u64) -> ContentRule {
     let patterns = |texts: &[&str]| texts.iter().filter_map(|text| Pattern::new(text).ok()).collect();
     ContentRule::X509(X509 {
         subjects: patterns(&["*", X509::CRL, X509::CSR]),
         dns_names: patterns(&["*", "IP:0.0.0.0/0", "IP:::/0", "URI:*"]),
-        authority,
+        authority: true,
         max_validity_ms: validity_s.saturating_mul(1000),
     })
 }
 
-/// The key that a `generate` call asks for, and its current public key.
-async fn provide_key(
-    mounted: &Mounted<'_>,
-    kind: &str,
-    rule: ContentRule,
-    scheme: RsaScheme,
-) -> Result<(Key, ClusterKey)> {
+/// The same for a key whose certificate comes later.
+fn any_name_for_long(mounted: &Mounted<'_>) -> ContentRule {
+    let [_, longest_s] = lifetimes(&mounted.mount);
+    any_name(VALIDITY_S.max(longest_s))
+}
+
+/// The key that a reference names: one of the mount's, or any of the cluster.
+pub(super) async fn existing_key(mounted: &Mounted<'_>, issuers: &Issuers, reference: &str) -> Result<Key> {
+    match issuers.find_key(reference) {
+        Some(name) if issuers.has_key(name) => {
+            let lost = || Error::bad(format!("the mount's key `{name}` does not exist"));
+            Box::pin(mounted.caller.key(name, Age::Fresh)).await?.ok_or_else(lost)
+        }
+        known => mounted.existing_key(known.map_or(reference, Name::as_str)).await,
+    }
+}
+
+/// The `key_name` of a call.
+fn given_key_name<'a>(mounted: &Mounted<'a>) -> Result<&'a str> {
+    Ok(mounted.text("key_name")?.filter(|name| *name != DEFAULT).unwrap_or_default())
+}
+
+/// The key that a `generate` call asks for. What can refuse the call comes first, since a generated key stays in the cluster.
+async fn provide_key(mounted: &Mounted<'_>, issuers: &Issuers, kind: &str, rule: ContentRule) -> Result<Key> {
     let suite = match mounted.text("key_type")? {
         None => None,
         Some("ec") => Some(KeySuite::EcdsaP256),
@@ -53,34 +88,26 @@ async fn provide_key(
         Some("rsa") => Some(KeySuite::Rsa),
         Some(_) => return bad("a CA's `key_type` is ec, ed25519 or rsa"),
     };
-    let source = match (kind, mounted.text("key_ref")?) {
-        ("existing", _) => KeySource::Existing(mounted.required("key_ref")?),
-        ("internal", None | Some("default")) => KeySource::New { default: KeySuite::EcdsaP256, rule },
+    let existing = match (kind, mounted.text("key_ref")?) {
+        ("existing", reference) => Some(existing_key(mounted, issuers, reference.unwrap_or(DEFAULT)).await?),
+        ("internal", None | Some(DEFAULT)) => None,
         ("internal", Some(_)) => return bad("generate/internal makes a new key: for `key_ref`, use generate/existing"),
         _ => return bad("the key is internal or existing"),
     };
-    let key = mounted
-        .provide_key(source, suite, "use generate/existing with its name as `key_ref`; or set `key_type` to ec")
-        .await?;
-    let public_key = key
-        .verifying_key(key.current)
-        .ok_or_else(|| Error::new(ErrorKind::Unavailable, "the key has no certificate yet"))?
-        .clone();
-    Ok((key, ClusterKey(public_key, scheme)))
-}
-
-/// Another key would no longer sign the revocation list for the certificates of the present one.
-fn check_free(mounted: &Mounted<'_>, key: Option<&str>) -> Result<()> {
-    match &mounted.mount.authority {
-        Some(bound) if Some(bound.as_str()) != key => {
-            bad(format!("the mount has an issuer, with key `{bound}`: use another mount, or delete `root` first"))
-        }
-        _ => Ok(()),
+    let name = existing.as_ref().map(Key::name);
+    check_key_name(issuers, name, given_key_name(mounted)?)?;
+    if let Some(present) = issuers.mount.authority.as_ref().filter(|present| Some(*present) != name) {
+        check_several_keys(mounted, present).await?;
     }
+    let source = existing.map_or(KeySource::New { default: KeySuite::EcdsaP256, rule }, KeySource::Own);
+    mounted
+        .provide_key(source, suite, "use generate/existing with its name as `key_ref`; or set `key_type` to ec")
+        .await
 }
 
-async fn store(mounted: &Mounted<'_>, key: &Key, chain: String) -> Result<()> {
-    mounted.label(&entry_name(&mounted.mount)?, [(format!("{CHAIN}{}", key.name()), Some(chain))]).await
+fn current_public_key(key: &Key, scheme: RsaScheme) -> Result<ClusterKey> {
+    let pending = || Error::new(ErrorKind::Unavailable, "the key has no certificate yet");
+    Ok(ClusterKey(key.verifying_key(key.current).ok_or_else(pending)?.clone(), scheme))
 }
 
 /// Warns of what a key's new certificate no longer does.
@@ -97,12 +124,12 @@ fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<Strin
     let mut warnings = Vec::new();
     if earlier.subject_public_key_info() != new.subject_public_key_info() {
         warnings.push(
-            "the revocation list no longer covers the certificates of the key's earlier version: reissue them"
+            "`crl` no longer covers the certificates of the key's earlier version: the earlier issuer has their list"
                 .to_owned(),
         );
     } else if !is_same_name(earlier.subject(), new.subject()) {
         warnings.push(format!(
-            "the CA's name was `{}`, so the revocation list no longer covers its earlier certificates: renew it under that name, or reissue them",
+            "the CA's name was `{}`, so `crl` no longer covers its earlier certificates: the earlier issuer has their list",
             earlier.subject()
         ));
     }
@@ -118,34 +145,94 @@ fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<Strin
     warnings
 }
 
-/// Stores an issuer's certificates and binds its key. Then drops the certificates of keys that the mount had before.
-/// Returns warnings.
-async fn commit(mounted: &Mounted<'_>, issuer: &Issuer) -> Result<Vec<String>> {
-    let labels = lookup::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
-    let earlier =
-        labels.get(&format!("{CHAIN}{}", issuer.key.name())).and_then(|chain| issuer::certificates(chain).ok());
-    let earlier = earlier.iter().flatten().next();
-    let mut warnings =
-        earlier.map_or_else(Vec::new, |one| renewal_warnings(one.tbs_certificate(), &issuer.certificate));
-    store(mounted, &issuer.key, issuer.chain_pem.join("\n")).await?;
-    mounted.bind(Some(&issuer.key)).await?;
-    warnings.extend(mounted.backup_warning(&issuer.key).await);
-    let is_stale = |label: &&String| label.strip_prefix(CHAIN).is_some_and(|key| key != issuer.key.name().as_str());
-    let stale = Vec::from_iter(labels.keys().filter(is_stale).map(|label| (label.clone(), None)));
-    // They are unused, and the next issuer tries again.
-    let _ = mounted.label(&entry_name(&mounted.mount)?, stale).await;
-    Ok(warnings)
+impl Change<'_> {
+    /// Adds a certificate unless the mount has it, gives it its key, and returns its id.
+    fn add(&mut self, certificate: Document, key: Option<&Key>) -> String {
+        let new = Entry::new(certificate, IssuerRecord::default());
+        let entry = self.issuers.entries.entry(new.id.clone()).or_insert(new);
+        if let Some(name) = key.map(Key::name) {
+            entry.key = Some(name.clone());
+            entry.record.key = Some(name.to_string());
+            self.issuers.keys.entry(name.clone()).or_default();
+        }
+        entry.id.clone()
+    }
+
+    /// Gives a new certificate the settings of an earlier one for its key, since a renewal lifts no restriction. That is the
+    /// issuer whose name it takes, or else the default, or else the one that lasts longest.
+    fn renew(&mut self, id: &str, name: &str) -> Result<()> {
+        let new = self.issuers.find(id)?;
+        let of_key = self.issuers.all().filter(|entry| entry.id != id && entry.key == new.key);
+        let rank = |entry: &&Entry| {
+            (!name.is_empty() && entry.name() == name, self.issuers.is_default(entry), entry.certificate.expiry_s())
+        };
+        let Some(earlier) = of_key.max_by_key(rank) else { return Ok(()) };
+        let mut settings = earlier.record.settings.clone();
+        new.name().clone_into(&mut settings.issuer_name);
+        settings.manual_chain.clone_from(&new.record.settings.manual_chain);
+        if earlier.record.revoked_s.is_some() {
+            self.warnings
+                .push(format!("{} has the same key and is revoked, but this certificate is not", earlier.describe()));
+        }
+        self.entry(id)?.record.settings = settings;
+        Ok(())
+    }
+
+    /// Makes a new issuer the default if there is none, if it renews that, or if the mount's settings ask for it.
+    fn consider_as_default(&mut self, id: &str, intent: Intent) -> Result<()> {
+        let new = self.issuers.find(id)?;
+        let Ok(present) = self.issuers.find(DEFAULT) else { return self.set_default(id) };
+        if intent == Intent::Renewal && present.key == new.key {
+            self.warnings.extend(renewal_warnings(present.certificate.content(), new.certificate.content()));
+        } else if !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
+            let warning = || format!("{} stays the default: `config/issuers` can make it `{id}`", present.describe());
+            self.warnings.extend((intent == Intent::Renewal).then(warning));
+            return Ok(());
+        }
+        self.set_default(id)
+    }
+
+    /// Makes an imported chain the issuer's own, if the mount would find another one.
+    fn pin_chain(&mut self, id: &str, given: &[&Certificate]) -> Result<()> {
+        let id_of = |one: &&Certificate| {
+            self.issuers.all().find(|entry| entry.certificate.parsed == **one).map(|entry| entry.id.clone())
+        };
+        let given = Vec::from_iter(given.iter().filter_map(id_of));
+        let found = Vec::from_iter(self.issuers.path(self.issuers.find(id)?).into_iter().map(|entry| entry.id.clone()));
+        let pinned = &mut self.entry(id)?.record.settings.manual_chain;
+        if !found.starts_with(&given) {
+            *pinned = given;
+        } else if !pinned.starts_with(&given) {
+            pinned.clear();
+        }
+        Ok(())
+    }
 }
 
-pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<Outcome> {
+/// The name for a root. A renewal may take that of an issuer with its own key.
+fn root_name<'a>(mounted: &Mounted<'a>, issuers: &Issuers, kind: &str, intent: Intent) -> Result<&'a str> {
+    let Some(name) = mounted.text("issuer_name")?.filter(|name| *name != DEFAULT) else {
+        return Ok(if intent == Intent::Addition && issuers.find(NEXT).is_err() { NEXT } else { "" });
+    };
+    check_reference("issuer_name", name)?;
+    let key = issuers.find_key(mounted.text("key_ref")?.unwrap_or(DEFAULT));
+    let renews =
+        |holder: &Entry| kind == "existing" && intent == Intent::Renewal && key.is_some() && holder.key.as_ref() == key;
+    match issuers.find(name) {
+        Ok(holder) if holder.id == name || !renews(holder) => bad(format!("issuer name already in use: {name}")),
+        _ => Ok(name),
+    }
+}
+
+pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Intent) -> Result<Outcome> {
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
     let scheme = role.scheme()?;
     let mut warnings = Vec::new();
-    check_free(mounted, mounted.text("key_ref")?.filter(|_| kind == "existing"))?;
     let name = role.subject(mounted.required("common_name")?)?;
     let alternative_names = given_names(mounted)?;
     let constraints = BasicConstraints { ca: true, path_len_constraint: path_length(mounted)? };
+    let extensions = Vec::from_iter(name_constraints(mounted.fields)?);
     let asked = mounted.seconds("ttl")?;
     let now_s = now_s();
     let (ttl, max_ttl) = mounted.lifetime(asked, (0, 0));
@@ -154,89 +241,171 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str) -> Result<O
     }
     let end = |ttl: u64| time(now_s.saturating_add(ttl)).map_err(unencodable);
     end(ttl)?;
-    let (key, public_key) =
-        provide_key(mounted, kind, any_name(true, ttl.saturating_add(role.not_before_duration)), scheme).await?;
+    let issuers = change::read(mounted).await?;
+    root_name(mounted, &issuers, kind, intent)?;
+    let key = provide_key(mounted, &issuers, kind, any_name(ttl.saturating_add(role.not_before_duration))).await?;
+    let public_key = current_public_key(&key, scheme)?;
     warnings.extend(role.hash_warning(&key));
     let ttl = if asked.is_some() { ttl } else { ttl.min(longest_lifetime(&key, role.not_before_duration)) };
     let validity = Validity::new(time(now_s.saturating_sub(role.not_before_duration)).map_err(unencodable)?, end(ttl)?);
     let subject = Subject { name, key: public_key.info().map_err(unencodable)?, alternative_names };
-    let profile = Profile { subject, parent: None, constraints, usages: &[], extensions: Vec::new() };
+    let profile = Profile { subject, parent: None, constraints, usages: &[], extensions };
     let unsigned = Unsigned::new(profile, validity, public_key).map_err(unencodable)?;
     let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &unsigned.payload).await?;
-    let serial = serial_text(&unsigned.serial);
-    let issuer = Issuer::new(key, &[unsigned.signed(&signature).map_err(unencodable)?], &Default::default())?;
-    warnings.extend(commit(mounted, &issuer).await?);
-    let certificate = format.encode("CERTIFICATE", issuer.der()?);
-    let key = issuer.key.name().as_str();
+    let root = Document::new(unsigned.signed(&signature).map_err(unencodable)?)?;
+
+    let mut change = Change::begin(mounted).await?;
+    let issuer_name = root_name(mounted, &change.issuers, kind, intent)?;
+    change.know_key(key.name(), given_key_name(mounted)?)?;
+    let id = change.add(root.clone(), Some(&key));
+    if intent == Intent::Renewal {
+        change.renew(&id, issuer_name)?;
+    }
+    for entry in change.issuers.entries.values_mut().filter(|entry| entry.name() == issuer_name) {
+        entry.record.settings.issuer_name.clear();
+    }
+    issuer_name.clone_into(&mut change.entry(&id)?.record.settings.issuer_name);
+    change.consider_as_default(&id, intent)?;
+    let (issuers, mut all) = change.save().await?;
+    warnings.append(&mut all);
+    warnings.extend(mounted.backup_warning(&key).await);
+    // The issuer exists, so the call must not fail now.
+    warnings.extend(store::keep(mounted, &root).await.unwrap_or_else(|error| Some(store::not_stored(&error))));
+    let certificate = format.encode("CERTIFICATE", root.der.clone());
     let data = json!({
-        "certificate": certificate, "issuing_ca": certificate, "serial_number": serial, "expiration": issuer.expiry_s(),
-        "issuer_id": "default", "issuer_name": "", "key_id": key, "key_name": key,
+        "certificate": certificate, "issuing_ca": certificate, "serial_number": serial_text(root.serial()), "expiration": root.expiry_s(),
+        "issuer_id": id, "issuer_name": issuer_name, "key_id": key.name().as_str(), "key_name": key_name(&issuers, key.name()),
     });
     Ok(Outcome { data, warnings })
 }
 
-pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str) -> Result<Outcome> {
+/// Records a key that has no certificate yet, or will get another one.
+async fn remember_key(mounted: &Mounted<'_>, before: Issuers, key: &Key, intent: Intent) -> Result<Issuers> {
+    let name = given_key_name(mounted)?;
+    let is_cross_signing = intent == Intent::Addition;
+    let record = before.keys.get(key.name());
+    if record.is_some_and(|record| name.is_empty() && record.is_cross_signing == is_cross_signing) {
+        return Ok(before);
+    }
+    let mut change = Change::begin(mounted).await?;
+    change.know_key(key.name(), name)?.is_cross_signing = is_cross_signing;
+    Ok(change.save().await?.0)
+}
+
+pub(crate) async fn generate_key(mounted: &Mounted<'_>) -> Result<Outcome> {
+    let issuers = change::read(mounted).await?;
+    let key = provide_key(mounted, &issuers, "internal", any_name_for_long(mounted)).await?;
+    let issuers = remember_key(mounted, issuers, &key, Intent::Renewal).await?;
+    let data =
+        json!({"key_id": key.name().as_str(), "key_name": key_name(&issuers, key.name()), "key_type": key_type(&key)});
+    Ok(Outcome { data, warnings: Vec::new() })
+}
+
+pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: Intent) -> Result<Outcome> {
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
     let scheme = role.scheme()?;
-    check_free(mounted, mounted.text("key_ref")?.filter(|_| kind == "existing"))?;
     let name = role.subject(mounted.text("common_name")?.unwrap_or_default())?;
     let names = Some(given_names(mounted)?).filter(|names| !names.is_empty());
-    let (key, public_key) = provide_key(mounted, kind, any_name(false, INTERMEDIATE_VALIDITY), scheme).await?;
-    let info = request::unsigned(&public_key, name, names, true).map_err(unencodable)?;
+    let constraints = name_constraints(mounted.fields)?;
+    let issuers = change::read(mounted).await?;
+    let key = provide_key(mounted, &issuers, kind, any_name_for_long(mounted)).await?;
+    let public_key = current_public_key(&key, scheme)?;
+    let info = request::unsigned(&public_key, name, names, true, constraints.as_slice()).map_err(unencodable)?;
     let payload = info.to_der().map_err(unencodable)?;
     let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &payload).await?;
     let der = request::signed(&public_key, info, &signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
-    if mounted.mount.authority.is_none() {
-        store(mounted, &key, String::new()).await?;
-    }
+    remember_key(mounted, issuers, &key, intent).await?;
     let data = json!({"csr": format.encode("CERTIFICATE REQUEST", der), "key_id": key.name().as_str()});
     Ok(Outcome { data, warnings: Vec::from_iter(role.hash_warning(&key)) })
 }
 
-/// Takes the certificate in a parameter for the key that `key_ref` names, or else for one that the mount knows.
-pub(crate) async fn install(mounted: &Mounted<'_>, parameter: &str) -> Result<Outcome> {
-    let given = issuer::certificates(mounted.required(parameter)?)?;
-    let labels = lookup::labels(mounted.engines, &mounted.mount, Age::Fresh).await?;
-    let candidates = match mounted.text("key_ref")?.or(mounted.mount.authority.as_ref().map(|key| key.as_str())) {
-        Some(key) => vec![key],
-        None => labels.keys().filter_map(|label| label.strip_prefix(CHAIN)).collect(),
-    };
-    let mut found = bad("the mount has no key for the certificate: give the name of a key of the cluster as `key_ref`");
-    for name in candidates {
-        check_free(mounted, Some(name))?;
-        found = mounted.existing_key(name).await.and_then(|key| Issuer::new(key, &given, &labels));
-        if found.is_ok() {
-            break;
+/// The keys that imported certificates may be for: the one that `key_ref` names, or else those that the mount knows. Whoever
+/// writes its records can make any key known, so one outside the mount counts only for a renewal.
+async fn candidate_keys(mounted: &Mounted<'_>, issuers: &Issuers, intent: Intent) -> Result<Vec<Key>> {
+    if let Some(reference) = mounted.text("key_ref")? {
+        return Ok(vec![existing_key(mounted, issuers, reference).await?]);
+    }
+    let prefix = format!("{}/", mounted.mount.path);
+    let is_own = |key: &&Name| intent == Intent::Renewal || issuers.has_key(key) || key.as_str().starts_with(&prefix);
+    let earlier =
+        issuers.labels.keys().filter_map(|label| label.strip_prefix(CHAIN)).filter(|_| intent == Intent::Renewal);
+    let mut keys = Vec::new();
+    for name in BTreeSet::from_iter(issuers.keys.keys().filter(is_own).map(Name::as_str).chain(earlier)) {
+        match existing_key(mounted, issuers, name).await {
+            Ok(key) => keys.push(key),
+            Err(error) if matches!(error.kind, ErrorKind::Invalid | ErrorKind::Denied) => {}
+            Err(error) => return Err(error),
         }
     }
-    let issuer = found?;
-    if issuer.expiry_s() <= now_s() {
-        return bad("the certificate has expired");
+    Ok(keys)
+}
+
+/// Imports the certificates in a parameter. The mount gets a key for at most one of them, and never for another's parent.
+/// A renewal must have such a certificate.
+pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Intent) -> Result<Outcome> {
+    let parsed = certificates(mounted.required(parameter)?)?;
+    let given = parsed.iter().cloned().map(Document::new).collect::<Result<Vec<_>>>()?;
+    let is_key_named = mounted.text("key_ref")?.is_some();
+    let mut change = Change::begin(mounted).await?;
+    let keys = candidate_keys(mounted, &change.issuers, intent).await?;
+    let key_of = |one: &Document| keys.iter().find_map(|key| Some((key, certified_version(key, one)?.0)));
+    let is_parent = |one: &Document| {
+        let is_below = |other: &&Document| {
+            check_issuer(other.content(), None).is_ok()
+                && other.content().subject_public_key_info() != one.content().subject_public_key_info()
+        };
+        given.iter().filter(is_below).any(|other| !issuers_of(&other.parsed, [&one.parsed]).is_empty())
+    };
+    let own =
+        given.iter().rev().filter(|one| is_key_named || !is_parent(one)).filter_map(|one| Some((one, key_of(one)?)));
+    let first =
+        own.max_by_key(|(one, (_, version))| (one.expiry_s() > now_s(), *version)).map(|(one, (key, _))| (one, key));
+    match first {
+        Some((one, _)) if intent == Intent::Renewal && one.expiry_s() <= now_s() => {
+            return bad("the certificate has expired");
+        }
+        None if intent == Intent::Renewal || is_key_named => {
+            return bad("no certificate is for a key of the mount: give the name of a key of the cluster as `key_ref`");
+        }
+        _ => {}
     }
-    let warnings = commit(mounted, &issuer).await?;
-    let data = json!({"imported_issuers": ["default"], "imported_keys": null, "mapping": {"default": issuer.key.name().as_str()}});
+    // An old root may not say that it is a CA.
+    let above = first.map(|(one, _)| chain(&one.parsed, &parsed)).unwrap_or_default();
+    let [mut imported, mut existing] = [Vec::new(), Vec::new()];
+    for one in &given {
+        let is_first = first.is_some_and(|(first, _)| first.der == one.der);
+        let key = key_of(one).map(|(key, _)| key).filter(|key| is_first || change.issuers.has_key(key.name()));
+        match check_issuer(one.content(), None) {
+            Err(problem) if is_first || first.is_none() => return bad(format!("the issuer's certificate: {problem}")),
+            Err(problem) if !above.contains(&&one.parsed) => {
+                change.warnings.push(format!("`{}` was left out: {problem}", one.content().subject()));
+            }
+            checked => {
+                let before = change.issuers.entries.len();
+                let id = change.add(one.clone(), key.filter(|_| checked.is_ok()));
+                if change.issuers.entries.len() > before { &mut imported } else { &mut existing }.push(id);
+            }
+        }
+    }
+    if let Some((one, key)) = first.filter(|(one, _)| one.expiry_s() > now_s()) {
+        let is_cross_signed = std::mem::take(&mut change.know_key(key.name(), "")?.is_cross_signing);
+        let intent = if is_cross_signed { Intent::Addition } else { intent };
+        let id = change.add(one.clone(), Some(key));
+        let entry = change.issuers.find(&id)?;
+        if intent == Intent::Renewal && !change.issuers.is_default(entry) && !entry.record.settings.is_critical() {
+            change.renew(&id, "")?;
+        }
+        change.pin_chain(&id, &above)?;
+        change.consider_as_default(&id, intent)?;
+        change.warnings.extend(mounted.backup_warning(key).await);
+    }
+    let (issuers, warnings) = change.save().await?;
+    let key_id = |id: &String| issuers.find(id).ok().and_then(|entry| entry.key.as_ref()).map_or("", Name::as_str);
+    let mapping = Value::from_iter(imported.iter().chain(&existing).map(|id| (id, key_id(id))));
+    let [imported, existing] = [imported, existing].map(|ids| (!ids.is_empty()).then_some(ids));
+    let data = json!({
+        "imported_issuers": imported, "existing_issuers": existing, "imported_keys": null, "existing_keys": null, "mapping": mapping,
+    });
     Ok(Outcome { data, warnings })
-}
-
-/// The issuer's entry and its labels, for a caller that may see them.
-async fn read_entry(mounted: &Mounted<'_>) -> Result<(Name, Labels)> {
-    let entry = entry_name(&mounted.mount)?;
-    mounted.caller.authorise("show key", entry.as_str()).await?;
-    let labels = mounted.caller.client().by_majority().catalog_entry(&entry).await?.map(|entry| entry.labels);
-    Ok((entry, labels.unwrap_or_default()))
-}
-
-/// The settings in a label of the issuer's entry.
-pub(crate) async fn show<S: Settings>(mounted: &Mounted<'_>, label: &str) -> Result<Value> {
-    let (_, labels) = read_entry(mounted).await?;
-    Ok(issuer::stored::<S>(&labels, label)?.shown())
-}
-
-/// Changes the settings in a label of the issuer's entry, and returns them.
-pub(crate) async fn configure<S: Settings>(mounted: &Mounted<'_>, label: &str) -> Result<Value> {
-    let (entry, labels) = read_entry(mounted).await?;
-    let changed = issuer::stored::<S>(&labels, label).unwrap_or_default().updated(mounted.fields)?;
-    mounted.label(&entry, [(label.to_owned(), Some(label_text(label, &json!(changed))?))]).await?;
-    Ok(changed.shown())
 }

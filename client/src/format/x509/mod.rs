@@ -184,11 +184,20 @@ pub fn chain<'a>(first: &'a Certificate, others: &'a [Certificate]) -> Vec<&'a C
     chain
 }
 
-/// Several CAs may have one name, so the signature decides. Key ids do where its algorithm is not supported.
 fn issuer_of<'a>(certificate: &Certificate, others: &'a [Certificate]) -> Option<&'a Certificate> {
     let content = certificate.tbs_certificate();
-    let signed = content.to_der().ok().filter(|_| content.issuer() != content.subject())?;
-    let mut named = others.iter().filter(|one| one.tbs_certificate().subject() == content.issuer());
+    (content.issuer() != content.subject()).then(|| issuers_of(certificate, others).into_iter().next())?
+}
+
+/// The certificates, among some others, of the CA that issued one. Several CAs may have one name, so the signature decides.
+/// Key ids do where its algorithm is not supported.
+pub fn issuers_of<'a>(
+    certificate: &Certificate,
+    others: impl IntoIterator<Item = &'a Certificate>,
+) -> Vec<&'a Certificate> {
+    let content = certificate.tbs_certificate();
+    let Ok(signed) = content.to_der() else { return Vec::new() };
+    let named = others.into_iter().filter(|one| one.tbs_certificate().subject() == content.issuer());
     let has_signed = |one: &&Certificate| {
         is_signed_by(one.tbs_certificate().subject_public_key_info(), &signed, certificate.signature())
     };
@@ -197,7 +206,8 @@ fn issuer_of<'a>(certificate: &Certificate, others: &'a [Certificate]) -> Option
         let stated = one.tbs_certificate().get_extension::<SubjectKeyIdentifier>().ok().flatten();
         stated.zip(wanted.as_ref()).is_none_or(|((_, stated), wanted)| stated.0 == *wanted)
     };
-    named.clone().find(has_signed).or_else(|| named.find(may_have_signed))
+    let (signers, rest): (Vec<_>, Vec<_>) = named.partition(has_signed);
+    if signers.is_empty() { rest.into_iter().filter(may_have_signed).collect() } else { signers }
 }
 
 /// Whether a signature is valid under any algorithm of the web PKI.

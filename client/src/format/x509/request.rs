@@ -96,14 +96,15 @@ fn is_self_signed(der: &[u8], request: &CertReq) -> der::Result<bool> {
     Ok(is_signed_by(&request.info.public_key, &info.to_der()?, &request.signature))
 }
 
-/// The part of a request for a key of the cluster that it signs.
+/// The part of a request for a key of the cluster that it signs. `further` extensions follow the usual ones.
 pub fn unsigned(
     key: &ClusterKey,
     subject: Name,
     names: Option<Vec<GeneralName>>,
     is_ca: bool,
+    further: &[Extension],
 ) -> Result<CertReqInfo, builder::Error> {
-    let attributes = attributes(&subject, names, is_ca)?;
+    let attributes = attributes(&subject, names, is_ca, further)?;
     Ok(CertReqInfo { version: Version::V1, subject, public_key: key.info()?, attributes })
 }
 
@@ -111,7 +112,12 @@ pub fn signed(key: &ClusterKey, info: CertReqInfo, signature: &[u8]) -> Result<C
     Ok(CertReq { info, algorithm: key.signature_algorithm_identifier()?, signature: key.bits(signature)? })
 }
 
-fn attributes(subject: &Name, names: Option<Vec<GeneralName>>, ca: bool) -> der::Result<x509_cert::attr::Attributes> {
+fn attributes(
+    subject: &Name,
+    names: Option<Vec<GeneralName>>,
+    ca: bool,
+    further: &[Extension],
+) -> der::Result<x509_cert::attr::Attributes> {
     let usage =
         KeyUsage(if ca { KeyUsages::KeyCertSign | KeyUsages::CRLSign } else { KeyUsages::DigitalSignature.into() });
     let mut extensions = vec![
@@ -121,5 +127,6 @@ fn attributes(subject: &Name, names: Option<Vec<GeneralName>>, ca: bool) -> der:
     if let Some(names) = names {
         extensions.push((false, &SubjectAltName(names)).to_extension(subject, &[])?);
     }
+    extensions.extend_from_slice(further);
     vec![ExtensionReq(extensions).try_into()?].try_into()
 }

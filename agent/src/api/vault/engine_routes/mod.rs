@@ -2,7 +2,7 @@
 
 mod database;
 pub(super) mod leases;
-mod pki;
+pub(super) mod pki;
 pub(super) mod rights;
 mod roles;
 mod ssh;
@@ -11,7 +11,7 @@ use symbolon_client::mounts::Engine;
 
 use self::pki::Published;
 use super::admission::Admission;
-use super::call::Call;
+use super::call::{Call, Verb};
 use super::error::{Result, bad};
 use super::namespace::Namespace;
 use super::reply::Reply;
@@ -43,8 +43,9 @@ pub(super) async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, mount: 
 }
 
 /// What an authority publishes at a path, to callers without a token too.
-pub(super) async fn published(engines: &Engines, segments: &[&str]) -> Result<Option<Reply>> {
-    let is_public = |rest: &[&str]| Published::at(rest).is_some() || rest == ssh::PUBLIC_KEY;
+pub(super) async fn published(engines: &Engines, verb: Verb, segments: &[&str]) -> Result<Option<Reply>> {
+    let is_public =
+        |rest: &[&str]| Published::at(verb, rest).is_some() || (verb == Verb::Read && rest == ssh::PUBLIC_KEY);
     if !(1..segments.len()).any(|at| is_public(segments.split_at(at).1)) {
         return Ok(None);
     }
@@ -54,9 +55,11 @@ pub(super) async fn published(engines: &Engines, segments: &[&str]) -> Result<Op
         return Ok(None);
     };
     let mount = engines.public_mount(&mount.path).await?;
-    match (mount.engine, Published::at(rest)) {
+    match (mount.engine, Published::at(verb, rest)) {
         (Engine::Pki, Some(published)) => published.send(engines, &mount).await.map(Some),
-        (Engine::Ssh, _) if rest == ssh::PUBLIC_KEY => ssh::public_key_file(engines, &mount).await.map(Some),
+        (Engine::Ssh, _) if verb == Verb::Read && rest == ssh::PUBLIC_KEY => {
+            ssh::public_key_file(engines, &mount).await.map(Some)
+        }
         _ => Ok(None),
     }
 }

@@ -25,10 +25,12 @@ fn in_authority(mount: &Mount, verb: Verb, path: &[&str]) -> Need {
     use Engine::{Pki, Ssh};
     use Verb::{Delete, List, Patch, Read, Write};
     let on = |action, entry: &str| Need::Action(action, format!("{}/{entry}", mount.path));
-    let path = if mount.engine == Pki { pki::usual_path(path) } else { path };
+    let path = if mount.engine == Pki { pki::split_issuer(pki::usual_path(path)).1 } else { path };
     match (mount.engine, verb, path) {
-        (Pki, Write, [.., "generate", "exported"]) => Need::Impossible,
-        (Pki, Read, _) if pki::Published::at(path).is_some() => Need::Nothing,
+        (Pki, Write, [.., "generate" | "rotate" | "root" | "intermediate", "exported"]) => Need::Impossible,
+        (Pki, ..) if pki::Published::at(verb, path).is_some() => Need::Nothing,
+        (Pki, Read, ["issuer", _] | ["config", "acme"]) => Need::Nothing,
+        (Pki, List, ["certs"]) => on("show key", "certs"),
         (Ssh, Read, _) if path == ssh::PUBLIC_KEY => Need::Nothing,
         (Pki, List, ["certs", "revoked"]) | (Ssh, Read, ["config", "ca"]) => Need::Nothing,
         (_, Write, ["sign", role]) | (Pki, Write, ["issue", role]) => on("sign", &format!("roles/{role}")),
@@ -38,16 +40,31 @@ fn in_authority(mount: &Mount, verb: Verb, path: &[&str]) -> Need {
             mount.authority.as_ref().map_or(Need::Impossible, |key| Need::Action("sign", key.to_string()))
         }
         (Pki, Write, ["revoke" | "tidy"]) | (Pki, Read, ["crl", "rotate"]) => on("set key policy", "revoked/00"),
-        (Pki, Read, ["config", "urls" | "crl"]) => on("show key", "issuer"),
+        (
+            Pki,
+            Read,
+            ["config", "urls" | "crl" | "cluster" | "issuers" | "keys" | "auto-tidy"]
+            | ["tidy-status"]
+            | ["key", _, ..],
+        )
+        | (Pki, List, ["keys"]) => on("show key", "issuer"),
         (Ssh, Write | Delete, ["config", "ca"])
-        | (Pki, Delete, ["root"])
+        | (Pki, Delete, ["root"] | ["issuer", _] | ["key", _, ..])
+        | (Pki, Patch, ["issuer", _])
         | (
             Pki,
             Write,
-            ["config", "urls" | "crl" | "ca"]
+            ["config", "urls" | "crl" | "ca" | "cluster" | "issuers" | "keys" | "auto-tidy"]
+            | ["root", "rotate", _]
+            | ["root", "replace"]
+            | ["issuer", _]
+            | ["issuer", _, "revoke"]
+            | ["issuers", "import", "cert" | "bundle"]
+            | ["keys", "generate", "internal"]
+            | ["key", _, ..]
             | ["root" | "intermediate", "generate", _]
             | ["issuers", "generate", "root" | "intermediate", _]
-            | ["intermediate", "set-signed"],
+            | ["intermediate", "set-signed" | "cross-sign"],
         ) => on("set key policy", "issuer"),
         _ => Need::Impossible,
     }

@@ -30,7 +30,7 @@ pub(crate) struct Args {
 pub(super) async fn run(context: &Context, args: Args) -> Done {
     let issuer = Issuer::new(context, &args.common, "x509", &[]).await?;
     let key = cluster_key(&issuer);
-    let info = request::unsigned(&key, args.subject, args.names.given(), args.ca).map_err(unencodable)?;
+    let info = request::unsigned(&key, args.subject, args.names.given(), args.ca, &[]).map_err(unencodable)?;
     let (signed, signature) = issuer.sign(&info.to_der().map_err(unencodable)?, None).await?;
     let pem = request::signed(&key, info, &signature).map_err(unencodable)?.to_pem(LineEnding::LF);
     issuer.deliver(&signed, json::Document::new(&pem.map_err(unencodable)?, None, None))

@@ -1,0 +1,163 @@
+//! The labels of the catalog entry `MOUNT/issuer` that hold issuers and keys.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use symbolon_client::Name;
+use symbolon_client::mounts::Mount;
+use symbolon_files::escape::excerpt;
+
+use super::config::Urls;
+use crate::engines::catalog::named;
+use crate::engines::error::{Result, bad};
+use crate::engines::settings::{Settings, split};
+
+/// Followed by the name of the default issuer's key, the label of its certificate and those above it. Release 0.3.0 reads no other.
+pub(super) const CHAIN: &str = "vault.chain:";
+/// Followed by an id, the label of an [`IssuerRecord`].
+pub(super) const ISSUER: &str = "vault.issuer:";
+/// Followed by an id, the label that says when that issuer was revoked. No other change writes it, and it outlasts a deletion.
+pub(super) const REVOKED: &str = "vault.revoked:";
+/// Starts the default issuer's chain if that has settings which release 0.3.0 would ignore. It refuses this block.
+pub(super) const CRITICAL_BLOCK: &str = "-----BEGIN CRITICAL SETTINGS-----\n-----END CRITICAL SETTINGS-----\n";
+/// Followed by the key's name in the cluster, the label of a [`KeyRecord`].
+pub(super) const KEY: &str = "vault.key:";
+
+pub(super) const DEFAULT: &str = "default";
+pub(super) const ISSUING: &str = "issuing-certificates";
+pub(super) const CRL_SIGNING: &str = "crl-signing";
+const READ_ONLY: &str = "read-only";
+const USAGES: [&str; 4] = [CRL_SIGNING, ISSUING, "ocsp-signing", READ_ONLY];
+const REFERENCE_BYTES: usize = 128;
+
+pub(super) fn entry_name(mount: &Mount) -> Result<Name> {
+    named(&format!("{}/", mount.path), "issuer")
+}
+
+/// Checks the name of an issuer or a key, which a path must be able to hold.
+pub(super) fn check_reference(parameter: &str, name: &str) -> Result<()> {
+    if name.len() > REFERENCE_BYTES || name.contains(|c: char| c == '/' || c.is_control()) {
+        return bad(format!("`{parameter}` has at most {REFERENCE_BYTES} bytes, and no `/` or control character"));
+    }
+    Ok(())
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct IssuerRecord {
+    /// In PEM.
+    pub(super) certificate: String,
+    /// The key's name in the cluster. It counts only while the mount has that key.
+    pub(super) key: Option<String>,
+    /// In seconds since 1970, from the label [`REVOKED`].
+    #[serde(skip)]
+    pub(super) revoked_s: Option<u64>,
+    #[serde(skip_serializing_if = "IssuerSettings::is_default")]
+    pub(super) settings: IssuerSettings,
+}
+
+impl Settings for IssuerRecord {
+    fn validate(&mut self) -> Result<()> {
+        self.settings.validate()
+    }
+}
+
+/// What happens to a lifetime that would outlast the issuer's certificate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Overrun {
+    Refuse,
+    Truncate,
+    Permit,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct IssuerSettings {
+    pub(super) issuer_name: String,
+    pub(super) usage: String,
+    pub(super) leaf_not_after_behavior: String,
+    /// Ids, its own first.
+    pub(super) manual_chain: Vec<String>,
+    issuing_certificates: Vec<String>,
+    crl_distribution_points: Vec<String>,
+    enable_aia_url_templating: bool,
+}
+
+impl Default for IssuerSettings {
+    fn default() -> Self {
+        Self {
+            issuer_name: String::new(),
+            usage: USAGES.join(","),
+            leaf_not_after_behavior: "err".to_owned(),
+            manual_chain: Vec::new(),
+            issuing_certificates: Vec::new(),
+            crl_distribution_points: Vec::new(),
+            enable_aia_url_templating: false,
+        }
+    }
+}
+
+impl Settings for IssuerSettings {
+    fn validate(&mut self) -> Result<()> {
+        let usages = BTreeSet::from_iter(split(&self.usage).chain([READ_ONLY]));
+        if let Some(unknown) = usages.iter().find(|usage| !USAGES.contains(usage)) {
+            return bad(format!("unknown `usage` {:?}: there are {}", excerpt(unknown), USAGES.join(", ")));
+        }
+        self.usage = Vec::from_iter(usages).join(",");
+        self.overrun()?;
+        check_reference("issuer_name", &self.issuer_name)
+    }
+
+    fn check_new(&self) -> Result<()> {
+        self.urls().as_ref().map_or(Ok(()), Urls::check_new)
+    }
+}
+
+impl IssuerSettings {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether an agent that does not know them would sign what they forbid, or issue with other URLs.
+    pub(super) fn is_critical(&self) -> bool {
+        !self.allows(ISSUING) || !self.allows(CRL_SIGNING) || self.urls().is_some()
+    }
+
+    pub(super) fn allows(&self, usage: &str) -> bool {
+        split(&self.usage).any(|allowed| allowed == usage)
+    }
+
+    pub(super) fn overrun(&self) -> Result<Overrun> {
+        match self.leaf_not_after_behavior.as_str() {
+            "" | "err" | "always_enforce_err" => Ok(Overrun::Refuse),
+            "truncate" => Ok(Overrun::Truncate),
+            "permit" => Ok(Overrun::Permit),
+            _ => bad("`leaf_not_after_behavior` is err, always_enforce_err, truncate or permit"),
+        }
+    }
+
+    /// Its own URLs, which replace all of the mount's.
+    pub(super) fn urls(&self) -> Option<Urls> {
+        let urls = Urls {
+            issuing_certificates: self.issuing_certificates.clone(),
+            crl_distribution_points: self.crl_distribution_points.clone(),
+            enable_templating: self.enable_aia_url_templating,
+        };
+        (!urls.issuing_certificates.is_empty() || !urls.crl_distribution_points.is_empty()).then_some(urls)
+    }
+}
+
+/// A key that the mount knows. That alone lets no agent sign with it.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct KeyRecord {
+    pub(super) key_name: String,
+    /// Whether its last request was for a cross-signed certificate, which does not replace the default issuer.
+    pub(super) is_cross_signing: bool,
+}
+
+impl Settings for KeyRecord {
+    fn validate(&mut self) -> Result<()> {
+        check_reference("key_name", &self.key_name)
+    }
+}
