@@ -29,12 +29,15 @@ install_packages() {
     mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run && wanted+=(openssh-server)
   fi
   have pkcs11-tool || wanted+=(opensc)
+  have p11tool || wanted+=(gnutls-bin)
+  have kzonesign || wanted+=(knot-dnssecutils)
+  have p11-kit || wanted+=(p11-kit)
   have osslsigncode || wanted+=(osslsigncode)
   have jarsigner || wanted+=(default-jdk-headless)
   ((${#engine[@]})) || wanted+=(libengine-pkcs11-openssl)
   # The tests start their own on loopback. Installing these must not open a port.
-  for service in prometheus nginx pgbouncer; do
-    ! PATH=$PATH:/usr/sbin have "$service" || continue
+  for service in prometheus nginx pgbouncer knot; do
+    ! PATH=$PATH:/usr/sbin have "${service/knot/knotd}" || continue
     printf 'masking %s.service, so that it stays off; unmask it to run one\n' "$service" >&2
     mkdir -p /etc/systemd/system && ln -sf /dev/null "/etc/systemd/system/$service.service"
     wanted+=("$service") services+=("$service")

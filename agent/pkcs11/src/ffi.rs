@@ -5,13 +5,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 #[allow(clippy::wildcard_imports, reason = "the names of the standard")]
 use cryptoki_sys::*;
+use rand_core::{OsRng, RngCore as _};
 
 use crate::Result;
-use crate::module::{self, MAX_SESSIONS, with_session, with_slot};
+use crate::info::{CRYPTOKI, module_info, slot_info, token_info};
+use crate::module::{self, Session, with_session, with_slot, with_token};
+use crate::operation::{self, Input, Operation, Producing};
 use crate::process::{self, with_module};
-
-const CRYPTOKI: CK_VERSION = CK_VERSION { major: 2, minor: 40 };
-const MAKER: &str = "Symbolon";
+use crate::wire::{Attributes, DATA_BYTES, Object, Request};
 
 /// The module's only exported symbol.
 ///
@@ -68,39 +69,41 @@ functions! {
             with_module(|_| unsafe { put(info, module_info()) })
         }
 
-        fn C_GetSlotList(_: CK_BBOOL, slots: *mut CK_SLOT_ID, count: *mut CK_ULONG) {
+        fn C_GetSlotList(with_tokens: CK_BBOOL, slots: *mut CK_SLOT_ID, count: *mut CK_ULONG) {
             // The list must not grow between the call for its length and the call that fetches it.
-            if slots.is_null() || with_module(|module| Ok(module.slots().is_empty()))? {
-                module::refresh()?;
+            if !with_module(|module| Ok(std::mem::replace(&mut module.was_asked, true)))? || slots.is_null() {
+                // A failure leaves the slots empty.
+                let _ = module::refresh();
             }
-            with_module(|module| unsafe { fill(&module.slots(), slots, count) })
+            with_module(|module| unsafe { fill(&module.slots(with_tokens != CK_FALSE), slots, count) })
         }
 
         fn C_GetSlotInfo(slot: CK_SLOT_ID, info: *mut CK_SLOT_INFO) {
-            with_slot(slot, |found| unsafe { put(info, slot_info(&found.label)) })
+            with_slot(slot, |found| unsafe { put(info, slot_info(found)) })
         }
 
         fn C_GetTokenInfo(slot: CK_SLOT_ID, info: *mut CK_TOKEN_INFO) {
-            with_slot(slot, |found| unsafe { put(info, token_info(slot, &found.label)) })
+            with_token(slot, |found| unsafe { put(info, token_info(slot, found)) })
         }
 
         fn C_GetMechanismList(slot: CK_SLOT_ID, mechanisms: *mut CK_MECHANISM_TYPE, count: *mut CK_ULONG) {
-            with_slot(slot, |found| unsafe { fill(&Vec::from_iter(found.mechanisms.keys().copied()), mechanisms, count) })
+            with_token(slot, |found| unsafe { fill(&Vec::from_iter(found.mechanisms.keys().copied()), mechanisms, count) })
         }
 
         fn C_GetMechanismInfo(slot: CK_SLOT_ID, mechanism: CK_MECHANISM_TYPE, info: *mut CK_MECHANISM_INFO) {
-            with_slot(slot, |found| {
+            with_token(slot, |found| {
                 let flags = *found.mechanisms.get(&mechanism).ok_or(CKR_MECHANISM_INVALID)?;
-                unsafe { put(info, CK_MECHANISM_INFO { ulMinKeySize: found.key_bits.0, ulMaxKeySize: found.key_bits.1, flags }) }
+                let (least, most) = if flags == CKF_DIGEST { (0, 0) } else { found.key_bits };
+                unsafe { put(info, CK_MECHANISM_INFO { ulMinKeySize: least, ulMaxKeySize: most, flags }) }
             })
         }
 
         fn C_OpenSession(slot: CK_SLOT_ID, flags: CK_FLAGS, _: *mut c_void, _: CK_NOTIFY, session: *mut CK_SESSION_HANDLE) {
-            with_slot(slot, |_| unsafe { put(session, CK_INVALID_HANDLE) })?;
+            with_token(slot, |_| unsafe { put(session, CK_INVALID_HANDLE) })?;
             if flags & CKF_SERIAL_SESSION == 0 {
                 return Err(CKR_SESSION_PARALLEL_NOT_SUPPORTED);
             }
-            // Some programs sign only in a read-write session, so one is granted although nothing can be written.
+            // Some programs sign only in a read-write session, so one is granted also if nothing can be written.
             with_module(|module| unsafe { put(session, module.open_session(slot, flags)?) })
         }
 
@@ -113,7 +116,7 @@ functions! {
         }
 
         fn C_GetSessionInfo(session: CK_SESSION_HANDLE, info: *mut CK_SESSION_INFO) {
-            with_session(session, |&mut module::Session { slot, flags, .. }| {
+            with_session(session, |&mut Session { slot, flags, .. }| {
                 let state = if flags & CKF_RW_SESSION == 0 { CKS_RO_USER_FUNCTIONS } else { CKS_RW_USER_FUNCTIONS };
                 unsafe { put(info, CK_SESSION_INFO { slotID: slot, state, flags, ulDeviceError: 0 }) }
             })
@@ -170,62 +173,183 @@ functions! {
         }
 
         fn C_SignInit(session: CK_SESSION_HANDLE, mechanism: *mut CK_MECHANISM, key: CK_OBJECT_HANDLE) {
-            let mechanism = unsafe { mechanism.as_ref() }.ok_or(CKR_ARGUMENTS_BAD)?;
-            let data_bytes = unsafe { check_parameter(mechanism) }?;
-            with_module(|module| module.begin_signing(session, (mechanism.mechanism, data_bytes), key))
+            let input = unsafe { input_for(mechanism) }?;
+            with_module(|module| module.begin_signing(session, input, key))
         }
 
         fn C_Sign(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG, signature: *mut CK_BYTE, length: *mut CK_ULONG) {
-            unsafe { sign(session, (data, bytes), signature, length) }
+            unsafe { produce(session, |session| &mut session.signing, (data, bytes), signature, length) }
         }
 
         fn C_SignUpdate(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG) {
-            with_session(session, |session| {
-                session.signing = Some(module::end(&mut session.signing)?.with(unsafe { slice(data, bytes) }?)?);
-                Ok(())
-            })
+            unsafe { update(session, |session| &mut session.signing, (data, bytes)) }
         }
 
         fn C_SignFinal(session: CK_SESSION_HANDLE, signature: *mut CK_BYTE, length: *mut CK_ULONG) {
-            unsafe { sign(session, (std::ptr::null_mut(), 0), signature, length) }
+            unsafe { produce(session, |session| &mut session.signing, NO_DATA, signature, length) }
+        }
+
+        fn C_VerifyInit(session: CK_SESSION_HANDLE, mechanism: *mut CK_MECHANISM, key: CK_OBJECT_HANDLE) {
+            let input = unsafe { input_for(mechanism) }?;
+            with_module(|module| module.begin_verifying(session, input, key))
+        }
+
+        fn C_Verify(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG, signature: *mut CK_BYTE, length: CK_ULONG) {
+            unsafe { take_with(session, |session| &mut session.verifying, (data, bytes))?.finish(slice(signature, length)?) }
+        }
+
+        fn C_VerifyUpdate(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG) {
+            unsafe { update(session, |session| &mut session.verifying, (data, bytes)) }
+        }
+
+        fn C_VerifyFinal(session: CK_SESSION_HANDLE, signature: *mut CK_BYTE, length: CK_ULONG) {
+            unsafe { take_with(session, |session| &mut session.verifying, NO_DATA)?.finish(slice(signature, length)?) }
+        }
+
+        fn C_DigestInit(session: CK_SESSION_HANDLE, mechanism: *mut CK_MECHANISM) {
+            let hasher = operation::hasher(unsafe { input_for(mechanism) }?.mechanism)?;
+            with_session(session, |session| module::begin(&mut session.digesting, hasher))
+        }
+
+        fn C_Digest(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG, digest: *mut CK_BYTE, length: *mut CK_ULONG) {
+            unsafe { produce(session, |session| &mut session.digesting, (data, bytes), digest, length) }
+        }
+
+        fn C_DigestUpdate(session: CK_SESSION_HANDLE, data: *mut CK_BYTE, bytes: CK_ULONG) {
+            unsafe { update(session, |session| &mut session.digesting, (data, bytes)) }
+        }
+
+        fn C_DigestFinal(session: CK_SESSION_HANDLE, digest: *mut CK_BYTE, length: *mut CK_ULONG) {
+            unsafe { produce(session, |session| &mut session.digesting, NO_DATA, digest, length) }
+        }
+
+        fn C_SeedRandom(session: CK_SESSION_HANDLE, _: *mut CK_BYTE, _: CK_ULONG) {
+            with_session(session, |_| Err(CKR_RANDOM_SEED_NOT_SUPPORTED))
+        }
+
+        fn C_GenerateRandom(session: CK_SESSION_HANDLE, random: *mut CK_BYTE, bytes: CK_ULONG) {
+            with_session(session, |_| Ok(()))?;
+            OsRng.try_fill_bytes(unsafe { slice_mut(random, bytes) }?).map_err(|_| CKR_DEVICE_ERROR)
+        }
+
+        fn C_GenerateKeyPair(
+            session: CK_SESSION_HANDLE,
+            mechanism: *mut CK_MECHANISM,
+            public: *mut CK_ATTRIBUTE,
+            public_count: CK_ULONG,
+            private: *mut CK_ATTRIBUTE,
+            private_count: CK_ULONG,
+            public_key: *mut CK_OBJECT_HANDLE,
+            private_key: *mut CK_OBJECT_HANDLE
+        ) {
+            let mechanism = unsafe { input_for(mechanism) }?.mechanism;
+            let public = unsafe { attributes(public, public_count) }?;
+            let private = unsafe { attributes(private, private_count) }?;
+            let handles = [public_key, private_key];
+            handles.into_iter().try_for_each(|handle| unsafe { put(handle, CK_INVALID_HANDLE) })?;
+            let pair: [Object; 2] = module::change(session, |_, slot| Ok(Request::Generate { slot, mechanism, public, private }))?;
+            with_module(|module| {
+                handles.into_iter().zip(pair).try_for_each(|(handle, object)| unsafe { put(handle, module.adopt(session, object)?) })
+            })
+        }
+
+        fn C_CreateObject(session: CK_SESSION_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG, handle: *mut CK_OBJECT_HANDLE) {
+            let template = unsafe { attributes(template, count) }?;
+            unsafe { put(handle, CK_INVALID_HANDLE) }?;
+            let object = module::change(session, |_, slot| Ok(Request::Create { slot, template }))?;
+            with_module(|module| unsafe { put(handle, module.adopt(session, object)?) })
+        }
+
+        fn C_SetAttributeValue(session: CK_SESSION_HANDLE, handle: CK_OBJECT_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG) {
+            let template = unsafe { attributes(template, count) }?;
+            module::change::<()>(session, |module, _| {
+                Ok(Request::Modify { object: module.unique_id(session, handle)?, template: template.clone() })
+            })?;
+            with_module(|module| module.amend(session, handle, template))
+        }
+
+        fn C_DestroyObject(session: CK_SESSION_HANDLE, handle: CK_OBJECT_HANDLE) {
+            module::change::<()>(session, |module, _| Ok(Request::Destroy { object: module.unique_id(session, handle)? }))?;
+            with_module(|module| {
+                module.forget(handle);
+                Ok(())
+            })
         }
     }
     unsupported {
         unsupported1(A): C_GetFunctionStatus, C_CancelFunction;
-        unsupported2(A, B): C_DestroyObject, C_DigestInit, C_DigestKey;
+        unsupported2(A, B): C_DigestKey;
         unsupported3(A, B, C): C_InitPIN, C_GetOperationState, C_GetObjectSize, C_EncryptInit, C_EncryptFinal,
-            C_DecryptInit, C_DecryptFinal, C_DigestUpdate, C_DigestFinal, C_SignRecoverInit, C_VerifyInit,
-            C_VerifyUpdate, C_VerifyFinal, C_VerifyRecoverInit, C_SeedRandom, C_GenerateRandom, C_WaitForSlotEvent;
-        unsupported4(A, B, C, D): C_InitToken, C_CreateObject, C_SetAttributeValue;
+            C_DecryptInit, C_DecryptFinal, C_SignRecoverInit, C_VerifyRecoverInit, C_WaitForSlotEvent;
+        unsupported4(A, B, C, D): C_InitToken;
         unsupported5(A, B, C, D, E): C_SetPIN, C_SetOperationState, C_CopyObject, C_Encrypt, C_EncryptUpdate,
-            C_Decrypt, C_DecryptUpdate, C_Digest, C_SignRecover, C_Verify, C_VerifyRecover, C_DigestEncryptUpdate,
+            C_Decrypt, C_DecryptUpdate, C_SignRecover, C_VerifyRecover, C_DigestEncryptUpdate,
             C_DecryptDigestUpdate, C_SignEncryptUpdate, C_DecryptVerifyUpdate, C_GenerateKey;
         unsupported6(A, B, C, D, E, F): C_WrapKey, C_DeriveKey;
-        unsupported8(A, B, C, D, E, F, G, H): C_GenerateKeyPair, C_UnwrapKey;
+        unsupported8(A, B, C, D, E, F, G, H): C_UnwrapKey;
     }
 }
 
-/// Signs the data so far and `data`, whose buffer may also take the signature. A call that only learns the length leaves the
+/// A caller's bytes, and their number.
+type Data = (*mut CK_BYTE, CK_ULONG);
+/// Where a session has an operation of one kind.
+type Place<O> = fn(&mut Session) -> &mut Option<O>;
+
+const NO_DATA: Data = (std::ptr::null_mut(), 0);
+
+/// Ends an operation, and adds data to it. Hashing may take long, so it holds no lock.
+unsafe fn take_with<O: Operation>(session: CK_SESSION_HANDLE, place: Place<O>, (data, bytes): Data) -> Result<O> {
+    let mut operation = with_session(session, |session| module::end(place(session)))?;
+    operation.add(unsafe { slice(data, bytes) }?)?;
+    Ok(operation)
+}
+
+/// Adds data to an operation. An error ends it.
+unsafe fn update<O: Operation>(session: CK_SESSION_HANDLE, place: Place<O>, data: Data) -> Result {
+    let operation = unsafe { take_with(session, place, data) }?;
+    with_session(session, |session| module::begin(place(session), operation))
+}
+
+/// Finishes an operation with `data`, whose buffer may also take the output. A call that only learns the length leaves the
 /// operation active; any other ends it.
-unsafe fn sign(
+unsafe fn produce<O: Producing>(
     session: CK_SESSION_HANDLE,
-    (data, bytes): (*mut CK_BYTE, CK_ULONG),
-    signature: *mut CK_BYTE,
+    place: Place<O>,
+    data: Data,
+    output: *mut CK_BYTE,
     length: *mut CK_ULONG,
 ) -> Result {
-    let signing = with_session(session, |session| {
-        let signing = module::end(&mut session.signing)?;
-        let last = unsafe { slice(data, bytes) }?;
+    let has_room = with_session(session, |session| {
+        let operation = module::end(place(session))?;
         let room = unsafe { length.as_mut() }.ok_or(CKR_ARGUMENTS_BAD)?;
-        let needed = signing.signer.signature_bytes as CK_ULONG;
-        if !signature.is_null() && *room >= needed {
-            return signing.with(last).map(Some);
-        }
-        session.signing = Some(signing);
-        *room = needed;
-        if signature.is_null() { Ok(None) } else { Err(CKR_BUFFER_TOO_SMALL) }
+        let needed = operation.output_bytes() as CK_ULONG;
+        *place(session) = Some(operation);
+        Ok(std::mem::replace(room, needed) >= needed)
     })?;
-    signing.map_or(Ok(()), |signing| unsafe { fill(&signing.finish()?, signature, length) })
+    match has_room {
+        _ if output.is_null() => Ok(()),
+        false => Err(CKR_BUFFER_TOO_SMALL),
+        true => unsafe { fill(&take_with(session, place, data)?.finish()?, output, length) },
+    }
+}
+
+/// Copies a template for the agent.
+unsafe fn attributes(template: *mut CK_ATTRIBUTE, count: CK_ULONG) -> Result<Attributes> {
+    let mut all = Attributes::new();
+    let mut room = DATA_BYTES / 2;
+    for given in unsafe { slice(template, count) }? {
+        let value: &[u8] = unsafe { slice(given.pValue.cast(), given.ulValueLen) }?;
+        room = room.checked_sub(value.len() + size_of::<CK_ATTRIBUTE>()).ok_or(CKR_ATTRIBUTE_VALUE_INVALID)?;
+        if all.insert(given.type_, value.to_vec()).is_some_and(|earlier| earlier != value) {
+            return Err(CKR_TEMPLATE_INCONSISTENT);
+        }
+    }
+    Ok(all)
+}
+
+unsafe fn input_for(mechanism: *mut CK_MECHANISM) -> Result<Input> {
+    let mechanism = unsafe { mechanism.as_ref() }.ok_or(CKR_ARGUMENTS_BAD)?;
+    Ok(Input::new(mechanism.mechanism, unsafe { check_parameter(mechanism) }?))
 }
 
 /// The parameters of PSS that the cluster signs with: a mechanism that hashes, its hash, its mask and its salt.
@@ -303,60 +427,6 @@ unsafe fn slice_mut<'a, T>(start: *mut T, count: CK_ULONG) -> Result<&'a mut [T]
         0 => &mut [],
         count => unsafe { std::slice::from_raw_parts_mut(start, count) },
     })
-}
-
-/// A text field, padded with blanks.
-fn padded<const N: usize>(text: &str) -> [u8; N] {
-    std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(b' '))
-}
-
-fn release() -> CK_VERSION {
-    let [major, minor] =
-        [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR")].map(|part| part.parse().unwrap_or(0));
-    CK_VERSION { major, minor }
-}
-
-fn module_info() -> CK_INFO {
-    CK_INFO {
-        cryptokiVersion: CRYPTOKI,
-        manufacturerID: padded(MAKER),
-        flags: 0,
-        libraryDescription: padded("Symbolon threshold keys"),
-        libraryVersion: release(),
-    }
-}
-
-fn slot_info(label: &str) -> CK_SLOT_INFO {
-    CK_SLOT_INFO {
-        slotDescription: padded(&format!("{MAKER} {label} keys")),
-        manufacturerID: padded(MAKER),
-        flags: CKF_TOKEN_PRESENT,
-        hardwareVersion: release(),
-        firmwareVersion: release(),
-    }
-}
-
-fn token_info(slot: CK_SLOT_ID, label: &str) -> CK_TOKEN_INFO {
-    CK_TOKEN_INFO {
-        label: padded(label),
-        manufacturerID: padded(MAKER),
-        model: padded("symbolon-agent"),
-        serialNumber: padded(&slot.to_string()),
-        flags: CKF_TOKEN_INITIALIZED | CKF_USER_PIN_INITIALIZED | CKF_WRITE_PROTECTED,
-        ulMaxSessionCount: MAX_SESSIONS,
-        ulSessionCount: CK_UNAVAILABLE_INFORMATION,
-        ulMaxRwSessionCount: MAX_SESSIONS,
-        ulRwSessionCount: CK_UNAVAILABLE_INFORMATION,
-        ulMaxPinLen: 255,
-        ulMinPinLen: 0,
-        ulTotalPublicMemory: CK_UNAVAILABLE_INFORMATION,
-        ulFreePublicMemory: CK_UNAVAILABLE_INFORMATION,
-        ulTotalPrivateMemory: CK_UNAVAILABLE_INFORMATION,
-        ulFreePrivateMemory: CK_UNAVAILABLE_INFORMATION,
-        hardwareVersion: release(),
-        firmwareVersion: release(),
-        utcTime: padded(""),
-    }
 }
 
 #[cfg(test)]

@@ -1,33 +1,43 @@
-//! Tokens, objects and sessions.
+//! Tokens and sessions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cryptoki_sys::{
-    CK_ATTRIBUTE_TYPE, CK_FLAGS, CK_MECHANISM_TYPE, CK_OBJECT_HANDLE, CK_SESSION_HANDLE, CK_SLOT_ID, CK_ULONG, CKA_ID,
-    CKR_DATA_LEN_RANGE, CKR_GENERAL_ERROR, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_KEY_HANDLE_INVALID,
-    CKR_MECHANISM_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_OPERATION_ACTIVE, CKR_OPERATION_NOT_INITIALIZED,
-    CKR_SESSION_COUNT, CKR_SESSION_HANDLE_INVALID, CKR_SLOT_ID_INVALID,
-};
+#[allow(clippy::wildcard_imports, reason = "the names of the standard")]
+use cryptoki_sys::*;
+use serde::de::DeserializeOwned;
 
+use crate::objects::Objects;
+use crate::operation::{HASHES, Hasher, Input, Signing, Verifying};
 use crate::process::with_module;
-use crate::wire::{DATA_BYTES, Object, Request, Signer, Token};
+use crate::wire::{Attributes, Object, Request, Token};
 use crate::{Result, agent};
 
 /// How long a list of objects is used. Programs search several times for each key.
 const LIST_TTL: Duration = Duration::from_secs(1);
+/// While other threads keep changing a token, a search then makes do with the last list and their changes.
+const LIST_ATTEMPTS: usize = 3;
 pub(crate) const MAX_SESSIONS: CK_ULONG = 16_384;
+/// The slots that an agent may fill. Without an agent they are there, and empty.
+const SLOTS: std::ops::Range<CK_SLOT_ID> = 0..4;
+/// The length of a signature of ECDSA and of EdDSA.
+const CURVE_SIGNATURE_BYTES: usize = 64;
 
 pub(crate) struct Module {
     socket: PathBuf,
+    /// When the agent last listed its tokens; none after a change.
     listed: Option<Instant>,
-    /// A slot stays, empty, when its last key goes.
+    /// Whether the agent has ever listed them. From then on its tokens stay: Java never takes back one that was removed.
+    has_answered: bool,
+    /// Whether a program has asked for the slots.
+    pub(crate) was_asked: bool,
+    /// How many changes this process has asked for.
+    changes: u64,
+    /// A token stays, empty, when its last key goes.
     slots: BTreeMap<CK_SLOT_ID, Slot>,
-    /// Every object that was ever listed, so that a handle never changes its meaning.
-    objects: BTreeMap<CK_OBJECT_HANDLE, (CK_SLOT_ID, Arc<Object>)>,
-    handles: HashMap<(CK_SLOT_ID, Arc<Object>), CK_OBJECT_HANDLE>,
+    objects: Objects,
     sessions: BTreeMap<CK_SESSION_HANDLE, Session>,
     last_session: CK_SESSION_HANDLE,
 }
@@ -39,74 +49,108 @@ pub(crate) struct Slot {
     objects: Vec<CK_OBJECT_HANDLE>,
 }
 
+impl Slot {
+    pub(crate) fn is_writable(&self) -> bool {
+        self.mechanisms.values().any(|flags| flags & CKF_GENERATE_KEY_PAIR != 0)
+    }
+}
+
+#[derive(Default)]
 pub(crate) struct Session {
     pub(crate) slot: CK_SLOT_ID,
     pub(crate) flags: CK_FLAGS,
     /// The rest of a search.
     pub(crate) found: Option<std::vec::IntoIter<CK_OBJECT_HANDLE>>,
     pub(crate) signing: Option<Signing>,
+    pub(crate) verifying: Option<Verifying>,
+    pub(crate) digesting: Option<Hasher>,
 }
 
-/// A signature in progress.
-pub(crate) struct Signing {
-    pub(crate) signer: Signer,
-    mechanism: CK_MECHANISM_TYPE,
-    /// The length that the data must have, if the parameters state it.
-    data_bytes: Option<usize>,
-    data: Vec<u8>,
-}
-
-impl Signing {
-    pub(crate) fn with(mut self, data: &[u8]) -> Result<Self> {
-        if data.len() > DATA_BYTES - self.data.len() {
-            return Err(CKR_DATA_LEN_RANGE);
-        }
-        self.data.extend_from_slice(data);
-        Ok(self)
-    }
-
-    /// Asks the agent for the signature.
-    pub(crate) fn finish(self) -> Result<Vec<u8>> {
-        if self.data_bytes.is_some_and(|length| length != self.data.len()) {
-            return Err(CKR_DATA_LEN_RANGE);
-        }
-        let Self { signer, mechanism, data, .. } = self;
-        let socket = with_module(|module| Ok(module.socket.clone()))?;
-        let length = signer.signature_bytes;
-        let signature: Vec<u8> = agent::call(&socket, &Request::Sign { signer, mechanism, data })?;
-        if signature.len() == length { Ok(signature) } else { Err(CKR_GENERAL_ERROR) }
-    }
+/// Calls the agent, without the lock.
+pub(crate) fn ask<T: DeserializeOwned>(request: &Request) -> Result<T> {
+    agent::call(&with_module(|module| Ok(module.socket.clone()))?, request)
 }
 
 /// Asks the agent for its tokens, unless it has just listed them.
 pub(crate) fn refresh() -> Result {
     let is_current = |module: &Module| module.listed.is_some_and(|at| at.elapsed() < LIST_TTL);
-    let Some(socket) = with_module(|module| Ok((!is_current(module)).then(|| module.socket.clone())))? else {
-        return Ok(());
-    };
-    let tokens = agent::call(&socket, &Request::List)?;
-    with_module(|module| {
-        module.replace_tokens(tokens);
-        Ok(())
+    for _ in 0..LIST_ATTEMPTS {
+        let Some(changes) = with_module(|module| Ok((!is_current(module)).then_some(module.changes)))? else { break };
+        let tokens = ask(&Request::List)?;
+        // A list from before another thread's change would undo that.
+        if with_module(|module| Ok((module.changes == changes).then(|| module.replace_tokens(tokens))))?.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Runs work on a slot, which may be empty. A program may name one without listing them first.
+pub(crate) fn with_slot<T>(slot: CK_SLOT_ID, work: impl FnOnce(Option<&Slot>) -> Result<T>) -> Result<T> {
+    if !with_module(|module| Ok(module.slots.contains_key(&slot)))? {
+        // A failure leaves the slot empty. An error would make p11-kit hide the tokens of every other module.
+        let _ = refresh();
+    }
+    with_module(|module| match module.slots.get(&slot) {
+        None if !SLOTS.contains(&slot) => Err(CKR_SLOT_ID_INVALID),
+        token => work(token),
     })
 }
 
-/// Runs work on a slot. A program may name one without listing them first.
-pub(crate) fn with_slot<T>(slot: CK_SLOT_ID, work: impl FnOnce(&Slot) -> Result<T>) -> Result<T> {
-    if !with_module(|module| Ok(module.slots.contains_key(&slot)))? {
-        refresh()?;
-    }
-    with_module(|module| work(module.slots.get(&slot).ok_or(CKR_SLOT_ID_INVALID)?))
+pub(crate) fn with_token<T>(slot: CK_SLOT_ID, work: impl FnOnce(&Slot) -> Result<T>) -> Result<T> {
+    with_slot(slot, |token| work(token.ok_or(CKR_TOKEN_NOT_PRESENT)?))
 }
 
 pub(crate) fn with_session<T>(session: CK_SESSION_HANDLE, work: impl FnOnce(&mut Session) -> Result<T>) -> Result<T> {
     with_module(|module| work(module.session(session)?))
 }
 
+/// Has the agent change the token of a session. `request` gets its slot.
+pub(crate) fn change<T: DeserializeOwned>(
+    session: CK_SESSION_HANDLE,
+    request: impl FnOnce(&mut Module, CK_SLOT_ID) -> Result<Request>,
+) -> Result<T> {
+    let request = with_module(|module| {
+        let &mut Session { slot, flags, .. } = module.session(session)?;
+        if !module.slots.get(&slot).is_some_and(Slot::is_writable) {
+            return Err(CKR_TOKEN_WRITE_PROTECTED);
+        }
+        if flags & CKF_RW_SESSION == 0 { Err(CKR_SESSION_READ_ONLY) } else { request(module, slot) }
+    })?;
+    let reply = ask(&request);
+    // One that has failed may have taken effect too.
+    with_module(|module| {
+        module.listed = None;
+        module.changes += 1;
+        reply
+    })
+}
+
+/// Adds what the module does itself, or with other requests, to the mechanisms that an agent lists.
+fn all_mechanisms(mut mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>) -> BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS> {
+    mechanisms.values_mut().filter(|flags| **flags & CKF_SIGN != 0).for_each(|flags| *flags |= CKF_VERIFY);
+    for hash in &HASHES {
+        mechanisms.insert(hash.digest, CKF_DIGEST);
+        if let Some(&flags) = mechanisms.get(&CKM_ECDSA) {
+            mechanisms.insert(hash.ecdsa, flags);
+        }
+    }
+    mechanisms
+}
+
 impl Module {
     pub(crate) fn new() -> Self {
-        let (slots, objects, handles, sessions) = Default::default();
-        Self { socket: agent::DEFAULT_SOCKET.into(), listed: None, slots, objects, handles, sessions, last_session: 0 }
+        Self {
+            socket: agent::DEFAULT_SOCKET.into(),
+            listed: None,
+            has_answered: false,
+            was_asked: false,
+            changes: 0,
+            slots: BTreeMap::new(),
+            objects: Objects::default(),
+            sessions: BTreeMap::new(),
+            last_session: 0,
+        }
     }
 
     /// Ends all sessions. A child keeps its parent's socket if, like a worker of nginx, it has lost the variable.
@@ -120,22 +164,18 @@ impl Module {
     fn replace_tokens(&mut self, tokens: Vec<Token>) {
         self.slots.values_mut().for_each(|slot| slot.objects.clear());
         for Token { slot, label, mechanisms, key_bits, objects } in tokens {
-            let objects = objects.into_iter().map(|object| self.handle_of(slot, Arc::new(object))).collect();
-            self.slots.insert(slot, Slot { label, mechanisms, key_bits, objects });
+            let objects = objects.into_iter().map(|object| self.objects.insert(slot, object)).collect();
+            self.slots.insert(slot, Slot { label, mechanisms: all_mechanisms(mechanisms), key_bits, objects });
         }
         self.listed = Some(Instant::now());
+        self.has_answered = true;
     }
 
-    fn handle_of(&mut self, slot: CK_SLOT_ID, object: Arc<Object>) -> CK_OBJECT_HANDLE {
-        let next = self.objects.last_key_value().map_or(1, |(last, _)| last + 1);
-        *self.handles.entry((slot, object)).or_insert_with_key(|entry| {
-            self.objects.insert(next, entry.clone());
-            next
-        })
-    }
-
-    pub(crate) fn slots(&self) -> Vec<CK_SLOT_ID> {
-        self.slots.keys().copied().collect()
+    pub(crate) fn slots(&self, only_with_tokens: bool) -> Vec<CK_SLOT_ID> {
+        match self.has_answered {
+            false => SLOTS.filter(|_| !only_with_tokens).collect(),
+            true => self.slots.keys().copied().collect(),
+        }
     }
 
     pub(crate) fn open_session(&mut self, slot: CK_SLOT_ID, flags: CK_FLAGS) -> Result<CK_SESSION_HANDLE> {
@@ -143,7 +183,7 @@ impl Module {
             return Err(CKR_SESSION_COUNT);
         }
         self.last_session += 1;
-        self.sessions.insert(self.last_session, Session { slot, flags, found: None, signing: None });
+        self.sessions.insert(self.last_session, Session { slot, flags, ..Session::default() });
         Ok(self.last_session)
     }
 
@@ -153,7 +193,7 @@ impl Module {
 
     pub(crate) fn close_sessions(&mut self, slot: CK_SLOT_ID) -> Result {
         self.sessions.retain(|_, session| session.slot != slot);
-        if self.slots.contains_key(&slot) { Ok(()) } else { Err(CKR_SLOT_ID_INVALID) }
+        if SLOTS.contains(&slot) || self.slots.contains_key(&slot) { Ok(()) } else { Err(CKR_SLOT_ID_INVALID) }
     }
 
     fn session(&mut self, session: CK_SESSION_HANDLE) -> Result<&mut Session> {
@@ -163,8 +203,37 @@ impl Module {
     /// An object on the token of a session.
     pub(crate) fn object(&mut self, session: CK_SESSION_HANDLE, object: CK_OBJECT_HANDLE) -> Result<Arc<Object>> {
         let slot = self.session(session)?.slot;
-        let found = self.objects.get(&object).filter(|(own, _)| *own == slot);
-        found.map(|(_, object)| Arc::clone(object)).ok_or(CKR_OBJECT_HANDLE_INVALID)
+        self.objects.get(slot, object).cloned().ok_or(CKR_OBJECT_HANDLE_INVALID)
+    }
+
+    /// What the agent calls an object that can be changed.
+    pub(crate) fn unique_id(&mut self, session: CK_SESSION_HANDLE, object: CK_OBJECT_HANDLE) -> Result<Vec<u8>> {
+        self.object(session, object)?.attributes.get(&CKA_UNIQUE_ID).cloned().ok_or(CKR_ACTION_PROHIBITED)
+    }
+
+    /// Takes an object that the agent has made or changed.
+    pub(crate) fn adopt(&mut self, session: CK_SESSION_HANDLE, object: Object) -> Result<CK_OBJECT_HANDLE> {
+        let slot = self.session(session)?.slot;
+        let handle = self.objects.insert(slot, object);
+        if let Some(token) = self.slots.get_mut(&slot).filter(|token| !token.objects.contains(&handle)) {
+            token.objects.push(handle);
+        }
+        Ok(handle)
+    }
+
+    pub(crate) fn amend(
+        &mut self,
+        session: CK_SESSION_HANDLE,
+        object: CK_OBJECT_HANDLE,
+        changed: Attributes,
+    ) -> Result {
+        let mut object = Object::clone(&*self.object(session, object)?);
+        object.attributes.extend(changed);
+        self.adopt(session, object).map(drop)
+    }
+
+    pub(crate) fn forget(&mut self, object: CK_OBJECT_HANDLE) {
+        self.objects.remove(object);
     }
 
     pub(crate) fn begin_search(
@@ -175,36 +244,57 @@ impl Module {
         let slot = self.session(session)?.slot;
         let has =
             |object: &Object, (kind, value): &(_, &[u8])| object.attributes.get(kind).is_some_and(|own| own == value);
-        let matches = |handle: &CK_OBJECT_HANDLE| {
-            self.objects.get(handle).is_some_and(|(_, object)| template.iter().all(|wanted| has(object, wanted)))
+        let matching = |handle: &CK_OBJECT_HANDLE| {
+            self.objects.get(slot, *handle).filter(|object| template.iter().all(|wanted| has(object, wanted)))
         };
-        let mut found =
-            Vec::from_iter(self.slots.get(&slot).iter().flat_map(|slot| &slot.objects).copied().filter(matches));
+        let listed = self.slots.get(&slot).into_iter().flat_map(|slot| &slot.objects).copied();
+        let mut found = Vec::from_iter(listed.filter(|handle| matching(handle).is_some()));
         // After a fork, OpenSSL's engine finds its key again by id. That version may still sign, although it was rotated.
         if found.is_empty() && template.iter().any(|(kind, _)| *kind == CKA_ID) {
-            let keys = self.objects.iter().filter(|(_, (own, object))| *own == slot && object.signer.is_some());
-            found.extend(keys.map(|(handle, _)| *handle).find(matches));
+            found
+                .extend(self.objects.handles().find(|handle| matching(handle).is_some_and(|key| key.signer.is_some())));
         }
         begin(&mut self.session(session)?.found, found.into_iter())
     }
 
-    pub(crate) fn begin_signing(
+    /// A key of a session's token, for a mechanism that has a flag.
+    fn key(
         &mut self,
         session: CK_SESSION_HANDLE,
-        (mechanism, data_bytes): (CK_MECHANISM_TYPE, Option<usize>),
         key: CK_OBJECT_HANDLE,
-    ) -> Result {
+        mechanism: CK_MECHANISM_TYPE,
+        flag: CK_FLAGS,
+    ) -> Result<Arc<Object>> {
         let slot = self.session(session)?.slot;
         let key = self.object(session, key).map_err(|_| CKR_KEY_HANDLE_INVALID)?;
-        let signer = key.signer.clone().ok_or(CKR_KEY_FUNCTION_NOT_PERMITTED)?;
-        if !self.slots.get(&slot).is_some_and(|slot| slot.mechanisms.contains_key(&mechanism)) {
-            return Err(CKR_MECHANISM_INVALID);
+        let attribute = if flag == CKF_SIGN { CKA_SIGN } else { CKA_VERIFY };
+        if key.attributes.get(&attribute).is_none_or(|value| *value != [CK_TRUE]) {
+            return Err(CKR_KEY_FUNCTION_NOT_PERMITTED);
         }
-        begin(&mut self.session(session)?.signing, Signing { signer, mechanism, data_bytes, data: Vec::new() })
+        let flags = self.slots.get(&slot).and_then(|slot| slot.mechanisms.get(&mechanism));
+        flags.filter(|flags| *flags & flag != 0).map(|_| key).ok_or(CKR_MECHANISM_INVALID)
+    }
+
+    pub(crate) fn begin_signing(&mut self, session: CK_SESSION_HANDLE, input: Input, key: CK_OBJECT_HANDLE) -> Result {
+        let key = self.key(session, key, input.mechanism, CKF_SIGN)?;
+        let signer = key.signer.clone().ok_or(CKR_KEY_FUNCTION_NOT_PERMITTED)?;
+        begin(&mut self.session(session)?.signing, Signing { signer, input })
+    }
+
+    pub(crate) fn begin_verifying(
+        &mut self,
+        session: CK_SESSION_HANDLE,
+        input: Input,
+        key: CK_OBJECT_HANDLE,
+    ) -> Result {
+        let key = self.key(session, key, input.mechanism, CKF_VERIFY)?;
+        let public_key = key.attributes.get(&CKA_PUBLIC_KEY_INFO).cloned().ok_or(CKR_KEY_FUNCTION_NOT_PERMITTED)?;
+        let signature_bytes = key.attributes.get(&CKA_MODULUS).map_or(CURVE_SIGNATURE_BYTES, Vec::len);
+        begin(&mut self.session(session)?.verifying, Verifying { public_key, signature_bytes, input })
     }
 }
 
-fn begin<T>(active: &mut Option<T>, operation: T) -> Result {
+pub(crate) fn begin<T>(active: &mut Option<T>, operation: T) -> Result {
     if active.is_some() {
         return Err(CKR_OPERATION_ACTIVE);
     }

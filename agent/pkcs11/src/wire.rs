@@ -11,17 +11,21 @@ use serde::{Deserialize, Serialize};
 
 /// The first byte of a message.
 const VERSION: u8 = 1;
-/// The most data that one signature covers.
+/// The most data in one request. Of a longer message, the module sends the digest.
 pub const DATA_BYTES: usize = 1 << 20;
 /// The longest request.
-pub const REQUEST_BYTES: u64 = DATA_BYTES as u64 + 1024;
+pub const REQUEST_BYTES: u64 = DATA_BYTES as u64 + 4096;
 /// The longest reply.
 pub const REPLY_BYTES: u64 = 16 << 20;
 
 /// How long both ends wait for a call to finish. It allows for an ECDSA set-up.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// What the module asks. The reply is a `Result` with a [`Refusal`].
+/// Each value as the caller gives or gets it. Both ends run on one machine, so numbers are in its byte order.
+pub type Attributes = BTreeMap<CK_ATTRIBUTE_TYPE, Vec<u8>>;
+
+/// What the module asks. The reply is a `Result` with a [`Refusal`]. A running program may have an older module, so variants are
+/// only added, at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// For a list of [`Token`]s.
@@ -34,6 +38,47 @@ pub enum Request {
         mechanism: CK_MECHANISM_TYPE,
         /// The message or digest.
         data: Vec<u8>,
+    },
+    /// For whether a signature is valid.
+    Verify {
+        /// The key, as a SubjectPublicKeyInfo.
+        public_key: Vec<u8>,
+        /// One of its token's mechanisms.
+        mechanism: CK_MECHANISM_TYPE,
+        /// The message or digest.
+        data: Vec<u8>,
+        /// The signature.
+        signature: Vec<u8>,
+    },
+    /// For a new key, as its public and its private [`Object`].
+    Generate {
+        /// Its token.
+        slot: CK_SLOT_ID,
+        /// One of that token's mechanisms.
+        mechanism: CK_MECHANISM_TYPE,
+        /// The template of the public key.
+        public: Attributes,
+        /// That of the private key.
+        private: Attributes,
+    },
+    /// For a certificate to be stored, as an [`Object`].
+    Create {
+        /// Its token.
+        slot: CK_SLOT_ID,
+        /// Its attributes.
+        template: Attributes,
+    },
+    /// For a change of attributes, with nothing in reply.
+    Modify {
+        /// Its `CKA_UNIQUE_ID`.
+        object: Vec<u8>,
+        /// The new values.
+        template: Attributes,
+    },
+    /// For the removal of an object, with nothing in reply.
+    Destroy {
+        /// Its `CKA_UNIQUE_ID`.
+        object: Vec<u8>,
     },
 }
 
@@ -64,8 +109,8 @@ pub struct Token {
 /// A key or certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Object {
-    /// Each value as the caller gets it. Both ends run on one machine, so numbers are in its byte order.
-    pub attributes: BTreeMap<CK_ATTRIBUTE_TYPE, Vec<u8>>,
+    /// Only an object that can be changed has `CKA_UNIQUE_ID`.
+    pub attributes: Attributes,
     /// Set for a private key.
     pub signer: Option<Signer>,
 }

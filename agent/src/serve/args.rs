@@ -10,6 +10,7 @@ use symbolon_files::secret::SecretFile;
 use symbolon_protocol::id::ClusterId;
 
 use super::init;
+use crate::api::pkcs11;
 
 /// Lets ssh, git, TLS servers, PKCS#11 programs, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
@@ -36,6 +37,9 @@ pub(crate) struct Args {
     /// Create the socket of --pkcs11 with mode 0660, so that members of the agent's group can sign
     #[arg(long, requires = "pkcs11")]
     pub(super) pkcs11_group: bool,
+    /// Let programs of --pkcs11 generate and destroy keys and store certificates, under names that start with this, such as dnssec/
+    #[arg(long, value_name = "PREFIX/", requires = "pkcs11", conflicts_with = "keys", value_parser = pkcs11::parse_prefix)]
+    pub(super) pkcs11_generate: Option<String>,
     /// Serve Vault's Transit, KV version 2, PKI, SSH and database engines on this HOST:PORT
     #[arg(long, value_name = "ADDR", group = "task")]
     pub(super) vault: Option<String>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use symbolon_client::connection::Connection;
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::{Error, Name};
 use symbolon_files::escape;
 use tokio::sync::watch;
 
@@ -17,7 +17,7 @@ use super::leases::end_leases;
 use super::metrics;
 use super::reload::Reloader;
 use crate::api::{aws, console, gcp, kubernetes, pkcs11, ssh, tls, vault};
-use crate::backend::SigningKeys;
+use crate::backend::{Backend, SigningKeys};
 use crate::base::error::misconfigured;
 use crate::base::metrics::{METRICS, Service};
 use crate::base::socket::{self, Socket, Users};
@@ -46,7 +46,7 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
         let new = proxy.insert(tls::Proxy::new(identities.own().await?.client(), source, upstream).await?);
         listeners.push(Arc::clone(new).serve(socket::listen(address).await?).boxed_local());
     } else if args.ssh.is_some() || args.pkcs11.is_some() {
-        listeners.extend(bind_signers(&args, identities.own().await?.client())?);
+        listeners.extend(bind_signers(&args, &identities.own().await?)?);
     } else if !args.keys.is_empty() {
         return Err(misconfigured(
             "--key applies to --ssh, --pkcs11, --kubernetes and --tls only",
@@ -60,9 +60,9 @@ pub(crate) async fn bind(args: Args, connection: Connection) -> Result<(Listener
     Ok((listeners, Reloader { args, connection, access, proxy }))
 }
 
-fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
+fn bind_signers(args: &Args, backend: &Arc<Backend>) -> Result<Listeners, Error> {
     let mut listeners = Vec::new();
-    let keys = || SigningKeys::new(client, args.keys.clone());
+    let keys = || SigningKeys::new(backend.client(), args.keys.clone());
     let log = |variable: &str, socket: &Socket| {
         tracing::info!("listening: export {variable}={}", escape::line(&escape::shell(socket.path())));
     };
@@ -79,7 +79,8 @@ fn bind_signers(args: &Args, client: &Client) -> Result<Listeners, Error> {
     if let Some(path) = &args.pkcs11 {
         METRICS.register(Service::Pkcs11);
         let users = if args.pkcs11_group { Users::Group } else { Users::Owner };
-        let tokens = pkcs11::Tokens::new(keys(), args.cert.clone())?;
+        let store = args.pkcs11_generate.clone().map(|prefix| pkcs11::Store::new(Arc::clone(backend), prefix));
+        let tokens = pkcs11::Tokens::new(keys(), args.cert.clone(), store)?;
         let socket = socket(path, users)?;
         let serve = async move {
             log("SYMBOLON_PKCS11_SOCKET", &socket);

@@ -105,14 +105,52 @@ def test_another_user_needs_the_option_and_the_group(tokens, options, is_member,
     assert ("ed25519" in listed.stdout) == is_served
 
 
-@pytest.mark.parametrize(("mechanism", "size"), [("ECDSA-SHA256", 10), ("ECDSA-SHA256", 100_000), ("EDDSA", 10)])
-def test_pkcs11_tool_signs_messages(tokens, tmp_path, mechanism, size):
+@pytest.mark.parametrize(
+    ("mechanism", "size"),
+    [("ECDSA-SHA256", 10), ("ECDSA-SHA256", 100_000), ("ECDSA-SHA256", 3 << 20), ("ECDSA-SHA512", 10), ("EDDSA", 10)],
+)
+def test_pkcs11_tool_signs_and_verifies_messages(tokens, tmp_path, mechanism, size):
     message, signature = written(tmp_path / "message", os.urandom(size)), tmp_path / "signature"
     token, key = ("ed25519", "p11/ed") if mechanism == "EDDSA" else ("ecdsa-p256", "p11/ec")
-    files = ["--input-file", message, "--output-file", signature, "--signature-format", "openssl"]
-    tokens.tool("--token-label", token, "--id", tokens.id_of(key), "--sign", "--mechanism", mechanism, *files)
+    use = ["--token-label", token, "--id", tokens.id_of(key), "--mechanism", mechanism, "--input-file", message]
+    tokens.tool(*use, "--sign", "--output-file", signature, "--signature-format", "openssl")
+    digest = ["-digest", mechanism.removeprefix("ECDSA-")] if token != "ed25519" else []
     run("openssl", "pkeyutl", "-verify", "-pubin", "-inkey", tokens.public_key(key), "-rawin", "-in", message,
-        "-sigfile", signature)  # fmt: skip
+        "-sigfile", signature, *digest)  # fmt: skip
+    tokens.tool(*use, "--sign", "--output-file", signature)
+    assert "Signature is valid" in tokens.tool(*use, "--verify", "--signature-file", signature).stdout
+    message.write_bytes(os.urandom(size))
+    assert "Invalid signature" in tokens.tool(*use, "--verify", "--signature-file", signature).stdout
+
+
+@pytest.mark.parametrize("mechanism", ["SHA256-RSA-PKCS", "SHA384-RSA-PKCS", "SHA512-RSA-PKCS", "SHA384-RSA-PKCS-PSS"])
+def test_rsa_signs_and_verifies_a_long_message(tokens, tmp_path, mechanism):
+    message, signature = written(tmp_path / "message", os.urandom(3 << 20)), tmp_path / "signature"
+    use = ["--token-label", "rsa", "--mechanism", mechanism, "--input-file", message]
+    tokens.tool(*use, "--sign", "--output-file", signature)
+    options = [f"-{mechanism[:6].lower()}", *(["-sigopt", "rsa_padding_mode:pss"] if "PSS" in mechanism else [])]
+    run("openssl", "dgst", "-verify", tokens.public_key("p11/rsa"), *options, "-signature", signature, message)
+    assert "Signature is valid" in tokens.tool(*use, "--verify", "--signature-file", signature).stdout
+
+
+def test_digests_and_random_numbers(tokens, tmp_path):
+    message, output = written(tmp_path / "message", os.urandom(100_000)), tmp_path / "output"
+    for name in ("SHA224", "SHA256", "SHA384", "SHA512"):
+        tokens.tool("--hash", "--mechanism", name, "--input-file", message, "--output-file", output)
+        assert output.read_bytes() == hashlib.new(name, message.read_bytes()).digest()
+    drawn = set()
+    for _ in range(2):
+        tokens.tool("--generate-random", "32", "--output-file", output)
+        drawn.add(output.read_bytes())
+    assert list(map(len, drawn)) == [32, 32]
+
+
+def test_nothing_is_written_unless_the_agent_allows_it(tokens):
+    deletion = ["--token-label", "ecdsa-p256", "--delete-object", "--type", "privkey", "--label", "p11/ec"]
+    assert "WRITE_PROTECTED" in tokens.tool(*deletion, check=False).stderr
+    assert "generate" not in tokens.tool("--token-label", "ecdsa-p256", "--list-mechanisms").stdout
+    # Request 6 destroys an object. The module would not send it.
+    assert b"without --pkcs11-generate" in send(tokens.socket, b"\x06\x10private p11/ed 1")
 
 
 @pytest.mark.parametrize(("is_pss", "bits"), [(False, 256), (False, 512), (True, 256), (True, 384)])
@@ -232,13 +270,17 @@ def test_osslsigncode_signs_a_windows_program(tokens, tmp_path, require, uri):
     assert "Succeeded" in run("osslsigncode", "verify", "-CAfile", tokens.root, "-in", tmp_path / "signed.exe").stdout
 
 
-def sign_with_a_stale_handle(path):
-    """Asks for a signature of version 1 of `p11/ed` under another public key, as a module would encode that."""
+def send(path, request):
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(str(path))
-        connection.sendall(b"\x01\x01\x06p11/ed\x01\x20" + bytes(32) + b"\x40\xd7\x20\x01m")
+        connection.sendall(b"\x01" + request)
         connection.shutdown(socket.SHUT_WR)
         return connection.makefile("rb").read()
+
+
+def sign_with_a_stale_handle(path):
+    """Asks for a signature of version 1 of `p11/ed` under another public key, as a module would encode that."""
+    return send(path, b"\x01\x06p11/ed\x01\x20" + bytes(32) + b"\x40\xd7\x20\x01m")
 
 
 def test_a_half_written_certificate_file_changes_nothing(tokens, tmp_path):
@@ -248,7 +290,7 @@ def test_a_half_written_certificate_file_changes_nothing(tokens, tmp_path):
         assert "CN=Root" in tokens.tool("--list-objects", env={"SYMBOLON_PKCS11_SOCKET": str(path)}).stdout
 
 
-def test_the_holders_rules_apply_and_a_stopped_agent_is_an_error(tokens, tmp_path):
+def test_the_holders_rules_apply(tokens, tmp_path):
     rule = ["--payload", "sshsig", "--namespace", "git"]
     tokens.cluster.cli("key", "create", "p11/limited", "--suite", "ecdsa-p256", *rule)
     path, message = tmp_path / "socket", written(tmp_path / "message", bytes(32))
@@ -263,7 +305,23 @@ def test_the_holders_rules_apply_and_a_stopped_agent_is_an_error(tokens, tmp_pat
         assert b"is not offered" in sign_with_a_stale_handle(path)
     assert b"has another public key now" in sign_with_a_stale_handle(tokens.socket)
     tokens.cluster.cli("key", "revoke", "p11/limited", "--reason", "tested")
-    assert "CKR_DEVICE_ERROR" in tokens.tool("--list-slots", env=env, check=False).stderr
+
+
+def test_a_stopped_agent_is_an_empty_slot_that_hides_no_other_token(tokens, tmp_path, require):
+    require("p11-kit", "softhsm2-util")
+    env = {"SYMBOLON_PKCS11_SOCKET": str(tmp_path / "socket"), "SOFTHSM2_CONF": str(tmp_path / "softhsm.conf")}
+    assert tokens.tool("--list-slots", env=env).stdout.count("(empty)") == 4
+    written(tmp_path / "softhsm.conf", f"directories.tokendir = {tmp_path}\n")
+    run("softhsm2-util", "--init-token", "--free", "--label", "other", "--pin", "1234", "--so-pin", "1234", env=env)
+    # p11-kit reads a user's modules only if that is not root.
+    modules = tmp_path / "modules"
+    modules.mkdir()
+    written(modules / "symbolon.module", f"module: {MODULE}\n")
+    written(modules / "other.module", "module: /usr/lib/softhsm/libsofthsm2.so\n")
+    proxy = next(Path("/usr/lib").glob("*/p11-kit-proxy.so"))
+    script = f"mount --bind {modules} /usr/share/p11-kit/modules && pkcs11-tool --module {proxy} --list-slots"
+    listed = tokens.run("unshare", "--map-root-user", "--mount", "sh", "-c", script, env=env).stdout
+    assert "does not answer" in listed and re.search("token label +: other", listed)
 
 
 def test_the_c_interface_under_misuse_threads_and_forks(tokens, tmp_path):
@@ -272,3 +330,176 @@ def test_the_c_interface_under_misuse_threads_and_forks(tokens, tmp_path):
         tokens.run(sys.executable, ROOT / "tests/interop/suites/pkcs11_caller.py", MODULE, "p11/c")
     finally:
         tokens.cluster.cli("key", "revoke", "p11/c", "--reason", "tested")
+
+
+# Programs that make their own keys
+
+
+class Workshop:
+    """An agent whose programs may generate keys below `NAME/`."""
+
+    def __init__(self, tokens, directory, name):
+        self.tokens, self.prefix, self.socket = tokens, f"{name}/", directory / "socket"
+        roles = [("key-admin,signer,digest-signer", pattern) for pattern in (f"{name}/*", f"{name}-outside")]
+        self.identity = tokens.cluster.identity(name, *roles)
+
+    def agent(self):
+        return self.tokens.agent(self.socket, "--pkcs11-generate", self.prefix, identity=self.identity)
+
+    def run(self, *command, **options):
+        env = {"SYMBOLON_PKCS11_SOCKET": str(self.socket), "GNUTLS_PIN": "none"}
+        return self.tokens.run(*command, env=env, **options)
+
+    def tool(self, token, *args, **options):
+        return self.run("pkcs11-tool", "--module", MODULE, "--token-label", token, *args, **options)
+
+    def labels(self, token):
+        return re.findall(r"label: +(.*)", self.tool(token, "--list-objects").stdout)
+
+    def states(self):
+        """Those of its keys, by name."""
+        keys = self.tokens.cluster.json("key", "list")["keys"]
+        return {key["name"]: key["versions"][-1]["state"] for key in keys if key["name"].startswith(self.prefix)}
+
+
+@pytest.fixture
+def workshop(tokens, tmp_path, name):
+    workshop = Workshop(tokens, tmp_path, name)
+    with workshop.agent():
+        yield workshop
+
+
+@pytest.mark.parametrize(
+    ("token", "curve", "mechanism"),
+    [("ecdsa-p256", "prime256v1", "ECDSA-SHA256"), ("ed25519", "edwards25519", "EDDSA")],
+)
+def test_pkcs11_tool_generates_a_key_whose_destruction_can_be_undone(workshop, tmp_path, token, curve, mechanism):
+    workshop.tool(token, "--keypairgen", "--key-type", f"EC:{curve}", "--label", "My key", "--id", "0a")
+    [key] = workshop.states()
+    message, signature = written(tmp_path / "message", MESSAGE), tmp_path / "signature"
+    workshop.tool(token, "--set-id", "0b", "--id", "0a", "--type", "privkey")
+    sign = ["--sign", "--id", "0b", "--mechanism", mechanism, "--input-file", message, "--output-file", signature]
+    workshop.tool(token, *sign, "--signature-format", "openssl")
+    public_key = workshop.tokens.public_key(key)
+    run(
+        "openssl", "pkeyutl", "-verify", "-pubin", "-inkey", public_key, "-rawin", "-in", message, "-sigfile", signature
+    )
+
+    workshop.tool(token, "--delete-object", "--type", "pubkey", "--label", "My key")
+    assert (workshop.labels(token), workshop.states()) == (["My key"], {key: "active"})
+    workshop.tool(token, "--delete-object", "--type", "privkey", "--label", "My key")
+    assert workshop.labels(token) == []
+    for command in ("undelete", "resume"):
+        workshop.tokens.cluster.cli("key", command, key)
+    assert workshop.labels(token) == ["My key"] * 2
+    workshop.tool(token, *sign)
+
+
+def test_what_cannot_be_generated_or_changed_is_refused(workshop, name, tmp_path):
+    for token, options, error in (
+        ("ecdsa-p256", ["--key-type", "EC:secp384r1"], "CURVE_NOT_SUPPORTED|0x140"),
+        ("ecdsa-p256", ["--key-type", "EC:prime256v1", "--extractable"], "ATTRIBUTE_VALUE_INVALID"),
+        ("ecdsa-p256", ["--key-type", "EC:prime256v1", "--always-auth"], "ATTRIBUTE_VALUE_INVALID"),
+        ("ed25519", ["--key-type", "EC:prime256v1", "--mechanism", "0x1040"], "MECHANISM_INVALID"),
+    ):
+        assert re.search(error, workshop.tool(token, "--keypairgen", *options, check=False).stderr), options
+    run("openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout", "-outform", "der", "-out", tmp_path / "key")
+    assert workshop.tool("ecdsa-p256", "--write-object", tmp_path / "key", "--type", "privkey", check=False).returncode
+    assert not workshop.states()
+
+    cluster, outside = workshop.tokens.cluster, f"{name}-outside"
+    cluster.cli("key", "create", outside)
+    assert workshop.tool("ed25519", "--delete-object", "--type", "privkey", "--label", outside, check=False).returncode
+    unique_id = f"private {outside} 1".encode()
+    assert b"only objects below" in send(workshop.socket, bytes([6, len(unique_id)]) + unique_id)
+    generate = ["ed25519", "--keypairgen", "--key-type", "EC:edwards25519", "--label"]
+    assert "ATTRIBUTE_VALUE_INVALID" in workshop.tool(*generate, outside, check=False).stderr
+    assert workshop.labels("ed25519") == [outside] * 2
+
+
+def test_a_locked_key_stays_whole_and_a_rotated_one_loses_its_names(workshop):
+    workshop.tool("ed25519", "--keypairgen", "--key-type", "EC:edwards25519", "--label", "mine")
+    cluster, [key] = workshop.tokens.cluster, workshop.states()
+    cluster.cli("key", "policy", key, "--deletion-lock", "on")
+    for kind in ("pubkey", "privkey"):
+        assert workshop.tool("ed25519", "--delete-object", "--type", kind, "--label", "mine", check=False).returncode
+    assert workshop.labels("ed25519") == ["mine"] * 2
+    cluster.cli("key", "rotate", key)
+    assert workshop.labels("ed25519") == [key] * 2
+    earlier = f"private {key} 1".encode()
+    assert b"was rotated" in send(workshop.socket, bytes([6, len(earlier)]) + earlier)
+
+
+@pytest.mark.parametrize(("token", "kind"), [("ecdsa-p256", "ecdsa"), ("ed25519", "ed25519")])
+def test_p11tool_generates_signs_stores_and_deletes(workshop, require, token, kind):
+    require("p11tool")
+
+    def p11tool(*args, url=""):
+        return workshop.run("p11tool", "--provider", MODULE, "--login", "--batch", *args, f"pkcs11:token={token}{url}")
+
+    p11tool("--generate-privkey", kind, "--label", "gnutls", *(["--curve", "secp256r1"] if kind == "ecdsa" else []))
+    digest = ["--hash", "SHA512"] if kind == "ed25519" else []
+    assert p11tool("--test-sign", *digest, url=";object=gnutls").stderr.count("... ok") == 3
+    p11tool("--write", "--load-certificate", workshop.tokens.root, "--label", "gnutls")
+    exported = p11tool("--export", url=";object=gnutls;type=cert").stdout
+    assert exported.strip() == workshop.tokens.root.read_text().strip()
+    p11tool("--delete", url=";object=gnutls")
+    assert workshop.labels(token) == [] and "active" not in workshop.states().values()
+
+
+def test_keytool_generates_a_key_and_stores_its_chain(workshop, tmp_path, require):
+    require("keytool")
+    config = written(tmp_path / "pkcs11.cfg", f"name = Symbolon\nlibrary = {MODULE}\nslot = 1\n")
+    store = ["-keystore", "NONE", "-storetype", "PKCS11", "-storepass", "none"]
+    store += ["-addprovider", "SunPKCS11", "-providerArg", config]
+
+    def keytool(*args):
+        return workshop.run("keytool", *args, *store).stdout
+
+    keytool("-genkeypair", "-alias", "java", "-keyalg", "EC", "-groupname", "secp256r1", "-dname", "CN=Java")
+    keytool("-certreq", "-alias", "java", "-file", tmp_path / "csr")
+    tokens, names = workshop.tokens, [tmp_path / "csr", "--usage", "code-signing"]
+    leaf = symbolon(tokens.cluster, "x509", "issue", "p11-ca", "--issuer", tokens.root, *names).stdout
+    chain = written(tmp_path / "chain", leaf + tokens.root.read_text())
+    keytool("-importcert", "-noprompt", "-alias", "java", "-file", chain)
+    assert "Certificate chain length: 2" in keytool("-list", "-v", "-alias", "java")
+    with zipfile.ZipFile(tmp_path / "app.jar", "w") as archive:
+        archive.writestr("Main.class", "code")
+    workshop.run("jarsigner", *store, tmp_path / "app.jar", "java")
+    assert "jar verified." in run("jarsigner", "-verify", tmp_path / "app.jar").stdout
+    keytool("-delete", "-alias", "java")
+    assert "0 entries" in keytool("-list") and "active" not in workshop.states().values()
+
+
+@pytest.mark.parametrize(("token", "algorithm"), [("ecdsa-p256", "ecdsap256sha256"), ("ed25519", "ed25519")])
+def test_knot_generates_its_keys_and_signs_a_zone(workshop, tmp_path, require, token, algorithm):
+    require("/usr/sbin/keymgr", "kzonesign", "kzonecheck")
+    zone = "@ 60 SOA ns admin 1 60 60 60 60\n@ 60 NS ns\nns 60 A 192.0.2.1\n"
+    settings = f"""
+database:
+  storage: {tmp_path}
+keystore:
+  - id: cluster
+    backend: pkcs11
+    config: "pkcs11:token={token};pin-value=none {MODULE}"
+policy:
+  - id: manual
+    keystore: cluster
+    algorithm: {algorithm}
+    manual: on
+zone:
+  - domain: example.test
+    file: {written(tmp_path / "example.test.zone", zone)}
+    dnssec-signing: on
+    dnssec-policy: manual
+"""
+    config = ["-c", written(tmp_path / "knot.conf", settings)]
+    keymgr = ["/usr/sbin/keymgr", *config, "example.test"]
+    roles = (["ksk=yes", "zsk=no"], ["ksk=no", "zsk=yes"])
+    ids = [workshop.run(*keymgr, "generate", f"algorithm={algorithm}", *role).stdout.split()[0] for role in roles]
+    (tmp_path / "signed").mkdir()
+    workshop.run("kzonesign", *config, "--outdir", tmp_path / "signed", "example.test")
+    run("kzonecheck", "--dnssec", "on", "--origin", "example.test", tmp_path / "signed/example.test.zone")
+    assert "RRSIG" in (tmp_path / "signed/example.test.zone").read_text()
+    workshop.run(*keymgr, "delete", ids[1])
+    assert list(workshop.states().values()).count("active") == 1 and len(workshop.states()) == 2

@@ -2,8 +2,10 @@
 
 #[allow(clippy::wildcard_imports, reason = "the names of the standard")]
 use cryptoki_sys::*;
-use symbolon_client::{Error, RsaScheme};
+use symbolon_client::{Error, KeySuite, RsaScheme};
 use symbolon_protocol::error::ErrorCode;
+
+use super::objects::Kind;
 
 pub(super) struct ToSign {
     pub(super) data: Vec<u8>,
@@ -14,7 +16,13 @@ pub(super) struct ToSign {
 
 impl ToSign {
     /// The module has checked that the parameters of PSS fit the mechanism and the length of the digest.
-    pub(super) fn new(mechanism: CK_MECHANISM_TYPE, data: Vec<u8>) -> Result<Self, Error> {
+    pub(super) fn new(suite: KeySuite, mechanism: CK_MECHANISM_TYPE, data: Vec<u8>) -> Result<Self, Error> {
+        if !Kind::of(suite).is_some_and(|kind| kind.mechanisms.contains(&mechanism)) {
+            return Err(Error::new(
+                ErrorCode::InvalidArgument,
+                format!("suite {suite} has no mechanism {mechanism:#x}"),
+            ));
+        }
         let wrong_length =
             |what: &str| Error::new(ErrorCode::TooLarge, format!("{what} of SHA-256, SHA-384 or SHA-512"));
         let scheme = match mechanism {

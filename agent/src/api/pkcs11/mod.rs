@@ -1,16 +1,21 @@
-//! The agent's end of `libsymbolon_pkcs11.so`: lists tokens, and signs.
+//! The agent's end of `libsymbolon_pkcs11.so`: lists tokens, signs and verifies, and passes changes to the [`Store`].
 
 mod mechanisms;
 mod objects;
+mod store;
+mod template;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cryptoki_sys::{
     CK_MECHANISM_TYPE, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
+    CKR_TOKEN_WRITE_PROTECTED,
 };
+use serde::Serialize;
+use symbolon_client::format::any::from_spki_der;
 use symbolon_client::{Client, Error, Name, Signed};
 use symbolon_files::escape;
 use symbolon_pkcs11::wire::{self, CALL_TIMEOUT, REQUEST_BYTES, Refusal, Request, Signer, Token};
@@ -24,9 +29,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use self::mechanisms::ToSign;
-use self::objects::{Certificate, Key, Kind};
-use crate::backend::{SigningKeys, log_refusal};
-use crate::base::metrics::{METRICS, Service};
+use self::objects::{Certificate, Key};
+pub(crate) use self::store::{Store, parse_prefix};
+use crate::backend::{Input, SigningKeys, log_refusal};
+use crate::base::metrics::{METRICS, Outcome, Service};
 
 /// How long a connection may take to send its request, and to take its reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,17 +43,22 @@ pub(crate) struct Tokens {
     file: Option<PathBuf>,
     /// What it held when it was last readable.
     certificates: Mutex<Vec<Certificate>>,
+    /// None unless programs may make objects.
+    store: Option<Store>,
 }
 
 impl Tokens {
-    pub(crate) fn new(keys: SigningKeys, file: Option<PathBuf>) -> Result<Arc<Self>, Error> {
+    pub(crate) fn new(keys: SigningKeys, file: Option<PathBuf>, store: Option<Store>) -> Result<Arc<Self>, Error> {
         let certificates = Mutex::new(file.as_deref().map_or(Ok(Vec::new()), Certificate::read_all)?);
-        Ok(Arc::new(Self { keys, file, certificates }))
+        Ok(Arc::new(Self { keys, file, certificates, store }))
     }
 
     /// Logs what is offered at the start, so that a mistake shows before the first use.
     pub(crate) async fn announce(&self) {
         match self.keys.list(Key::of).await {
+            Ok(keys) if keys.is_empty() && self.store.is_some() => {
+                tracing::info!("no keys yet: programs may generate them")
+            }
             Ok(keys) if keys.is_empty() => {
                 tracing::warn!("no keys to offer: the identity may sign with no suitable key")
             }
@@ -65,16 +76,31 @@ impl Tokens {
     }
 
     async fn reply_to(&self, request: Request) -> io::Result<Vec<u8>> {
+        let closed = || template::refuse(CKR_TOKEN_WRITE_PROTECTED, "the agent runs without --pkcs11-generate");
+        let store = || self.store.as_ref().map_or_else(closed, Ok);
+        let offered = async || self.keys.list(Key::of).await.map_err(refusal);
         match request {
-            Request::List => wire::encode(&METRICS.metered(Service::Pkcs11, self.list()).await.map_err(refusal)),
-            Request::Sign { signer, mechanism, data } => wire::encode(
-                &METRICS.metered(Service::Pkcs11, self.sign(signer, mechanism, data)).await.map_err(refusal),
-            ),
+            Request::List => reply(async { self.list().await.map_err(refusal) }).await,
+            Request::Sign { signer, mechanism, data } => {
+                reply(async { self.sign(signer, mechanism, data).await.map_err(refusal) }).await
+            }
+            Request::Verify { public_key, mechanism, data, signature } => {
+                reply(async { verify(&public_key, mechanism, data, &signature).map_err(refusal) }).await
+            }
+            Request::Generate { slot, mechanism, public, private } => {
+                reply(async { store()?.generate(slot, mechanism, &public, &private, &offered().await?).await }).await
+            }
+            Request::Create { slot, template } => reply(async { store()?.create(slot, &template).await }).await,
+            Request::Modify { object, template } => {
+                reply(async { store()?.modify(&object, &template, &offered().await?).await }).await
+            }
+            Request::Destroy { object } => reply(async { store()?.destroy(&object).await }).await,
         }
     }
 
     async fn list(&self) -> Result<Vec<Token>, Error> {
         let keys = self.keys.list(Key::of).await?;
+        let stored = if let Some(store) = &self.store { Some(store.read().await?) } else { None };
         let mut certificates = self.certificates.lock().await;
         if let Some(file) = self.file.clone() {
             match spawn_blocking(move || Certificate::read_all(&file)).await {
@@ -83,7 +109,7 @@ impl Tokens {
                 Err(error) => tracing::warn!("keeping the earlier certificates: {error}"),
             }
         }
-        Ok(objects::tokens(&keys, &certificates))
+        Ok(objects::tokens(&keys, &certificates, stored.as_ref()))
     }
 
     async fn sign(&self, signer: Signer, mechanism: CK_MECHANISM_TYPE, data: Vec<u8>) -> Result<Vec<u8>, Error> {
@@ -92,13 +118,7 @@ impl Tokens {
             || Error::new(ErrorCode::NotFound, format!("key `{}` is not offered", escape::excerpt(&signer.key)));
         let (name, version) = name.zip(KeyVersion::new(signer.version)).ok_or_else(unknown)?;
         let suite = self.keys.client.suite_of(&name).await?;
-        if !Kind::of(suite).is_some_and(|kind| kind.mechanisms.contains(&mechanism)) {
-            return Err(Error::new(
-                ErrorCode::InvalidArgument,
-                format!("suite {suite} has no mechanism {mechanism:#x}"),
-            ));
-        }
-        let ToSign { data, is_digest, scheme } = ToSign::new(mechanism, data)?;
+        let ToSign { data, is_digest, scheme } = ToSign::new(suite, mechanism, data)?;
         let sign = async |client: &Client| match is_digest {
             true => client.sign_digests(&name, vec![data.clone()]).await,
             false => client.sign_any(&name, vec![data.clone()]).await,
@@ -122,6 +142,26 @@ impl Tokens {
         tracing::info!(request = %request_id, "signed with {name}/{version}");
         Ok(signatures.concat())
     }
+}
+
+fn verify(public_key: &[u8], mechanism: CK_MECHANISM_TYPE, data: Vec<u8>, signature: &[u8]) -> Result<bool, Error> {
+    let key =
+        from_spki_der(public_key).ok_or_else(|| Error::new(ErrorCode::NotFound, "the public key is of no suite"))?;
+    let ToSign { data, is_digest, scheme } = ToSign::new(key.suite(), mechanism, data)?;
+    Ok(Input::new(&data, is_digest, scheme).is_ok_and(|input| input.verifies(&key, signature)))
+}
+
+/// Counts a call, and encodes its result.
+async fn reply<T: Serialize>(call: impl Future<Output = Result<T, Refusal>>) -> io::Result<Vec<u8>> {
+    let started = Instant::now();
+    let result = Box::pin(call).await;
+    let outcome = match &result {
+        Ok(_) => Outcome::Ok,
+        Err(Refusal { code: CKR_DEVICE_ERROR, .. }) => Outcome::Failed,
+        Err(Refusal { .. }) => Outcome::Refused,
+    };
+    METRICS.count_call(Service::Pkcs11, outcome, started);
+    wire::encode(&result)
 }
 
 fn refusal(error: Error) -> Refusal {

@@ -9,13 +9,14 @@ use symbolon_client::format::any::{from_spki_der, to_spki_der};
 use symbolon_client::trust::AnyCertified;
 use symbolon_client::{Error, KeyOrigin, KeySuite, VerifiedKey};
 use symbolon_files::secret::show_path;
-use symbolon_pkcs11::wire::{Object, Signer, Token};
+use symbolon_pkcs11::wire::{Attributes, Object, Signer, Token};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::{Algorithm, EcdsaCurve};
 use symbolon_protocol::suite::VerifyingKey;
 use x509_cert::der::asn1::OctetString;
 use x509_cert::der::{self, Decode as _, Encode as _};
 
+use super::store::{Part, Stored};
 use crate::base::files::read_chain;
 use crate::base::metrics::{METRICS, Validity};
 
@@ -23,11 +24,13 @@ type Attribute = (CK_ATTRIBUTE_TYPE, Vec<u8>);
 
 /// A suite in PKCS#11.
 pub(super) struct Kind {
-    slot: CK_SLOT_ID,
-    key_type: CK_KEY_TYPE,
+    pub(super) slot: CK_SLOT_ID,
+    pub(super) key_type: CK_KEY_TYPE,
     key_bits: (CK_ULONG, CK_ULONG),
     pub(super) mechanisms: &'static [CK_MECHANISM_TYPE],
     flags: CK_FLAGS,
+    /// The mechanism with which programs generate its keys, if they can.
+    pub(super) generation: Option<CK_MECHANISM_TYPE>,
 }
 
 impl Kind {
@@ -38,16 +41,18 @@ impl Kind {
             key_bits: (256, 256),
             mechanisms: &[CKM_ECDSA, CKM_ECDSA_SHA256],
             flags: CKF_SIGN | CKF_EC_F_P | CKF_EC_OID | CKF_EC_UNCOMPRESS,
+            generation: Some(CKM_EC_KEY_PAIR_GEN),
         };
         match suite.spec().algorithm {
             Algorithm::Ecdsa(EcdsaCurve::P256) => Some(ECDSA),
-            Algorithm::Ecdsa(EcdsaCurve::Secp256k1) => Some(Self { slot: 2, ..ECDSA }),
+            Algorithm::Ecdsa(EcdsaCurve::Secp256k1) => Some(Self { slot: 2, generation: None, ..ECDSA }),
             Algorithm::Ed25519 => Some(Self {
                 slot: 3,
                 key_type: CKK_EC_EDWARDS,
                 key_bits: (255, 255),
                 mechanisms: &[CKM_EDDSA],
                 flags: CKF_SIGN,
+                generation: Some(CKM_EC_EDWARDS_KEY_PAIR_GEN),
             }),
             Algorithm::Rsa => Some(Self {
                 slot: 0,
@@ -64,6 +69,7 @@ impl Kind {
                     CKM_SHA512_RSA_PKCS_PSS,
                 ],
                 flags: CKF_SIGN,
+                generation: None,
             }),
             Algorithm::Bip340 | Algorithm::Ed25519MlDsa65 => None,
         }
@@ -72,7 +78,7 @@ impl Kind {
 
 /// The active version of a key.
 pub(super) struct Key {
-    signer: Signer,
+    pub(super) signer: Signer,
     public_key: VerifyingKey,
     is_generated: bool,
     /// What its private and public objects have in common.
@@ -108,6 +114,12 @@ impl Key {
                 (CKA_SUBJECT, Vec::new()),
                 flag(CKA_LOCAL, is_generated),
                 flag(CKA_DERIVE, false),
+                number(
+                    CKA_KEY_GEN_MECHANISM,
+                    kind.generation.filter(|_| is_generated).unwrap_or(CK_UNAVAILABLE_INFORMATION),
+                ),
+                (CKA_START_DATE, Vec::new()),
+                (CKA_END_DATE, Vec::new()),
             ]);
             Some(attributes)
         };
@@ -126,7 +138,7 @@ impl Key {
         format!("pkcs11:token={};object={}", self.public_key.suite(), self.signer.key.replace('/', "%2F"))
     }
 
-    fn private_object(&self) -> Object {
+    pub(super) fn private_object(&self) -> Object {
         let always = [CKA_SIGN, CKA_SENSITIVE].map(|kind| flag(kind, true));
         let never = [
             CKA_EXTRACTABLE,
@@ -141,7 +153,7 @@ impl Key {
         Object { signer: Some(self.signer.clone()), ..object(CKO_PRIVATE_KEY, own.chain(self.attributes.clone())) }
     }
 
-    fn public_object(&self) -> Object {
+    pub(super) fn public_object(&self) -> Object {
         let never = [CKA_ENCRYPT, CKA_WRAP, CKA_VERIFY_RECOVER, CKA_TRUSTED].map(|kind| flag(kind, false));
         object(CKO_PUBLIC_KEY, never.into_iter().chain([flag(CKA_VERIFY, true)]).chain(self.attributes.clone()))
     }
@@ -167,7 +179,7 @@ impl Certificate {
         Ok(parsed)
     }
 
-    fn parse(encoded: &[u8]) -> der::Result<Self> {
+    pub(super) fn parse(encoded: &[u8]) -> der::Result<Self> {
         let certificate = x509_cert::Certificate::from_der(encoded)?;
         let body = certificate.tbs_certificate();
         let info = body.subject_public_key_info().to_der()?;
@@ -177,6 +189,9 @@ impl Certificate {
         let attributes = vec![
             number(CKA_CERTIFICATE_TYPE, CKC_X_509),
             flag(CKA_TRUSTED, false),
+            number(CKA_CERTIFICATE_CATEGORY, CK_CERTIFICATE_CATEGORY_UNSPECIFIED),
+            (CKA_START_DATE, Vec::new()),
+            (CKA_END_DATE, Vec::new()),
             (CKA_ID, id(&info)),
             (CKA_SUBJECT, body.subject().to_der()?),
             (CKA_ISSUER, body.issuer().to_der()?),
@@ -190,29 +205,47 @@ impl Certificate {
         self.public_key.as_ref() == Some(&key.public_key)
     }
 
-    fn object(&self, label: &str) -> Object {
-        object(CKO_CERTIFICATE, self.attributes.iter().cloned().chain([(CKA_LABEL, label.into())]))
+    /// Its label is its subject.
+    pub(super) fn object(&self) -> Object {
+        object(CKO_CERTIFICATE, self.attributes.iter().cloned().chain([(CKA_LABEL, self.subject.clone().into())]))
+    }
+
+    /// It takes the label and the id of its private key.
+    fn object_beside(&self, key: &Object) -> Object {
+        let mut object = self.object();
+        let shared = key.attributes.iter().filter(|(kind, _)| [CKA_LABEL, CKA_ID].contains(kind));
+        object.attributes.extend(shared.map(|(kind, value)| (*kind, value.clone())));
+        object
     }
 }
 
-/// A token for each suite that has keys. A key gets the first certificate for it. Issuers are on every token, so that programs
-/// can build chains.
-pub(super) fn tokens(keys: &[Key], certificates: &[Certificate]) -> Vec<Token> {
+/// A token for each suite that has keys, or whose keys programs may generate. Of the file's `certificates`, a key gets the first
+/// for it, and issuers are on every token, so that programs can build chains.
+pub(super) fn tokens(keys: &[Key], certificates: &[Certificate], stored: Option<&Stored>) -> Vec<Token> {
     let is_leaf = |one: &Certificate| {
         keys.iter().any(|key| one.certifies(key))
             && !certificates.iter().any(|other| other.issuer == one.subject && other.subject != one.subject)
     };
     let token = |suite: KeySuite| {
         let own = Vec::from_iter(keys.iter().filter(|key| key.public_key.suite() == suite));
-        let kind = Kind::of(suite).filter(|_| !own.is_empty())?;
+        let kind = Kind::of(suite)?;
+        let stored = stored.filter(|_| kind.generation.is_some());
+        if own.is_empty() && stored.is_none() {
+            return None;
+        }
         let mut objects = Vec::new();
         for key in &own {
-            objects.extend([key.private_object(), key.public_object()]);
-            objects.extend(certificates.iter().find(|one| one.certifies(key)).map(|one| one.object(&key.signer.key)));
+            let shown = |part: Part| stored.map_or_else(|| Some(part.of(key)), |stored| stored.key_object(key, part));
+            let Some(private) = shown(Part::Private) else { continue };
+            let certificate = certificates.iter().find(|one| one.certifies(key)).map(|one| one.object_beside(&private));
+            objects.extend([private].into_iter().chain(shown(Part::Public)).chain(certificate));
         }
         let others = certificates.iter().filter(|one| !is_leaf(one) && !own.iter().any(|key| one.certifies(key)));
-        objects.extend(others.map(|one| one.object(&one.subject)));
-        let mechanisms = kind.mechanisms.iter().map(|mechanism| (*mechanism, kind.flags)).collect();
+        objects.extend(others.map(Certificate::object));
+        objects.extend(stored.into_iter().flat_map(|stored| stored.certificates(kind.slot)));
+        let generation =
+            stored.and(kind.generation).map(|mechanism| (mechanism, kind.flags & !CKF_SIGN | CKF_GENERATE_KEY_PAIR));
+        let mechanisms = kind.mechanisms.iter().map(|mechanism| (*mechanism, kind.flags)).chain(generation).collect();
         Some(Token { slot: kind.slot, label: suite.to_string(), mechanisms, key_bits: kind.key_bits, objects })
     };
     KeySuite::KNOWN.iter().copied().filter_map(token).collect()
@@ -225,6 +258,17 @@ fn object(class: CK_OBJECT_CLASS, own: impl Iterator<Item = Attribute>) -> Objec
         attributes: own.chain(fixed).chain([number(CKA_CLASS, class), flag(CKA_TOKEN, true)]).collect(),
         signer: None,
     }
+}
+
+/// The same with attributes that a program has set, and may set again.
+pub(super) fn modifiable(mut object: Object, unique_id: String, own: &Attributes) -> Object {
+    object.attributes.extend([
+        flag(CKA_MODIFIABLE, true),
+        flag(CKA_DESTROYABLE, true),
+        (CKA_UNIQUE_ID, unique_id.into()),
+    ]);
+    object.attributes.extend(own.clone());
+    object
 }
 
 /// What ties a key's objects together: the first 20 bytes of the SHA-256 of its SubjectPublicKeyInfo.

@@ -1,0 +1,161 @@
+//! What the attributes that a program gives may ask for. One that would restrict an object is never ignored.
+
+#[allow(clippy::wildcard_imports, reason = "the names of the standard")]
+use cryptoki_sys::*;
+use symbolon_client::KeySuite;
+use symbolon_pkcs11::wire::{Attributes, Refusal};
+
+use super::objects::Kind;
+
+/// What a program chooses freely, and may change.
+pub(super) const NAMES: [CK_ATTRIBUTE_TYPE; 3] = [CKA_LABEL, CKA_ID, CKA_SUBJECT];
+const NAME_BYTES: usize = 512;
+/// An object that lacks what these ask for, or is better protected, allows nothing more. There is no login, so nothing is private.
+const WISHES: [CK_ATTRIBUTE_TYPE; 13] = [
+    CKA_DECRYPT,
+    CKA_ENCRYPT,
+    CKA_WRAP,
+    CKA_UNWRAP,
+    CKA_DERIVE,
+    CKA_SIGN_RECOVER,
+    CKA_VERIFY_RECOVER,
+    CKA_VERIFY,
+    CKA_SENSITIVE,
+    CKA_COPYABLE,
+    CKA_WRAP_WITH_TRUSTED,
+    CKA_PRIVATE,
+    CKA_CERTIFICATE_CATEGORY,
+];
+const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+/// The standard's name and object identifier, and the identifier of GnuPG, which OpenSC has used.
+const ED25519: [&[u8]; 3] =
+    [b"\x13\x0cedwards25519", b"\x06\x03\x2b\x65\x70", b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x0f\x01"];
+
+pub(super) fn refuse<T>(code: CK_RV, message: impl Into<String>) -> Result<T, Refusal> {
+    let message = message.into();
+    tracing::warn!("refused: {message}");
+    Err(Refusal { code, message })
+}
+
+fn is_number(value: &[u8], number: CK_ULONG) -> bool {
+    value == number.to_ne_bytes()
+}
+
+/// Returns the names in a template. `check_own` judges what is particular to the class, and says whether it knew the attribute.
+fn names(
+    template: &Attributes,
+    class: CK_OBJECT_CLASS,
+    check_own: impl Fn(CK_ATTRIBUTE_TYPE, &[u8]) -> Result<bool, Refusal>,
+) -> Result<Attributes, Refusal> {
+    for (&kind, value) in template {
+        let is_on = value.iter().any(|byte| *byte != 0);
+        let problem = match kind {
+            _ if NAMES.contains(&kind) => {
+                (value.len() > NAME_BYTES).then_some("a label, id or subject has at most 512 bytes")
+            }
+            _ if WISHES.contains(&kind) || check_own(kind, value)? => None,
+            CKA_CLASS => (!is_number(value, class)).then_some("the template is of another class"),
+            CKA_TOKEN => {
+                (!is_on && class != CKO_PUBLIC_KEY).then_some("no object ends with its session: set CKA_TOKEN")
+            }
+            CKA_MODIFIABLE | CKA_DESTROYABLE => {
+                (!is_on).then_some("no object is fixed: lock a key with `symbolon key policy`")
+            }
+            CKA_START_DATE | CKA_END_DATE => is_on.then_some("an object has no dates"),
+            CKA_TRUSTED => is_on.then_some("no object is trusted"),
+            _ => return refuse(CKR_ATTRIBUTE_TYPE_INVALID, format!("attribute {kind:#x} cannot be set")),
+        };
+        problem.map_or(Ok(()), |problem| refuse(CKR_ATTRIBUTE_VALUE_INVALID, problem))?;
+    }
+    Ok(template.iter().filter(|(kind, _)| NAMES.contains(kind)).map(|(kind, value)| (*kind, value.clone())).collect())
+}
+
+/// The names in the template of a new public or private key.
+pub(super) fn of_key(
+    template: &Attributes,
+    class: CK_OBJECT_CLASS,
+    suite: KeySuite,
+    kind: &Kind,
+) -> Result<Attributes, Refusal> {
+    if class == CKO_PUBLIC_KEY && suite == KeySuite::EcdsaP256 && !template.contains_key(&CKA_EC_PARAMS) {
+        return refuse(CKR_TEMPLATE_INCOMPLETE, "the public key's template names no curve");
+    }
+    names(template, class, |attribute, value| {
+        let is_on = value.iter().any(|byte| *byte != 0);
+        let problem = match attribute {
+            CKA_EC_PARAMS => {
+                let is_own = if suite == KeySuite::Ed25519 { ED25519.contains(&value) } else { value == P256 };
+                return if is_own {
+                    Ok(true)
+                } else {
+                    refuse(CKR_CURVE_NOT_SUPPORTED, format!("this token has only {suite} keys"))
+                };
+            }
+            CKA_KEY_TYPE => (!is_number(value, kind.key_type)).then_some("the template is of another type of key"),
+            CKA_SIGN => (!is_on && class == CKO_PRIVATE_KEY).then_some("a key of this token only signs"),
+            CKA_EXTRACTABLE => is_on.then_some("no whole key exists, so none can be extracted"),
+            CKA_ALWAYS_AUTHENTICATE => is_on.then_some("there is no PIN to ask for"),
+            _ => return Ok(false),
+        };
+        problem.map_or(Ok(true), |problem| refuse(CKR_ATTRIBUTE_VALUE_INVALID, problem))
+    })
+}
+
+/// The names in the template of a new certificate. What else describes it is read from the certificate itself.
+pub(super) fn of_certificate(template: &Attributes) -> Result<Attributes, Refusal> {
+    let has = |kind, number| template.get(&kind).is_some_and(|value| is_number(value, number));
+    if !has(CKA_CLASS, CKO_CERTIFICATE) || !has(CKA_CERTIFICATE_TYPE, CKC_X_509) {
+        return refuse(
+            CKR_ATTRIBUTE_VALUE_INVALID,
+            "only X.509 certificates are stored; for a key, see `symbolon key import`",
+        );
+    }
+    let own = [
+        CKA_CERTIFICATE_TYPE,
+        CKA_VALUE,
+        CKA_ISSUER,
+        CKA_SERIAL_NUMBER,
+        CKA_NAME_HASH_ALGORITHM,
+        CKA_HASH_OF_SUBJECT_PUBLIC_KEY,
+        CKA_HASH_OF_ISSUER_PUBLIC_KEY,
+        CKA_JAVA_MIDP_SECURITY_DOMAIN,
+    ];
+    names(template, CKO_CERTIFICATE, |kind, _| Ok(own.contains(&kind)))
+}
+
+/// Checks the template of a change.
+pub(super) fn check_change(template: &Attributes) -> Result<(), Refusal> {
+    match template.keys().find(|kind| !NAMES.contains(kind)) {
+        Some(kind) => refuse(CKR_ATTRIBUTE_READ_ONLY, format!("attribute {kind:#x} cannot be changed")),
+        None => names(template, CKO_DATA, |_, _| Ok(false)).map(drop),
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wish_that_restricts_a_private_key_is_refused_and_any_other_is_ignored() {
+        let verdict = |kind, value: u8| {
+            let template = Attributes::from([(kind, vec![value]), (CKA_LABEL, b"a".to_vec())]);
+            let names = of_key(&template, CKO_PRIVATE_KEY, KeySuite::Ed25519, &Kind::of(KeySuite::Ed25519).unwrap());
+            names.map(|names| Vec::from_iter(names.into_keys())).map_err(|refusal| refusal.code)
+        };
+        for (kind, refused) in [
+            (CKA_TOKEN, 0),
+            (CKA_SIGN, 0),
+            (CKA_DESTROYABLE, 0),
+            (CKA_MODIFIABLE, 0),
+            (CKA_EXTRACTABLE, 1),
+            (CKA_ALWAYS_AUTHENTICATE, 1),
+        ] {
+            assert_eq!(verdict(kind, refused), Err(CKR_ATTRIBUTE_VALUE_INVALID), "{kind:#x}");
+            assert_eq!(verdict(kind, 1 - refused), Ok(vec![CKA_LABEL]), "{kind:#x}");
+        }
+        assert_eq!(verdict(CKA_END_DATE, b'2'), Err(CKR_ATTRIBUTE_VALUE_INVALID));
+        assert_eq!(verdict(CKA_ALLOWED_MECHANISMS, 1), Err(CKR_ATTRIBUTE_TYPE_INVALID));
+        assert_eq!(verdict(CKA_DERIVE, 1), Ok(vec![CKA_LABEL]));
+    }
+}
