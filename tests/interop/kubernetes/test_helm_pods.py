@@ -1,7 +1,6 @@
 """docs/operating/helm.md, with a real kube-apiserver, and the chart's containers under Docker. No kubelet runs."""
 
 import json
-import os
 import re
 import secrets
 import sys
@@ -11,73 +10,45 @@ from pathlib import Path
 import pytest
 import requests
 
+from administrator import Administrator, restart_function
 from chart import control_plane
 from docker_pods import PREFIX, Machine, build_image, docker
 from harness import BIN, ROOT, free_ports, run, wait_for
 
 pytestmark = pytest.mark.long
-GUIDE = ROOT / "docs/operating/helm.md"
 
 
-class Administrator:
-    """Has an identity in a new home directory, and the stand-in for kubectl."""
+class DockerAdministrator(Administrator):
+    """Has the stand-in for kubectl."""
 
     def __init__(self, kubernetes, home):
-        self.home, self.genesis = home, home / ".config/symbolon/genesis"
+        super().__init__(kubernetes, home)
         kubectl = home / "bin/kubectl"
         kubectl.parent.mkdir()
         kubectl.write_text(f'#!/bin/sh\nexec "{sys.executable}" "{Path(__file__).parent}/docker_kubectl.py" "$@"\n')
         kubectl.chmod(0o755)
-        self.env = kubernetes.env | {
-            "HOME": str(home),
-            "PATH": f"{kubectl.parent}:{BIN}:{os.environ['PATH']}",
+        self.env |= {
+            "PATH": f"{kubectl.parent}:{self.env['PATH']}",
             "PYTHONPATH": str(ROOT / "tests/interop"),
             "REAL_KUBECTL": kubernetes.tool("kubectl"),
             "CONTAINER_PREFIX": PREFIX,
         }
-        self.key = self.cli("identity", "new").stdout.strip()
 
-    def setup(self, *args, cut_off_at="", check=True):
-        env = self.env | {"CUT_OFF_AT": cut_off_at}
-        return run(ROOT / "deploy/helm/setup.sh", "--admin", f"alice={self.key}", *args, env=env, check=check)
-
-    def fails(self, message, *args, **options):
-        done = self.setup(*args, check=False, **options)
+    def fails(self, message, *args, cut_off_at=""):
+        done = self.setup(*args, env={"CUT_OFF_AT": cut_off_at}, check=False)
         assert done.returncode != 0 and message in done.stderr, done.stderr
 
     def connect(self, *pods):
         """To these nodes only, as through `kubectl port-forward`."""
         self.env["SYMBOLON_ENDPOINTS"] = ",".join("{}:{}".format(*pod.endpoint("client")) for pod in pods)
 
-    def cli(self, *args, **options):
-        return run(BIN / "symbolon", *args, env=self.env, **options)
-
-    def wait_for_nodes(self, count):
-        def are_reachable():
-            status = self.cli("status", "-o", "json", check=False)
-            nodes = json.loads(status.stdout)["nodes"] if status.returncode == 0 else []
-            return sum(node["reachable"] for node in nodes) == count
-
-        wait_for(f"{count} nodes", are_reachable, 0.5)
-
     def restart_reaches_the_deletion(self, seconds):
         """Runs `restart` of the guide, with other ports. No pod is deleted."""
-        function = re.search(r"^restart\(\) \(.*?^\)$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)[0]
         first = free_ports(3)
-        function = re.sub(r"741(\$n|\d)", rf"$(({first} + \1))", function)
+        function = re.sub(r"741(\$n|\d)", rf"$(({first} + \1))", restart_function())
         env = self.env | {"CUT_OFF_AT": "delete pod prod-2"}
         done = run("timeout", str(seconds), "bash", "-c", f"{function}; restart prod-2", env=env, check=False)
         return "cut off" in done.stderr
-
-    def signs(self):
-        message, signature = self.home / "message", self.home / f"{secrets.token_hex(4)}.sig"
-        message.write_text(secrets.token_hex())
-        wait_for(
-            "a signature",
-            lambda: self.cli("sign", "release", message, "--out", signature, check=False).returncode == 0,
-            1,
-        )
-        return "good signature" in self.cli("verify", "release", message, signature).stdout
 
 
 @pytest.fixture(scope="module")
@@ -102,7 +73,7 @@ def machine(kubernetes, image, tmp_path_factory):
 
 @pytest.fixture
 def alice(kubernetes, tmp_path):
-    return Administrator(kubernetes, tmp_path)
+    return DockerAdministrator(kubernetes, tmp_path)
 
 
 def wait_until_ready(*pods):
@@ -307,14 +278,7 @@ def test_two_sites_with_passphrases_form_one_cluster_and_grow(kubernetes, machin
 
 
 def test_a_release_is_founded_from_the_example_file(kubernetes, machine, alice):
-    text = (ROOT / "deploy/config/several-teams.toml").read_text()
-    text = re.sub(r"^\[clients\.(agent|backup)\]\n(.+\n)+", "", text, flags=re.MULTILINE)
-    text = text.replace('["agent"]', '["vault-agent"]').replace("ALICE_KEY", alice.key)
-    for client in ("bob", "olga", "billing"):
-        key = alice.cli("identity", "new", "--file", alice.home / client).stdout.strip()
-        text = text.replace(f"{client.upper()}_KEY", key)
-    for custodian in ("carol", "dave", "erin"):
-        run("env", "-C", alice.home, BIN / "symbolon", "custodian", "new", custodian)
+    text = alice.example_file("vault-agent")
     config = alice.home / "cluster.toml"
     arguments = ("--config", config, "filed/vault")
     kubernetes.create_namespace("filed")
