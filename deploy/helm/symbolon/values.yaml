@@ -15,6 +15,9 @@ nodes:
   replicas: 3
   # One node per machine, evenly over the zones. With false, the scheduler only prefers that.
   strictSpread: true
+  # A new pod is not ready sooner, so that a drain waits until the others have learnt its address.
+  # Allow 15 seconds more than your DNS caches an answer.
+  readyAfterSeconds: 45
   # The failure domain that new nodes enrol with, such as the name of this Kubernetes cluster.
   zone: ""
   # How new nodes are sealed. A node keeps the seal that it was created with.

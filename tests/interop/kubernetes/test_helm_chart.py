@@ -116,6 +116,14 @@ def test_the_values_in_the_guide_render(tool):
     assert blocks and all(render(tool, yaml.safe_load(block)) for block in blocks)
 
 
+@pytest.mark.parametrize(
+    ("nodes", "seconds"), [({}, 45), ({"readyAfterSeconds": 0}, 0), ({"readyAfterSeconds": None}, 45)]
+)
+def test_a_node_is_not_ready_before_dns_caches_have_expired(tool, nodes, seconds):
+    pod = of_kind(render(tool, {"nodes": nodes}), "StatefulSet")["prod"]["spec"]["template"]["spec"]
+    assert pod["containers"][0]["readinessProbe"]["initialDelaySeconds"] == seconds
+
+
 def test_nodes_start_together_are_spread_and_keep_their_volumes(rendered):
     nodes = of_kind(rendered["usual"], "StatefulSet")["prod"]["spec"]
     assert nodes["podManagementPolicy"] == "Parallel"

@@ -104,6 +104,8 @@ spec:
             {{- end }}
           readinessProbe:
             exec: {command: [symbolond, ready, --config, /data/node/pod.toml]}
+            # A node reaches its peers at once, but they and the agents reach it only when DNS caches have dropped its old address.
+            initialDelaySeconds: {{ dig "readyAfterSeconds" 45 .Values.nodes | int }}
             periodSeconds: 10
             timeoutSeconds: 15
           # Fails only for a node that has started and then hangs. A restart helps none that waits, starts or lacks a leader.
