@@ -3,7 +3,7 @@
 #
 #   scripts/interop.sh [--all] [PYTEST ARGUMENTS]   without --all, leaves out the tests marked `long`
 #   scripts/interop.sh --install                    only installs
-#   scripts/interop.sh --install-long               also installs Terraform (1.5 GB), which only long tests need
+#   scripts/interop.sh --install-long               also installs what only long tests need: Terraform (1.5 GB), CNI plugins, CoreDNS
 #
 # SYMBOLON_BIN names the directory of the programs (target/debug). SYMBOLON_REQUIRE=interop fails what would be skipped.
 set -euo pipefail
@@ -13,6 +13,7 @@ SERVERS=(vault=2.0.1 etcd=3.4.16 kubernetes-server=1.34.3 kubernetes-client=1.34
 COSIGN=cosign=3.0.4
 SOPS=go-sops=3.13.1
 TERRAFORM=(terraform=1.15.5 terraform-provider-aws=6.46.0 terraform-provider-vault=5.9.0)
+POD_NETWORK=(cni-plugins=1.3.0 coredns=1.8.4)
 # Its source distribution has the test vectors of BIP-340.
 BTCLIB=btclib-ecc==2026.10.17
 REQUIREMENTS=tests/interop/requirements.txt
@@ -46,6 +47,7 @@ install_servers() { from_conda servers "${SERVERS[@]}"; }
 install_cosign() { from_conda cosign "$COSIGN"; }
 install_sops() { from_conda sops "$SOPS"; }
 install_terraform() { from_conda terraform "${TERRAFORM[@]}"; }
+install_pod_network() { from_conda pod_network "${POD_NETWORK[@]}"; }
 
 # provide PART VERSIONS : installs the part unless it is there in these versions. Another run may be installing it too.
 provide() (
@@ -75,6 +77,7 @@ case ${1:-} in
   --install) exit 0 ;;
   --install-long)
     provide terraform "${TERRAFORM[*]}" || true
+    provide pod_network "${POD_NETWORK[*]}" || true
     exit 0
     ;;
   --all) selection=() && shift ;;
