@@ -268,8 +268,10 @@ def whole_cluster(tool, directory, archive):
         kubernetes = Kubernetes(tool, server, directory)
 
         kubeconfig = write_kubeconfig(directory / "components.kubeconfig", server)
-        for program in ("kube-controller-manager", "kube-scheduler"):
-            start(tool(program), f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0")
+        flags = [f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0"]
+        start(tool("kube-scheduler"), *flags)
+        # It creates this directory, by default in /usr.
+        start(tool("kube-controller-manager"), *flags, f"--flex-volume-plugin-dir={directory}/volume-plugins")
         (directory / "Corefile").write_text(COREFILE.format(address=HUB, kubeconfig=kubeconfig))
         start(COREDNS, "-conf", directory / "Corefile")
 
