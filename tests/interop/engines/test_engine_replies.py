@@ -1,4 +1,4 @@
-"""The PKI, SSH and database engines for programs that read whole replies: their shapes beside Vault's, and Terraform."""
+"""The replies of the PKI, SSH and database engines: their shapes beside Vault's, and Terraform, which reads them."""
 
 import json
 from pathlib import Path

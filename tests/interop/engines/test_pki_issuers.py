@@ -201,12 +201,16 @@ def test_the_chain_that_was_installed_last_bounds_the_names(site, name):
     root.install(ca)
     ca.write("roles/web", **WEB)
     only = x509.NameConstraints([x509.DNSName("a.test")], None)
-    unlimited, root.pem = root.pem, root.certify(request("Outside Root", key=root.key), only)
-    for root.pem in (root.pem, unlimited):
+    unlimited = root.pem
+
+    def install(pem):
+        root.pem = pem
         root.install(ca, key_ref="default")
-        assert parse(read(ca, "issuer/default")["ca_chain"][1]) == parse(root.pem)
-        if root.pem != unlimited:
-            ca.refuses(400, "do not permit", "issue/web", common_name=WWW)
+        assert parse(read(ca, "issuer/default")["ca_chain"][1]) == parse(pem)
+
+    install(root.certify(request("Outside Root", key=root.key), only))
+    ca.refuses(400, "do not permit", "issue/web", common_name=WWW)
+    install(unlimited)
 
 
 def test_what_outlasts_the_issuer_is_refused_cut_or_permitted(ca):
