@@ -18,6 +18,8 @@ build_programs() {
   local -a programs=(symbolond symbolon)
   [[ ! -d agent ]] || programs+=(symbolon-agent)
   cargo build --locked --workspace "${programs[@]/#/--bin=}"
+  # A cdylib has no hash in its name, so the release's has replaced today's in the shared build directory.
+  touch "$ROOT/agent/pkcs11/src/lib.rs"
   mkdir -p "$1.new"
   cp "${programs[@]/#/target/debug/}" "$1.new"
   rm -rf "$1" && mv "$1.new" "$1"
