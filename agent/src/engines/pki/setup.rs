@@ -372,7 +372,8 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
     }
     // An old root may not say that it is a CA.
     let above = first.map(|(one, _)| chain(&one.parsed, &parsed)).unwrap_or_default();
-    let [mut imported, mut existing] = [Vec::new(), Vec::new()];
+    let mut imported = Vec::new();
+    let mut existing = Vec::new();
     for one in &given {
         let is_first = first.is_some_and(|(first, _)| first.der == one.der);
         let key = key_of(one).map(|(key, _)| key).filter(|key| is_first || change.issuers.has_key(key.name()));
