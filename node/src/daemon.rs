@@ -135,6 +135,10 @@ impl Surroundings for System {
         workers::queue(priority, work);
     }
 
+    fn compute_rsa(&self, work: Box<dyn FnOnce() + Send>) {
+        workers::queue_rsa(work);
+    }
+
     fn cores(&self) -> usize {
         workers::cores()
     }

@@ -26,6 +26,20 @@ pub(crate) fn lost_worker() -> Refusal {
     Refusal::new(ErrorCode::Internal, "a worker thread ended without a result")
 }
 
+/// Hands the work to `queue` as a job, and waits for its result.
+async fn result_of<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+    queue: impl FnOnce(Box<dyn FnOnce() + Send>),
+) -> Result<T, Refusal> {
+    let (done, result) = oneshot::channel();
+    queue(Box::new(move || {
+        if !done.is_closed() {
+            drop(done.send(work()));
+        }
+    }));
+    result.await.map_err(|_| lost_worker())
+}
+
 /// The parts of a node that all components use. It holds no protocol state.
 pub(crate) struct NodeContext<P: Platform> {
     pub(crate) me: NodeId,
@@ -103,14 +117,15 @@ impl<P: Platform> NodeContext<P> {
         priority: Priority,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (done, result) = oneshot::channel();
-        let work = move || {
-            if !done.is_closed() {
-                drop(done.send(work()));
-            }
-        };
-        self.surroundings.compute(priority, Box::new(work));
-        result.await.map_err(|_| lost_worker())
+        result_of(work, |job| self.surroundings.compute(priority, job)).await
+    }
+
+    /// [`Self::compute`] on RSA's pool.
+    pub(crate) async fn compute_rsa<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        result_of(work, |job| self.surroundings.compute_rsa(job)).await
     }
 
     pub(crate) fn cluster_record(&self) -> Result<ClusterRecord, Refusal> {

@@ -193,6 +193,11 @@ pub trait Surroundings: Clone + Send + Sync + 'static {
         work();
     }
 
+    /// Queues RSA's arithmetic, at low priority. With a pool of its own it does not wait behind the set-ups of ECDSA.
+    fn compute_rsa(&self, work: Box<dyn FnOnce() + Send>) {
+        self.compute(Priority::Low, work);
+    }
+
     /// How many threads can run at once.
     fn cores(&self) -> usize {
         1

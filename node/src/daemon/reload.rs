@@ -10,7 +10,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use super::Daemon;
-use super::raft_logs::RepeatedWarnings;
+use super::raft_logs::RepeatedLines;
 use crate::config::{Config, LogFormat};
 use crate::webhook::Sender;
 use crate::webhook::config::{Webhook, open_all};
@@ -28,7 +28,7 @@ impl Reloader {
     /// Starts the process's log.
     pub(super) fn new(path: PathBuf, config: &Config) -> Result<Self, String> {
         let (filter, log_filter) = reload::Layer::new(log_filter(config)?);
-        let logs = tracing_subscriber::registry().with(filter).with(RepeatedWarnings::default());
+        let logs = tracing_subscriber::registry().with(filter).with(RepeatedLines::default());
         let lines = fmt::layer().with_writer(std::io::stderr);
         let started = match config.log_format {
             LogFormat::Text => logs.with(lines.with_ansi(false)).try_init(),

@@ -11,9 +11,12 @@ const NAME: &str = "signing-session";
 const STACK_BYTES: usize = 8 << 20;
 
 type Work = Box<dyn FnOnce() + Send>;
+type Pool = LazyLock<std::io::Result<Runtime>>;
 
-static FOREGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Normal, cores()));
-static BACKGROUND: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| pool(Priority::Low, cores()));
+static FOREGROUND: Pool = LazyLock::new(|| pool(Priority::Normal, cores()));
+/// For the set-ups of ECDSA, whose steps take a second each.
+static BACKGROUND: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
+static RSA: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
 
 pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
@@ -39,7 +42,15 @@ fn lower(priority: Priority) {
 }
 
 pub(super) fn queue(priority: Priority, work: Work) {
-    match if priority == Priority::Normal { &*FOREGROUND } else { &*BACKGROUND } {
+    queue_for(if priority == Priority::Normal { &FOREGROUND } else { &BACKGROUND }, work);
+}
+
+pub(super) fn queue_rsa(work: Work) {
+    queue_for(&RSA, work);
+}
+
+fn queue_for(pool: &Pool, work: Work) {
+    match &**pool {
         Ok(pool) => drop(pool.spawn_blocking(work)),
         Err(error) => tracing::error!(%error, "failed to start a pool of worker threads"),
     }
@@ -57,5 +68,27 @@ pub(super) fn spawn_named(name: &str, priority: Priority, work: Work) {
     });
     if let Err(error) = spawned {
         tracing::error!(%error, "failed to start a worker thread");
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn rsa_does_not_wait_while_set_ups_hold_every_background_thread() {
+        let set_up = |_| {
+            let (end, ended) = mpsc::channel::<()>();
+            queue(Priority::Low, Box::new(move || ended.recv().unwrap_or_default()));
+            end
+        };
+        let _under_way = Vec::from_iter((0..2 * cores()).map(set_up));
+        let (done, result) = mpsc::channel();
+        queue_rsa(Box::new(move || done.send(()).unwrap()));
+        assert_eq!(result.recv_timeout(Duration::from_mins(2)), Ok(()));
     }
 }

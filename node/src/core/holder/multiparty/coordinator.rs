@@ -31,7 +31,7 @@ use crate::core::consensus::{Consensus, Members, Peers};
 use crate::core::context::NodeContext;
 use crate::core::holder::coordination::{Coordination, ROUND};
 use crate::core::holder::serials::Claim;
-use crate::core::types::{Platform, Priority, Surroundings};
+use crate::core::types::{Platform, Surroundings};
 
 /// Once a signer has aborted, how long the others get to say why.
 const GRACE: Duration = Duration::from_millis(250);
@@ -277,7 +277,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
             }
             return Ok(None);
         }
-        let signatures = self.cx.compute(Priority::Low, move || rsa.combine(&partials)).await?;
+        let signatures = self.cx.compute_rsa(move || rsa.combine(&partials)).await?;
         if let Err(cause) = &signatures {
             let signers_named = listed(signers.iter().map(|node| self.members.name_of(*node)));
             tracing::warn!(key = %job.core.name, signers = %signers_named, %cause, "a partial signature is invalid");

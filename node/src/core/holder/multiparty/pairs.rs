@@ -32,7 +32,7 @@ use crate::core::types::{Platform, Priority, REST};
 use crate::store::{Column, Store as _};
 
 const TICK: Duration = Duration::from_millis(500);
-/// Generous, because set-ups queue for one thread at a low priority. An unreachable peer ends one sooner.
+/// Generous, because set-ups queue for threads of a low priority. An unreachable peer ends one sooner.
 const SETUP_TIMEOUT: Duration = Duration::from_mins(10);
 /// An offer has 143 kB.
 const SETUP_QUOTA: usize = 256 << 10;

@@ -193,7 +193,7 @@ impl<P: Platform> MultipartySigner<P> {
             let released = self.signer.release(&Release, caller, (Arc::clone(call), contribution));
             released.inspect(|result| self.cx.counters.share(result))
         };
-        let compute = self.cx.compute(Priority::Low, move || (job.contribute(&share), slots));
+        let compute = self.cx.compute_rsa(move || (job.contribute(&share), slots));
         if !is_limited {
             return release(compute.await?.0?).await.map(Bytes);
         }
