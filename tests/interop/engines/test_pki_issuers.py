@@ -1,17 +1,21 @@
 """PKI mounts with several issuers, and their stored certificates."""
 
 import ipaddress
+import itertools
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 
 import pytest
+import requests
 from cryptography import x509
 
 from engine_support import Api, guide_blocks, open_site, shell
-from harness import run, wait_for
+from harness import Agent, run, wait_for
 from owners import Owner
 from pki_support import WEB, issue, minutes_left, new_root, serials
+from relay import Relay
 from x509_support import WWW, OutsideRoot, extensions_of, parse, request
 
 ED25519 = {"key_type": "ed25519"}
@@ -169,22 +173,74 @@ def test_no_way_of_revoking_leaves_an_issuer_at_work(ca):
     assert "same name and key, and is not revoked" in ca.warnings("issuer/default/revoke")
 
 
-def test_an_issuer_on_its_parents_list_issues_nothing_whatever_its_record_says(site, ca, name):
+@pytest.mark.parametrize("removed", [["issuer/first"], ["issuer/ID", "issuer/first"], ["root"]])
+def test_an_issuer_on_its_parents_list_issues_nothing_whatever_its_record_says(site, ca, name, removed):
     """So a restore leaves it, or a caller that may only revoke."""
     issuer, certificate = intermediate(ca)
     revoker = site.log_in(name, f"key-admin={name}/revoked/*").at(name)
     assert "does not show as revoked" in revoker.warnings("revoke", certificate=certificate)
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
+    key = read(ca, f"issuer/{issuer}")["key_id"]
+    for path in removed:
+        ca.ok("DELETE", path.replace("ID", issuer))
+    ca.write("issuers/import/cert", pem_bundle=certificate, key_ref=key)
+    ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
 
 
-def test_a_renewal_that_was_imported_before_lifts_no_restriction(site, name):
+def cross_sign(ca, common_name):
+    """Has `first` certify the key of `next`, in a certificate that starts later than both."""
+    csr = ca.write("intermediate/cross-sign", key_ref=read(ca, "issuer/next")["key_id"], common_name=common_name)["csr"]
+    return ca.write("issuer/first/sign-intermediate", csr=csr, ttl="4000h", not_before_duration="1s")["certificate"]
+
+
+def test_a_successor_of_the_same_name_outlives_the_root_that_cross_signed_it(ca, verify):
+    new = rotate(ca, "Root")["certificate"]
+    cross = cross_sign(ca, "Root")
+    ca.write("intermediate/set-signed", certificate=cross)
+    ca.write("root/replace")
+    csr = ca.write("intermediate/generate/internal", common_name="Issuing", **ED25519)["csr"]
+    signed = ca.write("root/sign-intermediate", csr=csr, ttl="100h")["certificate"]
+    [below] = ca.write("intermediate/set-signed", certificate=signed)["imported_issuers"]
+    issued = ca.write(f"issuer/{below}/issue/web", common_name=WWW, remove_roots_from_chain=True)
+    assert issued["ca_chain"] == [signed, cross]
+    assert [verify(root, issued["certificate"], issued["ca_chain"]) for root in (ca.root, new)] == ["OK"] * 2
+    ca.write("issuer/first/revoke")
+    ca.ok("DELETE", "issuer/first")
+    assert ca.write(f"issuer/{below}/issue/web", common_name=WWW)["ca_chain"] == [signed, new]
+
+
+def test_importing_a_certificate_again_does_not_move_the_default(ca):
+    new = rotate(ca)["issuer_id"]
+    cross = cross_sign(ca, "Next")
+    assert not ca.warnings("intermediate/set-signed", certificate=cross).count("stays the default")
+    ca.write("root/replace")
+    assert "issuer `next` stays the default" in ca.warnings("intermediate/set-signed", certificate=cross)
+    ca.write("config/issuers", default_follows_latest_issuer=True)
+    ca.write("issuers/import/cert", pem_bundle=ca.root)
+    assert read(ca, "config/issuers")["default"] == new
+    assert rotate(ca, "Third")["issuer_id"] == read(ca, "config/issuers")["default"]
+
+
+def test_each_certificate_of_a_bundle_is_taken_once_with_its_key_or_the_bundle_is_refused(site, ca, name):
+    site.cluster.cli("key", "rotate", ca.key)
+    renewed = ca.write("root/generate/existing", key_ref=ca.key, common_name="Root")["certificate"]
+    other = site.admin.enable("pki", f"{name}-other")
+    other.refuses(400, "cut short", "config/ca", key_ref=ca.key, pem_bundle=f"{renewed}\n{ca.root[:200]}")
+    reply = other.write("config/ca", key_ref=ca.key, pem_bundle=f"{ca.root}\n{renewed}\n{ca.root}")
+    assert (list(reply["mapping"].values()), reply["existing_issuers"]) == ([ca.key] * 2, None)
+
+
+@pytest.mark.parametrize("lists", [[], ["http://ca.test/own"]])
+def test_a_renewal_that_was_imported_before_lifts_no_restriction(site, name, lists):
     ca, root = site.admin.enable("pki", name), OutsideRoot()
     root.install(ca)
     ca.ok("PATCH", "issuer/default", usage="crl-signing")
     renewed = root.certify(ca.write("intermediate/generate/existing", common_name="Issuing")["csr"])
     [issuer] = ca.write("issuers/import/cert", pem_bundle=renewed)["imported_issuers"]
+    ca.ok("PATCH", f"issuer/{issuer}", crl_distribution_points=lists)
     ca.write("intermediate/set-signed", certificate=renewed)
-    assert [read(ca, "issuer/default")[field] for field in ("issuer_id", "usage")] == [issuer, "crl-signing,read-only"]
+    shown = [read(ca, "issuer/default")[field] for field in ("issuer_id", "usage", "crl_distribution_points")]
+    assert shown == [issuer, "crl-signing,read-only", lists]
 
 
 def test_a_chain_gives_a_mount_no_key_of_its_parents(site, ca, name):
@@ -337,6 +393,57 @@ def test_renewals_never_fill_a_mount_and_foreign_issuers_do(ca):
     replies = (ca.call("POST", "issuers/import/cert", pem_bundle=OutsideRoot().pem) for _ in range(50))
     assert "at most 24 KiB" in next(reply for reply in replies if not reply.ok).text
     assert issue(ca)
+
+
+def test_no_issuer_whose_list_certificates_name_is_deleted_to_make_room(ca):
+    ca.write("config/urls", crl_distribution_points="http://ca.test/{{issuer_id}}", enable_templating=True)
+    renew = {"key_ref": ca.key, "common_name": "Root"}
+    replies = (ca.call("POST", "root/generate/existing", **renew) for _ in range(50))
+    assert "at most 24 KiB" in next(reply for reply in replies if not reply.ok or "to make room" in reply.text).text
+
+
+@pytest.mark.long
+def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tmp_path):
+    ca = site.admin.enable("pki", name)
+    ca.write("roles/web", **WEB)
+
+    def issuers():
+        reply = ca.call("LIST", "issuers")
+        return {one["issuer_name"]: one for one in reply.json()["data"]["key_info"].values()} if reply.ok else {}
+
+    def check():
+        if any(one["is_default"] for one in issuers().values()):
+            assert issue(ca)
+        if revoked and "first" in issuers():
+            assert listed(ca, "first") == {number(revoked)}
+
+    def repeat(method, path, is_done, **body):
+        """Cuts the call off before its first request to a node, then before its second, and so on."""
+        with closing(Relay(site.cluster)) as relay:
+            for count in itertools.count(1):
+                with Agent(site.cluster, tmp_path, args=["--endpoints", relay.endpoints]) as agent:
+                    relay.kill_before(count, agent.kill)
+                    with suppress(requests.ConnectionError):
+                        Api(agent.vault, agent.token, name).ok(method, path, **body)
+                    relay.kill_before(0, None)
+                # A change through an agent empties its caches.
+                ca.write("roles/web", **WEB, ou=f"{path} {count}")
+                check()
+                if is_done():
+                    assert count > 1
+                    return
+
+    def has(issuer, field):
+        return lambda: issuers().get(issuer, {}).get(field)
+
+    revoked = None
+    repeat("POST", "root/generate/internal", has("first", "key_id"), common_name="Root", issuer_name="first", **ED25519)
+    revoked = issue(ca)
+    ca.write("revoke", certificate=revoked)
+    repeat("POST", "root/rotate/internal", has("next", "key_id"), common_name="Next", **ED25519)
+    repeat("POST", "root/replace", has("next", "is_default"))
+    repeat("DELETE", "issuer/first", lambda: "first" not in issuers())
+    assert issuer_of(issue(ca)) == "CN=Next"
 
 
 def test_simultaneous_roots_all_arrive(site, name):

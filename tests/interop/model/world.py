@@ -1,16 +1,12 @@
 """What the model drives: a cluster, its agent and its backups, all of which can be lost."""
 
 import json
-import socket
-import threading
-import tomllib
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 from harness import BIN, Agent, Cluster, Process, run, wait_for
+from relay import Relay
 
 CUSTODIANS = ("alice", "bob")
-# A signed request is longer, and a frame that only maintains the connection is shorter.
-REQUEST_BYTES = 150
 
 
 class Refused(Exception):
@@ -19,53 +15,6 @@ class Refused(Exception):
 
 class Unknown(Exception):
     """The operation may have been done, or partly."""
-
-
-class Relay:
-    """Carries the agent's connections to the nodes, and can kill the agent between two of its requests."""
-
-    def __init__(self, targets):
-        self._lock, self._left, self._kill = threading.Lock(), 0, None
-        self._listeners = [socket.create_server(("127.0.0.1", 0)) for _ in targets]
-        self.endpoints = ",".join(f"127.0.0.1:{listener.getsockname()[1]}" for listener in self._listeners)
-        for listener, target in zip(self._listeners, targets, strict=True):
-            threading.Thread(target=self._accept, args=(listener, target), daemon=True).start()
-
-    def close(self):
-        for listener in self._listeners:
-            listener.shutdown(socket.SHUT_RDWR)
-            listener.close()
-
-    def kill_before(self, request, kill):
-        """Counts requests from 1; with 0, nothing is killed."""
-        with self._lock:
-            self._left, self._kill = request, kill
-
-    def _accept(self, listener, target):
-        host, port = target.rsplit(":", 1)
-        with suppress(OSError):
-            while True:
-                agent = listener.accept()[0]
-                node = socket.create_connection((host, int(port)))
-                for source, sink in (agent, node), (node, agent):
-                    sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    threading.Thread(target=self._carry, args=(source, sink, source is agent), daemon=True).start()
-
-    def _carry(self, source, sink, is_counted):
-        with source, suppress(OSError):
-            while (chunk := source.recv(65536)) and not (is_counted and self._is_last(chunk)):
-                sink.sendall(chunk)
-        with suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
-
-    def _is_last(self, chunk):
-        with self._lock:
-            if len(chunk) < REQUEST_BYTES or not self._left:
-                return False
-            self._left -= 1
-            if not self._left:
-                self._kill()
-            return not self._left
 
 
 class World(ExitStack):
@@ -110,8 +59,7 @@ class World(ExitStack):
         self.cluster = self.enter_context(Cluster(self.path("cluster", self._clusters)))
 
     def _serve(self):
-        configs = (tomllib.loads(self.cluster.config(node).read_text()) for node in Cluster.NODES)
-        self.relay = Relay([config["client_bind"] for config in configs])
+        self.relay = Relay(self.cluster)
         self.callback(self.relay.close)
         self.start_agent()
         if self.has_service:

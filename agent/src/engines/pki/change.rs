@@ -12,9 +12,10 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::config::{self, Config as _, Urls};
 use super::documents::bundle;
+use super::issuer::first_revoked;
 use super::issuers::{Entry, Issuers};
 use super::lists::Revocation;
-use super::records::{CHAIN, CRITICAL_BLOCK, DEFAULT, ISSUER, KEY, KeyRecord, REVOKED, entry_name};
+use super::records::{CHAIN, CRITICAL_BLOCK, CRL_SIGNING, DEFAULT, ISSUER, KEY, KeyRecord, REVOKED, entry_name};
 use crate::backend::{Age, changing};
 use crate::engines::authority::key_stays;
 use crate::engines::catalog::Labels;
@@ -54,6 +55,8 @@ pub(super) struct Change<'a> {
     pub(super) warnings: Vec<String>,
     /// The keys that this change may take from the mount. Another agent may be about to give any other one an issuer.
     removable: BTreeSet<Name>,
+    /// The unexpired issuers that this change has removed.
+    removed: Vec<Entry>,
     had_default: bool,
     _turn: OwnedMutexGuard<()>,
 }
@@ -63,7 +66,8 @@ impl<'a> Change<'a> {
         let _turn = mounted.engines.pki.changes.lock(mounted.mount.path.clone()).await;
         let issuers = read(mounted).await?;
         let removable = issuers.all().filter_map(|entry| entry.key.clone()).collect();
-        Ok(Self { mounted, removable, had_default: issuers.default.is_some(), issuers, warnings: Vec::new(), _turn })
+        let had_default = issuers.default.is_some();
+        Ok(Self { mounted, issuers, warnings: Vec::new(), removable, removed: Vec::new(), had_default, _turn })
     }
 
     pub(super) fn entry(&mut self, id: &str) -> Result<&mut Entry> {
@@ -109,23 +113,18 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// The issuers below a revoked one stay stopped without it.
-    pub(super) fn remove(&mut self, id: &str) {
-        let issuers = &self.issuers;
-        if let Some(revoked_s) = issuers.entries.get(id).and_then(|entry| entry.record.revoked_s) {
-            let below = issuers.all().filter(|entry| issuers.path(entry).iter().any(|above| above.id == id));
-            for below in Vec::from_iter(below.map(|entry| entry.id.clone())) {
-                self.issuers
-                    .entries
-                    .entry(below)
-                    .and_modify(|entry| _ = entry.record.revoked_s.get_or_insert(revoked_s));
-            }
+    /// The issuers that it stopped, or whose revocation is on its list, stay stopped without it.
+    pub(super) async fn remove(&mut self, id: &str) -> Result<()> {
+        let stopped = stopped_through(self.mounted, &self.issuers, |entry| entry.id == id).await?;
+        for stopped in Vec::from_iter(stopped.into_iter().map(|entry| entry.id.clone())) {
+            self.entry(&stopped)?.record.revoked_s = Some(now_s());
         }
-        self.issuers.entries.remove(id);
+        self.removed.extend(self.issuers.entries.remove(id).filter(|entry| !entry.has_expired()));
         self.issuers.default.take_if(|default| default == id);
         for entry in self.issuers.entries.values_mut() {
             entry.record.settings.manual_chain.retain(|link| link != id);
         }
+        Ok(())
     }
 
     pub(super) fn remove_key(&mut self, key: &Name) {
@@ -143,10 +142,10 @@ impl<'a> Change<'a> {
                 |id| entries.contains_key(id) || Revocation::parse(value).expiry_s.is_none_or(|at| at > now_s());
             label.strip_prefix(REVOKED).is_none_or(is_of_use)
         });
-        for (entry, revoked_s) in entries.values().filter_map(|entry| Some((entry, entry.record.revoked_s?))) {
-            let revocation =
-                Revocation { revoked_s, expiry_s: Some(entry.certificate.expiry_s()), lists: BTreeSet::new() };
-            new.entry(format!("{REVOKED}{}", entry.id)).or_insert_with(|| revocation.encode());
+        let marks =
+            entries.values().chain(&self.removed).filter_map(|entry| Some(mark(entry, entry.record.revoked_s?)));
+        for (label, text) in marks {
+            new.entry(label).or_insert(text);
         }
         new.extend(entries.values().map(|entry| (format!("{ISSUER}{}", entry.id), json!(entry.record).to_string())));
         new.extend(keys.iter().map(|(key, record)| (format!("{KEY}{key}"), json!(record).to_string())));
@@ -164,32 +163,40 @@ impl<'a> Change<'a> {
         let is_lost =
             |entry: &&Entry| entry.record.revoked_s.is_some() || shown.iter().all(|one| !one.is_same_ca(entry));
         let is_critical = own.record.settings.is_critical() || path.iter().any(is_lost);
-        let mark = if is_critical { CRITICAL_BLOCK } else { "" };
-        let chain = format!("{mark}{}", bundle(shown.into_iter().map(|entry| &entry.certificate)));
+        let head = if is_critical { CRITICAL_BLOCK } else { "" };
+        let chain = format!("{head}{}", bundle(shown.into_iter().map(|entry| &entry.certificate)));
         new.extend(default.key.as_ref().map(|key| (format!("{CHAIN}{key}"), chain)));
         Ok(new)
     }
 
     /// The issuer that is missed least: one that has expired, or else one without settings that a later certificate replaces.
+    /// It is not replaced while certificates may have its id in their URLs.
     fn dispensable(&self) -> Option<&Entry> {
         let issuers = &self.issuers;
         let in_use = issuers.find(DEFAULT).map(|default| issuers.path(default)).unwrap_or_default();
+        let urls = Urls::stored(&issuers.labels).unwrap_or_default();
         let is_replaced = |entry: &Entry| {
             let replaces = |other: &Entry| {
                 other.id != entry.id
+                    && other.record.revoked_s.is_none()
+                    && other.record.settings.allows(CRL_SIGNING)
                     && other.is_same_ca(entry)
                     && other.key == entry.key
                     && other.certificate.content().issuer() == entry.certificate.content().issuer()
                     && other.certificate.expiry_s() >= entry.certificate.expiry_s()
             };
-            entry.record.settings.is_default() && entry.record.revoked_s.is_none() && issuers.all().any(replaces)
+            let is_referred_to = entry.key.is_some() && urls.refer_to(&entry.id);
+            entry.record.settings.is_default()
+                && entry.record.revoked_s.is_none()
+                && !is_referred_to
+                && issuers.all().any(replaces)
         };
         let spare = issuers.all().filter(|entry| in_use.iter().all(|used| used.id != entry.id));
         spare.filter(|entry| entry.has_expired() || is_replaced(entry)).min_by_key(|entry| entry.certificate.expiry_s())
     }
 
     /// The new labels, once they fit into the entry.
-    fn fitting_labels(&mut self) -> Result<Labels> {
+    async fn fitting_labels(&mut self) -> Result<Labels> {
         loop {
             let labels = self.labels()?;
             // Until the default's key has changed, the chain of the earlier one stays.
@@ -208,14 +215,14 @@ impl<'a> Change<'a> {
             let id = entry.id.clone();
             self.warnings
                 .push(format!("{} had expired or was renewed, and was deleted to make room", entry.describe()));
-            self.remove(&id);
+            self.remove(&id).await?;
         }
     }
 
     /// Returns the issuers as they are afterwards, and warnings.
     pub(super) async fn save(mut self) -> Result<(Issuers, Vec<String>)> {
-        let labels = self.fitting_labels()?;
-        let Self { mounted, issuers, mut warnings, removable, had_default, _turn } = self;
+        let labels = self.fitting_labels().await?;
+        let Self { mounted, issuers, mut warnings, removable, had_default, _turn, .. } = self;
         // A cluster's file may have set a key that has no certificate yet.
         let waiting = issuers.mount.authority.clone().filter(|key| !had_default && issuers.keys.contains_key(key));
         let authority = issuers.find(DEFAULT).ok().and_then(|default| default.key.clone()).or(waiting);
@@ -253,6 +260,31 @@ impl<'a> Change<'a> {
         }
         Ok((Issuers::parse(mount, labels, further_keys)?, warnings))
     }
+}
+
+/// The label that says that an issuer is revoked, and its text.
+fn mark(entry: &Entry, revoked_s: u64) -> (String, String) {
+    let revocation = Revocation { revoked_s, expiry_s: Some(entry.certificate.expiry_s()), lists: BTreeSet::new() };
+    (format!("{REVOKED}{}", entry.id), revocation.encode())
+}
+
+/// The issuers that count as revoked without a [`mark`] of their own, and have one on their path that leaves the mount.
+async fn stopped_through<'a>(
+    mounted: &Mounted<'_>,
+    issuers: &'a Issuers,
+    is_leaving: impl Fn(&Entry) -> bool,
+) -> Result<Vec<&'a Entry>> {
+    let mut stopped = Vec::new();
+    let has_parent = |entry: &&Entry| !entry.certificate.is_root();
+    for entry in Vec::from_iter(issuers.all().filter(|entry| entry.record.revoked_s.is_none()).filter(has_parent)) {
+        let path = issuers.path(entry);
+        if path.iter().any(|above| is_leaving(above))
+            && Box::pin(first_revoked(mounted.engines, issuers, &path, Age::Fresh)).await?.is_some()
+        {
+            stopped.push(entry);
+        }
+    }
+    Ok(stopped)
 }
 
 /// Warns if the default passes from a key whose payload rule limits names to one whose rule differs.
@@ -300,9 +332,14 @@ pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
 
 /// An empty chain stays for the default issuer's key, so that its certificate can be installed again without `key_ref`.
 pub(super) async fn forget_records(mounted: &Mounted<'_>, labels: Labels) -> Result<()> {
+    let mut marks = Vec::new();
+    if let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels.clone(), BTreeSet::new()) {
+        let stopped = stopped_through(mounted, &issuers, |_| true).await?;
+        marks.extend(stopped.into_iter().map(|entry| mark(entry, now_s())).map(|(label, text)| (label, Some(text))));
+    }
     let emptied = labels.into_iter().filter_map(|(label, text)| match is_chain(&label) {
         true => (!text.is_empty()).then_some((label, Some(String::new()))),
         false => (label.starts_with(ISSUER) || label.starts_with(KEY)).then_some((label, None)),
     });
-    mounted.label(&entry_name(&mounted.mount)?, emptied).await
+    mounted.label(&entry_name(&mounted.mount)?, emptied.chain(marks)).await
 }

@@ -91,6 +91,12 @@ impl Urls {
         self.crl_distribution_points.iter().any(|url| !url.contains(ISSUER_ID))
     }
 
+    /// Whether certificates name an issuer by its id.
+    pub(super) fn refer_to(&self, issuer_id: &str) -> bool {
+        let mut urls = self.issuing_certificates.iter().chain(&self.crl_distribution_points);
+        urls.any(|url| url.contains(ISSUER_ID) || url.contains(issuer_id))
+    }
+
     pub(super) fn extensions(&self, issuer_id: &str, paths: &ClusterPaths) -> Result<Vec<Extension>> {
         let name = |url: &String| {
             let ascii = Ia5String::new(&self.fill(url, issuer_id, paths)?);

@@ -2,7 +2,7 @@
 
 use x509_cert::Certificate;
 use x509_cert::der::{Decode as _, Encode as _};
-use x509_cert::ext::pkix::AuthorityKeyIdentifier;
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
 
 use crate::engines::error::{Error, NO_EXPORT, Result, bad};
 
@@ -14,6 +14,10 @@ pub(super) fn certificates(text: &str) -> Result<Vec<Certificate>> {
     let blocks = pem::parse_many(text).map_err(|_| Error::bad("the PEM text is damaged"))?;
     if blocks.iter().any(|block| block.tag().contains("PRIVATE KEY")) {
         return bad(format!("{NO_EXPORT}; then send its certificate, with its name as `key_ref`"));
+    }
+    // The parser drops a block that does not end.
+    if text.matches("-----BEGIN ").count() != blocks.len() {
+        return bad("the PEM text is cut short: a block has no END line");
     }
     if !(1..=BUNDLE).contains(&blocks.len()) {
         return bad(format!("1 to {BUNDLE} certificates in PEM are expected"));
@@ -68,6 +72,20 @@ impl Document {
     /// In seconds since 1970.
     pub(super) fn expiry_s(&self) -> u64 {
         self.content().validity().not_after.to_unix_duration().as_secs()
+    }
+
+    /// A root may cross-sign its successor of the same name, so key ids count too.
+    pub(super) fn is_root(&self) -> bool {
+        let content = self.content();
+        let own = content.get_extension::<SubjectKeyIdentifier>().ok().flatten();
+        let signer = self.authority_key_id();
+        content.issuer() == content.subject()
+            && (signer.is_empty() || own.is_none_or(|(_, own)| serial_text(own.0.as_bytes()) == signer))
+    }
+
+    /// In seconds since 1970.
+    pub(super) fn start_s(&self) -> u64 {
+        self.content().validity().not_before.to_unix_duration().as_secs()
     }
 
     /// The id of the key that signed it; empty if it states none.

@@ -181,7 +181,7 @@ impl<'a> Issuance<'a> {
 
         let encode = |one: &Document| if self.format == Format::Der { base64(&one.der) } else { one.pem.clone() };
         let without_roots = self.mounted.fields.flag("remove_roots_from_chain")? == Some(true);
-        let is_wanted = |one: &&Document| !without_roots || one.content().issuer() != one.content().subject();
+        let is_wanted = |one: &&Document| !without_roots || !one.is_root();
         let chain = Vec::from_iter(issuer.chain.iter().filter(is_wanted).map(encode));
         let ca_chain = Vec::from_iter(is_ca.then(|| encode(&issued)).into_iter().chain(chain.iter().cloned()));
         let bundled = chain.into_iter().filter(|_| self.format == Format::Bundle);

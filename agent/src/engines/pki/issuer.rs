@@ -47,10 +47,15 @@ pub(super) fn certified_version(key: &Key, certificate: &Document) -> Option<(Ke
 }
 
 /// An issuer also counts as revoked if its parent's list has it: `revoke` puts it there, and a restore keeps that.
-async fn first_revoked<'a>(engines: &Engines, issuers: &Issuers, path: &[&'a Entry]) -> Result<Option<&'a Entry>> {
+pub(super) async fn first_revoked<'a>(
+    engines: &Engines,
+    issuers: &Issuers,
+    path: &[&'a Entry],
+    age: Age,
+) -> Result<Option<&'a Entry>> {
     for (child, parent) in path.iter().zip(path.iter().skip(1)).filter(|(_, parent)| parent.record.key.is_some()) {
         let serial = child.certificate.serial();
-        let labels = engines.entry(&entry_of(&issuers.mount, serial)?, Age::Recent).await?.unwrap_or_default();
+        let labels = engines.entry(&entry_of(&issuers.mount, serial)?, age).await?.unwrap_or_default();
         let revocation = labels.get(&hex::encode(serial)).map(|value| Revocation::parse(value));
         if revocation.is_some_and(|revocation| revocation.is_on(&list_tag(&parent.certificate))) {
             return Ok(Some(child));
@@ -80,7 +85,7 @@ impl Issuer {
             certificate: entry.certificate.clone(),
             chain: issuers.chain(entry).into_iter().map(|one| one.certificate.clone()).collect(),
             bounds: path.iter().copied().chain(by_hand).map(|one| one.certificate.parsed.clone()).collect(),
-            revoked: first_revoked(engines, issuers, &path).await?.map(Entry::describe),
+            revoked: first_revoked(engines, issuers, &path, Age::Recent).await?.map(Entry::describe),
             extensions: urls.and_then(|urls| urls.extensions(&entry.id, &ClusterPaths::stored(&issuers.labels)?)),
             list_lifetime_s: CrlSettings::stored(&issuers.labels)?.expiry,
         })

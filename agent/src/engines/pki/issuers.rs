@@ -59,7 +59,7 @@ impl Entry {
     }
 
     fn is_root(&self) -> bool {
-        self.certificate.content().issuer() == self.certificate.content().subject()
+        self.certificate.is_root()
     }
 
     /// Whether both have one name and one public key, and so verify the same certificates.
@@ -193,8 +193,7 @@ impl Issuers {
             let mut found = Vec::from_iter(self.all().filter(|entry| signers.contains(&&entry.certificate.parsed)));
             let is_usable = |entry: &Entry| entry.record.revoked_s.is_none() && !entry.has_expired();
             found.sort_by_key(|entry| {
-                let latest_first = Reverse(entry.certificate.content().validity().not_before.to_unix_duration());
-                (entry.id != child.id, !is_usable(entry), !entry.is_root(), latest_first)
+                (entry.id != child.id, !is_usable(entry), !entry.is_root(), Reverse(entry.certificate.start_s()))
             });
             let origin = |entry: &Entry| {
                 let key_id = entry.certificate.authority_key_id();

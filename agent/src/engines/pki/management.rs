@@ -148,7 +148,7 @@ pub(crate) async fn delete_issuer(mounted: &Mounted<'_>, reference: &str) -> Res
     if entry.key.is_some() && !entry.has_expired() {
         change.warnings.push(format!("the revocation list at `issuer/{id}/crl` is no longer served"));
     }
-    change.remove(&id);
+    change.remove(&id).await?;
     Ok(change.save().await?.1)
 }
 

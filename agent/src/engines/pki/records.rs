@@ -52,6 +52,9 @@ pub(super) struct IssuerRecord {
     /// In seconds since 1970, from the label [`REVOKED`].
     #[serde(skip)]
     pub(super) revoked_s: Option<u64>,
+    /// Whether it answers a request of `cross-sign`, and so renews nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_cross_signed: bool,
     #[serde(skip_serializing_if = "IssuerSettings::is_default")]
     pub(super) settings: IssuerSettings,
 }
@@ -116,6 +119,19 @@ impl Settings for IssuerSettings {
 impl IssuerSettings {
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Takes the restrictions of an issuer that this one renews, and its other settings where this one has none.
+    pub(super) fn inherit(&mut self, earlier: Self) {
+        self.usage = Vec::from_iter(split(&earlier.usage).filter(|usage| self.allows(usage))).join(",");
+        if self.leaf_not_after_behavior == Self::default().leaf_not_after_behavior {
+            self.leaf_not_after_behavior = earlier.leaf_not_after_behavior;
+        }
+        if self.urls().is_none() {
+            self.issuing_certificates = earlier.issuing_certificates;
+            self.crl_distribution_points = earlier.crl_distribution_points;
+            self.enable_aia_url_templating = earlier.enable_aia_url_templating;
+        }
     }
 
     /// Whether an agent that does not know them would sign what they forbid, or issue with other URLs.

@@ -22,7 +22,7 @@ use super::issuance::Format;
 use super::issuer::certified_version;
 use super::issuers::{Entry, Issuers};
 use super::management::{key_name, key_type};
-use super::records::{CHAIN, DEFAULT, IssuerRecord, check_reference};
+use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, check_reference};
 use super::request::{ca_role, given_names, path_length};
 use super::store;
 use crate::backend::{Age, Key};
@@ -167,26 +167,28 @@ impl Change<'_> {
             (!name.is_empty() && entry.name() == name, self.issuers.is_default(entry), entry.certificate.expiry_s())
         };
         let Some(earlier) = of_key.max_by_key(rank) else { return Ok(()) };
-        let mut settings = earlier.record.settings.clone();
-        new.name().clone_into(&mut settings.issuer_name);
-        settings.manual_chain.clone_from(&new.record.settings.manual_chain);
+        let settings = earlier.record.settings.clone();
         if earlier.record.revoked_s.is_some() {
             self.warnings
                 .push(format!("{} has the same key and is revoked, but this certificate is not", earlier.describe()));
         }
-        self.entry(id)?.record.settings = settings;
+        self.entry(id)?.record.settings.inherit(settings);
         Ok(())
     }
 
-    /// Makes a new issuer the default if there is none, if it renews that, or if the mount's settings ask for it.
+    /// Makes an issuer the default if there is none, if it renews that, or if the mount's settings ask for the latest. One that
+    /// the mount had before is the latest only if it starts after the default.
     fn consider_as_default(&mut self, id: &str, intent: Intent) -> Result<()> {
         let new = self.issuers.find(id)?;
         let Ok(present) = self.issuers.find(DEFAULT) else { return self.set_default(id) };
-        if intent == Intent::Renewal && present.key == new.key {
+        let is_known = self.issuers.labels.contains_key(&format!("{ISSUER}{id}"));
+        let is_latest = !is_known || new.certificate.start_s() > present.certificate.start_s();
+        if intent == Intent::Renewal && present.key == new.key && !new.record.is_cross_signed {
             self.warnings.extend(renewal_warnings(present.certificate.content(), new.certificate.content()));
-        } else if !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
+        } else if !is_latest || !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
             let warning = || format!("{} stays the default: `config/issuers` can make it `{id}`", present.describe());
-            self.warnings.extend((intent == Intent::Renewal).then(warning));
+            let was_expected = intent == Intent::Renewal && (!new.record.is_cross_signed || present.key == new.key);
+            self.warnings.extend((was_expected && present.id != id).then(warning));
             return Ok(());
         }
         self.set_default(id)
@@ -209,7 +211,8 @@ impl Change<'_> {
     }
 }
 
-/// The name for a root. A renewal may take that of an issuer with its own key.
+/// The name for a root. A renewal may take that of an issuer with its own key, and a first root that of one which was cut off
+/// before it got its key.
 fn root_name<'a>(mounted: &Mounted<'a>, issuers: &Issuers, kind: &str, intent: Intent) -> Result<&'a str> {
     let Some(name) = mounted.text("issuer_name")?.filter(|name| *name != DEFAULT) else {
         return Ok(if intent == Intent::Addition && issuers.find(NEXT).is_err() { NEXT } else { "" });
@@ -218,8 +221,12 @@ fn root_name<'a>(mounted: &Mounted<'a>, issuers: &Issuers, kind: &str, intent: I
     let key = issuers.find_key(mounted.text("key_ref")?.unwrap_or(DEFAULT));
     let renews =
         |holder: &Entry| kind == "existing" && intent == Intent::Renewal && key.is_some() && holder.key.as_ref() == key;
+    let is_unfinished =
+        |holder: &Entry| issuers.default.is_none() && holder.key.is_none() && holder.record.key.is_some();
     match issuers.find(name) {
-        Ok(holder) if holder.id == name || !renews(holder) => bad(format!("issuer name already in use: {name}")),
+        Ok(holder) if holder.id == name || !(renews(holder) || is_unfinished(holder)) => {
+            bad(format!("issuer name already in use: {name}"))
+        }
         _ => Ok(name),
     }
 }
@@ -341,10 +348,15 @@ async fn candidate_keys(mounted: &Mounted<'_>, issuers: &Issuers, intent: Intent
     Ok(keys)
 }
 
-/// Imports the certificates in a parameter. The mount gets a key for at most one of them, and never for another's parent.
+/// Imports the certificates in a parameter. The mount gets at most one key for them, and never that of another's parent.
 /// A renewal must have such a certificate.
 pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Intent) -> Result<Outcome> {
-    let parsed = certificates(mounted.required(parameter)?)?;
+    let mut parsed = Vec::new();
+    for certificate in certificates(mounted.required(parameter)?)? {
+        if !parsed.contains(&certificate) {
+            parsed.push(certificate);
+        }
+    }
     let given = parsed.iter().cloned().map(Document::new).collect::<Result<Vec<_>>>()?;
     let is_key_named = mounted.text("key_ref")?.is_some();
     let mut change = Change::begin(mounted).await?;
@@ -376,7 +388,9 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
     let mut existing = Vec::new();
     for one in &given {
         let is_first = first.is_some_and(|(first, _)| first.der == one.der);
-        let key = key_of(one).map(|(key, _)| key).filter(|key| is_first || change.issuers.has_key(key.name()));
+        let is_own =
+            |key: &&Key| change.issuers.has_key(key.name()) || first.is_some_and(|(_, own)| own.name() == key.name());
+        let key = key_of(one).map(|(key, _)| key).filter(is_own);
         match check_issuer(one.content(), None) {
             Err(problem) if is_first || first.is_none() => return bad(format!("the issuer's certificate: {problem}")),
             Err(problem) if !above.contains(&&one.parsed) => {
@@ -390,11 +404,13 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
         }
     }
     if let Some((one, key)) = first.filter(|(one, _)| one.expiry_s() > now_s()) {
-        let is_cross_signed = std::mem::take(&mut change.know_key(key.name(), "")?.is_cross_signing);
-        let intent = if is_cross_signed { Intent::Addition } else { intent };
         let id = change.add(one.clone(), Some(key));
+        if imported.contains(&id) {
+            let is_asked_for = std::mem::take(&mut change.know_key(key.name(), "")?.is_cross_signing);
+            change.entry(&id)?.record.is_cross_signed = is_asked_for;
+        }
         let entry = change.issuers.find(&id)?;
-        if intent == Intent::Renewal && !change.issuers.is_default(entry) && !entry.record.settings.is_critical() {
+        if intent == Intent::Renewal && !change.issuers.is_default(entry) && !entry.record.is_cross_signed {
             change.renew(&id, "")?;
         }
         change.pin_chain(&id, &above)?;

@@ -133,7 +133,7 @@ async fn forget_issuers(mounted: &Mounted<'_>, before_s: u64) -> Result<Vec<Stri
     let expired = issuers.all().filter(|entry| entry.certificate.expiry_s() < before_s);
     let expired = expired.filter(|entry| in_use.iter().all(|used| used.id != entry.id));
     for id in Vec::from_iter(expired.map(|entry| entry.id.clone())) {
-        change.remove(&id);
+        change.remove(&id).await?;
     }
     Ok(change.save().await?.1)
 }

@@ -3,6 +3,7 @@
 use super::sessions::{BROKER, SESSION, role};
 use super::*;
 use crate::api::backup::saved::{Provenance, SavedState};
+use crate::command::request::pki::{PkiCommand, PkiOperation};
 use crate::command::request::{
     Availability, CatalogCommand, DeletionCommand, DeletionRules, Engine, EntryChange, Grant, LoginCommand, LoginRole,
     Mount, MountCommand, Role, SecretRules, TenantCommand, VerifiedRequest,
@@ -573,4 +574,19 @@ fn an_alias_over_a_key_needs_the_approvals_of_that_key() {
 
     let again = CatalogCommand::Change(alias.clone(), EntryChange::default().with_target(name("aws/other")));
     assert!(matches!(cluster.ask(again).unwrap().1, Outcome::Waiting { .. }));
+}
+
+#[test]
+fn a_tenant_sees_the_further_keys_of_its_own_mounts_only() {
+    let mut cluster = Cluster::with_tenant();
+    cluster.create("release", false);
+    for (path, expected) in [("acme/pki", vec![name("release")]), ("acme2/pki", Vec::new()), ("pki", Vec::new())] {
+        let at = |operation| PkiCommand { mount: name(path), operation };
+        cluster.ask(mount(path, Engine::Pki)).unwrap();
+        cluster.ask(at(PkiOperation::AddKey(name("release")))).unwrap();
+        for member in [APP, SESSION] {
+            let shown = cluster.query(member, at(PkiOperation::ShowKeys)).unwrap();
+            assert_eq!(decode(&shown), Ok(BTreeSet::from_iter(expected.clone())), "{path}");
+        }
+    }
 }
