@@ -11,12 +11,13 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from hvac.exceptions import InvalidRequest, VaultDown
 
-from harness import Agent, run, wait_for
+from harness import Agent, free_ports, run, wait_for
 from postgres_server import CREATE, GRANT, PgBouncer, Postgres, Shop, certify
 from vault_support import client_of
 
 MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
 NOTE_TLS = "INSERT INTO orders SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+TLS_ONLY = "hostssl all all all scram-sha-256"
 LEAF = ("-addext", "basicConstraints=CA:FALSE")
 
 
@@ -32,6 +33,17 @@ def shop(agent, postgres, name):
         yield shop
 
 
+def certify_expired(stem, common_name):
+    certify(stem, common_name)
+    key = load_pem_private_key(stem.with_suffix(".key").read_bytes(), None)
+    subject, end = x509.Name.from_rfc4514_string(f"CN={common_name}"), datetime.now(UTC) - timedelta(days=1)
+    builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, end - timedelta(days=1), end)
+    builder = builder.add_extension(x509.BasicConstraints(True, None), True)
+    builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False)
+    stem.with_suffix(".crt").write_bytes(builder.sign(key, SHA256()).public_bytes(Encoding.PEM))
+    return stem.with_suffix(".crt").read_text()
+
+
 def make_certificate(kind, directory):
     """Writes server.crt and server.key, and returns the certificate that a client would trust."""
     server = directory / "server"
@@ -40,14 +52,10 @@ def make_certificate(kind, directory):
     if kind == "self-signed for another host":
         return certify(server, "localhost", "-addext", "subjectAltName=DNS:db.example.org")
     if kind == "expired":
-        certify(server, "localhost")
-        key = load_pem_private_key(server.with_suffix(".key").read_bytes(), None)
-        subject, end = x509.Name.from_rfc4514_string("CN=localhost"), datetime.now(UTC) - timedelta(days=1)
-        builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, end - timedelta(days=1), end)
-        server.with_suffix(".crt").write_bytes(builder.sign(key, SHA256()).public_bytes(Encoding.PEM))
-        return server.with_suffix(".crt").read_text()
-    limit = ["-addext", "nameConstraints=permitted;DNS:example.org"] if kind == "beyond its CA's names" else []
-    ca = certify(directory / "ca", "database CA", *limit)
+        return certify_expired(server, "localhost")
+    limits = {"beyond its CA's names": ["-addext", "nameConstraints=permitted;DNS:example.org"], "by no CA": LEAF}
+    make = certify_expired if kind == "by an expired CA" else certify
+    ca = make(directory / "ca", "database CA", *limits.get(kind, []))
     issuer = ["-CA", directory / "ca.crt", "-CAkey", directory / "ca.key"]
     if kind == "version 1":
         key = ["-newkey", "rsa:2048", "-nodes", "-keyout", f"{server}.key"]
@@ -58,9 +66,8 @@ def make_certificate(kind, directory):
         "common name only": [],
         "for another host": ["-addext", "subjectAltName=DNS:db.example.org"],
         "for clients only": ["-addext", "extendedKeyUsage=clientAuth"],
-        "beyond its CA's names": ["-addext", "subjectAltName=DNS:localhost"],
     }
-    certify(server, "localhost", *issuer, *LEAF, *extensions[kind])
+    certify(server, "localhost", *issuer, *LEAF, *extensions.get(kind, ["-addext", "subjectAltName=DNS:localhost"]))
     return ca
 
 
@@ -85,6 +92,8 @@ def connect(shop, mode, ca="", **more):
         ("expired", 1),
         ("for clients only", 1),
         ("beyond its CA's names", 1),
+        ("by an expired CA", 1),
+        ("by no CA", 1),
     ],
 )
 def test_certificates_are_judged_as_by_libpq(shop, postgres, tmp_path, kind, accepted):
@@ -128,9 +137,10 @@ def test_a_connection_that_passed_every_check_keeps_needing_them(cluster, shop, 
     with postgres.presenting(tmp_path / "other"):
         shop.vault.write_data(shop.config, data={"verify_connection": False, "strictness": "lenient"})
         assert connect(shop, "require", ca, verify_connection=True) is None
-        with pytest.raises(InvalidRequest, match="certificate"):
-            edited = shop.url("localhost", query="?sslmode=require&connect_timeout=3")
-            shop.configure(connection_url=edited, tls_ca=ca, verify_connection=True)
+        url = shop.url("localhost", query="?sslmode=require")
+        for edited in (f"{url}&connect_timeout=3", url.replace("@localhost", f"@localhost:{postgres.port},localhost")):
+            with pytest.raises(InvalidRequest, match="certificate"):
+                shop.configure(connection_url=edited, tls_ca=ca, verify_connection=True)
         with pytest.raises(VaultDown, match="certificate"):
             shop.lease()
 
@@ -152,13 +162,30 @@ def test_a_host_that_fails_the_checks_gets_no_password_without_a_warning(shop):
         shop.configure(connection_url=shop.url("localhost", query="?sslmode=require"), password="wrong")
 
 
+def with_rules(postgres, *rules):
+    """Restarts the server with these rules for all but the superuser."""
+    file = postgres.home / "rules.conf"
+    file.write_text("\n".join(["host all postgres all scram-sha-256", *rules, ""]))
+    return postgres.restarted(f"--hba_file={file}")
+
+
 def test_a_local_server_may_insist_on_tls(shop, postgres):
-    rules = postgres.home / "tls-only.conf"
-    rules.write_text("host all postgres all scram-sha-256\nhostssl all all all scram-sha-256\n")
-    with postgres.restarted(f"--hba_file={rules}"):
+    shop.configure(connection_url=shop.url("localhost", query="?sslmode=allow&connect_timeout=9"))
+    with with_rules(postgres, TLS_ONLY):
         for mode in ("allow", "prefer"):
             assert "is not verified" in connect(shop, mode)
             shop.lease()
+        with pytest.raises(InvalidRequest, match="sslnegotiation=direct. is not supported"):
+            shop.configure(connection_url=shop.url(query="?sslmode=require&sslnegotiation=direct"))
+
+
+def test_a_password_that_ldap_refuses_is_not_sent_again_without_tls(shop, postgres):
+    """The server reports that as it does a missing rule. Here it fails because nothing listens for LDAP."""
+    with with_rules(postgres, TLS_ONLY):
+        assert "is not verified" in connect(shop, "prefer")
+    ldap = f'hostssl all all all ldap ldapserver=127.0.0.1 ldapport={free_ports()} ldapprefix="cn="'
+    with with_rules(postgres, ldap, "host all all all password"), pytest.raises(VaultDown, match="LDAP authentication"):
+        shop.lease()
 
 
 def test_statements_that_commit_keep_their_time_limits(shop):

@@ -65,8 +65,8 @@ pub(crate) async fn configure(mounted: &Mounted<'_>, name: &Name) -> Result<Opti
         return bad("changing `connection_url`, `username` or `tls_ca` takes `password` too");
     }
     // Once a server has passed the checks, neither a writer nor an attacker on the network can do away with them.
-    let stays_strict = before.strictness == Strictness::Strict && before.has_tls_of(&settings);
-    settings.strictness = if is_moved && !stays_strict { Strictness::Untried } else { before.strictness };
+    settings.strictness =
+        if is_moved && !before.vouches_for(&settings) { Strictness::Untried } else { before.strictness };
     let may_choose = is_moved || fields.get("password").is_some();
     if settings.strictness == Strictness::Untried && settings.verify_connection && may_choose {
         settings.strictness = strictest(mounted, &settings).await?;

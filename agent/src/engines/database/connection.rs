@@ -1,12 +1,13 @@
 //! The settings of a connection to a database.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use symbolon_client::Name;
 use symbolon_files::escape::excerpt;
 use tokio_postgres::Config;
-use tokio_postgres::config::{self, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{self, SslMode, SslNegotiation, TargetSessionAttrs};
 
 use super::postgres::Password;
 use super::server::{Host, Server};
@@ -113,6 +114,9 @@ impl Settings for Connection {
         if self.config()?.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
             return bad("`target_session_attrs` must allow the primary: only that can create and drop users");
         }
+        if self.config()?.get_ssl_negotiation() == SslNegotiation::Direct {
+            return bad("`sslnegotiation=direct` is not supported: leave it out");
+        }
         statements::check_rotation_stays_locked(&self.root_rotation_statements)?;
         statements::ROTATION.check(&self.root_rotation_statements)
     }
@@ -132,18 +136,19 @@ impl Connection {
         self.connection_url == other.connection_url && self.username == other.username
     }
 
-    /// Whether both name the same servers, with the same `sslmode` and CA.
-    pub(super) fn has_tls_of(&self, other: &Self) -> bool {
-        let terms = |of: &Self| {
-            let hosts =
-                Vec::from_iter(hosts(&of.config().ok()?).ok()?.into_iter().map(|Host { name, port }| (name, port)));
-            Some((
-                hosts,
-                of.config().ok()?.get_ssl_mode(),
-                [VERIFY_FULL, VERIFY_CA, ALLOW].map(|mode| of.connection_url.contains(mode)),
-            ))
+    /// Whether its servers have passed every check, and `new` names no other host, `sslmode` or CA.
+    pub(super) fn vouches_for(&self, new: &Self) -> bool {
+        let names =
+            |of: &Self| Some(BTreeSet::from_iter(hosts(&of.config().ok()?).ok()?.into_iter().map(|host| host.name)));
+        let mode = |of: &Self| {
+            let options = [VERIFY_FULL, VERIFY_CA, ALLOW].map(|mode| of.connection_url.contains(mode));
+            Some((of.config().ok()?.get_ssl_mode(), options))
         };
-        self.tls_ca == other.tls_ca && terms(self).is_some_and(|own| Some(own) == terms(other))
+        self.strictness == Strictness::Strict
+            && self.transports().is_ok_and(|transports| transports == [Some(Check::IssuerAndHost)])
+            && self.tls_ca == new.tls_ca
+            && mode(self) == mode(new)
+            && names(self).zip(names(new)).is_some_and(|(own, new)| new.is_subset(&own))
     }
 
     pub(super) fn allows(&self, role: &Name) -> bool {

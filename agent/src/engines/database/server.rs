@@ -127,12 +127,15 @@ impl Server {
 
     async fn connect_to(&self, host: &Host) -> Result<(Session, Password)> {
         let mut causes = Vec::new();
-        for address in self.addresses(host).await? {
+        let addresses = self.addresses(host).await?;
+        let turns = u32::try_from(self.hosts.len() * addresses.len()).unwrap_or(u32::MAX);
+        let patience = self.patience().min(SEARCH_TIMEOUT / turns.max(1));
+        for address in addresses {
             let attempt = async {
                 let (session, password) = self.log_in(host, address).await?;
                 session.check_writable().await.map(|()| (session, password))
             };
-            match timeout(self.patience(), attempt).await.unwrap_or_else(|_| Err(late())) {
+            match timeout(patience, attempt).await.unwrap_or_else(|_| Err(late())) {
                 Ok(found) => return Ok(found),
                 Err(error) => causes.push(error.message),
             }

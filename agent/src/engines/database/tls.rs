@@ -14,11 +14,12 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 use symbolon_rpc::http::post::tls_config;
 use x509_cert::Certificate;
 use x509_cert::der::oid::db::rfc5280::{
-    ID_CE_BASIC_CONSTRAINTS, ID_CE_KEY_USAGE, ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME, ID_KP_SERVER_AUTH,
+    ID_CE_BASIC_CONSTRAINTS, ID_CE_EXT_KEY_USAGE, ID_CE_KEY_USAGE, ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME,
+    ID_KP_SERVER_AUTH,
 };
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 
 /// What is checked of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,13 +36,11 @@ pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, 
     }
     let given = Vec::from_iter(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).flatten());
     let trusted = Vec::from_iter(given.iter().filter_map(|der| Certificate::from_der(der).ok()));
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(given);
-    if check != Check::Nothing && roots.is_empty() && trusted.is_empty() {
+    if check != Check::Nothing && roots(given.iter()).is_empty() && trusted.is_empty() {
         return Err("`tls_ca` has no certificate".to_owned());
     }
     let provider = Arc::new(default_provider());
-    let verifier = Verifier { check, roots, trusted, algorithms: provider.signature_verification_algorithms };
+    let verifier = Verifier { check, given, trusted, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
@@ -50,14 +49,20 @@ pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, 
 #[derive(Debug)]
 struct Verifier {
     check: Check,
-    roots: RootCertStore,
-    /// The same as certificates.
+    given: Vec<CertificateDer<'static>>,
+    /// The same, parsed.
     trusted: Vec<Certificate>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
     Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding.into())
+}
+
+fn roots<'a>(given: impl Iterator<Item = &'a CertificateDer<'static>>) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(given.cloned());
+    roots
 }
 
 /// Whether rustls reads it. One of version 1 it does not.
@@ -81,15 +86,26 @@ fn has_signed(
     })
 }
 
+fn is_valid_at(certificate: &Certificate, now: UnixTime) -> bool {
+    let validity = certificate.tbs_certificate().validity();
+    let seconds = |time: x509_cert::time::Time| time.to_unix_duration().as_secs();
+    (seconds(validity.not_before)..=seconds(validity.not_after)).contains(&now.as_secs())
+}
+
+/// Whether it is valid now, and does not deny being a CA. rustls checks neither of a root.
+fn may_issue(certificate: &Certificate, now: UnixTime) -> bool {
+    let constraints = certificate.tbs_certificate().get_extension::<BasicConstraints>();
+    is_valid_at(certificate, now) && constraints.is_ok_and(|found| found.is_none_or(|(_, constraints)| constraints.ca))
+}
+
 /// Whether it is valid now, and nothing in it rules out a server.
 fn may_serve(certificate: &Certificate, now: UnixTime) -> bool {
     let signed = certificate.tbs_certificate();
-    let seconds = |time: x509_cert::time::Time| time.to_unix_duration().as_secs();
     let is_for_servers = signed
         .get_extension::<ExtendedKeyUsage>()
         .is_ok_and(|found| found.is_none_or(|(_, usages)| usages.0.contains(&ID_KP_SERVER_AUTH)));
-    let understood = [ID_CE_BASIC_CONSTRAINTS, ID_CE_KEY_USAGE, ID_CE_SUBJECT_ALT_NAME];
-    (seconds(signed.validity().not_before)..=seconds(signed.validity().not_after)).contains(&now.as_secs())
+    let understood = [ID_CE_BASIC_CONSTRAINTS, ID_CE_EXT_KEY_USAGE, ID_CE_KEY_USAGE, ID_CE_SUBJECT_ALT_NAME];
+    is_valid_at(certificate, now)
         && is_for_servers
         && signed.extensions().into_iter().flatten().all(|one| !one.critical || understood.contains(&one.extn_id))
 }
@@ -120,12 +136,13 @@ fn names_host(certificate: &Certificate, host: &ServerName<'_>) -> bool {
 impl Verifier {
     /// Whether it is one of the trusted certificates, or was signed by one. No name constraint is evaluated here, so a CA
     /// with any does not count.
-    fn trusts_directly(&self, certificate: &Certificate) -> bool {
+    fn trusts_directly(&self, certificate: &Certificate, now: UnixTime) -> bool {
         let signed = certificate.tbs_certificate();
         let Ok(message) = signed.to_der() else { return false };
         let has_issued = |ca: &Certificate| {
             let own = ca.tbs_certificate();
             own.subject() == signed.issuer()
+                && may_issue(ca, now)
                 && own.extensions().into_iter().flatten().all(|one| one.extn_id != ID_CE_NAME_CONSTRAINTS)
                 && has_signed(ca, self.algorithms.all, &message, certificate.signature().raw_bytes())
         };
@@ -145,14 +162,15 @@ impl ServerCertVerifier for Verifier {
         let checks_host = self.check == Check::IssuerAndHost;
         let by_web_rules = || {
             let parsed = ParsedCertificate::try_from(leaf)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)?;
+            let roots = roots(self.given.iter().filter(|der| parse(der).ok().is_none_or(|ca| may_issue(&ca, now))));
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
             if checks_host { verify_server_name(&parsed, host) } else { Ok(()) }
         };
         if self.check != Check::Nothing
             && let Err(error) = by_web_rules()
         {
             let leaf = parse(leaf)?;
-            if !self.trusts_directly(&leaf) || !may_serve(&leaf, now) {
+            if !self.trusts_directly(&leaf, now) || !may_serve(&leaf, now) {
                 return Err(error);
             }
             if checks_host && !names_host(&leaf, host) {
