@@ -248,11 +248,15 @@ impl Module {
             self.objects.get(slot, *handle).filter(|object| template.iter().all(|wanted| has(object, wanted)))
         };
         let listed = self.slots.get(&slot).into_iter().flat_map(|slot| &slot.objects).copied();
-        let mut found = Vec::from_iter(listed.filter(|handle| matching(handle).is_some()));
+        let mut found = Vec::from_iter(listed.clone().filter(|handle| matching(handle).is_some()));
         // After a fork, OpenSSL's engine finds its key again by id. That version may still sign, although it was rotated.
         if found.is_empty() && template.iter().any(|(kind, _)| *kind == CKA_ID) {
-            found
-                .extend(self.objects.handles().find(|handle| matching(handle).is_some_and(|key| key.signer.is_some())));
+            let name_of = |handle| Some(&self.objects.get(slot, handle)?.signer.as_ref()?.key);
+            let is_still_offered = |name| listed.clone().any(|handle| name_of(handle) == Some(name));
+            let is_earlier_version = |handle: &CK_OBJECT_HANDLE| {
+                matching(handle).is_some() && name_of(*handle).is_some_and(is_still_offered)
+            };
+            found.extend(self.objects.handles().find(is_earlier_version));
         }
         begin(&mut self.session(session)?.found, found.into_iter())
     }

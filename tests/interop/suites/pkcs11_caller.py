@@ -1,19 +1,25 @@
-"""Calls a PKCS#11 module directly, in a process of its own: pkcs11_caller.py MODULE ED25519-KEY."""
+"""Calls a PKCS#11 module directly, in a process of its own: pkcs11_caller.py MODULE ED25519-KEY [DESTROY...].
+
+With DESTROY, a command that destroys the private key with the id 01, it also makes keys of its own.
+"""
 
 import ctypes
 import os
 import signal
+import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from ctypes import POINTER, byref, c_ulong, c_void_p, cast, create_string_buffer
 
 # Positions in CK_FUNCTION_LIST, after its version.
 INITIALIZE, FINALIZE, OPEN, ATTRIBUTES, FIND_INIT, FIND, FIND_FINAL = 0, 1, 12, 24, 26, 27, 28
-ENCRYPT_INIT, SIGN_INIT, SIGN = 29, 42, 43
+DESTROY, ENCRYPT_INIT, SIGN_INIT, SIGN, GENERATE_PAIR = 22, 29, 42, 43, 59
 OK, SLOT_INVALID, ARGUMENTS_BAD, SENSITIVE, DATA_LEN_RANGE, NOT_SUPPORTED = 0, 3, 7, 0x11, 0x21, 0x54
 KEY_INVALID, MECHANISM_INVALID, ACTIVE, NOT_BEGUN, SESSION_INVALID = 0x60, 0x70, 0x90, 0x91, 0xB3
 TOO_SMALL, NOT_INITIALIZED, ALREADY_INITIALIZED = 0x150, 0x190, 0x191
 CKA_LABEL, CKA_VALUE, CKA_SIGN, CKM_ECDSA, CKM_EDDSA, SERIAL, SLOT = 3, 0x11, 0x108, 0x1041, 0x1057, 4, 3
+CKA_ID, CKM_EDWARDS_PAIR, WRITABLE = 0x102, 0x1055, 2
 
 functions = POINTER(c_void_p)()
 assert ctypes.CDLL(sys.argv[1]).C_GetFunctionList(byref(functions)) == OK
@@ -100,4 +106,38 @@ done.set()
 for thread in threads:
     thread.join()
 assert results == [OK] * 3
+
+
+def find(session, key_id):
+    found, count = c_ulong(), c_ulong()
+    assert call(FIND_INIT, session, triples((CKA_ID, key_id), (CKA_SIGN, b"\x01")), 2) == OK
+    assert [call(FIND, session, byref(found), 1, byref(count)), call(FIND_FINAL, session)] == [OK, OK]
+    return found.value if count.value else None
+
+
+def generate(key_id):
+    own, private = c_ulong(), c_ulong()
+    assert call(OPEN, SLOT, SERIAL | WRITABLE, None, None, byref(own)) == OK
+    templates = (None, 0, triples((CKA_ID, key_id)), 1)
+    pair = (byref(c_ulong()), byref(private))
+    assert call(GENERATE_PAIR, own.value, triples((CKM_EDWARDS_PAIR, None)), *templates, *pair) == OK
+    assert find(own.value, key_id) == private.value
+    return own.value, private.value
+
+
+def generate_and_destroy(number):
+    """The searches of the other threads list the token meanwhile."""
+    key_id = f"key {number}".encode()
+    own, private = generate(key_id)
+    assert (call(DESTROY, own, private), find(own, key_id)) == (OK, None)
+
+
+if sys.argv[3:]:
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(generate_and_destroy, range(12)))
+    own, _ = generate(b"\x01")
+    subprocess.run(sys.argv[3:], check=True)
+    signal.alarm(100)
+    while find(own, b"\x01"):
+        pass
 assert [sign(session, key), call(FINALIZE, None), call(FINALIZE, None)] == [OK, OK, NOT_INITIALIZED]

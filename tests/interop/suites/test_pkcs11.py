@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -428,6 +429,53 @@ def test_a_locked_key_stays_whole_and_a_rotated_one_loses_its_names(workshop):
     assert workshop.labels("ed25519") == [key] * 2
     earlier = f"private {key} 1".encode()
     assert b"was rotated" in send(workshop.socket, bytes([6, len(earlier)]) + earlier)
+
+
+def test_a_search_follows_the_changes_of_other_threads_and_processes(workshop):
+    key = f"{workshop.prefix}c"
+    workshop.tokens.cluster.cli("key", "create", key)
+    destroy = ["pkcs11-tool", "--module", MODULE, "--token-label", "ed25519", "-b", "--type", "privkey", "--id", "01"]
+    workshop.run(sys.executable, ROOT / "tests/interop/suites/pkcs11_caller.py", MODULE, key, *destroy)
+
+
+def test_a_refused_deletion_changes_nothing(workshop, name, tmp_path):
+    workshop.tool("ed25519", "--keypairgen", "--key-type", "EC:edwards25519", "--label", "mine")
+    cluster, [key] = workshop.tokens.cluster, workshop.states()
+    policy = f'forbid (principal, action == Action::"destroy key", resource == Key::"{key}");'
+    cluster.cli("policy", "put", name, written(tmp_path / "policy", policy))
+    delete = ["ed25519", "--delete-object", "--label", "mine", "--type"]
+    workshop.tool(*delete, "pubkey")
+    assert re.search("FUNCTION_REJECTED|0x200", workshop.tool(*delete, "privkey", check=False).stderr)
+    assert (workshop.labels("ed25519"), workshop.states()) == (["mine"], {key: "active"})
+    cluster.cli("key", "rotate", key)
+    assert workshop.labels("ed25519") == [key] * 2
+
+
+def test_simultaneous_certificates_stop_at_the_limit(workshop, tmp_path):
+    der = written(tmp_path / "der", ssl.PEM_cert_to_DER_cert(workshop.tokens.root.read_text()))
+    workshop.tool("ed25519", "--list-objects")
+
+    def store(_):
+        return workshop.tool("ed25519", "--write-object", der, "--type", "cert", "--label", "root", check=False)
+
+    with ThreadPoolExecutor(12) as pool:
+        refusals = [done.stderr for done in pool.map(store, range(72)) if done.returncode]
+    assert len(refusals) == 8 and all("DEVICE_MEMORY" in refusal for refusal in refusals)
+    assert workshop.labels("ed25519") == ["root"] * 64
+
+
+@pytest.mark.long
+def test_simultaneous_generations_stop_at_the_limit(own_cluster, tmp_path):
+    path = tmp_path / "socket"
+    command = [BIN / "symbolon-agent", "--pkcs11", path, "--pkcs11-generate", "made/"]
+    # Generate, on slot 3, with CKM_EC_EDWARDS_KEY_PAIR_GEN and empty templates.
+    generate = b"\x03\x03\xd5\x20\x00\x00"
+    with Process(command, tmp_path / "log", own_cluster.env()) as agent, ThreadPoolExecutor(16) as pool:
+        agent.wait_for("its socket", path.exists)
+        refusals = [reply for reply in pool.map(lambda _: send(path, generate), range(520)) if reply[1]]
+        assert len(refusals) == 8 and all(b"at most 512 keys" in refusal for refusal in refusals)
+        listing = ["pkcs11-tool", "--module", MODULE, "--token-label", "ed25519", "--list-objects"]
+        assert run(*listing, env={"SYMBOLON_PKCS11_SOCKET": str(path)}).stdout.count("Private Key Object") == 512
 
 
 @pytest.mark.parametrize(("token", "kind"), [("ecdsa-p256", "ecdsa"), ("ed25519", "ed25519")])

@@ -17,11 +17,12 @@ use symbolon_pkcs11::wire::{Attributes, Object, Refusal};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits::NAME_BYTES;
+use tokio::sync::Mutex;
 
 use super::objects::{Certificate, Key, Kind, modifiable};
 use super::refusal;
 use super::template::{self, NAMES, refuse};
-use crate::backend::{self, Age, Backend, MAX_KEYS, Template};
+use crate::backend::{self, Age, Backend, MAX_KEYS, Template, log_refusal};
 use crate::base::fields::{PADDED, base64, decode};
 use crate::base::random::random;
 use crate::engines::catalog::{Labels, entries};
@@ -41,8 +42,11 @@ const GENERATED: &str = "pkcs11.generated";
 /// After this long, no program waits for its key any more.
 const GENERATION_MS: u64 = 3_600_000;
 const SLOT: &str = "pkcs11.slot";
-/// Present once a program has destroyed the object of a public key.
-const PUBLIC_DESTROYED: &str = "pkcs11.public.destroyed";
+
+/// The label that is present once a program has destroyed the object of a public key.
+fn public_destroyed(version: u32) -> String {
+    format!("pkcs11.public.{version}.destroyed")
+}
 
 pub(crate) fn parse_prefix(text: &str) -> Result<String, String> {
     let longest = NAME_BYTES - 2 * RANDOM_BYTES;
@@ -108,7 +112,8 @@ impl Stored {
             return Some(part.of(key));
         }
         let labels = self.entries.get(name);
-        let is_destroyed = part == Part::Public && labels.is_some_and(|labels| labels.contains_key(PUBLIC_DESTROYED));
+        let is_destroyed = part == Part::Public
+            && labels.is_some_and(|labels| labels.contains_key(&public_destroyed(key.signer.version)));
         (!is_destroyed).then(|| part.named(part.of(key), name, key.signer.version, labels))
     }
 
@@ -130,11 +135,13 @@ struct Target {
 pub(crate) struct Store {
     backend: Arc<Backend>,
     prefix: String,
+    /// Held from counting the entries until one is added.
+    adding: Mutex<()>,
 }
 
 impl Store {
-    pub(crate) const fn new(backend: Arc<Backend>, prefix: String) -> Self {
-        Self { backend, prefix }
+    pub(crate) fn new(backend: Arc<Backend>, prefix: String) -> Self {
+        Self { backend, prefix, adding: Mutex::default() }
     }
 
     /// From a majority of the voters, since a label chooses the key that signs.
@@ -215,6 +222,7 @@ impl Store {
         let public = template::of_key(public, CKO_PUBLIC_KEY, suite, &kind)?;
         let private = template::of_key(private, CKO_PRIVATE_KEY, suite, &kind)?;
         [&public, &private].into_iter().try_for_each(|names| self.check_free(names, offered))?;
+        let turn = self.adding.lock().await;
         if offered.len() >= MAX_KEYS || !Box::pin(self.has_room_for_key()).await.map_err(refusal)? {
             return refuse(
                 CKR_DEVICE_MEMORY,
@@ -225,6 +233,7 @@ impl Store {
             Labels::from_iter(Part::Public.encode(FIRST, &public).chain(Part::Private.encode(FIRST, &private)));
         labels.insert(GENERATED.to_owned(), now_ms().to_string());
         let name = self.add(&labels).await.map_err(refusal)?;
+        drop(turn);
         let created =
             Box::pin(self.backend.generator.create(&name, Template { suite, ..Template::new(KeyPurpose::Sign) })).await;
         if created.as_ref().is_err_and(|error| !error.may_take_effect() && error.proposal().is_none()) {
@@ -247,6 +256,7 @@ impl Store {
                 format!("a certificate in DER is expected, of at most {CERTIFICATE_BYTES} bytes"),
             );
         };
+        let _turn = self.adding.lock().await;
         let stored = self.read().await.map_err(refusal)?;
         if stored.entries.values().filter(|labels| labels.contains_key(CERTIFICATE)).count() >= CERTIFICATES {
             return refuse(
@@ -297,7 +307,7 @@ impl Store {
 
     /// A key keeps its names, for the case that its deletion is cancelled.
     pub(super) async fn destroy(&self, unique_id: &[u8]) -> Result<(), Refusal> {
-        let Target { part, name, key, .. } = self.resolve(unique_id).await?;
+        let Target { part, name, version, key } = self.resolve(unique_id).await?;
         let lifecycle = &self.backend.lifecycle;
         let key = match key {
             None => return lifecycle.remove_entry(&name).await.map_err(refusal),
@@ -310,19 +320,20 @@ impl Store {
         if rules.locked {
             return refuse(CKR_ACTION_PROHIBITED, format!("key `{name}` is locked against deletion"));
         }
+        let mark_public = |mark| self.change(&name, [(public_destroyed(version), mark)].into_iter());
         if part == Part::Public {
-            return self
-                .change(&name, [(PUBLIC_DESTROYED.to_owned(), Some(String::new()))].into_iter())
-                .await
-                .map_err(refusal);
+            return mark_public(Some(String::new())).await.map_err(refusal);
         }
-        let delete = async {
-            // Programs destroy the public key first or last. Either way, both objects come back with the key.
-            self.change(&name, [(PUBLIC_DESTROYED.to_owned(), None)].into_iter()).await?;
-            lifecycle.delete(&key, DELETION_WAIT.max(Duration::from_millis(rules.min_wait_ms))).await
-        };
-        let at_ms =
-            Box::pin(delete).await.map_err(|error| Refusal { code: CKR_FUNCTION_REJECTED, ..refusal(error) })?;
+        let wait = DELETION_WAIT.max(Duration::from_millis(rules.min_wait_ms));
+        let at_ms = Box::pin(lifecycle.delete(&key, wait)).await.map_err(|error| match refusal(error) {
+            // The key is there, but its state rules this out.
+            Refusal { code: CKR_KEY_HANDLE_INVALID, message } => Refusal { code: CKR_FUNCTION_REJECTED, message },
+            other => other,
+        })?;
+        // Programs destroy the public key first or last. Either way, both objects come back with the key.
+        if let Err(error) = mark_public(None).await {
+            log_refusal(&error);
+        }
         tracing::warn!(
             "key `{name}` is deleted, and will be destroyed at {}: `symbolon key undelete` cancels that",
             rfc3339(at_ms)

@@ -1,4 +1,4 @@
-//! What the attributes that a program gives may ask for. One that would restrict an object is never ignored.
+//! What the attributes that a program gives may ask for. One that would restrict a private key is never ignored.
 
 #[allow(clippy::wildcard_imports, reason = "the names of the standard")]
 use cryptoki_sys::*;
