@@ -53,7 +53,11 @@ def make_certificate(kind, directory):
         return certify(server, "localhost", "-addext", "subjectAltName=DNS:db.example.org")
     if kind == "expired":
         return certify_expired(server, "localhost")
-    limits = {"beyond its CA's names": ["-addext", "nameConstraints=permitted;DNS:example.org"], "by no CA": LEAF}
+    limits = {
+        "beyond its CA's names": ["-addext", "nameConstraints=permitted;DNS:example.org"],
+        "by no CA": LEAF,
+        "by a key that signs no certificates": ["-addext", "keyUsage=digitalSignature"],
+    }
     make = certify_expired if kind == "by an expired CA" else certify
     ca = make(directory / "ca", "database CA", *limits.get(kind, []))
     issuer = ["-CA", directory / "ca.crt", "-CAkey", directory / "ca.key"]
@@ -94,6 +98,7 @@ def connect(shop, mode, ca="", **more):
         ("beyond its CA's names", 1),
         ("by an expired CA", 1),
         ("by no CA", 1),
+        ("by a key that signs no certificates", 1),
     ],
 )
 def test_certificates_are_judged_as_by_libpq(shop, postgres, tmp_path, kind, accepted):

@@ -193,7 +193,7 @@ def cross_sign(ca, common_name):
     return ca.write("issuer/first/sign-intermediate", csr=csr, ttl="4000h", not_before_duration="1s")["certificate"]
 
 
-def test_a_successor_of_the_same_name_outlives_the_root_that_cross_signed_it(ca, verify):
+def test_a_successor_of_the_same_name_outlives_the_root_that_cross_signed_it(site, ca, name, verify):
     new = rotate(ca, "Root")["certificate"]
     cross = cross_sign(ca, "Root")
     ca.write("intermediate/set-signed", certificate=cross)
@@ -204,6 +204,11 @@ def test_a_successor_of_the_same_name_outlives_the_root_that_cross_signed_it(ca,
     issued = ca.write(f"issuer/{below}/issue/web", common_name=WWW, remove_roots_from_chain=True)
     assert issued["ca_chain"] == [signed, cross]
     assert [verify(root, issued["certificate"], issued["ca_chain"]) for root in (ca.root, new)] == ["OK"] * 2
+    other = site.admin.enable("pki", f"{name}-other")
+    csr = other.write("intermediate/generate/internal", common_name="Other", **ED25519)["csr"]
+    chain = ca.write("root/sign-intermediate", csr=csr, ttl="100h")["ca_chain"]
+    other.write("intermediate/set-signed", certificate="\n".join(chain))
+    assert read(other, "issuer/default")["ca_chain"][-1] in (ca.root, new)
     ca.write("issuer/first/revoke")
     ca.ok("DELETE", "issuer/first")
     assert ca.write(f"issuer/{below}/issue/web", common_name=WWW)["ca_chain"] == [signed, new]
@@ -214,9 +219,10 @@ def test_importing_a_certificate_again_does_not_move_the_default(ca):
     cross = cross_sign(ca, "Next")
     assert not ca.warnings("intermediate/set-signed", certificate=cross).count("stays the default")
     ca.write("root/replace")
-    assert "issuer `next` stays the default" in ca.warnings("intermediate/set-signed", certificate=cross)
-    ca.write("config/issuers", default_follows_latest_issuer=True)
-    ca.write("issuers/import/cert", pem_bundle=ca.root)
+    for follows in (False, True):
+        ca.write("config/issuers", default_follows_latest_issuer=follows)
+        assert "issuer `next` stays the default" in ca.warnings("intermediate/set-signed", certificate=cross)
+        ca.write("issuers/import/cert", pem_bundle=ca.root)
     assert read(ca, "config/issuers")["default"] == new
     assert rotate(ca, "Third")["issuer_id"] == read(ca, "config/issuers")["default"]
 
@@ -395,11 +401,13 @@ def test_renewals_never_fill_a_mount_and_foreign_issuers_do(ca):
     assert issue(ca)
 
 
-def test_no_issuer_whose_list_certificates_name_is_deleted_to_make_room(ca):
+def test_a_full_mount_keeps_the_issuers_that_urls_name_and_can_revoke_them(ca):
     ca.write("config/urls", crl_distribution_points="http://ca.test/{{issuer_id}}", enable_templating=True)
     renew = {"key_ref": ca.key, "common_name": "Root"}
     replies = (ca.call("POST", "root/generate/existing", **renew) for _ in range(50))
     assert "at most 24 KiB" in next(reply for reply in replies if not reply.ok or "to make room" in reply.text).text
+    for issuer in read(ca, "issuers", "LIST")["keys"]:
+        assert ca.write(f"issuer/{issuer}/revoke")["revoked"]
 
 
 @pytest.mark.long

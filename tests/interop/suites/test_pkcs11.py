@@ -438,7 +438,7 @@ def test_a_search_follows_the_changes_of_other_threads_and_processes(workshop):
     workshop.run(sys.executable, ROOT / "tests/interop/suites/pkcs11_caller.py", MODULE, key, *destroy)
 
 
-def test_a_refused_deletion_changes_nothing(workshop, name, tmp_path):
+def test_a_destroyed_public_key_outlasts_a_refused_deletion_but_no_proposal_or_rotation(workshop, name, tmp_path):
     workshop.tool("ed25519", "--keypairgen", "--key-type", "EC:edwards25519", "--label", "mine")
     cluster, [key] = workshop.tokens.cluster, workshop.states()
     policy = f'forbid (principal, action == Action::"destroy key", resource == Key::"{key}");'
@@ -447,6 +447,13 @@ def test_a_refused_deletion_changes_nothing(workshop, name, tmp_path):
     workshop.tool(*delete, "pubkey")
     assert re.search("FUNCTION_REJECTED|0x200", workshop.tool(*delete, "privkey", check=False).stderr)
     assert (workshop.labels("ed25519"), workshop.states()) == (["mine"], {key: "active"})
+    # A proposal may yet delete the key, and then both objects must be able to come back.
+    cluster.identity(f"{name}-lead", ("auditor", "*"))
+    cluster.cli("group", "add", name, f"{name}-lead")
+    cluster.cli("policy", "put", name, written(tmp_path / "policy", f'@approval("1 of {name}") {policy}'))
+    assert workshop.tool(*delete, "privkey", check=False).returncode
+    assert workshop.labels("ed25519") == ["mine"] * 2
+    workshop.tool(*delete, "pubkey")
     cluster.cli("key", "rotate", key)
     assert workshop.labels("ed25519") == [key] * 2
 

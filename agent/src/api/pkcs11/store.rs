@@ -48,6 +48,11 @@ fn public_destroyed(version: u32) -> String {
     format!("pkcs11.public.{version}.destroyed")
 }
 
+/// Whether a change that failed so will never take effect.
+fn is_final(error: &Error) -> bool {
+    !error.may_take_effect() && error.proposal().is_none()
+}
+
 pub(crate) fn parse_prefix(text: &str) -> Result<String, String> {
     let longest = NAME_BYTES - 2 * RANDOM_BYTES;
     let is_valid = text.ends_with('/') && text.len() <= longest && Name::new(&format!("{text}0")).is_ok();
@@ -236,7 +241,7 @@ impl Store {
         drop(turn);
         let created =
             Box::pin(self.backend.generator.create(&name, Template { suite, ..Template::new(KeyPurpose::Sign) })).await;
-        if created.as_ref().is_err_and(|error| !error.may_take_effect() && error.proposal().is_none()) {
+        if created.as_ref().is_err_and(is_final) {
             let _ = self.backend.lifecycle.remove_entry(&name).await;
         }
         let key = created.map_err(refusal)?;
@@ -309,31 +314,33 @@ impl Store {
     pub(super) async fn destroy(&self, unique_id: &[u8]) -> Result<(), Refusal> {
         let Target { part, name, version, key } = self.resolve(unique_id).await?;
         let lifecycle = &self.backend.lifecycle;
-        let key = match key {
-            None => return lifecycle.remove_entry(&name).await.map_err(refusal),
-            Some(key) if key.is_deleted() => return Ok(()),
-            Some(key) => key,
-        };
+        let mark_public = |mark| self.change(&name, [(public_destroyed(version), mark)].into_iter());
+        // Programs destroy the public key first or last. Either way, both objects come back with the key.
+        let unmark_public = async || mark_public(None).await.unwrap_or_else(|error| log_refusal(&error));
+        let Some(key) = key else { return lifecycle.remove_entry(&name).await.map_err(refusal) };
+        if key.is_deleted() {
+            unmark_public().await;
+            return Ok(());
+        }
         let has_rules = self.backend.is_upgraded().await.map_err(refusal)?;
         let rules =
             if has_rules { lifecycle.deletion_rules(&key).await.map_err(refusal)? } else { DeletionRules::default() };
         if rules.locked {
             return refuse(CKR_ACTION_PROHIBITED, format!("key `{name}` is locked against deletion"));
         }
-        let mark_public = |mark| self.change(&name, [(public_destroyed(version), mark)].into_iter());
         if part == Part::Public {
             return mark_public(Some(String::new())).await.map_err(refusal);
         }
         let wait = DELETION_WAIT.max(Duration::from_millis(rules.min_wait_ms));
-        let at_ms = Box::pin(lifecycle.delete(&key, wait)).await.map_err(|error| match refusal(error) {
+        let deleted = Box::pin(lifecycle.delete(&key, wait)).await;
+        if !deleted.as_ref().is_err_and(is_final) {
+            unmark_public().await;
+        }
+        let at_ms = deleted.map_err(|error| match refusal(error) {
             // The key is there, but its state rules this out.
             Refusal { code: CKR_KEY_HANDLE_INVALID, message } => Refusal { code: CKR_FUNCTION_REJECTED, message },
             other => other,
         })?;
-        // Programs destroy the public key first or last. Either way, both objects come back with the key.
-        if let Err(error) = mark_public(None).await {
-            log_refusal(&error);
-        }
         tracing::warn!(
             "key `{name}` is deleted, and will be destroyed at {}: `symbolon key undelete` cancels that",
             rfc3339(at_ms)

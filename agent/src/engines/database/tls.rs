@@ -12,14 +12,14 @@ use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorit
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use symbolon_rpc::http::post::tls_config;
-use x509_cert::Certificate;
 use x509_cert::der::oid::db::rfc5280::{
     ID_CE_BASIC_CONSTRAINTS, ID_CE_EXT_KEY_USAGE, ID_CE_KEY_USAGE, ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME,
     ID_KP_SERVER_AUTH,
 };
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
+use x509_cert::{Certificate, Version};
 
 /// What is checked of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,10 +92,15 @@ fn is_valid_at(certificate: &Certificate, now: UnixTime) -> bool {
     (seconds(validity.not_before)..=seconds(validity.not_after)).contains(&now.as_secs())
 }
 
-/// Whether it is valid now, and does not deny being a CA. rustls checks neither of a root.
+/// Whether it is valid now, and a CA by OpenSSL's rules. rustls checks neither of a root.
 fn may_issue(certificate: &Certificate, now: UnixTime) -> bool {
-    let constraints = certificate.tbs_certificate().get_extension::<BasicConstraints>();
-    is_valid_at(certificate, now) && constraints.is_ok_and(|found| found.is_none_or(|(_, constraints)| constraints.ca))
+    let signed = certificate.tbs_certificate();
+    let Ok(constraints) = signed.get_extension::<BasicConstraints>() else { return false };
+    let Ok(usage) = signed.get_extension::<KeyUsage>() else { return false };
+    let is_plain_root = signed.version() == Version::V1 && signed.subject() == signed.issuer();
+    is_valid_at(certificate, now)
+        && constraints.map_or(usage.is_some() || is_plain_root, |(_, constraints)| constraints.ca)
+        && usage.is_none_or(|(_, usage)| usage.key_cert_sign())
 }
 
 /// Whether it is valid now, and nothing in it rules out a server.

@@ -2,6 +2,7 @@
 //! a default issuer that works, and no issuer without its restrictions.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::json;
 use symbolon_client::Name;
@@ -195,15 +196,18 @@ impl<'a> Change<'a> {
         spare.filter(|entry| entry.has_expired() || is_replaced(entry)).min_by_key(|entry| entry.certificate.expiry_s())
     }
 
-    /// The new labels, once they fit into the entry.
+    /// The new labels, once they fit into the entry with room to revoke every issuer.
     async fn fitting_labels(&mut self) -> Result<Labels> {
         loop {
             let labels = self.labels()?;
             // Until the default's key has changed, the chain of the earlier one stays.
             let leaving =
                 self.issuers.labels.iter().filter(|(label, _)| is_chain(label) && !labels.contains_key(*label));
-            let sizes = Vec::from_iter(labels.iter().chain(leaving).map(|(label, text)| label.len() + text.len()));
-            if sizes.len() <= LABELS && sizes.iter().sum::<usize>() <= LABELS_BYTES {
+            let marks = Labels::from_iter(self.issuers.all().map(|entry| mark(entry, now_s())));
+            let reserved = marks.iter().filter(|(label, _)| !labels.contains_key(*label));
+            let size = |(label, text): (&String, &String)| label.len() + text.trim_start_matches(CRITICAL_BLOCK).len();
+            let sizes = Vec::from_iter(labels.iter().chain(leaving).chain(reserved).map(size));
+            if sizes.len() <= LABELS && sizes.iter().sum::<usize>() + 2 * CRITICAL_BLOCK.len() <= LABELS_BYTES {
                 return Ok(labels);
             }
             let Some(entry) = self.dispensable() else {
@@ -274,12 +278,14 @@ async fn stopped_through<'a>(
     issuers: &'a Issuers,
     is_leaving: impl Fn(&Entry) -> bool,
 ) -> Result<Vec<&'a Entry>> {
+    // The agent's own identity may not see the revocations.
+    let client = &mounted.caller.client().by_majority();
+    let read = |name| async move { Ok(client.catalog_entry(&name).await?.map(|entry| Arc::new(entry.labels))) };
     let mut stopped = Vec::new();
     let has_parent = |entry: &&Entry| !entry.certificate.is_root();
     for entry in Vec::from_iter(issuers.all().filter(|entry| entry.record.revoked_s.is_none()).filter(has_parent)) {
         let path = issuers.path(entry);
-        if path.iter().any(|above| is_leaving(above))
-            && Box::pin(first_revoked(mounted.engines, issuers, &path, Age::Fresh)).await?.is_some()
+        if path.iter().any(|above| is_leaving(above)) && Box::pin(first_revoked(issuers, &path, read)).await?.is_some()
         {
             stopped.push(entry);
         }

@@ -1,7 +1,9 @@
 //! An issuer that is ready to sign.
 
-use symbolon_client::RsaScheme;
+use std::sync::Arc;
+
 use symbolon_client::x509::{ClusterKey, authority_key_id};
+use symbolon_client::{Name, RsaScheme};
 use symbolon_protocol::id::KeyVersion;
 use x509_cert::der::referenced::OwnedToRef as _;
 use x509_cert::ext::Extension;
@@ -12,6 +14,7 @@ use super::issuers::{Entry, Issuers};
 use super::lists::{Revocation, entry_of, list_tag};
 use super::records::IssuerRecord;
 use crate::backend::{Age, Key};
+use crate::engines::catalog::Labels;
 use crate::engines::error::{Error, Result, bad, own};
 use crate::engines::state::Engines;
 
@@ -47,15 +50,15 @@ pub(super) fn certified_version(key: &Key, certificate: &Document) -> Option<(Ke
 }
 
 /// An issuer also counts as revoked if its parent's list has it: `revoke` puts it there, and a restore keeps that.
-pub(super) async fn first_revoked<'a>(
-    engines: &Engines,
+/// `read` gives the labels of a catalog entry.
+pub(super) async fn first_revoked<'a, F: Future<Output = Result<Option<Arc<Labels>>>>>(
     issuers: &Issuers,
     path: &[&'a Entry],
-    age: Age,
+    read: impl Fn(Name) -> F,
 ) -> Result<Option<&'a Entry>> {
     for (child, parent) in path.iter().zip(path.iter().skip(1)).filter(|(_, parent)| parent.record.key.is_some()) {
         let serial = child.certificate.serial();
-        let labels = engines.entry(&entry_of(&issuers.mount, serial)?, age).await?.unwrap_or_default();
+        let labels = read(entry_of(&issuers.mount, serial)?).await?.unwrap_or_default();
         let revocation = labels.get(&hex::encode(serial)).map(|value| Revocation::parse(value));
         if revocation.is_some_and(|revocation| revocation.is_on(&list_tag(&parent.certificate))) {
             return Ok(Some(child));
@@ -74,6 +77,7 @@ impl Issuer {
         let (version, public_key) = certified_version(&key, &entry.certificate).ok_or_else(other)?;
         let urls = entry.record.settings.urls().map_or_else(|| Urls::stored(&issuers.labels), Ok);
         let path = issuers.path(entry);
+        let read = |name| async move { engines.entry(&name, Age::Recent).await };
         let by_hand = entry.record.settings.manual_chain.iter().filter_map(|id| issuers.entries.get(id));
         Ok(Self {
             id: entry.id.clone(),
@@ -85,7 +89,7 @@ impl Issuer {
             certificate: entry.certificate.clone(),
             chain: issuers.chain(entry).into_iter().map(|one| one.certificate.clone()).collect(),
             bounds: path.iter().copied().chain(by_hand).map(|one| one.certificate.parsed.clone()).collect(),
-            revoked: first_revoked(engines, issuers, &path, Age::Recent).await?.map(Entry::describe),
+            revoked: first_revoked(issuers, &path, read).await?.map(Entry::describe),
             extensions: urls.and_then(|urls| urls.extensions(&entry.id, &ClusterPaths::stored(&issuers.labels)?)),
             list_lifetime_s: CrlSettings::stored(&issuers.labels)?.expiry,
         })

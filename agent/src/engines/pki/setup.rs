@@ -22,7 +22,7 @@ use super::issuance::Format;
 use super::issuer::certified_version;
 use super::issuers::{Entry, Issuers};
 use super::management::{key_name, key_type};
-use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, check_reference};
+use super::records::{CHAIN, CRITICAL_BLOCK, DEFAULT, ISSUER, IssuerRecord, check_reference};
 use super::request::{ca_role, given_names, path_length};
 use super::store;
 use crate::backend::{Age, Key};
@@ -177,12 +177,15 @@ impl Change<'_> {
     }
 
     /// Makes an issuer the default if there is none, if it renews that, or if the mount's settings ask for the latest. One that
-    /// the mount had before is the latest only if it starts after the default.
+    /// the mount had before is the latest only if the call that made it the default was cut off.
     fn consider_as_default(&mut self, id: &str, intent: Intent) -> Result<()> {
         let new = self.issuers.find(id)?;
         let Ok(present) = self.issuers.find(DEFAULT) else { return self.set_default(id) };
         let is_known = self.issuers.labels.contains_key(&format!("{ISSUER}{id}"));
-        let is_latest = !is_known || new.certificate.start_s() > present.certificate.start_s();
+        let chain = new.key.as_ref().and_then(|key| self.issuers.labels.get(&format!("{CHAIN}{key}")));
+        let has_chain =
+            chain.is_some_and(|chain| chain.trim_start_matches(CRITICAL_BLOCK).starts_with(&new.certificate.pem));
+        let is_latest = !is_known || has_chain;
         if intent == Intent::Renewal && present.key == new.key && !new.record.is_cross_signed {
             self.warnings.extend(renewal_warnings(present.certificate.content(), new.certificate.content()));
         } else if !is_latest || !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {

@@ -184,9 +184,14 @@ pub fn chain<'a>(first: &'a Certificate, others: &'a [Certificate]) -> Vec<&'a C
     chain
 }
 
+/// None for a root. A root may have cross-signed its successor of the same name.
 fn issuer_of<'a>(certificate: &Certificate, others: &'a [Certificate]) -> Option<&'a Certificate> {
     let content = certificate.tbs_certificate();
-    (content.issuer() != content.subject()).then(|| issuers_of(certificate, others).into_iter().next())?
+    let is_other_ca = |above: &&Certificate| {
+        let above = above.tbs_certificate();
+        above.subject() != content.subject() || above.subject_public_key_info() != content.subject_public_key_info()
+    };
+    issuers_of(certificate, others).into_iter().next().filter(is_other_ca)
 }
 
 /// The certificates, among some others, of the CA that issued one. Several CAs may have one name, so the signature decides.
