@@ -10,9 +10,10 @@ from contextlib import contextmanager
 import pytest
 
 from fronts import Aws, Cli, Vault
+from harness import eventually
 from model import Loss, Model
 from owner_model import OwnerModel, OwnerWorld
-from world import World
+from world import Refused, World
 
 SEEDS = range(*map(int, os.environ.get("SYMBOLON_MODEL_SEEDS", "0:2").split(":")))
 # Before and after the loss of every node.
@@ -93,4 +94,5 @@ def test_case_a_key_is_rotated_before_and_after_a_restore(case):
         for operation in model.write, model.back_up, model.rotate, model.write:
             operation(key)
         model.lose_every_node()
-        model.rotate(key)
+        # The refresh that follows a restore may begin late, and holds off a rotation.
+        eventually(lambda: model.rotate(key), Refused)
