@@ -256,12 +256,14 @@ functions! {
         fn C_CreateObject(session: CK_SESSION_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG, handle: *mut CK_OBJECT_HANDLE) {
             let template = unsafe { attributes(template, count) }?;
             unsafe { put(handle, CK_INVALID_HANDLE) }?;
-            let object = module::change(session, |_, slot| Ok(Request::Create { slot, template }))?;
-            with_module(|module| unsafe { put(handle, module.adopt(session, object)?) })
+            unsafe { put(handle, module::create(session, template)?) }
         }
 
         fn C_SetAttributeValue(session: CK_SESSION_HANDLE, handle: CK_OBJECT_HANDLE, template: *mut CK_ATTRIBUTE, count: CK_ULONG) {
             let template = unsafe { attributes(template, count) }?;
+            if module::is_session_object(session, handle)? {
+                return Err(CKR_ACTION_PROHIBITED);
+            }
             module::change::<()>(session, |module, _| {
                 Ok(Request::Modify { object: module.unique_id(session, handle)?, template: template.clone() })
             })?;
@@ -269,11 +271,7 @@ functions! {
         }
 
         fn C_DestroyObject(session: CK_SESSION_HANDLE, handle: CK_OBJECT_HANDLE) {
-            module::change::<()>(session, |module, _| Ok(Request::Destroy { object: module.unique_id(session, handle)? }))?;
-            with_module(|module| {
-                module.forget(handle);
-                Ok(())
-            })
+            module::destroy(session, handle)
         }
     }
     unsupported {

@@ -43,6 +43,11 @@ pub(crate) fn slot_info(token: Option<&Slot>) -> CK_SLOT_INFO {
     }
 }
 
+/// OpenSSL's provider gives session keys only to a token that says it has a login. Other programs would ask for a PIN.
+fn announces_login() -> bool {
+    std::env::var_os("SYMBOLON_PKCS11_ANNOUNCE_LOGIN").is_some_and(|value| value == "1")
+}
+
 pub(crate) fn token_info(slot: CK_SLOT_ID, token: &Slot) -> CK_TOKEN_INFO {
     CK_TOKEN_INFO {
         label: padded(&token.label),
@@ -52,7 +57,8 @@ pub(crate) fn token_info(slot: CK_SLOT_ID, token: &Slot) -> CK_TOKEN_INFO {
         flags: CKF_TOKEN_INITIALIZED
             | CKF_USER_PIN_INITIALIZED
             | CKF_RNG
-            | if token.is_writable() { 0 } else { CKF_WRITE_PROTECTED },
+            | if token.is_writable() { 0 } else { CKF_WRITE_PROTECTED }
+            | if announces_login() { CKF_LOGIN_REQUIRED } else { 0 },
         ulMaxSessionCount: MAX_SESSIONS,
         ulSessionCount: CK_UNAVAILABLE_INFORMATION,
         ulMaxRwSessionCount: MAX_SESSIONS,

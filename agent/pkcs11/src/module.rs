@@ -126,6 +126,36 @@ pub(crate) fn change<T: DeserializeOwned>(
     })
 }
 
+/// A public key for verification stays in this process, so a read-only token takes it too. The agent stores anything else.
+pub(crate) fn create(session: CK_SESSION_HANDLE, template: Attributes) -> Result<CK_OBJECT_HANDLE> {
+    let is_public_key = template.get(&CKA_CLASS).is_some_and(|class| *class == CKO_PUBLIC_KEY.to_ne_bytes());
+    if !is_public_key || template.get(&CKA_TOKEN).is_some_and(|value| *value != [CK_FALSE]) {
+        let object = change(session, |_, slot| Ok(Request::Create { slot, template }))?;
+        return with_module(|module| module.adopt(session, object));
+    }
+    let slot = with_session(session, |session| Ok(session.slot))?;
+    let object = ask(&Request::Describe { slot, template })?;
+    with_module(|module| {
+        // Another thread may have closed it meanwhile.
+        module.session(session)?;
+        module.objects.insert_for_session(slot, session, object)
+    })
+}
+
+pub(crate) fn is_session_object(session: CK_SESSION_HANDLE, object: CK_OBJECT_HANDLE) -> Result<bool> {
+    with_module(|module| module.object(session, object).map(|_| module.objects.is_of_session(object)))
+}
+
+pub(crate) fn destroy(session: CK_SESSION_HANDLE, object: CK_OBJECT_HANDLE) -> Result {
+    if !is_session_object(session, object)? {
+        change::<()>(session, |module, _| Ok(Request::Destroy { object: module.unique_id(session, object)? }))?;
+    }
+    with_module(|module| {
+        module.objects.remove(object);
+        Ok(())
+    })
+}
+
 /// Adds what the module does itself, or with other requests, to the mechanisms that an agent lists.
 fn all_mechanisms(mut mechanisms: BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS>) -> BTreeMap<CK_MECHANISM_TYPE, CK_FLAGS> {
     mechanisms.values_mut().filter(|flags| **flags & CKF_SIGN != 0).for_each(|flags| *flags |= CKF_VERIFY);
@@ -156,6 +186,7 @@ impl Module {
     /// Ends all sessions. A child keeps its parent's socket if, like a worker of nginx, it has lost the variable.
     pub(crate) fn restart(&mut self) {
         self.sessions.clear();
+        self.objects.retain_sessions(|_| false);
         if let Some(socket) = agent::configured_socket() {
             self.socket = socket;
         }
@@ -188,11 +219,13 @@ impl Module {
     }
 
     pub(crate) fn close_session(&mut self, session: CK_SESSION_HANDLE) -> Result {
+        self.objects.retain_sessions(|owner| owner != session);
         self.sessions.remove(&session).map(drop).ok_or(CKR_SESSION_HANDLE_INVALID)
     }
 
     pub(crate) fn close_sessions(&mut self, slot: CK_SLOT_ID) -> Result {
         self.sessions.retain(|_, session| session.slot != slot);
+        self.objects.retain_sessions(|owner| self.sessions.contains_key(&owner));
         if SLOTS.contains(&slot) || self.slots.contains_key(&slot) { Ok(()) } else { Err(CKR_SLOT_ID_INVALID) }
     }
 
@@ -232,10 +265,6 @@ impl Module {
         self.adopt(session, object).map(drop)
     }
 
-    pub(crate) fn forget(&mut self, object: CK_OBJECT_HANDLE) {
-        self.objects.remove(object);
-    }
-
     pub(crate) fn begin_search(
         &mut self,
         session: CK_SESSION_HANDLE,
@@ -248,7 +277,8 @@ impl Module {
             self.objects.get(slot, *handle).filter(|object| template.iter().all(|wanted| has(object, wanted)))
         };
         let listed = self.slots.get(&slot).into_iter().flat_map(|slot| &slot.objects).copied();
-        let mut found = Vec::from_iter(listed.clone().filter(|handle| matching(handle).is_some()));
+        let all = listed.clone().chain(self.objects.of_sessions());
+        let mut found = Vec::from_iter(all.filter(|handle| matching(handle).is_some()));
         // After a fork, OpenSSL's engine finds its key again by id. That version may still sign, although it was rotated.
         if found.is_empty() && template.iter().any(|(kind, _)| *kind == CKA_ID) {
             let name_of = |handle| Some(&self.objects.get(slot, handle)?.signer.as_ref()?.key);
@@ -309,4 +339,25 @@ pub(crate) fn begin<T>(active: &mut Option<T>, operation: T) -> Result {
 /// Ends an operation, and returns it.
 pub(crate) fn end<T>(active: &mut Option<T>) -> Result<T> {
     active.take().ok_or(CKR_OPERATION_NOT_INITIALIZED)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_objects_have_a_limit_and_end_with_their_sessions() {
+        let mut module = Module::new();
+        let add = |module: &mut Module, slot| {
+            let session = module.open_session(slot, 0).unwrap();
+            let object = || Object { attributes: Attributes::new(), signer: None };
+            std::iter::from_fn(|| module.objects.insert_for_session(slot, session, object()).ok()).take(10_000).count()
+        };
+        assert_eq!([add(&mut module, 0), add(&mut module, 1)], [10_000, 6_384]);
+        module.close_sessions(0).unwrap();
+        assert_eq!(module.objects.handles().count(), 6_384);
+        module.restart();
+        assert_eq!((module.objects.handles().count(), add(&mut module, 0)), (0, 10_000));
+    }
 }

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use cryptoki_sys::{CK_OBJECT_HANDLE, CK_SLOT_ID, CKA_UNIQUE_ID};
+use cryptoki_sys::{CK_OBJECT_HANDLE, CK_SESSION_HANDLE, CK_SLOT_ID, CKA_UNIQUE_ID, CKR_DEVICE_MEMORY};
 
+use crate::Result;
 use crate::wire::Object;
+
+const MAX_SESSION_OBJECTS: usize = 16_384;
 
 /// What makes an object the same one in the next listing.
 #[derive(PartialEq, Eq, Hash)]
@@ -24,11 +27,13 @@ impl Identity {
     }
 }
 
-/// Every object that was ever listed, unless this process has destroyed it.
+/// Every object that was ever listed, unless this process has destroyed it, and those of open sessions.
 #[derive(Default)]
 pub(crate) struct Objects {
     by_handle: BTreeMap<CK_OBJECT_HANDLE, (CK_SLOT_ID, Arc<Object>)>,
     handles: HashMap<(CK_SLOT_ID, Identity), CK_OBJECT_HANDLE>,
+    /// The session with which each session object ends.
+    owners: BTreeMap<CK_OBJECT_HANDLE, CK_SESSION_HANDLE>,
     last_handle: CK_OBJECT_HANDLE,
 }
 
@@ -44,7 +49,38 @@ impl Objects {
         handle
     }
 
+    pub(crate) fn insert_for_session(
+        &mut self,
+        slot: CK_SLOT_ID,
+        session: CK_SESSION_HANDLE,
+        object: Object,
+    ) -> Result<CK_OBJECT_HANDLE> {
+        if self.owners.len() >= MAX_SESSION_OBJECTS {
+            return Err(CKR_DEVICE_MEMORY);
+        }
+        self.last_handle += 1;
+        self.by_handle.insert(self.last_handle, (slot, Arc::new(object)));
+        self.owners.insert(self.last_handle, session);
+        Ok(self.last_handle)
+    }
+
+    pub(crate) fn of_sessions(&self) -> impl Iterator<Item = CK_OBJECT_HANDLE> + Clone {
+        self.owners.keys().copied()
+    }
+
+    pub(crate) fn is_of_session(&self, handle: CK_OBJECT_HANDLE) -> bool {
+        self.owners.contains_key(&handle)
+    }
+
+    /// Removes the objects of sessions that have ended.
+    pub(crate) fn retain_sessions(&mut self, is_open: impl Fn(CK_SESSION_HANDLE) -> bool) {
+        for (handle, _) in self.owners.extract_if(.., |_, session| !is_open(*session)) {
+            self.by_handle.remove(&handle);
+        }
+    }
+
     pub(crate) fn remove(&mut self, handle: CK_OBJECT_HANDLE) {
+        self.owners.remove(&handle);
         if let Some((slot, object)) = self.by_handle.remove(&handle) {
             self.handles.remove(&(slot, Identity::of(&object)));
         }

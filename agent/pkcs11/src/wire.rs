@@ -80,6 +80,13 @@ pub enum Request {
         /// Its `CKA_UNIQUE_ID`.
         object: Vec<u8>,
     },
+    /// For a public key as an [`Object`], which only the module keeps.
+    Describe {
+        /// Its token.
+        slot: CK_SLOT_ID,
+        /// Its attributes.
+        template: Attributes,
+    },
 }
 
 /// Why the agent refused.

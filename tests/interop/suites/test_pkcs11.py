@@ -91,6 +91,12 @@ def test_pkcs11_tool_lists_keys_with_their_origin_and_certificates(tokens, tmp_p
     assert (tmp_path / "der").read_bytes() == ssl.PEM_cert_to_DER_cert(tokens.leaf.read_text())
 
 
+def test_a_token_announces_a_login_only_on_request(tokens):
+    for value, count in (("0", 0), ("1", 3)):
+        listed = tokens.tool("--list-slots", env={"SYMBOLON_PKCS11_ANNOUNCE_LOGIN": value})
+        assert listed.stdout.count("login required") == count
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 @pytest.mark.parametrize(("options", "is_member", "is_served"), [(["--pkcs11-group"], True, True),
     (["--pkcs11-group"], False, False), ([], True, False)])  # fmt: skip

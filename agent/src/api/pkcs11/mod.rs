@@ -95,6 +95,7 @@ impl Tokens {
                 reply(async { store()?.modify(&object, &template, &offered().await?).await }).await
             }
             Request::Destroy { object } => reply(async { store()?.destroy(&object).await }).await,
+            Request::Describe { slot, template } => reply(async { template::session_key(slot, template) }).await,
         }
     }
 
@@ -167,6 +168,7 @@ async fn reply<T: Serialize>(call: impl Future<Output = Result<T, Refusal>>) -> 
 fn refusal(error: Error) -> Refusal {
     log_refusal(&error);
     let code = match error.code() {
+        _ if error.may_take_effect() => CKR_DEVICE_ERROR,
         ErrorCode::NotFound | ErrorCode::WrongState => CKR_KEY_HANDLE_INVALID,
         ErrorCode::TooLarge => CKR_DATA_LEN_RANGE,
         code if code.row().fault == Fault::Caller && code != ErrorCode::LocalFile => CKR_FUNCTION_REJECTED,

@@ -34,6 +34,10 @@ pub(super) struct Kind {
 }
 
 impl Kind {
+    pub(super) fn all() -> impl Iterator<Item = (KeySuite, Self)> {
+        KeySuite::KNOWN.iter().filter_map(|suite| Some((*suite, Self::of(*suite)?)))
+    }
+
     pub(super) const fn of(suite: KeySuite) -> Option<Self> {
         const ECDSA: Kind = Kind {
             slot: 1,
@@ -90,40 +94,8 @@ impl Key {
         let public_key = active.public_key.clone();
         let name = key.view.name.to_string();
         let is_generated = active.core.origin() == KeyOrigin::Generated;
-        let describe = || {
-            let kind = Kind::of(key.suite())?;
-            let names = key.suite().spec().x509?;
-            let info = to_spki_der(&public_key).ok()?;
-            let mut attributes = match public_key.rsa_bits() {
-                Some(bits) => vec![
-                    (CKA_MODULUS, public_key.as_bytes().to_vec()),
-                    number(CKA_MODULUS_BITS, bits.into()),
-                    (CKA_PUBLIC_EXPONENT, VerifyingKey::RSA_EXPONENT.to_vec()),
-                ],
-                None => vec![
-                    (CKA_EC_PARAMS, names.curve.unwrap_or(names.key).to_der().ok()?),
-                    (CKA_EC_POINT, OctetString::new(public_key.uncompressed()).ok()?.to_der().ok()?),
-                ],
-            };
-            attributes.extend([
-                number(CKA_KEY_TYPE, kind.key_type),
-                (CKA_ALLOWED_MECHANISMS, kind.mechanisms.iter().flat_map(|one| one.to_ne_bytes()).collect()),
-                (CKA_LABEL, name.clone().into_bytes()),
-                (CKA_ID, id(&info)),
-                (CKA_PUBLIC_KEY_INFO, info),
-                (CKA_SUBJECT, Vec::new()),
-                flag(CKA_LOCAL, is_generated),
-                flag(CKA_DERIVE, false),
-                number(
-                    CKA_KEY_GEN_MECHANISM,
-                    kind.generation.filter(|_| is_generated).unwrap_or(CK_UNAVAILABLE_INFORMATION),
-                ),
-                (CKA_START_DATE, Vec::new()),
-                (CKA_END_DATE, Vec::new()),
-            ]);
-            Some(attributes)
-        };
-        let attributes = describe().ok_or_else(|| format!("PKCS#11 has no mechanism for suite {}", key.suite()))?;
+        let attributes = key_attributes(&public_key, &name, is_generated)
+            .ok_or_else(|| format!("PKCS#11 has no mechanism for suite {}", key.suite()))?;
         let signer = Signer {
             key: name,
             version: active.core.version.get(),
@@ -154,9 +126,53 @@ impl Key {
     }
 
     pub(super) fn public_object(&self) -> Object {
-        let never = [CKA_ENCRYPT, CKA_WRAP, CKA_VERIFY_RECOVER, CKA_TRUSTED].map(|kind| flag(kind, false));
-        object(CKO_PUBLIC_KEY, never.into_iter().chain([flag(CKA_VERIFY, true)]).chain(self.attributes.clone()))
+        public_object(self.attributes.clone())
     }
+}
+
+/// What the objects of a key have in common. None unless its suite has a token.
+fn key_attributes(public_key: &VerifyingKey, label: &str, is_generated: bool) -> Option<Vec<Attribute>> {
+    let kind = Kind::of(public_key.suite())?;
+    let names = public_key.suite().spec().x509?;
+    let info = to_spki_der(public_key).ok()?;
+    let mut attributes = match public_key.rsa_bits() {
+        Some(bits) => vec![
+            (CKA_MODULUS, public_key.as_bytes().to_vec()),
+            number(CKA_MODULUS_BITS, bits.into()),
+            (CKA_PUBLIC_EXPONENT, VerifyingKey::RSA_EXPONENT.to_vec()),
+        ],
+        None => vec![
+            (CKA_EC_PARAMS, names.curve.unwrap_or(names.key).to_der().ok()?),
+            (CKA_EC_POINT, OctetString::new(public_key.uncompressed()).ok()?.to_der().ok()?),
+        ],
+    };
+    attributes.extend([
+        number(CKA_KEY_TYPE, kind.key_type),
+        (CKA_ALLOWED_MECHANISMS, kind.mechanisms.iter().flat_map(|one| one.to_ne_bytes()).collect()),
+        (CKA_LABEL, label.into()),
+        (CKA_ID, id(&info)),
+        (CKA_PUBLIC_KEY_INFO, info),
+        (CKA_SUBJECT, Vec::new()),
+        flag(CKA_LOCAL, is_generated),
+        flag(CKA_DERIVE, false),
+        number(CKA_KEY_GEN_MECHANISM, kind.generation.filter(|_| is_generated).unwrap_or(CK_UNAVAILABLE_INFORMATION)),
+        (CKA_START_DATE, Vec::new()),
+        (CKA_END_DATE, Vec::new()),
+    ]);
+    Some(attributes)
+}
+
+fn public_object(attributes: Vec<Attribute>) -> Object {
+    let never = [CKA_ENCRYPT, CKA_WRAP, CKA_VERIFY_RECOVER, CKA_TRUSTED].map(|kind| flag(kind, false));
+    object(CKO_PUBLIC_KEY, never.into_iter().chain([flag(CKA_VERIFY, true)]).chain(attributes))
+}
+
+/// A public key that ends with its session. It has no id unless `own` has one, so that no search for a pair finds it.
+pub(super) fn session_object(public_key: &VerifyingKey, own: Attributes) -> Option<Object> {
+    let mut object = public_object(key_attributes(public_key, "", false)?);
+    object.attributes.extend([flag(CKA_TOKEN, false), flag(CKA_DESTROYABLE, true), (CKA_ID, Vec::new())]);
+    object.attributes.extend(own);
+    Some(object)
 }
 
 /// An X.509 certificate.

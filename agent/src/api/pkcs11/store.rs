@@ -12,7 +12,7 @@ use std::time::Duration;
 use cryptoki_sys::*;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::DeletionRules;
-use symbolon_client::{Error, KeyPurpose, KeySuite, Name, now_ms};
+use symbolon_client::{Error, KeyPurpose, Name, now_ms};
 use symbolon_pkcs11::wire::{Attributes, Object, Refusal};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::error::ErrorCode;
@@ -51,6 +51,14 @@ fn public_destroyed(version: u32) -> String {
 /// Whether a change that failed so will never take effect.
 fn is_final(error: &Error) -> bool {
     !error.may_take_effect() && error.proposal().is_none()
+}
+
+fn deletion_refusal(error: Error) -> Refusal {
+    match refusal(error) {
+        // The key is there, but its state rules this out.
+        Refusal { code: CKR_KEY_HANDLE_INVALID, message } => Refusal { code: CKR_FUNCTION_REJECTED, message },
+        other => other,
+    }
 }
 
 pub(crate) fn parse_prefix(text: &str) -> Result<String, String> {
@@ -214,10 +222,9 @@ impl Store {
         private: &Attributes,
         offered: &[Key],
     ) -> Result<[Object; 2], Refusal> {
-        let mut kinds = KeySuite::KNOWN.iter().filter_map(|suite| Some((*suite, Kind::of(*suite)?)));
         // GnuTLS generates with the mechanism that signs.
         let mechanism = if mechanism == CKM_EDDSA { CKM_EC_EDWARDS_KEY_PAIR_GEN } else { mechanism };
-        let Some((suite, kind)) = kinds.find(|(_, kind)| kind.slot == slot && kind.generation == Some(mechanism))
+        let Some((suite, kind)) = Kind::all().find(|(_, kind)| kind.slot == slot && kind.generation == Some(mechanism))
         else {
             return refuse(
                 CKR_MECHANISM_INVALID,
@@ -315,7 +322,8 @@ impl Store {
         let Target { part, name, version, key } = self.resolve(unique_id).await?;
         let lifecycle = &self.backend.lifecycle;
         let mark_public = |mark| self.change(&name, [(public_destroyed(version), mark)].into_iter());
-        // Programs destroy the public key first or last. Either way, both objects come back with the key.
+        // Programs destroy the public key first or last. Both objects come back with the key, unless the public one
+        // went while the deletion waited for approvals.
         let unmark_public = async || mark_public(None).await.unwrap_or_else(|error| log_refusal(&error));
         let Some(key) = key else { return lifecycle.remove_entry(&name).await.map_err(refusal) };
         if key.is_deleted() {
@@ -336,15 +344,28 @@ impl Store {
         if !deleted.as_ref().is_err_and(is_final) {
             unmark_public().await;
         }
-        let at_ms = deleted.map_err(|error| match refusal(error) {
-            // The key is there, but its state rules this out.
-            Refusal { code: CKR_KEY_HANDLE_INVALID, message } => Refusal { code: CKR_FUNCTION_REJECTED, message },
-            other => other,
-        })?;
+        let at_ms = deleted.map_err(deletion_refusal)?;
         tracing::warn!(
             "key `{name}` is deleted, and will be destroyed at {}: `symbolon key undelete` cancels that",
             rfc3339(at_ms)
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_protocol::id::RequestId;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_that_may_take_effect_is_not_called_rejected() {
+        for code in [ErrorCode::WrongState, ErrorCode::PermissionDenied] {
+            assert_eq!(deletion_refusal(Error::new(code, "")).code, CKR_FUNCTION_REJECTED);
+            let committed = Error::new(code, "").after_commit(RequestId::from_bytes([0; 16]));
+            assert_eq!(deletion_refusal(committed).code, CKR_DEVICE_ERROR);
+        }
+        assert_eq!(deletion_refusal(Error::new(ErrorCode::DeadlineExceeded, "")).code, CKR_DEVICE_ERROR);
     }
 }

@@ -3,9 +3,12 @@
 #[allow(clippy::wildcard_imports, reason = "the names of the standard")]
 use cryptoki_sys::*;
 use symbolon_client::KeySuite;
-use symbolon_pkcs11::wire::{Attributes, Refusal};
+use symbolon_pkcs11::wire::{Attributes, Object, Refusal};
+use symbolon_protocol::suite::VerifyingKey;
+use x509_cert::der::Decode as _;
+use x509_cert::der::asn1::OctetString;
 
-use super::objects::Kind;
+use super::objects::{Kind, session_object};
 
 /// What a program chooses freely, and may change.
 pub(super) const NAMES: [CK_ATTRIBUTE_TYPE; 3] = [CKA_LABEL, CKA_ID, CKA_SUBJECT];
@@ -27,6 +30,7 @@ const WISHES: [CK_ATTRIBUTE_TYPE; 13] = [
     CKA_CERTIFICATE_CATEGORY,
 ];
 const P256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+const SECP256K1: &[u8] = b"\x06\x05\x2b\x81\x04\x00\x0a";
 /// The standard's name and object identifier, and the identifier of GnuPG, which OpenSC has used.
 const ED25519: [&[u8]; 3] =
     [b"\x13\x0cedwards25519", b"\x06\x03\x2b\x65\x70", b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x0f\x01"];
@@ -84,7 +88,12 @@ pub(super) fn of_key(
         let is_on = value.iter().any(|byte| *byte != 0);
         let problem = match attribute {
             CKA_EC_PARAMS => {
-                let is_own = if suite == KeySuite::Ed25519 { ED25519.contains(&value) } else { value == P256 };
+                let is_own = match suite {
+                    KeySuite::Ed25519 => ED25519.contains(&value),
+                    KeySuite::EcdsaP256 => value == P256,
+                    KeySuite::EcdsaSecp256k1 => value == SECP256K1,
+                    _ => false,
+                };
                 return if is_own {
                     Ok(true)
                 } else {
@@ -99,6 +108,37 @@ pub(super) fn of_key(
         };
         problem.map_or(Ok(true), |problem| refuse(CKR_ATTRIBUTE_VALUE_INVALID, problem))
     })
+}
+
+/// The public key that a program gives in order to verify with it.
+pub(super) fn session_key(slot: CK_SLOT_ID, mut template: Attributes) -> Result<Object, Refusal> {
+    let Some((suite, kind)) = Kind::all().find(|(_, kind)| kind.slot == slot) else {
+        return refuse(CKR_SLOT_ID_INVALID, format!("slot {slot} has no token"));
+    };
+    // The key implies its size, and cannot be changed.
+    template.retain(|attribute, _| ![CKA_MODULUS_BITS, CKA_MODIFIABLE].contains(attribute));
+    let needed: &[_] = if suite == KeySuite::Rsa { &[CKA_MODULUS, CKA_PUBLIC_EXPONENT] } else { &[CKA_EC_POINT] };
+    let is_complete = needed.iter().all(|attribute| template.contains_key(attribute));
+    let mut take = |attribute| template.remove(&attribute).unwrap_or_default();
+    let integer = |bytes: Vec<u8>| Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0));
+    let modulus = integer(take(CKA_MODULUS));
+    let exponent = integer(take(CKA_PUBLIC_EXPONENT));
+    let point = take(CKA_EC_POINT);
+    let mut own = of_key(&template, CKO_PUBLIC_KEY, suite, &kind)?;
+    own.extend(template.remove_entry(&CKA_VERIFY));
+    let read = |bytes: &[u8]| VerifyingKey::from_bytes(suite, bytes).ok();
+    let key = match suite {
+        KeySuite::Rsa => read(&modulus).filter(|_| exponent == VerifyingKey::RSA_EXPONENT),
+        // Programs give a point with or without its DER header.
+        _ => OctetString::from_der(&point).ok().and_then(|inner| read(inner.as_bytes())).or_else(|| read(&point)),
+    };
+    match key.and_then(|key| session_object(&key, own)) {
+        Some(object) => Ok(object),
+        None => {
+            let code = if is_complete { CKR_ATTRIBUTE_VALUE_INVALID } else { CKR_TEMPLATE_INCOMPLETE };
+            refuse(code, format!("the template holds no public key of suite {suite}"))
+        }
+    }
 }
 
 /// The names in the template of a new certificate. What else describes it is read from the certificate itself.
@@ -157,5 +197,26 @@ mod tests {
         assert_eq!(verdict(CKA_END_DATE, b'2'), Err(CKR_ATTRIBUTE_VALUE_INVALID));
         assert_eq!(verdict(CKA_ALLOWED_MECHANISMS, 1), Err(CKR_ATTRIBUTE_TYPE_INVALID));
         assert_eq!(verdict(CKA_DERIVE, 1), Ok(vec![CKA_LABEL]));
+    }
+
+    #[test]
+    fn a_session_key_is_the_one_that_was_given_or_is_refused() {
+        let modulus = [0xff; 256];
+        let rsa = |slot, exponent: &[u8]| {
+            let template = Attributes::from([
+                (CKA_KEY_TYPE, CKK_RSA.to_ne_bytes().into()),
+                (CKA_MODULUS, [&[0][..], &modulus].concat()),
+                (CKA_PUBLIC_EXPONENT, exponent.into()),
+                (CKA_ENCRYPT, vec![CK_TRUE]),
+            ]);
+            let object = session_key(slot, template).map_err(|refusal| refusal.code)?;
+            Ok([CKA_MODULUS, CKA_ENCRYPT, CKA_ID].map(|kind| object.attributes.get(&kind).unwrap().clone()))
+        };
+        assert_eq!(rsa(0, &[0, 1, 0, 1]), Ok([modulus.into(), vec![CK_FALSE], Vec::new()]));
+        assert_eq!(rsa(0, &[3]), Err(CKR_ATTRIBUTE_VALUE_INVALID));
+        assert_eq!(rsa(3, &[1, 0, 1]), Err(CKR_ATTRIBUTE_VALUE_INVALID));
+        let without_point = |curve: &[u8]| session_key(2, Attributes::from([(CKA_EC_PARAMS, curve.into())]));
+        assert_eq!(without_point(P256).unwrap_err().code, CKR_CURVE_NOT_SUPPORTED);
+        assert_eq!(without_point(SECP256K1).unwrap_err().code, CKR_TEMPLATE_INCOMPLETE);
     }
 }
