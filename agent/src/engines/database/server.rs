@@ -126,8 +126,11 @@ impl Server {
     }
 
     async fn connect_to(&self, host: &Host) -> Result<(Session, Password)> {
+        self.connect_among(host, self.addresses(host).await?).await
+    }
+
+    async fn connect_among(&self, host: &Host, addresses: Vec<SocketAddr>) -> Result<(Session, Password)> {
         let mut causes = Vec::new();
-        let addresses = self.addresses(host).await?;
         let turns = u32::try_from(self.hosts.len() * addresses.len()).unwrap_or(u32::MAX);
         let patience = self.patience().min(SEARCH_TIMEOUT / turns.max(1));
         for address in addresses {
@@ -205,4 +208,30 @@ async fn open(mut config: Config, tls: Option<&ClientConfig>) -> std::result::Re
     let (client, io) = config.ssl_mode(SslMode::Disable).connect(NoTls).await?;
     tokio::spawn(io);
     Ok(client)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use std::net::TcpListener;
+
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_with_many_silent_addresses_leaves_time_for_the_next() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let host = || Host { name: "127.0.0.1".to_owned(), port: address.port() };
+        let server = Server {
+            config: "user=agent".parse().unwrap(),
+            hosts: vec![host(), host()],
+            transports: vec![None],
+            passwords: vec![Password::default()],
+        };
+        let started = Instant::now();
+        assert!(server.connect_among(&host(), vec![address; 10]).await.is_err());
+        assert_eq!(started.elapsed().as_secs(), SEARCH_TIMEOUT.as_secs() / 2);
+    }
 }
