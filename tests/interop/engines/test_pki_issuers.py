@@ -174,16 +174,29 @@ def test_no_way_of_revoking_leaves_an_issuer_at_work(ca):
 
 
 @pytest.mark.parametrize("removed", [["issuer/first"], ["issuer/ID", "issuer/first"], ["root"]])
-def test_an_issuer_on_its_parents_list_issues_nothing_whatever_its_record_says(site, ca, name, removed):
-    """So a restore leaves it, or a caller that may only revoke."""
+def test_an_issuer_on_its_parents_list_issues_nothing_whatever_its_record_says(site, ca, name, start_agent, removed):
+    """So a restore leaves it, or a caller that may only revoke. The agent that removes cannot see the list itself."""
+    identity = site.cluster.identity(f"{name}-agent", ("signer", "unrelated"))
+    blind = start_agent(site.cluster, identity, ["--config", site.cluster.directory / "agent.toml"])
     issuer, certificate = intermediate(ca)
     revoker = site.log_in(name, f"key-admin={name}/revoked/*").at(name)
     assert "does not show as revoked" in revoker.warnings("revoke", certificate=certificate)
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
     key = read(ca, f"issuer/{issuer}")["key_id"]
     for path in removed:
-        ca.ok("DELETE", path.replace("ID", issuer))
+        Api(blind.vault, site.admin.token, name).ok("DELETE", path.replace("ID", issuer))
     ca.write("issuers/import/cert", pem_bundle=certificate, key_ref=key)
+    ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
+
+
+def test_a_caller_that_cannot_see_the_list_removes_no_parent(site, ca, name):
+    issuer, certificate = intermediate(ca)
+    site.log_in(name, f"key-admin={name}/revoked/*").at(name).write("revoke", certificate=certificate)
+    rotate(ca)
+    ca.write("root/replace")
+    remover = site.log_in(f"{name}-remover", f"key-admin={name}/issuer").at(name)
+    remover.refuses(403, "revoked/", "issuer/first", "DELETE")
+    assert read(ca, "issuer/first")
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
 
 
@@ -410,6 +423,26 @@ def test_a_full_mount_keeps_the_issuers_that_urls_name_and_can_revoke_them(ca):
         assert ca.write(f"issuer/{issuer}/revoke")["revoked"]
 
 
+def test_neither_settings_nor_a_longer_chain_keep_a_full_mount_from_revoking(ca):
+    def set_urls(length):
+        return ca.call("POST", "config/urls", issuing_certificates=f"http://ca.test/{'a' * length}")
+
+    rotate(ca)
+    ca.write("intermediate/set-signed", certificate=cross_sign(ca, "Next"))
+    csr = ca.write("intermediate/generate/internal", common_name="Issuing", **ED25519)["csr"]
+    signed = ca.write("issuer/next/sign-intermediate", csr=csr, ttl="100h")["certificate"]
+    ca.write("config/issuers", default=ca.write("intermediate/set-signed", certificate=signed)["imported_issuers"][0])
+    foreign = []
+    while (reply := ca.call("POST", "issuers/import/cert", pem_bundle=OutsideRoot().pem)).ok:
+        foreign += reply.json()["data"]["imported_issuers"]
+    replies = map(set_urls, range(0, 4000, 50))
+    assert "settings of a mount take at most" in next(reply for reply in replies if not reply.ok).text
+    for issuer in (*foreign, "next"):
+        assert ca.write(f"issuer/{issuer}/revoke")["revoked"]
+    assert len(ca.write("issue/web", common_name=WWW)["ca_chain"]) == 3
+    ca.ok("DELETE", f"issuer/{foreign[0]}")
+
+
 @pytest.mark.long
 def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tmp_path):
     ca = site.admin.enable("pki", name)
@@ -431,15 +464,20 @@ def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tm
             for count in itertools.count(1):
                 with Agent(site.cluster, tmp_path, args=["--endpoints", relay.endpoints]) as agent:
                     relay.kill_before(count, agent.kill)
+                    reply = None
                     with suppress(requests.ConnectionError):
-                        Api(agent.vault, agent.token, name).ok(method, path, **body)
+                        reply = Api(agent.vault, agent.token, name).ok(method, path, **body)
                     relay.kill_before(0, None)
                 # A change through an agent empties its caches.
                 ca.write("roles/web", **WEB, ou=f"{path} {count}")
                 check()
+                if "pem_bundle" in body:
+                    # Another change of issuers must not make the mount forget the move.
+                    ca.ok("PATCH", "issuer/next", issuing_certificates=f"http://ca.test/{count}")
                 if is_done():
                     assert count > 1
                     return
+                assert reply is None, "the call succeeded without its effect"
 
     def has(issuer, field):
         return lambda: issuers().get(issuer, {}).get(field)
@@ -452,6 +490,13 @@ def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tm
     repeat("POST", "root/replace", has("next", "is_default"))
     repeat("DELETE", "issuer/first", lambda: "first" not in issuers())
     assert issuer_of(issue(ca)) == "CN=Next"
+
+    ca.write("config/issuers", default_follows_latest_issuer=True)
+    made = ca.write("intermediate/generate/internal", common_name="Issuing", **ED25519)
+    signed = ca.write("root/sign-intermediate", csr=made["csr"], ttl="100h")["certificate"]
+    repeat("POST", "issuers/import/cert", has("", "is_default"), pem_bundle=signed, key_ref=made["key_id"])
+    ca.write("issuers/import/cert", pem_bundle=read(ca, "issuer/next")["certificate"])
+    assert issuer_of(issue(ca)) == "CN=Issuing"
 
 
 def test_simultaneous_roots_all_arrive(site, name):

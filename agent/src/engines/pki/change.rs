@@ -16,7 +16,9 @@ use super::documents::bundle;
 use super::issuer::first_revoked;
 use super::issuers::{Entry, Issuers};
 use super::lists::Revocation;
-use super::records::{CHAIN, CRITICAL_BLOCK, CRL_SIGNING, DEFAULT, ISSUER, KEY, KeyRecord, REVOKED, entry_name};
+use super::records::{
+    CHAIN, CRITICAL_BLOCK, CRL_SIGNING, DEFAULT, ISSUER, KEY, KeyRecord, NEXT_DEFAULT, REVOKED, entry_name,
+};
 use crate::backend::{Age, changing};
 use crate::engines::authority::key_stays;
 use crate::engines::catalog::Labels;
@@ -59,6 +61,8 @@ pub(super) struct Change<'a> {
     /// The unexpired issuers that this change has removed.
     removed: Vec<Entry>,
     had_default: bool,
+    /// Whether it only revokes or deletes, which a full mount must allow.
+    is_withdrawal: bool,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -68,7 +72,20 @@ impl<'a> Change<'a> {
         let issuers = read(mounted).await?;
         let removable = issuers.all().filter_map(|entry| entry.key.clone()).collect();
         let had_default = issuers.default.is_some();
-        Ok(Self { mounted, issuers, warnings: Vec::new(), removable, removed: Vec::new(), had_default, _turn })
+        Ok(Self {
+            mounted,
+            issuers,
+            warnings: Vec::new(),
+            removable,
+            removed: Vec::new(),
+            had_default,
+            is_withdrawal: false,
+            _turn,
+        })
+    }
+
+    pub(super) async fn begin_withdrawal(mounted: &'a Mounted<'a>) -> Result<Self> {
+        Ok(Self { is_withdrawal: true, ..Self::begin(mounted).await? })
     }
 
     pub(super) fn entry(&mut self, id: &str) -> Result<&mut Entry> {
@@ -150,11 +167,16 @@ impl<'a> Change<'a> {
         }
         new.extend(entries.values().map(|entry| (format!("{ISSUER}{}", entry.id), json!(entry.record).to_string())));
         new.extend(keys.iter().map(|(key, record)| (format!("{KEY}{key}"), json!(record).to_string())));
+        let is_elsewhere = |entry: &Entry| mount.authority.is_some() && entry.key != mount.authority;
+        new.retain(|label, id| label != NEXT_DEFAULT || entries.get(id).is_some_and(is_elsewhere));
         let Ok(default) = self.issuers.find(DEFAULT) else {
             // By these, release 0.3.0 finds the key for a certificate.
             new.extend(keys.keys().map(|key| (format!("{CHAIN}{key}"), String::new())));
             return Ok(new);
         };
+        if is_elsewhere(default) {
+            new.insert(NEXT_DEFAULT.to_owned(), default.id.clone());
+        }
         // Entries remember their parents, which this change may have replaced.
         let fresh = Issuers::parse(mount.clone(), new.clone(), BTreeSet::new())?;
         let own = fresh.find(&default.id)?;
@@ -201,26 +223,31 @@ impl<'a> Change<'a> {
         loop {
             let labels = self.labels()?;
             // Until the default's key has changed, the chain of the earlier one stays.
-            let leaving =
-                self.issuers.labels.iter().filter(|(label, _)| is_chain(label) && !labels.contains_key(*label));
-            let marks = Labels::from_iter(self.issuers.all().map(|entry| mark(entry, now_s())));
-            let reserved = marks.iter().filter(|(label, _)| !labels.contains_key(*label));
-            let size = |(label, text): (&String, &String)| label.len() + text.trim_start_matches(CRITICAL_BLOCK).len();
-            let sizes = Vec::from_iter(labels.iter().chain(leaving).chain(reserved).map(size));
-            if sizes.len() <= LABELS && sizes.iter().sum::<usize>() + 2 * CRITICAL_BLOCK.len() <= LABELS_BYTES {
-                return Ok(labels);
+            let mut written = labels.clone();
+            for (label, text) in self.issuers.labels.iter().filter(|(label, _)| is_chain(label)) {
+                written.entry(label.clone()).or_insert_with(|| text.clone());
             }
-            let Some(entry) = self.dispensable() else {
-                let limit = LABELS_BYTES >> 10;
-                return bad(format!(
-                    "the issuers and keys of a mount take at most {limit} KiB: delete those that are not needed"
-                ));
+            let room = check_room(&self.issuers, &written);
+            let Some(entry) = room.is_err().then(|| self.dispensable()).flatten() else {
+                return match room {
+                    Err(_) if self.is_withdrawal && fits(&written) => Ok(labels),
+                    Err(_) if self.is_withdrawal => Ok(self.without_parents(labels)),
+                    room => room.map(|()| labels),
+                };
             };
             let id = entry.id.clone();
             self.warnings
                 .push(format!("{} had expired or was renewed, and was deleted to make room", entry.describe()));
             self.remove(&id).await?;
         }
+    }
+
+    /// A withdrawal can lengthen the default's chain. Only release 0.3.0 reads more than its first certificate.
+    fn without_parents(&self, mut labels: Labels) -> Labels {
+        if let Ok(Entry { key: Some(key), certificate, .. }) = self.issuers.find(DEFAULT) {
+            labels.insert(format!("{CHAIN}{key}"), format!("{CRITICAL_BLOCK}{}", bundle(std::iter::once(certificate))));
+        }
+        labels
     }
 
     /// Returns the issuers as they are afterwards, and warnings.
@@ -249,7 +276,8 @@ impl<'a> Change<'a> {
         let waits = |(label, text): &(String, Option<String>)| {
             is_rebound && text.as_ref().is_none_or(String::is_empty) && (is_chain(label) || authority.is_none())
         };
-        let (later, at_once): (Vec<_>, Vec<_>) = written.chain(removed).partition(waits);
+        let (mut later, at_once): (Vec<_>, Vec<_>) = written.chain(removed).partition(waits);
+        later.extend((is_rebound && labels.contains_key(NEXT_DEFAULT)).then(|| (NEXT_DEFAULT.to_owned(), None)));
         mounted.label(&entry, at_once).await?;
         Mounted { mount: mount.clone(), ..*mounted }.bind(authority.as_ref()).await?;
         if let Some((old, new)) = mount.authority.as_ref().zip(authority.as_ref()).filter(|_| is_rebound) {
@@ -266,6 +294,21 @@ impl<'a> Change<'a> {
     }
 }
 
+fn fits(labels: &Labels) -> bool {
+    let size = |(label, text): (&String, &String)| label.len() + text.trim_start_matches(CRITICAL_BLOCK).len();
+    labels.len() <= LABELS && labels.iter().map(size).sum::<usize>() + 2 * CRITICAL_BLOCK.len() <= LABELS_BYTES
+}
+
+/// Refuses labels that would leave no room to revoke every issuer.
+pub(super) fn check_room(issuers: &Issuers, labels: &Labels) -> Result<()> {
+    let marks = issuers.all().map(|entry| mark(entry, now_s()));
+    if fits(&marks.chain(labels.clone()).collect()) {
+        return Ok(());
+    }
+    let limit = LABELS_BYTES >> 10;
+    bad(format!("the issuers, keys and settings of a mount take at most {limit} KiB: delete those that are not needed"))
+}
+
 /// The label that says that an issuer is revoked, and its text.
 fn mark(entry: &Entry, revoked_s: u64) -> (String, String) {
     let revocation = Revocation { revoked_s, expiry_s: Some(entry.certificate.expiry_s()), lists: BTreeSet::new() };
@@ -280,7 +323,11 @@ async fn stopped_through<'a>(
 ) -> Result<Vec<&'a Entry>> {
     // The agent's own identity may not see the revocations.
     let client = &mounted.caller.client().by_majority();
-    let read = |name| async move { Ok(client.catalog_entry(&name).await?.map(|entry| Arc::new(entry.labels))) };
+    let read = |name: Name| async move {
+        // To a caller that may not see them, they would look absent.
+        mounted.caller.authorise("show key", name.as_str()).await?;
+        Ok(client.catalog_entry(&name).await?.map(|entry| Arc::new(entry.labels)))
+    };
     let mut stopped = Vec::new();
     let has_parent = |entry: &&Entry| !entry.certificate.is_root();
     for entry in Vec::from_iter(issuers.all().filter(|entry| entry.record.revoked_s.is_none()).filter(has_parent)) {
@@ -345,7 +392,9 @@ pub(super) async fn forget_records(mounted: &Mounted<'_>, labels: Labels) -> Res
     }
     let emptied = labels.into_iter().filter_map(|(label, text)| match is_chain(&label) {
         true => (!text.is_empty()).then_some((label, Some(String::new()))),
-        false => (label.starts_with(ISSUER) || label.starts_with(KEY)).then_some((label, None)),
+        false => {
+            (label.starts_with(ISSUER) || label.starts_with(KEY) || label == NEXT_DEFAULT).then_some((label, None))
+        }
     });
     mounted.label(&entry_name(&mounted.mount)?, emptied.chain(marks)).await
 }

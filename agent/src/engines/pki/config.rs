@@ -1,5 +1,7 @@
 //! The settings below `config/`, each in a label of the catalog entry `MOUNT/issuer`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use symbolon_client::x509::{crl_location, names};
@@ -9,7 +11,9 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{AccessDescription, AuthorityInfoAccessSyntax};
 use x509_cert::ext::{Extension, ToExtension as _};
 
+use super::change::check_room;
 use super::documents::unencodable;
+use super::issuers::Issuers;
 use super::records::entry_name;
 use crate::base::fields::{Fields, extend};
 use crate::engines::authority::label_text;
@@ -234,6 +238,11 @@ pub(crate) async fn show<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
 pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, settings: &C) -> Result<()> {
     let mark = if settings.is_critical() { CRITICAL } else { "" };
     let text = format!("{mark}{}", label_text(C::LABEL, &json!(settings))?);
+    let mut labels = labels(mounted).await?;
+    let has_grown = labels.insert(C::LABEL.to_owned(), text.clone()).is_none_or(|before| before.len() < text.len());
+    if has_grown && let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels, BTreeSet::new()) {
+        check_room(&issuers, &issuers.labels)?;
+    }
     mounted.label(&entry_name(&mounted.mount)?, [(C::LABEL.to_owned(), Some(text))]).await
 }
 

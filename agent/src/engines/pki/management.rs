@@ -135,7 +135,7 @@ pub(crate) async fn revoke_issuer(mounted: &Mounted<'_>, reference: &str) -> Res
 
 /// Returns warnings.
 pub(crate) async fn delete_issuer(mounted: &Mounted<'_>, reference: &str) -> Result<Vec<String>> {
-    let mut change = Change::begin(mounted).await?;
+    let mut change = Change::begin_withdrawal(mounted).await?;
     let Ok(entry) = change.issuers.find(reference) else {
         return Ok(vec![format!("the mount has no issuer {:?}, so nothing was deleted", excerpt(reference))]);
     };
@@ -236,7 +236,7 @@ pub(crate) async fn rename_key(mounted: &Mounted<'_>, reference: &str) -> Result
 
 /// Returns a warning.
 pub(crate) async fn delete_key(mounted: &Mounted<'_>, reference: &str) -> Result<Option<String>> {
-    let mut change = Change::begin(mounted).await?;
+    let mut change = Change::begin_withdrawal(mounted).await?;
     let Some(key) = change.issuers.find_key(reference).cloned() else { return Ok(None) };
     if let Some(entry) = change.issuers.all().find(|entry| entry.key.as_ref() == Some(&key)) {
         return bad(format!("key `{key}` is in use by {}: delete that first", entry.describe()));

@@ -18,6 +18,8 @@ pub(super) const CHAIN: &str = "vault.chain:";
 pub(super) const ISSUER: &str = "vault.issuer:";
 /// Followed by an id, the label that says when that issuer was revoked. No other change writes it, and it outlasts a deletion.
 pub(super) const REVOKED: &str = "vault.revoked:";
+/// The label with the id of the issuer to whose key the default is moving. It stays if that call is cut off.
+pub(super) const NEXT_DEFAULT: &str = "vault.next-default";
 /// Starts the default issuer's chain if that has settings which release 0.3.0 would ignore. It refuses this block.
 pub(super) const CRITICAL_BLOCK: &str = "-----BEGIN CRITICAL SETTINGS-----\n-----END CRITICAL SETTINGS-----\n";
 /// Followed by the key's name in the cluster, the label of a [`KeyRecord`].

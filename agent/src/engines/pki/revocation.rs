@@ -119,7 +119,7 @@ async fn revoke_at(
 
 /// Marks an issuer as revoked. Returns the issuers afterwards, its id, and warnings.
 pub(super) async fn stop_issuer(mounted: &Mounted<'_>, reference: &str) -> Result<(Issuers, String, Vec<String>)> {
-    let mut change = Change::begin(mounted).await?;
+    let mut change = Change::begin_withdrawal(mounted).await?;
     let id = change.issuers.find(reference)?.id.clone();
     change.entry(&id)?.record.revoked_s.get_or_insert_with(now_s);
     let (issuers, warnings) = change.save().await?;

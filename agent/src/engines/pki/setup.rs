@@ -22,7 +22,7 @@ use super::issuance::Format;
 use super::issuer::certified_version;
 use super::issuers::{Entry, Issuers};
 use super::management::{key_name, key_type};
-use super::records::{CHAIN, CRITICAL_BLOCK, DEFAULT, ISSUER, IssuerRecord, check_reference};
+use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, NEXT_DEFAULT, check_reference};
 use super::request::{ca_role, given_names, path_length};
 use super::store;
 use crate::backend::{Age, Key};
@@ -182,10 +182,7 @@ impl Change<'_> {
         let new = self.issuers.find(id)?;
         let Ok(present) = self.issuers.find(DEFAULT) else { return self.set_default(id) };
         let is_known = self.issuers.labels.contains_key(&format!("{ISSUER}{id}"));
-        let chain = new.key.as_ref().and_then(|key| self.issuers.labels.get(&format!("{CHAIN}{key}")));
-        let has_chain =
-            chain.is_some_and(|chain| chain.trim_start_matches(CRITICAL_BLOCK).starts_with(&new.certificate.pem));
-        let is_latest = !is_known || has_chain;
+        let is_latest = !is_known || self.issuers.labels.get(NEXT_DEFAULT).is_some_and(|next| next == id);
         if intent == Intent::Renewal && present.key == new.key && !new.record.is_cross_signed {
             self.warnings.extend(renewal_warnings(present.certificate.content(), new.certificate.content()));
         } else if !is_latest || !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
