@@ -194,9 +194,10 @@ def test_a_caller_that_cannot_see_the_list_removes_no_parent(site, ca, name):
     site.log_in(name, f"key-admin={name}/revoked/*").at(name).write("revoke", certificate=certificate)
     rotate(ca)
     ca.write("root/replace")
-    remover = site.log_in(f"{name}-remover", f"key-admin={name}/issuer").at(name)
-    remover.refuses(403, "revoked/", "issuer/first", "DELETE")
-    assert read(ca, "issuer/first")
+    remover = site.log_in(f"{name}-remover", f"key-admin={name}/issuer", f"key-admin={name}/mount").at(name)
+    for path in ("issuer/first", "root"):
+        remover.refuses(403, "revoked/", path, "DELETE")
+    assert ca.write("issuer/first/issue/web", common_name=WWW) and issue(ca)
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
 
 
@@ -238,6 +239,15 @@ def test_importing_a_certificate_again_does_not_move_the_default(ca):
         ca.write("issuers/import/cert", pem_bundle=ca.root)
     assert read(ca, "config/issuers")["default"] == new
     assert rotate(ca, "Third")["issuer_id"] == read(ca, "config/issuers")["default"]
+
+
+def test_a_choice_of_the_default_ends_a_move_that_failed(site, ca, name):
+    new = rotate(ca)["certificate"]
+    ca.write("config/issuers", default_follows_latest_issuer=True)
+    site.log_in(name, f"key-admin={name}/*").at(name).refuses(403, "signer", "config/issuers", default="next")
+    ca.write("config/issuers", default="first")
+    ca.write("issuers/import/cert", pem_bundle=new)
+    assert issuer_of(issue(ca)) == "CN=Root"
 
 
 def test_each_certificate_of_a_bundle_is_taken_once_with_its_key_or_the_bundle_is_refused(site, ca, name):
@@ -440,7 +450,15 @@ def test_neither_settings_nor_a_longer_chain_keep_a_full_mount_from_revoking(ca)
     for issuer in (*foreign, "next"):
         assert ca.write(f"issuer/{issuer}/revoke")["revoked"]
     assert len(ca.write("issue/web", common_name=WWW)["ca_chain"]) == 3
+    ca.write("tidy", tidy_expired_issuers=True)
     ca.ok("DELETE", f"issuer/{foreign[0]}")
+
+
+def test_a_mount_with_many_keys_can_delete_its_default(ca):
+    keys = [ca.write("keys/generate/internal", **ED25519)["key_id"] for _ in range(65)]
+    ca.ok("DELETE", "issuer/default")
+    ca.ok("DELETE", f"key/{keys[0]}")
+    assert ca.call("LIST", "issuers").status_code == 404 and len(read(ca, "keys", "LIST")["keys"]) == 65
 
 
 @pytest.mark.long

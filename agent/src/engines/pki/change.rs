@@ -63,6 +63,8 @@ pub(super) struct Change<'a> {
     had_default: bool,
     /// Whether it only revokes or deletes, which a full mount must allow.
     is_withdrawal: bool,
+    /// Whether it names the default, which ends any move that was cut off.
+    sets_default: bool,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -80,6 +82,7 @@ impl<'a> Change<'a> {
             removed: Vec::new(),
             had_default,
             is_withdrawal: false,
+            sets_default: false,
             _turn,
         })
     }
@@ -128,6 +131,7 @@ impl<'a> Change<'a> {
             ));
         }
         self.issuers.default = Some(new.id.clone());
+        self.sets_default = true;
         Ok(())
     }
 
@@ -168,7 +172,9 @@ impl<'a> Change<'a> {
         new.extend(entries.values().map(|entry| (format!("{ISSUER}{}", entry.id), json!(entry.record).to_string())));
         new.extend(keys.iter().map(|(key, record)| (format!("{KEY}{key}"), json!(record).to_string())));
         let is_elsewhere = |entry: &Entry| mount.authority.is_some() && entry.key != mount.authority;
-        new.retain(|label, id| label != NEXT_DEFAULT || entries.get(id).is_some_and(is_elsewhere));
+        new.retain(|label, id| {
+            label != NEXT_DEFAULT || (!self.sets_default && entries.get(id).is_some_and(is_elsewhere))
+        });
         let Ok(default) = self.issuers.find(DEFAULT) else {
             // By these, release 0.3.0 finds the key for a certificate.
             new.extend(keys.keys().map(|key| (format!("{CHAIN}{key}"), String::new())));
@@ -222,18 +228,12 @@ impl<'a> Change<'a> {
     async fn fitting_labels(&mut self) -> Result<Labels> {
         loop {
             let labels = self.labels()?;
-            // Until the default's key has changed, the chain of the earlier one stays.
-            let mut written = labels.clone();
-            for (label, text) in self.issuers.labels.iter().filter(|(label, _)| is_chain(label)) {
-                written.entry(label.clone()).or_insert_with(|| text.clone());
-            }
-            let room = check_room(&self.issuers, &written);
-            let Some(entry) = room.is_err().then(|| self.dispensable()).flatten() else {
-                return match room {
-                    Err(_) if self.is_withdrawal && fits(&written) => Ok(labels),
-                    Err(_) if self.is_withdrawal => Ok(self.without_parents(labels)),
-                    room => room.map(|()| labels),
-                };
+            let Err(refusal) = check_room(&self.issuers, &self.with_earlier_chains(&labels)) else { return Ok(labels) };
+            let Some(entry) = self.dispensable() else {
+                // A withdrawal may use the reserve.
+                let choices = [labels.clone(), self.shortened(labels)];
+                let fitting = choices.into_iter().find(|labels| fits(&self.with_earlier_chains(labels)));
+                return fitting.filter(|_| self.is_withdrawal).ok_or(refusal);
             };
             let id = entry.id.clone();
             self.warnings
@@ -242,8 +242,15 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// A withdrawal can lengthen the default's chain. Only release 0.3.0 reads more than its first certificate.
-    fn without_parents(&self, mut labels: Labels) -> Labels {
+    /// Until the default's key has changed, the chain of the earlier one stays.
+    fn with_earlier_chains(&self, labels: &Labels) -> Labels {
+        let chains = self.issuers.labels.iter().filter(|(label, _)| is_chain(label));
+        chains.chain(labels).map(|(label, text)| (label.clone(), text.clone())).collect()
+    }
+
+    /// Without what only release 0.3.0 reads, and a withdrawal may add: empty chains, and the default issuer's parents.
+    fn shortened(&self, mut labels: Labels) -> Labels {
+        labels.retain(|label, _| !is_chain(label) || self.issuers.labels.contains_key(label));
         if let Ok(Entry { key: Some(key), certificate, .. }) = self.issuers.find(DEFAULT) {
             labels.insert(format!("{CHAIN}{key}"), format!("{CRITICAL_BLOCK}{}", bundle(std::iter::once(certificate))));
         }
@@ -373,18 +380,24 @@ pub(super) fn check_key_name(issuers: &Issuers, key: Option<&Name>, name: &str) 
 /// Removes all issuers and keys, also if their records cannot be read. It deletes no key from the cluster, and warns of that.
 pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
     let _turn = mounted.engines.pki.changes.lock(mounted.mount.path.clone()).await;
-    let labels = config::labels(mounted).await?;
+    let forgetting = forgetting(mounted).await?;
     let mut warnings = Vec::from_iter(mounted.unbind().await?);
     let client = mounted.caller.patient_client();
     for key in further_keys(mounted).await? {
         changing(PkiMount::new(&client, &mounted.mount.path).remove_key(&key)).await?;
         warnings.extend(Some(key_stays(&key)).filter(|warning| !warnings.contains(warning)));
     }
-    forget_records(mounted, labels).await.map(|()| warnings)
+    mounted.label(&entry_name(&mounted.mount)?, forgetting).await.map(|()| warnings)
 }
 
-/// An empty chain stays for the default issuer's key, so that its certificate can be installed again without `key_ref`.
-pub(super) async fn forget_records(mounted: &Mounted<'_>, labels: Labels) -> Result<()> {
+pub(super) async fn forget_records(mounted: &Mounted<'_>) -> Result<()> {
+    mounted.label(&entry_name(&mounted.mount)?, forgetting(mounted).await?).await
+}
+
+/// The changes of labels that remove all issuers and keys. An empty chain stays for the default issuer's key, so that its
+/// certificate can be installed again without `key_ref`.
+async fn forgetting(mounted: &Mounted<'_>) -> Result<Vec<(String, Option<String>)>> {
+    let labels = config::labels(mounted).await?;
     let mut marks = Vec::new();
     if let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels.clone(), BTreeSet::new()) {
         let stopped = stopped_through(mounted, &issuers, |_| true).await?;
@@ -396,5 +409,5 @@ pub(super) async fn forget_records(mounted: &Mounted<'_>, labels: Labels) -> Res
             (label.starts_with(ISSUER) || label.starts_with(KEY) || label == NEXT_DEFAULT).then_some((label, None))
         }
     });
-    mounted.label(&entry_name(&mounted.mount)?, emptied.chain(marks)).await
+    Ok(emptied.chain(marks).collect())
 }

@@ -159,7 +159,7 @@ pub(crate) async fn delete_root(mounted: &Mounted<'_>) -> Result<Vec<String>> {
 
 /// Removes what a mount has left in the cluster after it was disabled, except its revocations.
 pub(crate) async fn forget_mount(mounted: &Mounted<'_>) -> Result<()> {
-    change::forget_records(mounted, config::labels(mounted).await?).await?;
+    change::forget_records(mounted).await?;
     super::store::forget(mounted, u64::MAX).await.map(drop)
 }
 

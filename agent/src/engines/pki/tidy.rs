@@ -126,7 +126,7 @@ async fn forget_revocations(mounted: &Mounted<'_>, before_s: u64) -> Result<u64>
 
 /// The default issuer and its chain stay. Returns warnings.
 async fn forget_issuers(mounted: &Mounted<'_>, before_s: u64) -> Result<Vec<String>> {
-    let mut change = Change::begin(mounted).await?;
+    let mut change = Change::begin_withdrawal(mounted).await?;
     let issuers = &change.issuers;
     let in_use =
         Vec::from_iter(issuers.all().filter(|entry| issuers.is_default(entry)).flat_map(|entry| issuers.path(entry)));
