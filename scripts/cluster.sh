@@ -156,6 +156,9 @@ reachable_with_leader() {
 # node_pid K
 node_pid() { cat "$CLUSTER/node$1/pid"; }
 
+# Those of all nodes, one on each line.
+node_pids() { awk 1 "$CLUSTER"/node*/pid; }
+
 # kill_node K [SIGNAL]
 kill_node() {
   local pid
@@ -215,6 +218,12 @@ timed() {
   shift
   "$@" >/dev/null 2>"$WORK/notes" || fail "$what: $(<"$WORK/notes")"
   printf '%-44s%8d ms\n' "$what" $(((${EPOCHREALTIME/[.,]/} - begun) / 1000))
+}
+
+# ticks PID... : their processor time so far.
+ticks() {
+  local pid
+  for pid; do cat "/proc/$pid/stat"; done | awk '{ sum += $14 + $15 } END { print sum }'
 }
 
 # median FILE COLUMN

@@ -1,4 +1,4 @@
--- wrk's part of agent.sh, for one thread: makes the calls in $CALLS in turn with $TOKEN, and appends requests per second, p50 and p99
+-- wrk's part of load.sh, for one thread: makes the calls in $CALLS in turn with $TOKEN, and appends requests per second, p50 and p99
 -- in milliseconds to $RESULTS. A line is a path below /v1 and, for a POST, a space and the body. Any answer but a 2xx fails the run.
 local worker
 local requests, sent = {}, 0

@@ -8,24 +8,19 @@ set -euo pipefail
 seconds=${1:-10}
 NODES=3
 
-# Processor time of all nodes so far, in ticks of 10 ms.
-ticks() {
-  local k
-  for ((k = 1; k <= NODES; k++)); do awk '{ print $14 + $15 }' "/proc/$(node_pid "$k")/stat"; done | awk '{ sum += $1 } END { print sum }'
-}
-
 # measure KEY CLIENTS MESSAGES
 measure() {
   local before report
-  before=$(ticks)
+  before=$(ticks "${pids[@]}")
   report=$(symbolon bench sign --key "$1" --clients "$2" --messages "$3" --seconds "$seconds" -o json)
-  jq -r --arg key "$1" --argjson clients "$2" --argjson messages "$3" --argjson ticks "$(($(ticks) - before))" '
+  jq -r --arg key "$1" --argjson clients "$2" --argjson messages "$3" --argjson ticks "$(($(ticks "${pids[@]}") - before))" '
     [$key, $clients, $messages, (.signatures_per_second | round), .p50_ms, .p99_ms, ($ticks * 10000 / .signatures | round),
      .arithmetic.ratio] | @tsv' <<<"$report"
 }
 
 command -v jq >/dev/null || fail "this script reads JSON with jq: install it"
 start_cluster "$NODES"
+mapfile -t pids < <(node_pids)
 symbolon key create one-round --threshold 2 >/dev/null
 symbolon key create two-rounds --threshold 2 --rounds 2 >/dev/null
 symbolon bench sign --key one-round --clients 16 --seconds 2 >/dev/null

@@ -43,12 +43,6 @@ store_policies() {
   (($(vault_as file.token LIST sys/policies/acl | grep -o '"team[0-9]*"' | sort -u | wc -l) == POLICIES)) || fail 'policies are missing'
 }
 
-# ticks PID... : their processor time so far.
-ticks() {
-  local pid
-  for pid; do cat "/proc/$pid/stat"; done | awk '{ sum += $14 + $15 } END { print sum }'
-}
-
 # measure WORKLOAD TOKEN : appends to WORKLOAD.TOKEN the microseconds per call of the agent, of the nodes, and of both.
 measure() {
   local agent nodes

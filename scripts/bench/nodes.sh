@@ -1,20 +1,26 @@
 #!/usr/bin/env bash
-# Whether signatures grow with the nodes: 2-of-3 keys on the rosters that they get by themselves, in clusters of 3, 6 and 9 nodes. All nodes
-# share this machine, so each is held to the same part of a core, as if it had a small machine of its own. That takes root and control groups.
+# Whether throughput grows with the nodes: signing and decryption over many 2-of-3 keys on their default rosters, in clusters of 3, 6 and 9
+# nodes with an agent for every three. All share this machine, so each is held to the same part of a core, as if it had a small machine of
+# its own. That takes root and control groups.
 #
-#   scripts/bench/nodes.sh [SECONDS] [PERCENT]   per measurement, 10 unless told; of a core for each node, 15 unless told
+#   scripts/bench/nodes.sh [SECONDS [PERCENT]]   by default 10 seconds for each measurement, and 12 % of a core for each process
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-seconds=${1:-10} percent=${2:-15}
-KEYS=36
+# shellcheck source=scripts/bench/load.sh
+. "$(dirname "${BASH_SOURCE[0]}")/load.sh"
+seconds=${1:-10}
+percent=${2:-12}
+[[ $seconds =~ ^[1-9][0-9]*$ && $percent =~ ^[1-9][0-9]*$ ]] || fail 'usage: scripts/bench/nodes.sh [SECONDS [PERCENT]]'
+choose_workloads sign-keys decrypt-keys
+require wrk curl
 PERIOD_US=20000
 
 # Version 1 of control groups has a tree for each controller.
 [[ -d /sys/fs/cgroup/cpu ]] && groups=/sys/fs/cgroup/cpu/symbolon-bench-$$ || groups=/sys/fs/cgroup/symbolon-bench-$$
-trap 'rmdir "$groups"-* 2>/dev/null || true' EXIT
 
+# hold_back PID
 hold_back() {
-  local group=$groups-$1 quota_us=$((PERIOD_US * percent / 100))
+  local group=$groups-$1
+  local quota_us=$((PERIOD_US * percent / 100))
   mkdir -p "$group" || fail "this script makes control groups: run it as root"
   if [[ -e $group/cpu.max ]]; then
     echo "$quota_us $PERIOD_US" >"$group/cpu.max"
@@ -22,18 +28,57 @@ hold_back() {
     echo "$PERIOD_US" >"$group/cpu.cfs_period_us"
     echo "$quota_us" >"$group/cpu.cfs_quota_us"
   fi
-  node_pid "$1" >"$group/cgroup.procs"
+  echo "$1" >"$group/cgroup.procs"
 }
 
-for nodes in 3 6 9; do
-  (
-    # shellcheck source=scripts/cluster.sh
-    . scripts/cluster.sh
-    start_cluster "$nodes"
-    for ((k = 1; k <= KEYS; k++)); do symbolon key create "key$k" --threshold 2 --holders 3 >/dev/null 2>&1 || fail "key$k was not made"; done
-    for ((k = 1; k <= nodes; k++)); do hold_back "$k"; done
-    printf '%d nodes: ' "$nodes"
-    symbolon bench sign --key key1 --also "$(seq -s, -f 'key%g' 2 "$KEYS")" --clients $((12 * nodes)) --seconds "$seconds" 2>/dev/null |
-      sed -n 1,2p | paste -sd ';' | sed 's/;/, /'
-  )
-done
+# load_all WORKLOAD SECONDS : puts all agents under load at once.
+load_all() {
+  local agent load
+  local -a loads=()
+  rm -f "$WORK"/*.results
+  for agent in "${agents[@]}"; do
+    cp "$WORK/calls.$1" "$WORK/$agent.$1"
+    measure "$agent" "$1" "$2" &
+    loads+=($!)
+  done
+  for load in "${loads[@]}"; do wait "$load"; done
+}
+
+# report NODES WORKLOAD : a process's use of its share is its time per call, times the rate of the agent that measured it.
+report() {
+  local rate
+  rate=$(awk -v rate=$RATE '{ sum += $rate } END { print sum }' "$WORK"/*.results)
+  [[ -e $first.$2 ]] || echo "$rate" >"$first.$2"
+  printf '%-20s%6d%12.0f%8s' "${TITLES[$2]}" "$1" "$rate" "$(ratio "$rate" "$(<"$first.$2")")"
+  awk -v rate=$RATE -v agent=$FIRST_PROCESS -v share_us=$((percent * 10000)) '
+    function use(column) { return $column * $rate / share_us }
+    { agents += use(agent) }
+    END {
+      least = most = use(agent + 1)
+      for (at = agent + 1; at <= NF; at++) {
+        if (use(at) < least) least = use(at)
+        if (use(at) > most) most = use(at)
+      }
+      printf "%9.2f%9.2f to %.2f\n", agents / NR, least, most
+    }' "$WORK"/*.results
+}
+
+# measure_cluster NODES
+measure_cluster() (
+  start_cluster "$1"
+  mapfile -t agents < <(seq -f 'agent%g' $(($1 / 3)))
+  for agent in "${agents[@]}"; do start_front "$agent"; done
+  for workload in "${workloads[@]}"; do calls agent1 "$workload" >"$WORK/calls.$workload"; done
+  for process in "${pid[@]}" $(node_pids); do hold_back "$process"; done
+  for workload in "${workloads[@]}"; do
+    # Fills the caches.
+    load_all "$workload" "$seconds"
+    load_all "$workload" "$seconds"
+    report "$1" "$workload"
+  done
+)
+
+first=$(mktemp -d)/rate
+trap 'rm -rf "${first%/*}"; rmdir "$groups"-* 2>/dev/null || true' EXIT
+printf '%-20s%6s%12s%8s%26s\n' '' nodes 'per second' growth 'share used: agents, nodes'
+for nodes in 3 6 9; do measure_cluster "$nodes"; done
