@@ -46,7 +46,8 @@ for workload in "${workloads[@]}"; do
   old=$WORK/old.$workload.results
   new=$WORK/new.$workload.results
   # Fills the caches.
-  measure_both "$workload" && rm "$old" "$new"
+  measure_both "$workload"
+  rm "$old" "$new"
   for ((round = 0; round < rounds; round++)); do measure_both "$workload"; done
   # The columns become all processes, the agent and the nodes. Which node is the busiest differs between two clusters.
   for file in "$old" "$new"; do awk -v all=$CPU -v agent=$FIRST_PROCESS '{ print $all, $agent, $all - $agent }' "$file" >"$file.parts"; done

@@ -137,18 +137,19 @@ connections_of() { if [[ $1 == *-alone ]]; then echo 1; else echo "$CONNECTIONS"
 # The ticks of all cores so far, the idle ones among them, and then those of each process of a server.
 read_clocks() {
   local process
-  awk '$1 == "cpu" { for (at = 2; at <= 9; at++) all += $at; printf "%d %d", all, $5 + $6 }' /proc/stat
+  awk '$1 == "cpu" { for (at = 2; at <= 9; at++) all += $at; printf "%.0f %.0f", all, $5 + $6 }' /proc/stat
   for process in ${processes[$1]}; do printf ' %s' "$(ticks "$process")"; done
 }
 
 # measure SERVER WORKLOAD SECONDS : appends a line to $WORK/SERVER.WORKLOAD.results.
 measure() {
-  local out=$WORK/$1.$2 before
+  local out=$WORK/$1.$2 before process
   : >"$out.rates"
   before=$(read_clocks "$1")
   env TOKEN="$token" CALLS="$out" RESULTS="$out.rates" \
     wrk --threads 1 --connections "$(connections_of "$2")" --duration "$3" --timeout 30 --script "$ROOT/scripts/bench/agent.lua" \
     "${url[$1]}" >"$out.notes" 2>&1 || fail "$1, $2: $(cat "$out.notes" && tail -n 5 "$WORK/$1.log")"
+  for process in ${processes[$1]}; do alive "$process" || fail "$1, $2: process $process has ended"; done
   awk -v before="$before" -v after="$(read_clocks "$1")" -v rates="$(<"$out.rates")" -v hertz="$(getconf CLK_TCK)" '/requests in/ {
     split(before, old)
     clocks = split(after, new)

@@ -80,5 +80,7 @@ measure_cluster() (
 
 first=$(mktemp -d)/rate
 trap 'rm -rf "${first%/*}"; rmdir "$groups"-* 2>/dev/null || true' EXIT
+# So that the groups are empty first.
+trap 'exit 143' TERM
 printf '%-20s%6s%12s%8s%26s\n' '' nodes 'per second' growth 'share used: agents, nodes'
 for nodes in 3 6 9; do measure_cluster "$nodes"; done
