@@ -197,6 +197,8 @@ def test_a_caller_that_cannot_see_the_list_removes_no_parent(site, ca, name):
     remover = site.log_in(f"{name}-remover", f"key-admin={name}/issuer", f"key-admin={name}/mount").at(name)
     for path in ("issuer/first", "root"):
         remover.refuses(403, "revoked/", path, "DELETE")
+    unbinder = site.log_in(f"{name}-unbinder", f"signer={name}/*", f"key-admin={name}/mount").at(name)
+    unbinder.refuses(403, f"{name}/issuer", "root", "DELETE")
     assert ca.write("issuer/first/issue/web", common_name=WWW) and issue(ca)
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
 
@@ -454,11 +456,16 @@ def test_neither_settings_nor_a_longer_chain_keep_a_full_mount_from_revoking(ca)
     ca.ok("DELETE", f"issuer/{foreign[0]}")
 
 
-def test_a_mount_with_many_keys_can_delete_its_default(ca):
-    keys = [ca.write("keys/generate/internal", **ED25519)["key_id"] for _ in range(65)]
+def test_a_mount_with_many_keys_can_delete_its_default_and_then_revoke(ca):
+    rotate(ca)
+    ca.write("config/urls", issuing_certificates="http://ca.test")
+    # With a second label for each key, the entry would be exactly full.
+    keys = [ca.write("keys/generate/internal", **ED25519)["key_id"] for _ in range(61)]
     ca.ok("DELETE", "issuer/default")
+    assert ca.write("issuer/next/revoke")["revoked"]
+    assert "issues nothing" in ca.warnings("issuer/next", usage="issuing-certificates")
     ca.ok("DELETE", f"key/{keys[0]}")
-    assert ca.call("LIST", "issuers").status_code == 404 and len(read(ca, "keys", "LIST")["keys"]) == 65
+    assert len(read(ca, "keys", "LIST")["keys"]) == 62
 
 
 @pytest.mark.long
@@ -495,7 +502,7 @@ def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tm
                 if is_done():
                     assert count > 1
                     return
-                assert reply is None, "the call succeeded without its effect"
+                assert reply is None, f"{path} succeeded at attempt {count} without its effect: {reply.text}"
 
     def has(issuer, field):
         return lambda: issuers().get(issuer, {}).get(field)
@@ -512,7 +519,8 @@ def test_a_change_of_issuers_can_be_cut_off_anywhere_and_repeated(site, name, tm
     ca.write("config/issuers", default_follows_latest_issuer=True)
     made = ca.write("intermediate/generate/internal", common_name="Issuing", **ED25519)
     signed = ca.write("root/sign-intermediate", csr=made["csr"], ttl="100h")["certificate"]
-    repeat("POST", "issuers/import/cert", has("", "is_default"), pem_bundle=signed, key_ref=made["key_id"])
+    bundle = {"pem_bundle": signed, "key_ref": made["key_id"]}
+    repeat("POST", "issuers/import/cert", lambda: read(ca, "issuer/default")["key_id"] == made["key_id"], **bundle)
     ca.write("issuers/import/cert", pem_bundle=read(ca, "issuer/next")["certificate"])
     assert issuer_of(issue(ca)) == "CN=Issuing"
 

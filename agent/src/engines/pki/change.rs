@@ -227,11 +227,17 @@ impl<'a> Change<'a> {
     /// The new labels, once they fit into the entry with room to revoke every issuer.
     async fn fitting_labels(&mut self) -> Result<Labels> {
         loop {
-            let labels = self.labels()?;
+            let mut labels = self.labels()?;
+            if check_room(&self.issuers, &self.with_earlier_chains(&labels)).is_err() {
+                // Only release 0.3.0 reads the empty chains.
+                labels.retain(|label, text| {
+                    !is_chain(label) || !text.is_empty() || self.issuers.labels.contains_key(label)
+                });
+            }
             let Err(refusal) = check_room(&self.issuers, &self.with_earlier_chains(&labels)) else { return Ok(labels) };
             let Some(entry) = self.dispensable() else {
                 // A withdrawal may use the reserve.
-                let choices = [labels.clone(), self.shortened(labels)];
+                let choices = [labels.clone(), self.without_parents(labels)];
                 let fitting = choices.into_iter().find(|labels| fits(&self.with_earlier_chains(labels)));
                 return fitting.filter(|_| self.is_withdrawal).ok_or(refusal);
             };
@@ -248,9 +254,8 @@ impl<'a> Change<'a> {
         chains.chain(labels).map(|(label, text)| (label.clone(), text.clone())).collect()
     }
 
-    /// Without what only release 0.3.0 reads, and a withdrawal may add: empty chains, and the default issuer's parents.
-    fn shortened(&self, mut labels: Labels) -> Labels {
-        labels.retain(|label, _| !is_chain(label) || self.issuers.labels.contains_key(label));
+    /// A withdrawal can lengthen the default's chain. Only release 0.3.0 reads more than its first certificate.
+    fn without_parents(&self, mut labels: Labels) -> Labels {
         if let Ok(Entry { key: Some(key), certificate, .. }) = self.issuers.find(DEFAULT) {
             labels.insert(format!("{CHAIN}{key}"), format!("{CRITICAL_BLOCK}{}", bundle(std::iter::once(certificate))));
         }
@@ -380,6 +385,8 @@ pub(super) fn check_key_name(issuers: &Issuers, key: Option<&Name>, name: &str) 
 /// Removes all issuers and keys, also if their records cannot be read. It deletes no key from the cluster, and warns of that.
 pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
     let _turn = mounted.engines.pki.changes.lock(mounted.mount.path.clone()).await;
+    let entry = entry_name(&mounted.mount)?;
+    mounted.caller.authorise("set key policy", entry.as_str()).await?;
     let forgetting = forgetting(mounted).await?;
     let mut warnings = Vec::from_iter(mounted.unbind().await?);
     let client = mounted.caller.patient_client();
@@ -387,7 +394,7 @@ pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
         changing(PkiMount::new(&client, &mounted.mount.path).remove_key(&key)).await?;
         warnings.extend(Some(key_stays(&key)).filter(|warning| !warnings.contains(warning)));
     }
-    mounted.label(&entry_name(&mounted.mount)?, forgetting).await.map(|()| warnings)
+    mounted.label(&entry, forgetting).await.map(|()| warnings)
 }
 
 pub(super) async fn forget_records(mounted: &Mounted<'_>) -> Result<()> {

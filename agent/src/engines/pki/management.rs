@@ -107,6 +107,9 @@ pub(crate) async fn update_issuer(mounted: &Mounted<'_>, reference: &str, is_pat
     if settings.manual_chain.first().is_some_and(|first| *first != id) {
         return bad("`manual_chain` starts with the issuer itself: `self`");
     }
+    if entry.record.revoked_s.is_some() && settings.allows(ISSUING) {
+        change.warnings.push(format!("{} is revoked, so it issues nothing whatever its `usage`", entry.describe()));
+    }
     change.entry(&id)?.record.settings = settings;
     let (issuers, warnings) = change.save().await?;
     Ok(Outcome { data: issuers.show(issuers.find(&id)?), warnings })
