@@ -7,6 +7,8 @@ use super::wire::{Reader, Wire, WireError, Writer};
 
 /// The detail of a refused read which says that the node could not catch up first. It may lack a grant.
 pub const STALE: &str = "stale";
+/// The detail of a refused authorisation which says that the action is permitted with approvals.
+pub const NEEDS_APPROVALS: &str = "needs_approvals";
 
 /// The party responsible for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,7 @@ import pytest
 import requests
 from cryptography import x509
 
+from delegated_tokens import proposal_of
 from engine_support import Api, guide_blocks, open_site, shell
 from harness import Agent, run, wait_for
 from owners import Owner
@@ -201,6 +202,27 @@ def test_a_caller_that_cannot_see_the_list_removes_no_parent(site, ca, name):
     unbinder.refuses(403, f"{name}/issuer", "root", "DELETE")
     assert ca.write("issuer/first/issue/web", common_name=WWW) and issue(ca)
     ca.refuses(400, "is revoked", f"issuer/{issuer}/issue/web", common_name=WWW)
+
+
+@pytest.mark.parametrize("entries", [["issuer"], ["mount"], ["mount", "issuer"]], ids="+".join)
+def test_deleting_all_issuers_waits_for_approvals(site, ca, name, tmp_path, entries):
+    cluster = site.cluster
+    rotate(ca)
+    approver = cluster.identity(f"{name}-lead", ("auditor", "*"))
+    cluster.cli("group", "add", name, f"{name}-lead")
+    actions = {"issuer": "set key policy", "mount": "change authority mount"}
+    rule = '@approval("1 of {0}") forbid (principal, action == Action::"{1}", resource == Key::"{0}/{2}");'
+    rules = "\n".join(rule.format(name, actions[entry], entry) for entry in entries)
+    (tmp_path / "policy").write_text(rules)
+    cluster.cli("policy", "put", name, tmp_path / "policy")
+    proposals = []
+    while not (reply := ca.call("DELETE", "root")).ok:
+        assert len(read(ca, "issuers", "LIST")["keys"]) == 2 and proposal_of(reply) not in proposals
+        proposals.append(proposal_of(reply))
+        cluster.cli("approval", "approve", proposals[-1], identity=approver)
+    assert len(proposals) >= len(entries)
+    assert [ca.call("LIST", path).status_code for path in ("issuers", "keys")] == [404, 404]
+    assert not ca.call("POST", "issue/web", common_name=WWW).ok
 
 
 def cross_sign(ca, common_name):
@@ -464,6 +486,7 @@ def test_a_mount_with_many_keys_can_delete_its_default_and_then_revoke(ca):
     ca.ok("DELETE", "issuer/default")
     assert ca.write("issuer/next/revoke")["revoked"]
     assert "issues nothing" in ca.warnings("issuer/next", usage="issuing-certificates")
+    assert not ca.warnings("issuer/next", issuer_name="next")
     ca.ok("DELETE", f"key/{keys[0]}")
     assert len(read(ca, "keys", "LIST")["keys"]) == 62
 

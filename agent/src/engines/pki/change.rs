@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::json;
 use symbolon_client::Name;
 use symbolon_client::pki::PkiMount;
+use symbolon_protocol::error::NEEDS_APPROVALS;
 use symbolon_protocol::limits::{LABELS, LABELS_BYTES};
 use symbolon_protocol::payload::ContentRule;
 use tokio::sync::OwnedMutexGuard;
@@ -386,7 +387,11 @@ pub(super) fn check_key_name(issuers: &Issuers, key: Option<&Name>, name: &str) 
 pub(super) async fn clear(mounted: &Mounted<'_>) -> Result<Vec<String>> {
     let _turn = mounted.engines.pki.changes.lock(mounted.mount.path.clone()).await;
     let entry = entry_name(&mounted.mount)?;
-    mounted.caller.authorise("set key policy", entry.as_str()).await?;
+    match mounted.caller.authorise("set key policy", entry.as_str()).await {
+        // A change that only lacks approvals becomes a proposal.
+        Err(refusal) if !refusal.details().contains_key(NEEDS_APPROVALS) => return Err(refusal.into()),
+        _ => {}
+    }
     let forgetting = forgetting(mounted).await?;
     let mut warnings = Vec::from_iter(mounted.unbind().await?);
     let client = mounted.caller.patient_client();

@@ -235,10 +235,10 @@ pub(crate) async fn show<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
     Ok(C::stored(&labels(mounted).await?)?.shown())
 }
 
-pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, settings: &C) -> Result<()> {
+/// `labels` are those that the mount's entry has now.
+pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, mut labels: Labels, settings: &C) -> Result<()> {
     let mark = if settings.is_critical() { CRITICAL } else { "" };
     let text = format!("{mark}{}", label_text(C::LABEL, &json!(settings))?);
-    let mut labels = labels(mounted).await?;
     let has_grown = labels.insert(C::LABEL.to_owned(), text.clone()).is_none_or(|before| before.len() < text.len());
     if has_grown && let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels, BTreeSet::new()) {
         check_room(&issuers, &issuers.labels)?;
@@ -248,8 +248,9 @@ pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, settings: &C) -> Res
 
 /// Applies the call's parameters, and returns the result.
 pub(crate) async fn configure<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
-    let changed = C::stored(&labels(mounted).await?).unwrap_or_default().updated(mounted.fields)?;
-    store(mounted, &changed).await?;
+    let labels = labels(mounted).await?;
+    let changed = C::stored(&labels).unwrap_or_default().updated(mounted.fields)?;
+    store(mounted, labels, &changed).await?;
     Ok(changed.shown())
 }
 

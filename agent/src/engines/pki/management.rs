@@ -107,7 +107,7 @@ pub(crate) async fn update_issuer(mounted: &Mounted<'_>, reference: &str, is_pat
     if settings.manual_chain.first().is_some_and(|first| *first != id) {
         return bad("`manual_chain` starts with the issuer itself: `self`");
     }
-    if entry.record.revoked_s.is_some() && settings.allows(ISSUING) {
+    if entry.record.revoked_s.is_some() && mounted.fields.get("usage").is_some() && settings.allows(ISSUING) {
         change.warnings.push(format!("{} is revoked, so it issues nothing whatever its `usage`", entry.describe()));
     }
     change.entry(&id)?.record.settings = settings;
@@ -190,7 +190,7 @@ pub(crate) async fn set_default(mounted: &Mounted<'_>, is_replacement: bool) -> 
     let (issuers, mut warnings) = change.save().await?;
     if let Some(follows) = follows.filter(|follows| *follows != defaults.default_follows_latest_issuer) {
         defaults.default_follows_latest_issuer = follows;
-        config::store(mounted, &defaults).await?;
+        config::store(mounted, issuers.labels.clone(), &defaults).await?;
     }
     if let Ok(new) = issuers.find(DEFAULT)
         && (new.has_expired() || new.record.revoked_s.is_some() || !new.record.settings.allows(ISSUING))
@@ -257,6 +257,6 @@ pub(crate) async fn set_default_key(mounted: &Mounted<'_>) -> Result<Value> {
     let issuers = change::read(mounted).await?;
     let key = find_key(&issuers, mounted.required("default")?)?;
     let defaults = Defaults { key: Some(key.to_string()), ..Defaults::stored(&issuers.labels).unwrap_or_default() };
-    config::store(mounted, &defaults).await?;
+    config::store(mounted, issuers.labels.clone(), &defaults).await?;
     Ok(json!({"default": key.as_str()}))
 }

@@ -163,7 +163,8 @@ pub(crate) async fn run(mounted: &Mounted<'_>) -> Result<Outcome> {
         cert_store_deleted_count: Some(stored),
         revoked_cert_deleted_count: Some(revoked),
     };
-    if let Err(error) = config::store(mounted, &status).await {
+    let record = async { config::store(mounted, config::labels(mounted).await?, &status).await };
+    if let Err(error) = record.await {
         warnings.push(format!("`tidy-status` will not show this run: {}", error.message));
     }
     Ok(Outcome { data: json!({"revoked_cert_deleted_count": revoked, "cert_store_deleted_count": stored}), warnings })

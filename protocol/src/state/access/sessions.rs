@@ -15,7 +15,7 @@ use super::principals::{self, Owner, Rights, RightsSource};
 use super::rights::find_case;
 use super::{delegation, identities};
 use crate::base::date::rfc3339;
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::{Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
@@ -407,7 +407,9 @@ impl Handler for SessionCommand {
             Self::ListAll(after) => Ok(encode(&page(tables, after.as_ref(), cx.now_ms, |_| true)?)),
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
-                cx.viewer(tables)?.authorise(tables, action, target, cx.now_ms)?;
+                // Only a read gets the detail: those of an ordered request are part of the history.
+                let approved = cx.viewer(tables)?.authorise_but_for_approvals(tables, action, target, cx.now_ms)?;
+                approved.map_err(|refusal| refusal.with(NEEDS_APPROVALS, Detail::Number(1)))?;
                 let owner = principals::owner_of(tables, &cx.client.key)?;
                 Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))
             }

@@ -10,6 +10,7 @@ use crate::base::table::{StoreFault, Tables};
 use crate::command::request::{AsCommand, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::secret::SecretPath;
+use crate::state::Stop;
 use crate::state::access::data_grants::SecretKeys;
 use crate::state::access::policy::{
     Approval, Circumstances, EXPLAIN_ANY, KeyFacts, Subject, is_about_key, is_about_secret,
@@ -18,7 +19,6 @@ use crate::state::audit::log_key::LOG_KEY;
 use crate::state::records::{self, ClientRecord};
 use crate::state::secrets::{self, SecretRecord};
 use crate::state::view::KeyView;
-use crate::state::{Stop, refuse};
 
 /// Decides what the client of a read may see.
 pub struct Viewer<'a> {
@@ -120,20 +120,25 @@ impl<'a> Viewer<'a> {
 
     /// Checks that it may take such an action at a time, without approvals or a second factor. An agent then takes it
     /// on its behalf.
-    pub(crate) fn authorise(
+    pub(crate) fn authorise(self, tables: &impl Tables, verb: &str, target: &str, time_ms: u64) -> Result<(), Stop> {
+        Ok(self.authorise_but_for_approvals(tables, verb, target, time_ms)??)
+    }
+
+    /// The same. The inner result is the refusal if only approvals are missing.
+    pub(crate) fn authorise_but_for_approvals(
         mut self,
         tables: &impl Tables,
         verb: &str,
         target: &str,
         time_ms: u64,
-    ) -> Result<(), Stop> {
+    ) -> Result<Result<(), Refusal>, Stop> {
         let time_ms = self.circumstances.time_ms.max(time_ms);
         self.circumstances = Circumstances { time_ms, messages: 1, with_factor: false, ..self.circumstances };
         if self.judge(tables, verb, target)??.is_empty() {
-            return Ok(());
+            return Ok(Ok(()));
         }
         let message = format!("to {verb} for `{target}` takes approvals, for which an agent's engines cannot wait");
-        refuse(ErrorCode::PermissionDenied, message)
+        Ok(Err(Refusal::new(ErrorCode::PermissionDenied, message)))
     }
 
     /// The approvals that an action on a key or a secret needs.

@@ -191,6 +191,18 @@ fn an_agent_acts_only_for_what_needs_no_approval() {
     assert_eq!(cluster.query(SESSION, sign()), Err(PermissionDenied));
 }
 
+/// Its details are hashed into the history, and release 0.3.0 has none.
+#[test]
+fn a_lease_that_would_need_approvals_is_refused_without_details() {
+    let mut cluster = Cluster::with_database();
+    cluster.add_approver("lead", OTHER);
+    let rule =
+        r#"@approval("1 of leads") forbid (principal == Client::"app", action == Action::"read secret", resource);"#;
+    cluster.policy("p", rule);
+    let refusal = cluster.ask(cluster.opening(1, APP, "app")).map(drop).unwrap_err();
+    assert_eq!((refusal.code, refusal.details.len()), (PermissionDenied, 0));
+}
+
 #[test]
 fn a_lease_takes_the_rights_of_its_agent_and_of_its_holder() {
     let mut cluster = Cluster::with_database();
