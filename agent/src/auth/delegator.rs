@@ -78,7 +78,7 @@ impl Delegator {
     /// The rules of some policies, as they were at most a second ago. One that does not exist has none.
     pub(crate) async fn acl(&self, names: &BTreeSet<Name>) -> Result<Arc<Acl>, Error> {
         let show = async |ids| self.seen_by(self.backend.client().by_majority()).await?.show(ids).await;
-        let current = async { Ok(Some(show(BTreeSet::new()).await?.revision)) };
+        let current = || async { Ok(Some(show(BTreeSet::new()).await?.revision)) };
         let revision = self.revision.get(&(), Age::Recent, current).await?;
         let compiled = || self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = compiled().get(names).filter(|known| revision.is_some_and(|now| now <= known.revision)) {

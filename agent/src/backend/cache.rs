@@ -150,8 +150,13 @@ impl<K, V> Default for Cache<K, V> {
 
 impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
     /// A recent answer was asked for less than a second before this call, and after the last change. Absence is not cached,
-    /// so what another agent has just created is found.
-    pub(crate) async fn get(&self, key: &K, age: Age, fetch: impl Future<Output = Found<V>>) -> Found<V> {
+    /// so what another agent has just created is found. The future of `fetch` is large, so it is made only on a miss.
+    pub(crate) async fn get<F: Future<Output = Found<V>>>(
+        &self,
+        key: &K,
+        age: Age,
+        fetch: impl FnOnce() -> F,
+    ) -> Found<V> {
         let call = self.now();
         let (asked, sender) = loop {
             let question = match self.turn(key, call, age) {
@@ -163,7 +168,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
                 return found;
             }
         };
-        let found = Box::pin(fetch).await;
+        let found = Box::pin(fetch()).await;
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         if entries.get_mut(key).is_some_and(|entry| !entry.settle(asked, &found)) {
             entries.remove(key);
@@ -250,7 +255,7 @@ mod tests {
             tokio::task::yield_now().await;
             found.clone()
         };
-        for got in join_all((0..10).map(|_| cache.get(&(), Age::Recent, fetch()))).await {
+        for got in join_all((0..10).map(|_| cache.get(&(), Age::Recent, fetch))).await {
             assert_eq!(got.map_err(|error| error.code()), found.clone().map_err(|error| error.code()));
         }
         [asked.get(), cache.entries.into_inner().unwrap_or_default().len()]

@@ -20,7 +20,7 @@ impl Backend {
     pub(crate) async fn is_upgraded(&self) -> Result<bool, Error> {
         let Known { is_upgraded, version_check, .. } = &self.known;
         if !is_upgraded.load(Ordering::Relaxed) {
-            let ask = async { self.client().supports_deletion().await.map(Some) };
+            let ask = || async { self.client().supports_deletion().await.map(Some) };
             is_upgraded.fetch_or(version_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
         }
         Ok(is_upgraded.load(Ordering::Relaxed))
@@ -30,7 +30,7 @@ impl Backend {
     pub(crate) async fn has_pki_records(&self, mount: &Name) -> Result<bool, Error> {
         let Known { has_pki_records, pki_check, .. } = &self.known;
         if !has_pki_records.load(Ordering::Relaxed) {
-            let ask = async { PkiMount::new(self.client(), mount).is_supported().await.map(Some) };
+            let ask = || async { PkiMount::new(self.client(), mount).is_supported().await.map(Some) };
             has_pki_records.fetch_or(pki_check.get(&(), Age::Recent, ask).await? == Some(true), Ordering::Relaxed);
         }
         Ok(has_pki_records.load(Ordering::Relaxed))
@@ -41,7 +41,7 @@ impl Backend {
         if !self.is_upgraded().await? {
             return Ok(None);
         }
-        self.known.caller.get(&(), age, async { Ok(Some(Arc::new(self.client().caller().await?))) }).await
+        self.known.caller.get(&(), age, || async { Ok(Some(Arc::new(self.client().caller().await?))) }).await
     }
 
     /// `None` if the identity is a client, or a session that has ended. The holders check that again at each use.
@@ -68,13 +68,13 @@ impl Backend {
 
     /// The tenant that names are relative to.
     pub(crate) async fn tenant(&self) -> Result<Option<Tenant>, Error> {
-        let Some(caller) = Box::pin(self.caller(Age::Recent)).await? else { return Ok(None) };
+        let Some(caller) = self.caller(Age::Recent).await? else { return Ok(None) };
         let confirmed = || self.known.tenant.lock().unwrap_or_else(PoisonError::into_inner);
         if confirmed().as_ref() == Some(&caller.tenant) {
             return Ok(caller.tenant.clone());
         }
         let claimed = caller.tenant.as_ref().map(|tenant| tenant.name().clone());
-        let confirm = async { self.client().tenant().await.map(Some) };
+        let confirm = || async { self.client().tenant().await.map(Some) };
         let tenant = self.known.tenant_check.get(&claimed, Age::Recent, confirm).await?.flatten();
         *confirmed() = Some(tenant.clone());
         Ok(tenant)

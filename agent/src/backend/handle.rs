@@ -133,7 +133,7 @@ impl Backend {
 
     /// None also for a key that was never generated, or that no listener can use.
     pub(crate) async fn key(&self, name: &Name, age: Age) -> Result<Option<Key>, Error> {
-        let fetch = |age| self.keys.get(name, age, Key::fetch(&self.client, name));
+        let fetch = |age| self.keys.get(name, age, || Key::fetch(&self.client, name));
         match fetch(age).await? {
             // It may just have been resumed.
             Some(key) if age == Age::Recent && !key.is_enabled() && !key.is_deleted() => fetch(Age::Fresh).await,
@@ -142,13 +142,13 @@ impl Backend {
     }
 
     pub(crate) async fn alias(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
-        self.aliases.get(name, age, self.client.resolve_alias(name)).await
+        self.aliases.get(name, age, || self.client.resolve_alias(name)).await
     }
 
     /// The same for a name that is rarely an alias. One node's word that it is none saves asking the voters.
     pub(crate) async fn successor(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
         let ask =
-            async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };
+            || async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };
         if self.is_alias.get(name, age, ask).await? == Some(true) { self.alias(name, age).await } else { Ok(None) }
     }
 
@@ -220,20 +220,22 @@ impl Backend {
                     let signed = self.signatures.sign(key.name(), message.to_vec()).await?;
                     (signed.version, signed.signatures.concat())
                 }
-                _ => input.sign(&self.client, key).await?,
+                _ => Box::pin(input.sign(&self.client, key)).await?,
             };
             if version.is_none_or(|version| version == used) {
                 return Ok((used, signature));
             }
         }
         let version = version.unwrap_or(key.current);
-        input.sign(&self.client.with_signing_version(version), key).await.map_err(|error| match error.code() {
-            // Below state version 3.
-            ErrorCode::Unsupported => Error::new(
-                ErrorCode::WrongState,
-                format!("version {version} of key `{}` does not sign: only the latest does", key.name()),
-            ),
-            _ => error,
+        Box::pin(input.sign(&self.client.with_signing_version(version), key)).await.map_err(|error| {
+            match error.code() {
+                // Below state version 3.
+                ErrorCode::Unsupported => Error::new(
+                    ErrorCode::WrongState,
+                    format!("version {version} of key `{}` does not sign: only the latest does", key.name()),
+                ),
+                _ => error,
+            }
         })
     }
 

@@ -17,7 +17,7 @@ impl Backend {
         }
         // No path is that long, so a shorter prefix finds none either.
         let prefix = prefix.get(..prefix.floor_char_boundary(NAME_BYTES)).unwrap_or_default().to_owned();
-        let ask = async { Ok(Some(Arc::new(self.client().mounts(&prefix).await?))) };
+        let ask = || async { Ok(Some(Arc::new(self.client().mounts(&prefix).await?))) };
         Ok(self.mounts.get(&prefix, age, ask).await?.unwrap_or_default())
     }
 

@@ -244,9 +244,9 @@ fn public_key(key: &Key) -> Result<String> {
 
 /// The same for callers without a token.
 pub(crate) async fn published_key(engines: &Engines, mount: &Mount) -> Result<String> {
-    let load = async { public_key(&engines.key_of(mount, Age::Fresh).await?.ok_or_else(Error::absent)?) };
+    let load = || async { public_key(&engines.key_of(mount, Age::Fresh).await?.ok_or_else(Error::absent)?) };
     let name = mount.authority.as_ref().ok_or_else(Error::absent)?;
-    let known = engines.ssh_keys.get(name, Age::Recent, async { Ok(Some(load.await)) }).await?;
+    let known = engines.ssh_keys.get(name, Age::Recent, || async { Ok(Some(load().await)) }).await?;
     known.ok_or_else(Error::absent)?
 }
 

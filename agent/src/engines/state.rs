@@ -42,11 +42,11 @@ impl Engines {
     pub(super) async fn mount(&self, path: &str, age: Age) -> Result<Mount> {
         let missing = || Error::no_route(path);
         let path = Name::new(path).map_err(|_| missing())?;
-        let ask = async {
+        let ask = || async {
             let page = self.backend.client().by_majority().mounts(path.as_str()).await?;
             Ok(page.mounts.into_iter().find(|mount| mount.path == path))
         };
-        self.mounts.get(&path, age, Box::pin(ask)).await.map_err(own)?.ok_or_else(missing)
+        self.mounts.get(&path, age, ask).await.map_err(own)?.ok_or_else(missing)
     }
 
     /// All mounts, for callers without a token. One list for all paths keeps them from causing a query with each call.
@@ -68,10 +68,10 @@ impl Engines {
 
     /// The labels of a catalog entry; none if it does not exist, or the agent may not see it.
     pub(super) async fn entry(&self, name: &Name, age: Age) -> Result<Option<Arc<Labels>>> {
-        let ask = async {
+        let ask = || async {
             Ok(self.backend.client().by_majority().catalog_entry(name).await?.map(|entry| Arc::new(entry.labels)))
         };
-        self.entries.get(name, age, Box::pin(ask)).await.map_err(own)
+        self.entries.get(name, age, ask).await.map_err(own)
     }
 
     /// The agent's access, with requests that name a role and the caller that they are made for.
@@ -81,7 +81,7 @@ impl Engines {
         let caller = cut(&caller.label());
         let attributes =
             [("vault.role", &role), ("vault.caller", &caller)].map(|(name, value)| (name.to_owned(), value.clone()));
-        let make = async { Ok(Some(self.backend.with_attributes(attributes.into()))) };
+        let make = || async { Ok(Some(self.backend.with_attributes(attributes.into()))) };
         Ok(self.deputies.get(&(role, caller), Age::Recent, make).await?.unwrap_or_else(|| Arc::clone(&self.backend)))
     }
 }

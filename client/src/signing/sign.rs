@@ -140,7 +140,7 @@ impl Client {
                 if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
             {
                 self.key_cache().remove(key);
-                let now = self.look_up(key).await?;
+                let now = Box::pin(self.look_up(key)).await?;
                 // Only another key of the same name (the first one was never made) gives another answer, or one that signs
                 // payloads of another type since.
                 let asked = |key: &VerifiedKey| (key.view.id, key.view.policy.content.name());

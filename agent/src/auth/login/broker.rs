@@ -236,7 +236,7 @@ impl Broker {
         let client = self.minter.owner().client();
         // A mistyped role id may be a secret, and so must not reach the nodes' logs.
         if !self.is_listed(&name) {
-            let list = async {
+            let list = || async {
                 let records = client.login_roles().await?;
                 let rules = records.iter().filter_map(|record| record.role.method.token_rule());
                 for url in self.issuers.unused_entries(rules.map(|rule| rule.issuer.as_str())) {
@@ -250,7 +250,7 @@ impl Broker {
             self.listing.get(&(), age, list).await?;
             self.is_listed(&name).then_some(()).ok_or_else(unknown)?;
         }
-        let ask = async {
+        let ask = || async {
             match client.login_role(&name).await {
                 Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::PermissionDenied) => {
                     self.listed.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);

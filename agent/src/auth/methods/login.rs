@@ -67,7 +67,7 @@ impl Mount {
     }
 
     async fn of(delegator: &Arc<Delegator>, path: &str, age: Age) -> Result<Option<Self>, Error> {
-        let list = async {
+        let list = || async {
             match async { delegator.own().await?.list(&Collection::Mounts).await }.await {
                 // That must not stop other logins.
                 Err(error) if is_no_owner(&error) => Ok(Some(Arc::default())),
@@ -149,7 +149,7 @@ impl Mount {
 
     async fn fetch_role(&self, name: &str, age: Age) -> Result<Option<Role>, Error> {
         let key = self.key(name);
-        let find = async { Ok(self.delegator.own().await?.find_role(&key.0, &key.1).await?.map(Arc::new)) };
+        let find = || async { Ok(self.delegator.own().await?.find_role(&key.0, &key.1).await?.map(Arc::new)) };
         Ok(self.delegator.methods.roles.get(&key, age, find).await?.and_then(|stored| match &stored.record {
             // One node has answered, and must not offer another role.
             Record::Role(record) if record.mount == key.0 && record.login_name() == key.1 => {

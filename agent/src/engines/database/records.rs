@@ -52,13 +52,13 @@ impl Folder {
 impl Engines {
     /// A secret, read with the agent's own identity. Its holders confirm that it is the current version.
     pub(super) async fn secret(&self, path: &SecretPath, age: Age) -> Result<Option<Arc<Secret>>> {
-        let read = async {
+        let read = || async {
             match self.backend.client().without_proposals().get_secret(path, None).await {
                 Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
                 secret => secret.map(|secret| Some(Arc::new(secret))),
             }
         };
-        self.database.secrets.get(path, age, Box::pin(read)).await.map_err(own)
+        self.database.secrets.get(path, age, read).await.map_err(own)
     }
 
     pub(super) async fn role(&self, mount: &Name, name: &Name, age: Age) -> Result<Option<Role>> {

@@ -84,8 +84,8 @@ pub(crate) struct Issuers {
 impl Issuers {
     /// As the agent's own identity sees them.
     pub(crate) async fn of(engines: &Engines, mount: &Mount, age: Age) -> Result<Arc<Self>> {
-        let load = async { Ok(Some(Self::load(engines, &mount.path).await.map(Arc::new))) };
-        engines.pki.issuers.get(&mount.path, age, Box::pin(load)).await?.ok_or_else(Error::absent)?
+        let load = || async { Ok(Some(Self::load(engines, &mount.path).await.map(Arc::new))) };
+        engines.pki.issuers.get(&mount.path, age, load).await?.ok_or_else(Error::absent)?
     }
 
     /// A change adds a key before its issuer, and that before it becomes the default. This reads in the opposite order.

@@ -102,7 +102,7 @@ fn listed<'a>(issuer: &Issuer, all: &'a Labels) -> impl Iterator<Item = (&'a Str
 /// All of a mount, and the time in milliseconds at which reading them began. An entry that the agent may not see would silently
 /// be left out, so its grant must reach from the first to the last.
 pub(super) async fn revocations(engines: &Engines, mount: &Mount, age: Age) -> Result<(u64, Arc<Labels>)> {
-    let read = async {
+    let read = || async {
         let started_ms = now_ms();
         let prefix = mount.revocations_prefix();
         for entry in [0, ENTRIES - 1] {
@@ -111,7 +111,7 @@ pub(super) async fn revocations(engines: &Engines, mount: &Mount, age: Age) -> R
         let all = entries(&engines.backend, &prefix).await?.into_iter().flat_map(|(_, labels)| labels);
         Ok(Some((started_ms, Arc::new(all.collect()))))
     };
-    Ok(engines.pki.revocations.get(&mount.path, age, Box::pin(read)).await.map_err(own)?.unwrap_or_default())
+    Ok(engines.pki.revocations.get(&mount.path, age, read).await.map_err(own)?.unwrap_or_default())
 }
 
 impl Issuers {

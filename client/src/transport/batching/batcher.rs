@@ -191,7 +191,7 @@ impl<O: Operation> Batcher<O> {
 
     async fn run(&self, key: &Name, inputs: Vec<&O::Input>) -> Results<O> {
         let client = if inputs.len() > 1 { &self.for_batches } else { &self.client };
-        match O::run(client, key, inputs.clone()).await {
+        match Box::pin(O::run(client, key, inputs.clone())).await {
             Ok(results) => results,
             // Holders refuse a request as a whole, and no call must fail for another's fault.
             Err(error) if inputs.len() > 1 && error.code().row().fault == Fault::Caller => {

@@ -54,7 +54,7 @@ impl Client {
             if self.trust().behind().is_none() {
                 return Ok(());
             }
-            let _ = self.follow_at(link, PROBE_TIMEOUT).await;
+            let _ = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await;
         }
         let Some(seen) = self.trust().behind() else { return Ok(()) };
         let message = format!("this machine saw membership {seen} of the cluster, and no node shows how it came about");

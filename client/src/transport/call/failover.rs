@@ -26,7 +26,8 @@ impl Client {
         rpc: R,
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Refusal> {
-        self.call_preferring(rpc, &[], check).await
+        // Boxed, or the future of everything that may make a call would have its size.
+        Box::pin(self.call_preferring(rpc, &[], check)).await
     }
 
     /// [`Client::call`], trying some nodes first.
@@ -48,7 +49,7 @@ impl Client {
             };
             // All known members may have been replaced. A concurrent call may be the one that finds the new ones.
             if no_node_answered {
-                self.follow_at_unknown_nodes().await;
+                Box::pin(self.follow_at_unknown_nodes()).await;
                 if self.trust().membership().version > known {
                     failover.restart();
                     continue;

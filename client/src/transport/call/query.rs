@@ -76,7 +76,7 @@ impl Client {
     async fn reply_of(&self, node: &Name, request: Prepared, attachment: Vec<u8>) -> Result<v1::QueryReply, Error> {
         let link = self.link_to(node).await?;
         let rpc = Query(v1::QueryCall { call: Some(request.call), attachment: attachment.into() });
-        let reply = self.attempt(&link, &rpc, self.deadline()).await;
+        let reply = Box::pin(self.attempt(&link, &rpc, self.deadline())).await;
         reply.map_err(|refusal| Error::from(convert::bounded(refusal)).of_request(request.id))
     }
 

@@ -69,8 +69,8 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
     match (call.verb, word) {
         (Verb::Read, "data") => secret.read().await,
         (Verb::Read, "subkeys") => secret.read_subkeys().await,
-        (Verb::Write, "data") => secret.write(given(call, body)?.get()).await,
-        (Verb::Patch, "data") => secret.patch(&given(call, body)?).await,
+        (Verb::Write, "data") => Box::pin(secret.write(given(call, body)?.get())).await,
+        (Verb::Patch, "data") => Box::pin(secret.patch(&given(call, body)?)).await,
         (Verb::Delete, "data") => secret.set(None, Availability::Disabled).await,
         (Verb::Write, "delete") => secret.set(Some(versions(call)?), Availability::Disabled).await,
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
