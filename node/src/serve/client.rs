@@ -144,7 +144,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
             Ok(verified) if verified.body().key.is_some_and(is_multiparty) => {
                 let core = self.core.clone();
                 let own = request.clone();
-                let signing = async move { core.multiparty().coordinate(&own, verified, &messages).await };
+                let signing = Box::pin(async move { core.multiparty().coordinate(&own, verified, &messages).await });
                 let signed = run_on(&self.control, signing).await;
                 let Signatures { signatures, core, holders, attempts } = self.note(&place, "sign", &request, signed)?;
                 self.core.counters().signed(attempts);
@@ -171,9 +171,9 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> ClientService<C, T, 
                     .into_iter()
                     .take(limits::ROSTER_NODES)
                     .filter_map(|node| NodeId::new(node.try_into().ok()?));
-                let evaluated =
-                    self.core.evaluations().coordinate((request.clone(), verified), messages, excluded.collect()).await;
-                let Evaluated { contributions, core } = match evaluated {
+                let evaluating =
+                    self.core.evaluations().coordinate((request.clone(), verified), messages, excluded.collect());
+                let Evaluated { contributions, core } = match Box::pin(evaluating).await {
                     // It is counted when it comes back in an envelope.
                     Err(refusal) if needs_envelope(&refusal) => return Err(to_status(&refusal)),
                     evaluated => self.note(&place, what, &request, evaluated)?,

@@ -147,7 +147,7 @@ impl<P: Platform> PeerRouter<P> {
             PeerCall::Work(work) => Ok(encode(&self.answer_work(from, work, call.len()).await?)),
             PeerCall::Evaluate(call) => {
                 charge(limits::PEER_CALLS)?;
-                Ok(encode(&EvaluateAnswer::Contribution(self.evaluations.answer(from, call).await?)))
+                Ok(encode(&EvaluateAnswer::Contribution(Box::pin(self.evaluations.answer(from, call)).await?)))
             }
             PeerCall::Envelope(call) => {
                 let requests = u32::try_from(call.calls.len()).unwrap_or(u32::MAX).max(1);
@@ -156,7 +156,7 @@ impl<P: Platform> PeerRouter<P> {
             }
             PeerCall::Multiparty(call) => {
                 charge(limits::PEER_CALLS)?;
-                Ok(encode(&self.multiparty.answer(from, call).await?))
+                Ok(encode(&Box::pin(self.multiparty.answer(from, call)).await?))
             }
             PeerCall::Session(message) => {
                 charge(limits::PEER_CALLS)?;
@@ -172,11 +172,11 @@ impl<P: Platform> PeerRouter<P> {
             }
             PeerCall::TransferLeadership(request) => {
                 charge(limits::PEER_CALLS)?;
-                self.inbound.transfer_leadership(from, &request.0).await.map(|()| encode(&WorkAnswer::Taken))
+                Box::pin(self.inbound.transfer_leadership(from, &request.0)).await.map(|()| encode(&WorkAnswer::Taken))
             }
             PeerCall::Tick => {
                 charge(limits::PEER_CALLS)?;
-                self.evaluations.ticker.order().await.map(|()| encode(&WorkAnswer::Taken))
+                Box::pin(self.evaluations.ticker.order()).await.map(|()| encode(&WorkAnswer::Taken))
             }
             _ => Err(Refusal::new(ErrorCode::Unsupported, "this node does not answer such a call")),
         }
@@ -193,8 +193,8 @@ impl<P: Platform> PeerRouter<P> {
                 None => Err(Refusal::new(ErrorCode::NotFound, "no certificate is known here")),
             },
             WorkCall::Propose(payload) => {
-                self.proposals.check(from, &payload).await?;
-                let (index, outcome) = self.replica.propose_as_leader(&payload).await?;
+                Box::pin(self.proposals.check(from, &payload)).await?;
+                let (index, outcome) = Box::pin(self.replica.propose_as_leader(&payload)).await?;
                 Ok(WorkAnswer::Proposed { index, outcome })
             }
             WorkCall::ReadIndex => Ok(WorkAnswer::ReadIndex(self.replica.read_index().await?)),

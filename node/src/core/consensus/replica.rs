@@ -281,7 +281,8 @@ impl<P: Platform> Replica<P> {
     pub(crate) async fn catch_up(&self, timeout: Duration) -> bool {
         let limit = self.via_leader(timeout);
         let reached = async { Some(self.wait_applied(self.leader_index(timeout).await?, limit).await) };
-        matches!(P::timeout(limit, reached).await, Ok(Some(true)))
+        // Boxed, because every use of a key may wait for it, and hardly any does.
+        matches!(Box::pin(P::timeout(limit, reached)).await, Ok(Some(true)))
     }
 
     /// Keeps heartbeats frequent on a fast network, although Raft's own interval must allow for a slow one. A read sends
