@@ -38,6 +38,11 @@ use self::base::parameters;
 use self::serve::args::Args;
 use self::serve::{init, listeners};
 
+/// A call allocates many small things, and often frees them on another thread.
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Without optimisation, each frame holds copies of the futures below it. The deepest calls then need the default 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
 
