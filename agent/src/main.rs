@@ -79,7 +79,11 @@ fn run() -> Result<(), Error> {
     nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     // The usual soft limit is below the number of connections that the listeners allow.
     let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    let runtime = Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build().map_err(internal)?;
+    let mut builder = Builder::new_multi_thread();
+    // A task that is woken then runs after those that are ready, whose calls can join its request.
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    let runtime = builder.thread_stack_size(STACK_BYTES).enable_all().build().map_err(internal)?;
     let ended = runtime.block_on(serve(args, connection));
     // A reload may be waiting for a file.
     runtime.shutdown_background();
