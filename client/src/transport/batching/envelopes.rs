@@ -1,7 +1,7 @@
 //! Puts one identity's concurrent evaluations at one node into envelopes (`docs/spec/envelopes.md`).
 //!
 //! This sits below failover: each request keeps its own deadline, retries and choice of node. A request to an idle node goes at once.
-//! Under load about three envelopes of equal size are under way, so that client, coordinator and holders all have work.
+//! Under load about two envelopes of equal size are under way, so that the client works on one while the nodes work on the other.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -103,8 +103,7 @@ impl Client {
         while let Some((envelope, items)) = lane.next_envelope(Instant::now(), may_join) {
             self.spawn_send(shared, envelope, items);
         }
-        if let Some(due) = lane.due().filter(|_| !lane.has_timer) {
-            lane.has_timer = true;
+        if let Some(due) = lane.arm_timer() {
             self.spawn_timer(shared, due);
         }
     }
@@ -114,7 +113,7 @@ impl Client {
         let lane = Arc::clone(lane);
         tokio::spawn(async move {
             sleep_until(due).await;
-            client.dispatch(&lane, |lane| lane.has_timer = false);
+            client.dispatch(&lane, |lane| lane.timer = lane.timer.filter(|timer| *timer != due));
         });
     }
 

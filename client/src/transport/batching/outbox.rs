@@ -17,6 +17,9 @@ use crate::transport::link::pipeline::Pipeline;
 
 /// The longest that a request waits for others to join it.
 const LINGER: Duration = Duration::from_millis(5);
+/// The same while at least [`BUSY`] items are under way. They take longer than that, and larger envelopes cost less.
+const BUSY_LINGER: Duration = Duration::from_millis(15);
+const BUSY: usize = 24;
 
 /// One identity's reply keys and waiting requests.
 #[derive(Default)]
@@ -70,23 +73,31 @@ pub(super) struct Waiting {
 /// The requests that wait for an envelope to one node. A request's size is its number of items.
 pub(super) struct Lane<T> {
     pub(super) queue: Queue<T>,
-    pub(super) has_timer: bool,
+    /// When the earliest timer fires.
+    pub(super) timer: Option<Instant>,
 }
 
 impl<T> Lane<T> {
     pub(super) const fn new() -> Self {
-        Self { queue: Queue::new(), has_timer: false }
+        Self { queue: Queue::new(), timer: None }
     }
 
     /// When the oldest request goes at the latest.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.queue.due(LINGER)
+        self.queue.due(if self.queue.under_way < BUSY { LINGER } else { BUSY_LINGER })
+    }
+
+    /// When a new timer must fire, if none fires in time.
+    pub(super) fn arm_timer(&mut self) -> Option<Instant> {
+        let due = self.due().filter(|due| self.timer.is_none_or(|timer| *due < timer))?;
+        self.timer = Some(due);
+        self.timer
     }
 
     /// The next envelope and its number of items, if one is due. `may_join` says whether two requests can share one.
     pub(super) fn next_envelope(&mut self, now: Instant, may_join: impl Fn(&T, &T) -> bool) -> Option<(Vec<T>, usize)> {
         let Queue { waiting, under_way, .. } = self.queue;
-        if now < self.due()? && waiting < ENVELOPE_ITEMS && 2 * waiting < under_way {
+        if now < self.due()? && waiting < ENVELOPE_ITEMS && waiting < under_way {
             return None;
         }
         self.queue.take(ENVELOPE_ITEMS, may_join)
@@ -108,15 +119,28 @@ mod tests {
     }
 
     #[test]
-    fn few_callers_never_wait_and_many_share_envelopes() {
+    fn two_callers_never_wait_and_many_share_envelopes() {
         let mut lane = Lane::new();
         let now = Instant::now();
-        let sizes = Vec::from_iter(add(&mut lane, now, &[1; 20]).iter().map(Vec::len));
-        assert_eq!(sizes, [1, 1, 1, 2, 3, 4, 6]);
+        let sizes = Vec::from_iter(add(&mut lane, now, &[1; 18]).iter().map(Vec::len));
+        assert_eq!(sizes, [1, 1, 2, 4, 8]);
         // The last two go when their time is up, however long the others take.
         assert_eq!(lane.next_envelope(now + LINGER / 2, |_, _| true), None);
         assert_eq!(lane.next_envelope(now + LINGER, |_, _| true), Some((vec![1, 1], 2)));
-        assert_eq!((lane.queue.under_way, lane.due()), (20, None));
+        assert_eq!((lane.queue.under_way, lane.due()), (18, None));
+    }
+
+    #[test]
+    fn a_busy_lane_waits_longer() {
+        let mut lane = Lane::new();
+        let now = Instant::now();
+        assert_eq!(add(&mut lane, now, &[BUSY, 1]), [vec![BUSY]]);
+        assert_eq!(lane.next_envelope(now + LINGER, |_, _| true), None);
+        assert_eq!([lane.arm_timer(), lane.arm_timer()], [Some(now + BUSY_LINGER), None]);
+        lane.queue.under_way -= 1;
+        assert_eq!(lane.arm_timer(), Some(now + LINGER));
+        lane.queue.under_way += 1;
+        assert_eq!(lane.next_envelope(now + BUSY_LINGER, |_, _| true), Some((vec![1], 1)));
     }
 
     #[test]
@@ -126,6 +150,6 @@ mod tests {
         lane.queue.under_way = 1_000;
         assert_eq!(add(&mut lane, now, &[30, 30, 30, 64]), [vec![30, 30], vec![30], vec![64]]);
         assert!(add(&mut lane, now, &[2, 2, 3]).is_empty());
-        assert_eq!(lane.next_envelope(now + LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
+        assert_eq!(lane.next_envelope(now + BUSY_LINGER, |one, next| one == next), Some((vec![2, 2], 4)));
     }
 }
