@@ -13,11 +13,11 @@ use curve25519_dalek_5::traits::Identity as _;
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
 use sha2::{Digest as _, Sha512};
 
-/// The number of cache slots. A table takes 40 KiB. Two equally frequent keys that share a slot get no table, so there
-/// are many slots.
-const SLOTS: usize = 256;
+/// The cache has this many sets of [`WAYS`] slots. A table takes 40 KiB.
+const SETS: usize = 32;
+const WAYS: usize = 8;
 
-/// How many more lookups a key needs than its competitors for the slot before it gets a table. Building one costs about
+/// How many more lookups a key needs than its competitors for a slot before it gets a table. Building one costs about
 /// two verifications.
 const HITS_FOR_TABLE: u32 = 16;
 
@@ -36,38 +36,40 @@ pub(crate) fn multiples_of(key: &[u8; 32]) -> Option<Arc<Multiples>> {
     CACHE.multiples_of(key)
 }
 
-/// A direct-mapped cache of the most used keys. A key's first byte selects its slot.
-struct TableCache([Mutex<Option<Slot>>; SLOTS]);
+/// A set-associative cache of the most used keys. A key's first byte selects its set. A miss in a full set takes one
+/// hit from each of its keys, and evicts those that have none left (Misra and Gries, 1982).
+struct TableCache([Mutex<[Option<Slot>; WAYS]>; SETS]);
 
 impl TableCache {
     const fn new() -> Self {
-        Self([const { Mutex::new(None) }; SLOTS])
+        Self([const { Mutex::new([const { None }; WAYS]) }; SETS])
     }
 
     fn multiples_of(&self, key: &[u8; 32]) -> Option<Arc<Multiples>> {
         let [first, ..] = *key;
-        let mut slot = match self.0.get(usize::from(first) % SLOTS)?.try_lock() {
-            Ok(slot) => slot,
-            Err(TryLockError::Poisoned(slot)) => slot.into_inner(),
+        let mut set = match self.0.get(usize::from(first) % SETS)?.try_lock() {
+            Ok(set) => set,
+            Err(TryLockError::Poisoned(set)) => set.into_inner(),
             Err(TryLockError::WouldBlock) => return None,
         };
-        match &mut *slot {
-            Some(known) if known.key == *key => {
-                known.hits = known.hits.saturating_add(1).min(HITS_FOR_TABLE);
-                if known.multiples.is_none() && known.hits == HITS_FOR_TABLE {
-                    known.multiples = CompressedEdwardsY(*key).decompress().map(|key| Arc::new(Multiples::of(-key)));
-                }
-                known.multiples.clone()
+        if let Some(known) = set.iter_mut().flatten().find(|slot| slot.key == *key) {
+            known.hits = known.hits.saturating_add(1).min(HITS_FOR_TABLE);
+            if known.multiples.is_none() && known.hits == HITS_FOR_TABLE {
+                known.multiples = CompressedEdwardsY(*key).decompress().map(|key| Arc::new(Multiples::of(-key)));
             }
-            Some(other) if other.hits > 1 => {
-                other.hits -= 1;
-                None
-            }
-            free => {
-                *free = Some(Slot { key: *key, hits: 1, multiples: None });
-                None
-            }
+            return known.multiples.clone();
         }
+        if let Some(free) = set.iter_mut().find(|slot| slot.is_none()) {
+            *free = Some(Slot { key: *key, hits: 1, multiples: None });
+            return None;
+        }
+        for slot in set.iter_mut() {
+            slot.take_if(|other| {
+                other.hits = other.hits.saturating_sub(1);
+                other.hits == 0
+            });
+        }
+        None
     }
 }
 
@@ -236,14 +238,16 @@ mod tests {
     fn a_key_is_known_once_it_came_often_and_loses_its_place_to_one_that_comes_more() {
         let known = TableCache::new();
         let keys = (1..2_000_u64).map(|number| EdwardsPoint::mul_base(&Scalar::from(number)).compress().to_bytes());
-        let keys: Vec<_> = keys.filter(|key| usize::from(key[0]) % SLOTS == 7).collect();
-        let frequent = keys[0];
-        let other = keys[1];
-        assert!((1..HITS_FOR_TABLE).all(|_| known.multiples_of(&frequent).is_none()));
-        assert!(known.multiples_of(&frequent).is_some());
+        let keys: Vec<_> = keys.filter(|key| usize::from(key[0]) % SETS == 7).collect();
+        let tables = || keys[..WAYS].iter().filter_map(|key| known.multiples_of(key)).count();
+        let other = keys[WAYS];
+        assert!((1..HITS_FOR_TABLE).all(|_| tables() == 0));
+        assert_eq!(tables(), WAYS);
         assert!(known.multiples_of(&other).is_none());
-        assert!(known.multiples_of(&frequent).is_some(), "one that passes by changes nothing");
-        assert!((1..2 * HITS_FOR_TABLE - 1).all(|_| known.multiples_of(&other).is_none()));
-        assert!(known.multiples_of(&other).is_some() && known.multiples_of(&frequent).is_none());
+        assert_eq!(tables(), WAYS, "one that passes by changes nothing");
+        // The keys of a full set fall out of use, and as many others take turns.
+        let others = || keys[WAYS..2 * WAYS].iter().filter_map(|key| known.multiples_of(key)).count();
+        assert_eq!((0..2 * HITS_FOR_TABLE).map(|_| others()).max(), Some(WAYS));
+        assert_eq!(tables(), 0);
     }
 }
