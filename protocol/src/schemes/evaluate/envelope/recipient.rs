@@ -29,7 +29,6 @@ const HOLDERS: usize = 64;
 /// A client's keys for replies, for as long as one offer is in use. Wiped when dropped.
 pub struct Recipient {
     offer: Arc<Offer>,
-    digest: Digest,
     secrets: OfferSecrets,
     agreed: Mutex<BTreeMap<NodeId, Arc<Agreed>>>,
 }
@@ -82,7 +81,7 @@ impl Recipient {
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Self {
         let (secrets, offer) = OfferSecrets::generate(client, cluster, x25519, rng);
-        Self { digest: offer.digest(), offer: Arc::new(offer), secrets, agreed: Mutex::default() }
+        Self { offer: Arc::new(offer), secrets, agreed: Mutex::default() }
     }
 
     /// What goes into each envelope.
@@ -112,7 +111,7 @@ impl Recipient {
     /// Whether a holder made the agreement of a reply, so that nobody else but this client knows its key.
     #[must_use]
     pub fn is_agreed_by(&self, reply: &Reply, holder: &PublicKey, cluster: &ClusterId) -> bool {
-        reply.agreement.is_signed_by(holder, cluster, &self.digest, reply.node)
+        reply.agreement.is_signed_by(holder, cluster, &self.offer.digest(), reply.node)
     }
 
     /// The key of a reply, and its proof and partials, unchecked. It lets tests search for them where they must not be.
@@ -120,28 +119,28 @@ impl Recipient {
     #[must_use]
     pub fn unseal(&self, reply: &Reply) -> Option<([u8; 32], Zeroizing<Vec<u8>>)> {
         let key = &self.agreed(reply)?.key;
-        Some((*key.0, key.open(&reply.nonce, &reply.binding(&self.digest), &reply.sealed.0)?))
+        Some((*key.0, key.open(&reply.nonce, &reply.binding(&self.offer.digest()), &reply.sealed.0)?))
     }
 
     /// The reply with another content, as its holder could have sent it. It lets tests play a Byzantine holder.
     #[doc(hidden)]
     #[must_use]
     pub fn reseal(&self, reply: &Reply, proof: &[u8]) -> Option<Reply> {
-        let sealed = self.agreed(reply)?.key.seal(&reply.nonce, &reply.binding(&self.digest), proof)?;
+        let sealed = self.agreed(reply)?.key.seal(&reply.nonce, &reply.binding(&self.offer.digest()), proof)?;
         Some(Reply { sealed: sealed.into(), ..reply.clone() })
     }
 
     /// The same private keys, with another's offer.
     #[cfg(test)]
     pub(crate) fn claiming(self, offer: &Arc<Offer>) -> Self {
-        Self { digest: offer.digest(), offer: Arc::clone(offer), ..self }
+        Self { offer: Arc::clone(offer), ..self }
     }
 
     fn agreed(&self, reply: &Reply) -> Option<Arc<Agreed>> {
         if let Some(known) = lock(&self.agreed).get(&reply.node).filter(|known| known.agreement == reply.agreement) {
             return Some(Arc::clone(known));
         }
-        let key = self.secrets.accept(&self.digest, reply.node, &reply.agreement)?;
+        let key = self.secrets.accept(&self.offer.digest(), reply.node, &reply.agreement)?;
         let agreed = Agreed::new(Arc::clone(&reply.agreement), key);
         let mut all = lock(&self.agreed);
         if all.len() >= HOLDERS {
@@ -155,7 +154,7 @@ impl Recipient {
         if !reply.fits(reply.node) {
             return None;
         }
-        let binding = reply.binding(&self.digest);
+        let binding = reply.binding(&self.offer.digest());
         let agreed = self.agreed(reply)?;
         let plaintext = agreed.key.open(&reply.nonce, &binding, &reply.sealed.0)?;
         let points_of = |claim: &Claim| match cache.entry((claim.request, claim.public_key)) {
@@ -181,7 +180,7 @@ impl Recipient {
         let proved = reply.claims.iter().zip(points).map(|(claim, points)| {
             let partials = Zeroizing::new(partials.by_ref().take(points.len()).collect());
             let prf_values = Zeroizing::new(prf_values.by_ref().take(prf_count(claim, &points)).collect());
-            let channel = (self.digest, Arc::clone(&agreed));
+            let channel = (self.offer.digest(), Arc::clone(&agreed));
             (claim.request, Proved { node: reply.node, claim: *claim, points, partials, prf_values, channel })
         });
         Some(Opened::Proved(proved.collect()))

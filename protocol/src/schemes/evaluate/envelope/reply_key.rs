@@ -20,7 +20,7 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
 use crate::base::memo::{Memo, insert_evicting, lock};
-use crate::base::wire::{Wire as _, joined};
+use crate::base::wire::{Reader, Wire, WireError, Writer, joined};
 use crate::command::operation::ReplyKey;
 use crate::command::request::{Command, EvaluateCommand, RequestBody};
 use crate::crypto::hash::hash32;
@@ -44,16 +44,43 @@ pub struct Offer {
     pub(super) x25519: ReplyKey,
     xwing: [u8; XWING_KEY_BYTES],
     signature: Signature,
+    /// The hash of the keys. It is not encoded.
+    digest: Digest,
 }
-crate::wire_struct!(Offer { client, x25519, xwing, signature });
+
+impl Wire for Offer {
+    fn put(&self, w: &mut Writer) {
+        self.client.put(w);
+        self.x25519.put(w);
+        self.xwing.put(w);
+        self.signature.put(w);
+    }
+    fn take(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let client = Wire::take(r)?;
+        let x25519 = Wire::take(r)?;
+        let xwing = Wire::take(r)?;
+        let signature = Wire::take(r)?;
+        Ok(Self::new(client, x25519, xwing, |_| signature))
+    }
+}
 
 /// Recently verified offers. Every envelope carries one.
 static VERIFIED: Memo<(), 4_096> = Memo::new();
 
 impl Offer {
+    fn new(
+        client: PublicKey,
+        x25519: ReplyKey,
+        xwing: [u8; XWING_KEY_BYTES],
+        sign: impl FnOnce(&Digest) -> Signature,
+    ) -> Self {
+        let digest = tagged_hash(OFFER, &joined!(client, x25519, xwing));
+        Self { client, x25519, xwing, signature: sign(&digest), digest }
+    }
+
     /// The hash of its keys.
-    pub(super) fn digest(&self) -> Digest {
-        tagged_hash(OFFER, &joined!(self.client, self.x25519, self.xwing))
+    pub(super) const fn digest(&self) -> Digest {
+        self.digest
     }
 
     /// Checks that a request is this client's, and names this X25519 key.
@@ -97,11 +124,10 @@ impl OfferSecrets {
         rng: &mut (impl RngCore + CryptoRng),
     ) -> (Self, Offer) {
         let (xwing, public) = XWing::gen_keypair_with_rng(&mut Rng(rng));
-        let signature = Signature::from_bytes([0; 64]);
-        let mut offer =
-            Offer { client: client.public(), x25519: x25519.public, xwing: [0; XWING_KEY_BYTES], signature };
-        public.write_exact(&mut offer.xwing);
-        offer.signature = client.sign_tagged(OFFER, cluster, offer.digest().as_bytes());
+        let mut encoded = [0; XWING_KEY_BYTES];
+        public.write_exact(&mut encoded);
+        let sign = |digest: &Digest| client.sign_tagged(OFFER, cluster, digest.as_bytes());
+        let offer = Offer::new(client.public(), x25519.public, encoded, sign);
         (Self { x25519: x25519.secret, xwing: Box::new(xwing) }, offer)
     }
 
