@@ -27,7 +27,7 @@ pub struct Counters {
     pub(crate) requests: Histograms<(&'static str, Option<ErrorCode>)>,
     /// Requests that were turned away because too many are worked on.
     pub(crate) turned_away: AtomicU64,
-    /// Processor time of making usage records, nanoseconds.
+    /// Processor time of making usage records, in nanoseconds, estimated from a sample.
     pub(crate) usage_ns: AtomicU64,
     /// Requests that are worked on now.
     pub(crate) requests_open: Gauge,

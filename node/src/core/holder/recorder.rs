@@ -3,7 +3,7 @@
 //! A flush costs about as much CPU time as a signature share, so a busy node delays it briefly to commit records in groups.
 
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ use crate::store::Store;
 const BUSY: u64 = 8;
 /// A group commit waits a millisecond per [`BUSY`] signatures in flight, up to this.
 const MAX_DELAY_MS: u64 = 2;
+/// Reading a thread's CPU time is a system call, so only one in this many grants is timed.
+const GRANTS_PER_SAMPLE: u32 = 16;
 
 type Flush = Shared<BoxFuture<'static, Result<(), StoreFault>>>;
 
@@ -77,13 +79,15 @@ pub(crate) struct UsageRecorder<P: Platform> {
     members: Arc<Members<P>>,
     log: UsageLog<P::Store>,
     group: GroupCommit,
+    grants: AtomicU32,
     pub(crate) counter: Arc<UseCounter<P>>,
 }
 
 impl<P: Platform> UsageRecorder<P> {
     pub(super) fn new(consensus: &Consensus<P>, log: UsageLog<P::Store>) -> Arc<Self> {
         let Consensus { cx, members, .. } = consensus.clone();
-        Arc::new(Self { counter: UseCounter::new(Arc::clone(&cx)), cx, members, log, group: GroupCommit::default() })
+        let counter = UseCounter::new(Arc::clone(&cx));
+        Arc::new(Self { counter, cx, members, log, group: GroupCommit::default(), grants: AtomicU32::new(0) })
     }
 
     /// What this node has left.
@@ -139,7 +143,7 @@ impl<P: Platform> UsageRecorder<P> {
 
     fn record(&self, body: &RequestBody<impl AsCommand>, decision: &Decision<'_>) -> Result<(), Refusal> {
         match (decision.refused, self.cx.surroundings.disk_free() >= DISK_RESERVE_BYTES) {
-            (None, true) => self.timed(|| self.log.add(body, decision)),
+            (None, true) => self.sampled(|| self.log.add(body, decision)),
             (Some(_), true) => self.log.append(body, decision).or_stop(&self.cx)?,
             (Some(_), false) => Ok(()),
             (None, false) => {
@@ -150,11 +154,17 @@ impl<P: Platform> UsageRecorder<P> {
         }
     }
 
-    /// Counts the CPU time spent on the usage log.
-    fn timed<R>(&self, work: impl FnOnce() -> R) -> R {
+    /// Like [`Self::timed`], from a sample of the calls.
+    fn sampled<R>(&self, work: impl FnOnce() -> R) -> R {
+        let count = self.grants.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        if count.is_multiple_of(GRANTS_PER_SAMPLE) { self.timed(GRANTS_PER_SAMPLE, work) } else { work() }
+    }
+
+    /// Counts the CPU time spent on the usage log, `weight` times.
+    fn timed<R>(&self, weight: u32, work: impl FnOnce() -> R) -> R {
         let begun = self.cx.surroundings.thread_time();
         let done = work();
-        let took = self.cx.surroundings.thread_time().saturating_sub(begun);
+        let took = self.cx.surroundings.thread_time().saturating_sub(begun).saturating_mul(weight);
         self.cx.counters.usage_ns.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         done
     }
@@ -187,7 +197,7 @@ impl<P: Platform> UsageRecorder<P> {
     }
 
     fn flush(&self) -> BoxFuture<'static, Result<(), StoreFault>> {
-        match self.timed(|| self.log.write()) {
+        match self.timed(1, || self.log.write()) {
             Ok(()) => self.cx.store.sync().boxed(),
             Err(fault) => std::future::ready(Err(fault)).boxed(),
         }
@@ -201,8 +211,6 @@ impl<P: Platform> UsageRecorder<P> {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
-    use std::sync::atomic::AtomicU32;
-
     use super::*;
 
     #[tokio::test]

@@ -72,7 +72,7 @@ pub struct Spent {
     /// The time of the whole process.
     pub all_us: u64,
     /// The time spent creating usage records and in the threads that write to disk. While a node only signs, this is
-    /// the cost of its usage log.
+    /// the cost of its usage log. The first part is estimated from a sample.
     pub records_us: u64,
 }
 crate::wire_struct!(Spent { all_us, records_us });
