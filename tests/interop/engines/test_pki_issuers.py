@@ -485,8 +485,8 @@ def test_a_mount_with_many_keys_can_delete_its_default_and_then_revoke(ca):
     keys = [ca.write("keys/generate/internal", **ED25519)["key_id"] for _ in range(61)]
     ca.ok("DELETE", "issuer/default")
     assert ca.write("issuer/next/revoke")["revoked"]
-    assert "issues nothing" in ca.warnings("issuer/next", usage="issuing-certificates")
     assert not ca.warnings("issuer/next", issuer_name="next")
+    assert "issues nothing" in ca.warnings("issuer/next", usage="issuing-certificates")
     ca.ok("DELETE", f"key/{keys[0]}")
     assert len(read(ca, "keys", "LIST")["keys"]) == 62
 
