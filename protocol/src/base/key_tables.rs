@@ -1,6 +1,6 @@
-//! Precomputed tables for frequently used Ed25519 public keys. With a table, verifying a signature costs little more
-//! than 64 point additions. The tables are signed-digit combs (Lim and Lee, CRYPTO 1994; Hamburg, ePrint 2012/309,
-//! section 3.3).
+//! Precomputed tables for frequently used Ed25519 public keys and verifying shares. With a table, verifying a signature
+//! costs little more than 64 point additions. The tables are signed-digit combs (Lim and Lee, CRYPTO 1994; Hamburg,
+//! ePrint 2012/309, section 3.3).
 //!
 //! Everything runs in variable time, since keys, messages and signatures are public. The same signatures are accepted
 //! with and without a table.
@@ -34,6 +34,19 @@ static CACHE: TableCache = TableCache::new();
 /// Counts a lookup of a canonically encoded key. If the key is frequently used, returns the table of its negation.
 pub(crate) fn multiples_of(key: &[u8; 32]) -> Option<Arc<Multiples>> {
     CACHE.multiples_of(key)
+}
+
+/// Computes `s B - c A` for a key A of prime order, given with its canonical encoding. Uses its table if it has one.
+pub(crate) fn commitment(
+    encoded: &[u8; 32],
+    key: &EdwardsPoint,
+    response: &Scalar,
+    challenge: &Scalar,
+) -> EdwardsPoint {
+    match multiples_of(encoded) {
+        Some(multiples) => multiples.commitment(response, challenge),
+        None => EdwardsPoint::vartime_double_scalar_mul_basepoint(&-challenge, key, response),
+    }
 }
 
 /// A set-associative cache of the most used keys. A key's first byte selects its set. A miss in a full set takes one
@@ -129,7 +142,7 @@ impl Multiples {
 
     /// Computes `s B - c A`, the commitment for which s is the response to the challenge c. B is the base point, and
     /// `self` is the table of -A. Negating the challenge instead would be correct only for keys of prime order.
-    pub(crate) fn commitment(&self, response: &Scalar, challenge: &Scalar) -> EdwardsPoint {
+    fn commitment(&self, response: &Scalar, challenge: &Scalar) -> EdwardsPoint {
         let terms =
             [(&*BASE, response), (self, challenge)].map(|(multiples, scalar)| (multiples, scalar, Signs::of(scalar)));
         let mut sum = EdwardsPoint::identity();
@@ -221,6 +234,22 @@ mod tests {
                 prop_assert!(!both(&signature)?);
             }
         }
+    }
+
+    #[test]
+    fn a_commitment_is_the_same_before_and_after_its_key_gets_a_table() {
+        let key = EdwardsPoint::mul_base(&wide([9; 32]));
+        let encoded = key.compress().to_bytes();
+        // Other tests share the cache, and may delay the table.
+        let has_table = (1..=u8::MAX).any(|byte| {
+            let response = wide([byte; 32]);
+            let challenge = wide([!byte; 32]);
+            let has_table = multiples_of(&encoded).is_some();
+            let expected = EdwardsPoint::mul_base(&response) - key * challenge;
+            assert_eq!(commitment(&encoded, &key, &response, &challenge), expected);
+            has_table
+        });
+        assert!(has_table);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use curve25519_dalek_5::traits::MultiscalarMul as _;
 use curve25519_dalek_5::{EdwardsPoint, RistrettoPoint, Scalar};
 use zeroize::Zeroizing;
 
+use crate::base::key_tables;
 use crate::crypto::group::{Ed25519, Group as _, Ristretto255, scalar};
 use crate::crypto::hash::hash64;
 use crate::schemes::evaluate::proof::weight;
@@ -84,7 +85,7 @@ impl Statement<'_> {
         let mut sum = Vec::new();
         for ((verifying_share, terms), response) in by_share.into_iter().zip(responses) {
             let response = scalar::<Ed25519>(response)?;
-            bases.push(Ed25519::vartime_double_mul(&-c, &Ed25519::decode(verifying_share)?, &response));
+            bases.push(key_tables::commitment(verifying_share, &Ed25519::decode(verifying_share)?, &response, &c));
             sum.extend(scaled(response, terms));
         }
         sum.extend(scaled(-c, weights.into_iter().zip(partials.iter().copied()).collect()));

@@ -123,10 +123,8 @@ impl Package for FastPackage {
         let Candidate { signature, commitment, challenge, sum } = self.candidate(shares)?;
         // The key and the commitment have prime order and the sum is reduced, so this equation is all of strict
         // verification (see `together`).
-        let found = match key_tables::multiples_of(self.group.public_key().as_bytes()) {
-            Some(multiples) => multiples.commitment(&sum, &challenge),
-            None => EdwardsPoint::vartime_double_scalar_mul_basepoint(&-challenge, self.group.public_point(), &sum),
-        };
+        let found =
+            key_tables::commitment(self.group.public_key().as_bytes(), self.group.public_point(), &sum, &challenge);
         (found == commitment).then_some(signature)
     }
 
