@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use super::arithmetic::{Commitment, Nonces, Package, SignatureShare, verify_batch};
+use super::arithmetic::{Commitment, Nonces, Package, PackageInput, SignatureShare, verify_batch};
 use super::key::{HolderShare, KeyGroup};
 use super::{Round1, misbehaved};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
-use crate::base::wire::Bytes;
 use crate::format::v1::signing::CommitmentPair;
 
 /// Commitments of one node, one for each message, as checked points.
@@ -43,11 +42,15 @@ impl Packages {
 
     /// `None` if a group commitment is the identity, which no signer can force.
     fn list(&self) -> Option<&[Box<dyn Package>]> {
-        let package = |(at, message): (usize, &Bytes)| {
+        self.computed.get_or_init(|| self.compute()).as_deref()
+    }
+
+    fn compute(&self) -> Option<Vec<Box<dyn Package>>> {
+        let inputs = self.round1.messages.iter().enumerate().map(|(at, message)| {
             let signers = self.signers.iter().map(|(node, pairs)| Some((*node, pairs.0.get(at)?.clone())));
-            self.group.backend().package(&self.group, &signers.collect::<Option<_>>()?, &message.0).ok()
-        };
-        self.computed.get_or_init(|| self.round1.messages.iter().enumerate().map(package).collect()).as_deref()
+            Some(PackageInput { signers: signers.collect::<Option<_>>()?, message: &message.0 })
+        });
+        self.group.backend().packages(&self.group, &inputs.collect::<Option<Vec<_>>>()?)
     }
 }
 

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha512};
 use zeroize::Zeroizing;
 
 use super::lagrange::identifier;
-use super::{Candidate, Commitment, Nonces, Package, SignatureShare, internal};
+use super::{Candidate, Commitment, Nonces, Package, PackageInput, SignatureShare, internal};
 use crate::base::error::Refusal;
 use crate::base::id::NodeId;
 use crate::base::key_tables;
@@ -40,28 +40,47 @@ pub(super) struct FastPackage {
     challenge: Scalar,
 }
 
-impl FastPackage {
+/// A package whose group commitment has yet to be encoded.
+struct Bound<'a> {
+    input: &'a PackageInput<'a>,
+    binding_factors: Vec<Scalar>,
+    group_commitment: EdwardsPoint,
+}
+
+impl<'a> Bound<'a> {
     /// None when the group commitment is the identity.
-    pub(super) fn new(group: &Arc<KeyGroup>, signers: &BTreeMap<NodeId, Commitment>, message: &[u8]) -> Option<Self> {
-        let public_key = group.public_key().as_bytes();
-        let factors = binding_factors(public_key, signers, message);
+    fn new(public_key: &[u8; 32], input: &'a PackageInput<'a>) -> Option<Self> {
+        let PackageInput { signers, message } = input;
+        let binding_factors = binding_factors(public_key, signers, message);
         let bindings = signers.values().map(Commitment::binding);
         let hiding: EdwardsPoint = signers.values().map(Commitment::hiding).sum();
-        let group_commitment = hiding + EdwardsPoint::vartime_multiscalar_mul(&factors, bindings);
-        if group_commitment.is_identity() {
-            return None;
-        }
-        let encoded = group_commitment.compress().to_bytes();
+        let group_commitment = hiding + EdwardsPoint::vartime_multiscalar_mul(&binding_factors, bindings);
+        (!group_commitment.is_identity()).then_some(Self { input, binding_factors, group_commitment })
+    }
+}
+
+impl FastPackage {
+    /// One for each input. Encoding their group commitments takes one field inversion. None when any is the identity.
+    pub(super) fn all(group: &Arc<KeyGroup>, inputs: &[PackageInput<'_>]) -> Option<Vec<Self>> {
+        let public_key = group.public_key().as_bytes();
+        let bound: Vec<_> = inputs.iter().map(|input| Bound::new(public_key, input)).collect::<Option<_>>()?;
+        let encoded = EdwardsPoint::compress_batch_alloc(&Vec::from_iter(bound.iter().map(|one| one.group_commitment)));
+        Some(bound.into_iter().zip(encoded).map(|(bound, encoded)| Self::new(group, bound, encoded.0)).collect())
+    }
+
+    fn new(group: &Arc<KeyGroup>, bound: Bound<'_>, encoded: [u8; 32]) -> Self {
+        let Bound { input: PackageInput { signers, message }, binding_factors, group_commitment } = bound;
         // H2, the challenge of RFC 8032.
-        let hash = Sha512::new().chain_update(encoded).chain_update(public_key).chain_update(message);
+        let hash =
+            Sha512::new().chain_update(encoded).chain_update(group.public_key().as_bytes()).chain_update(message);
         let challenge = of_hash(hash);
         let lagrange = group.lagrange().of(signers.keys().copied().collect());
-        let computed = factors.into_iter().zip(lagrange.iter().map(|coefficient| coefficient * challenge));
+        let computed = binding_factors.into_iter().zip(lagrange.iter().map(|coefficient| coefficient * challenge));
         let signer = |((node, commitment), (binding_factor, weight)): ((&NodeId, &Commitment), _)| {
             (*node, Signer { commitment: commitment.clone(), binding_factor, weight })
         };
         let signers = signers.iter().zip(computed).map(signer).collect();
-        Some(Self { group: Arc::clone(group), signers, group_commitment, encoded, challenge })
+        Self { group: Arc::clone(group), signers, group_commitment, encoded, challenge }
     }
 }
 

@@ -59,6 +59,12 @@ impl SignatureShare {
     }
 }
 
+/// What a [`Package`] is built from.
+pub(super) struct PackageInput<'a> {
+    pub(super) signers: BTreeMap<NodeId, Commitment>,
+    pub(super) message: &'a [u8],
+}
+
 /// A signing package: one message with its signers' commitments, ready for computation (RFC 9591 section 5.2).
 pub trait Package: Send + Sync {
     /// Computes a holder's 32-byte signature share. The nonces are consumed even on failure.
@@ -130,17 +136,25 @@ impl Backend {
         signers: &BTreeMap<NodeId, Commitment>,
         message: &[u8],
     ) -> Result<Box<dyn Package>, Refusal> {
-        match self {
-            Self::Fast => {
-                FastPackage::new(group, signers, message).map(|package| Box::new(package) as Box<dyn Package>)
-            }
-            Self::FrostCore => {
-                let pairs = signers.iter().map(|(node, commitment)| (*node, *commitment.encoded())).collect();
-                ReferencePackage::new(group, &pairs, message).map(|package| Box::new(package) as Box<dyn Package>)
-            }
-        }
-        .ok_or_else(|| internal("the commitments make no package"))
+        let packages = self.packages(group, &[PackageInput { signers: signers.clone(), message }]);
+        packages.and_then(|mut packages| packages.pop()).ok_or_else(|| internal("the commitments make no package"))
     }
+
+    /// Like [`Backend::package`] for several messages, at a lower cost per message. `None` if any has no valid package.
+    pub(super) fn packages(self, group: &Arc<KeyGroup>, inputs: &[PackageInput<'_>]) -> Option<Vec<Box<dyn Package>>> {
+        let reference = |PackageInput { signers, message }: &PackageInput<'_>| {
+            let pairs = signers.iter().map(|(node, commitment)| (*node, *commitment.encoded())).collect();
+            ReferencePackage::new(group, &pairs, message).map(boxed)
+        };
+        match self {
+            Self::Fast => Some(FastPackage::all(group, inputs)?.into_iter().map(boxed).collect()),
+            Self::FrostCore => inputs.iter().map(reference).collect(),
+        }
+    }
+}
+
+fn boxed(package: impl Package + 'static) -> Box<dyn Package> {
+    Box::new(package)
 }
 
 /// Whether the reference backend accepts a pair: two canonical points of prime order, neither the identity.
