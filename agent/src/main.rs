@@ -27,6 +27,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rand_core::{OsRng, RngCore as _};
 use symbolon_client::Error;
 use symbolon_client::connection::Connection;
 use symbolon_files::{escape, secret, usage};
@@ -74,7 +75,10 @@ fn run() -> Result<(), Error> {
     if let Some(directory) = &args.init {
         return init::run(directory, &args);
     }
-    let connection = args.connection.resolve(&matches)?;
+    let mut connection = args.connection.resolve(&matches)?;
+    if args.shuffle_endpoints {
+        connection.endpoints.sort_by_cached_key(|_| OsRng.next_u64());
+    }
     // Identities stay in memory for long: keep them from core dumps and debuggers, as ssh-agent does.
     nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     // The usual soft limit is below the number of connections that the listeners allow.

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::FalseyValueParser;
 use clap::{ArgGroup, Parser};
 use symbolon_client::Name;
 use symbolon_client::bootstrap::{self, RequestedRole};
@@ -112,6 +113,9 @@ pub(crate) struct Args {
     /// Print as JSON which parameters of Vault, AWS and Google Cloud KMS each endpoint applies, refuses or ignores, and exit
     #[arg(long, group = "task", conflicts_with_all = ["ssh", "pkcs11", "vault", "aws", "gcp", "console", "kubernetes", "tls", "init"])]
     pub(crate) parameters: bool,
+    /// Try the endpoints in a random order, so that agents with the same list spread over the nodes
+    #[arg(long, env = "SYMBOLON_SHUFFLE_ENDPOINTS", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub(crate) shuffle_endpoints: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
 }

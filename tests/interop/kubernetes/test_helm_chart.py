@@ -172,6 +172,17 @@ def test_only_an_agent_that_asks_gets_a_service_account_token(rendered):
         assert all(pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] for pod in pods.values())
 
 
+def test_agents_shuffle_their_endpoints_unless_told_otherwise(tool, rendered):
+    name = "SYMBOLON_SHUFFLE_ENDPOINTS"
+
+    def values_in(manifests):
+        [agent] = of_kind(manifests, "Deployment")["prod-agent"]["spec"]["template"]["spec"]["containers"]
+        return [variable["value"] for variable in agent["env"] if variable["name"] == name]
+
+    assert values_in(rendered["usual"]) == values_in(rendered["most"]) == ["true"]
+    assert values_in(render(tool, {"agent": {"env": [{"name": name, "value": "false"}]}})) == ["false"]
+
+
 def test_an_empty_list_of_peers_admits_nobody(tool, rendered):
     values = {"networkPolicy": {"from": {"agent": [], "metrics": []}}, "monitoring": {"enabled": True}}
     policies = of_kind(render(tool, values), "NetworkPolicy")

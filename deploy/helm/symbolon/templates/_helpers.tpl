@@ -77,8 +77,13 @@ securityContext:
 - {name: SYMBOLON_ENDPOINTS, value: {{ join "," . | quote }}}
 {{- end }}
 {{- end }}
+{{- $shuffles := eq (last .) "agent" }}
 {{- range (get $root.Values (last .)).env }}
+{{- $shuffles = and $shuffles (ne .name "SYMBOLON_SHUFFLE_ENDPOINTS") }}
 - {{ toJson . }}
+{{- end }}
+{{- if $shuffles }}
+- {name: SYMBOLON_SHUFFLE_ENDPOINTS, value: "true"}
 {{- end }}
 {{- end }}
 
