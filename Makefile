@@ -20,6 +20,7 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 CRATE ?= protocol
 MINUTES ?= 60
+BENCH_PROFILE ?= release
 FUZZ_SECONDS ?= 180
 
 .PHONY: help setup demo build quick test long interop ci soak fuzz compat lint bench doc book dist install uninstall clean
@@ -74,10 +75,10 @@ lint: setup ## formatting and clippy
 	@cargo fmt --all --check
 	@cargo clippy $(DEVELOPMENT) --all-targets -- -D warnings
 
-bench: setup ## measure clusters on loopback
-	@cargo build --release $(SHIPPED) -p symbolon-tests -p symbolon-dkls
+bench: setup ## measure clusters on loopback; BENCH_PROFILE=dist optimises as the packages are
+	@$(if $(filter dist,$(BENCH_PROFILE)),ROCKSDB_COMPILE=1) cargo build --profile $(BENCH_PROFILE) $(SHIPPED) -p symbolon-tests -p symbolon-dkls
 	@scripts/interop.sh --install
-	@scripts/bench/all.sh
+	@SYMBOLON_BIN=$(CURDIR)/target/$(BENCH_PROFILE) scripts/bench/all.sh
 
 doc: setup ## the documentation of the crates, into target/doc
 	@cargo doc $(DEVELOPMENT) --no-deps

@@ -6,18 +6,9 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The release profile shares its crates with `make build`. If that links a prebuilt RocksDB, the two packages whose build scripts
-# differ get a setting of their own: cargo then keeps both builds of them, instead of replacing one with the other each time.
-if [[ -e .cargo/rocksdb.toml || -n ${ROCKSDB_LIB_DIR:-} ]]; then
-  export ROCKSDB_COMPILE=1
-  set -- "$@" --config=profile.release.package.{librocksdb-sys,symbolon-node}.strip=true
-fi
-cargo build --release --target-dir target/dist "$@"
-for file in symbolond symbolon symbolon-agent age-plugin-symbolon libsymbolon_pkcs11.so; do
-  strip -o "target/dist/$file" "target/dist/release/$file"
-done
+ROCKSDB_COMPILE=1 cargo build --profile dist "$@"
 if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
-  printf 'target/dist/symbolond links a shared RocksDB: run ROCKSDB_COMPILE=1 make dist\n' >&2 && exit 1
+  printf 'target/dist/symbolond links a shared RocksDB, which a package must not\n' >&2 && exit 1
 fi
 
 name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux

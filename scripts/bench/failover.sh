@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-report=$(target/release/failover "${1:-20}")
+report=$("${SYMBOLON_BIN:-target/release}/failover" "${1:-20}")
 row() { # TITLE FIELD
   local p50 p99 max
   for figure in p50 p99 max; do
