@@ -81,7 +81,8 @@ for serial in $(tail -n "$ROUNDS" leaves); do
   started=$EPOCHREALTIME
   call pki/revoke -d "{\"serial_number\": \"$serial\"}" >/dev/null
   answered=$EPOCHREALTIME
-  until is_listed "$serial"; do :; done
+  end=$((SECONDS + 60))
+  until is_listed "$serial"; do ((SECONDS < end)) || fail "the other agent does not list $serial as revoked"; done
   awk -v a="$started" -v b="$answered" -v c="$EPOCHREALTIME" 'BEGIN { print b - a, c - a }' >>delays
 done
 printf 'from the call to revoke, a certificate is listed after %.2f s, and by another agent after %.2f s (medians)\n' \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Where the processor time of this machine goes under a load, nodes and client together, by what does the work. Needs perf (Debian's
-# linux-perf) and the right to use it; hardware counters are not needed.
+# linux-perf) and the right to use it; hardware counters are not needed. The programs need their symbols, which those of `make dist` lack.
 #
 #   scripts/bench/profile.sh [LOAD] [SECONDS] [NODES]   sign, 10 seconds and 3 nodes unless told; keys take a majority of them
 #
@@ -38,7 +38,7 @@ case $what in
   sign) begins='signing with' load=("${signing[@]}" --clients 64) ;;
   many) begins='signing with' load=("${signing[@]}" --clients 64 --messages 32) ;;
   alone) begins='signing with' load=("${signing[@]}") ;;
-  keygen) begins='making' load=(keygen --keys "$((seconds * 100))" --parallel 32 --keep) ;;
+  keygen) begins='creating' load=(keygen --keys "$((seconds * 100))" --parallel 32 --keep) ;;
   refresh) begins='the same, with' load=(refresh --keys "$((seconds * 80))" --parallel 32 --clients 1 --seconds 1 --keep) ;;
   *) fail "sign, many, alone, keygen or refresh, not $what" ;;
 esac
