@@ -6,7 +6,7 @@
 #   scripts/bench/nodes.sh [SECONDS [PERCENT [AGENTS]]]   by default 10 seconds for each measurement, 12 % of a core for each process,
 #                                                         and one agent for three nodes; with two or three, the nodes set the rate
 #
-# The shares of nine nodes and their agents must fit into 90 % of the machine.
+# The shares of nine nodes and their agents must fit into 90 % of the machine: on two cores, three agents need a PERCENT of 10 or less.
 set -euo pipefail
 # shellcheck source=scripts/bench/load.sh
 . "$(dirname "${BASH_SOURCE[0]}")/load.sh"
