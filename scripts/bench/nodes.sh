@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Whether throughput grows with the nodes: signing and decryption over many 2-of-3 keys on their default rosters, in clusters of 3, 6 and 9
+# Whether throughput grows with the nodes: signing and decryption over many 2-of-3 keys on holders that the cluster picks, in clusters of 3, 6 and 9
 # nodes. Every three nodes get the same number of agents and callers, and each agent asks another node first. All share this machine, so
 # each process is held to the same part of a core, as if it had a small machine of its own. That takes root and control groups.
 #

@@ -30,6 +30,7 @@ sort_out() {
 }
 
 command -v perf >/dev/null || fail "this script reads the samples of perf: install linux-perf"
+[[ $(readelf --sections "$BIN/symbolond") == *.symtab* ]] || fail "$BIN/symbolond has no symbols: profile the programs of \`make build\`"
 start_cluster "$NODES"
 symbolon key create bench >/dev/null 2>&1
 symbolon bench sign --key bench --clients 16 --seconds 1 >/dev/null 2>&1
