@@ -112,6 +112,8 @@ fn benchmarks_tell_what_rules_and_the_audit_log_cost_and_leave_nothing() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
     cli.ok(&["key", "create", "release"]);
+    cli.call(&["bench", "audit"]).exits(5).says("run `symbolon audit init`");
+    cli.call(&["bench", "secrets"]).exits(5).says("run `symbolon key create secrets --purpose encrypt`");
     cli.ok(&["audit", "init"]);
     let few = ["--key", "release", "--seconds", "1", "--clients", "4"];
     let rules = cli.json(&[&["bench", "rules", "--registered", "9", "--policies", "5"][..], &few].concat());

@@ -7,6 +7,7 @@ use serde::Serialize;
 use symbolon_client::Name;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{Page, Target};
+use symbolon_protocol::error::ErrorCode;
 
 use super::bounds::{CLIENTS, KEYS, SECONDS};
 use super::figures::Times;
@@ -55,7 +56,10 @@ pub(crate) async fn run(context: &Context, args: Audit) -> Done {
     for number in 0..u64::from(args.proofs) {
         let index = number.wrapping_mul(STRIDE) % entries.max(1);
         let asked = Instant::now();
-        client.prove(Target::Index(index)).await?;
+        client.prove(Target::Index(index)).await.map_err(|error| match error.code() {
+            ErrorCode::NotFound => error.with_hint("proofs need a log key: run `symbolon audit init`"),
+            _ => error,
+        })?;
         times.push(asked.elapsed());
     }
     let times = Times::new(times);

@@ -8,7 +8,7 @@ use rand_core::{OsRng, RngCore as _};
 use serde::Serialize;
 use symbolon_client::secrets::{DEFAULT_KEY, PutOptions, SecretPath};
 use symbolon_client::{Client, Config, DataGrant, DataRole, Error, Name};
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::identity::Identity;
 
 use super::bounds::{CLIENTS, KEYS, SECONDS};
@@ -55,7 +55,10 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
         return usage("--few exceeds --many", "give --many the larger number");
     }
     let client = context.client(KEY_DEADLINE).await?;
-    client.show_key(&name(DEFAULT_KEY)?).await?;
+    client.show_key(&name(DEFAULT_KEY)?).await.map_err(|error| match error.code() {
+        ErrorCode::NotFound => error.with_hint(format!("run `symbolon key create {DEFAULT_KEY} --purpose encrypt`")),
+        _ => error,
+    })?;
     let mut run = Run { prefix: format!("bench-{:08x}", OsRng.next_u32()), writers: Vec::new() };
     let report = run.measure(context, &client, &args).await;
     let cleaned = run.clean_up(&client, if args.keep { 0 } else { args.many }).await;
