@@ -68,15 +68,19 @@ impl<T: Transport, S: Store> RaftNetwork<T, S> {
         Self { me: raft_id(me), transport, snapshots, voters, append, elections, acknowledged: Arc::default(), boots }
     }
 
-    /// Whether to accept the vote in a peer's reply. Its term must be plausible, and a vote for this node cannot be
-    /// newer than the request's; older ones are normal among former followers. A newer vote ends this node's leadership
-    /// or candidacy, so it is rate-limited.
-    fn accepts_vote(&self, peer: Option<NodeId>, vote: &RaftVote, asked: &RaftVote) -> bool {
-        let mine = vote.leader_id.voted_for == self.me;
-        let plausible =
-            self.elections.is_plausible_term(vote.leader_id.term, asked.leader_id.term) && (!mine || vote <= asked);
-        let is_newer = vote > asked;
-        plausible && (!is_newer || peer.is_some_and(|peer| self.elections.accepts_newer_vote(peer)))
+    /// The vote in a peer's reply as Raft is to see it, if it is plausible. A newer vote ends this node's leadership or
+    /// candidacy, so it is rate-limited.
+    fn accepted_vote(&self, peer: Option<NodeId>, vote: RaftVote, asked: &RaftVote) -> Option<RaftVote> {
+        let peer = peer?;
+        let term = vote.leader_id.term;
+        let is_newer = vote > *asked;
+        let is_for_me = vote.leader_id.voted_for == self.me;
+        let is_plausible = self.elections.is_plausible_term(term, asked.leader_id.term)
+            && !(is_for_me && is_newer && term == asked.leader_id.term);
+        // This node never stood in that term, but an honest peer can have the vote from a liar's reply. It then rejects
+        // every earlier leader, so ignoring it would cut it off for good. Raft gets the term without the false candidacy.
+        let vote = if is_for_me && is_newer { RaftVote::new(term, raft_id(peer)) } else { vote };
+        (is_plausible && (!is_newer || self.elections.accepts_newer_vote(peer))).then_some(vote)
     }
 }
 
@@ -192,10 +196,8 @@ impl<T: Transport, S: Store> RaftPeer<T, S> {
     /// Validates the reply of a peer that has the snapshot.
     fn installed<C: NodeTypes>(&self, bytes: &Bytes, asked: &VoteOf<C>) -> Result<SnapshotResponse<C>, Unreachable<C>> {
         let answer: SnapshotResponse<C> = unpack(&bytes.0).map_err(failed)?;
-        if !self.network.accepts_vote(self.target, &answer.vote, asked) {
-            return Err(implausible::<C>());
-        }
-        Ok(SnapshotResponse::new(uncommitted_if_newer(answer.vote, asked)))
+        let vote = self.network.accepted_vote(self.target, answer.vote, asked).ok_or_else(implausible::<C>)?;
+        Ok(SnapshotResponse::new(uncommitted_if_newer(vote, asked)))
     }
 }
 
@@ -227,14 +229,17 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         let (mut answer, _) = self.request::<C, _, _>(call, &rpc, term, timeout).await?;
         let sent = |id: &RaftLogId| rpc.prev_log_id == Some(*id) || rpc.entries.iter().any(|entry| entry.log_id == *id);
         let plausible = match &answer {
-            AppendEntriesResponse::Success => true,
+            AppendEntriesResponse::Success | AppendEntriesResponse::HigherVote(_) => true,
             AppendEntriesResponse::PartialSuccess(matched) => matched.as_ref().is_some_and(sent),
             AppendEntriesResponse::Conflict => rpc.prev_log_id.is_some(),
-            AppendEntriesResponse::HigherVote(vote) => self.network.accepts_vote(self.target, vote, &rpc.vote),
         };
         match answer {
             _ if !plausible => return Err(implausible::<C>().into()),
-            AppendEntriesResponse::HigherVote(ref mut vote) => *vote = uncommitted_if_newer(*vote, &rpc.vote),
+            AppendEntriesResponse::HigherVote(ref mut vote) => {
+                let accepted =
+                    self.network.accepted_vote(self.target, *vote, &rpc.vote).ok_or_else(implausible::<C>)?;
+                *vote = uncommitted_if_newer(accepted, &rpc.vote);
+            }
             AppendEntriesResponse::Conflict if prev_acknowledged => return Err(self.on_rollback::<C>().await.into()),
             AppendEntriesResponse::Conflict => {}
             AppendEntriesResponse::Success => {
@@ -268,17 +273,17 @@ impl<C: NodeTypes, T: Transport, S: Store> RaftNetworkV2<C> for RaftPeer<T, S> {
         let (answer, granted): (VoteResponse<C>, _) =
             self.request::<C, _, _>(RaftCall::Vote, &rpc, term, option.hard_ttl()).await?;
         // A vote without a grant is useless as proof of election.
-        let plausible =
-            self.network.accepts_vote(self.target, &answer.vote, &rpc.vote) && (granted || !answer.vote_granted);
-        if plausible { Ok(answer) } else { Err(implausible::<C>().into()) }
+        let vote =
+            self.network.accepted_vote(self.target, answer.vote, &rpc.vote).filter(|_| granted || !answer.vote_granted);
+        Ok(VoteResponse { vote: vote.ok_or_else(implausible::<C>)?, ..answer })
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<C>, option: RPCOption) -> Result<VoteResponse<C>, RPCError<C>> {
         let term = rpc.vote.leader_id.term;
         let (answer, _): (VoteResponse<C>, _) =
             self.request::<C, _, _>(RaftCall::PreVote, &rpc, term, option.hard_ttl()).await?;
-        let plausible = self.network.accepts_vote(self.target, &answer.vote, &rpc.vote);
-        if plausible { Ok(answer) } else { Err(implausible::<C>().into()) }
+        let vote = self.network.accepted_vote(self.target, answer.vote, &rpc.vote).ok_or_else(implausible::<C>)?;
+        Ok(VoteResponse { vote, ..answer })
     }
 
     async fn full_snapshot(

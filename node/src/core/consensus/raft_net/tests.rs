@@ -134,8 +134,8 @@ fn votes(asked: RaftVote) -> Vec<(RaftVote, bool)> {
     let mut votes = vec![(asked, true), (RaftVote::new_committed(term, 1), asked.committed)];
     for vote in kinds {
         votes.extend([(vote(term, 2), true), (vote(far, 2), true), (vote(far + 1, 2), false)]);
-        // A former follower holds an old vote for node 1. No peer holds one that node 1 has not cast yet.
-        votes.extend([(vote(term - 1, 1), true), (vote(term + 1, 1), false), (vote(far, 1), false)]);
+        // A former follower holds an old vote for node 1.
+        votes.extend([(vote(term - 1, 1), true), (vote(far + 1, 1), false)]);
     }
     votes
 }
@@ -179,6 +179,23 @@ async fn claims_of_newer_votes_are_rate_limited() {
     assert!(!passed(send(&mut peer_2, rpc.clone()).await));
     peer_2.target = Some(node(3));
     assert!(passed(send(&mut peer_2, rpc).await), "another peer");
+}
+
+/// A liar can plant such a vote in an honest peer, which then follows no leader of an earlier term.
+#[tokio::test]
+async fn a_later_vote_for_this_node_gives_its_term_but_no_candidacy() {
+    let expected = RaftVote::new(9, 2);
+    for planted in [RaftVote::new(9, 1), RaftVote::new_committed(9, 1)] {
+        let heard = send(&mut peer(&Answer::HigherVote(planted)), append(Some(id(5, 3)), 4..=6)).await;
+        assert_eq!(heard.unwrap(), Answer::HigherVote(expected));
+        let refusal = VoteResponse::<Types>::new(planted, None, false);
+        let rpc = VoteRequest::<Types>::new(RaftVote::new(6, 1), Some(id(5, 9)));
+        assert_eq!(
+            RaftNetworkV2::<Types>::vote(&mut peer(&refusal), rpc.clone(), option()).await.unwrap().vote,
+            expected
+        );
+        assert_eq!(RaftNetworkV2::<Types>::pre_vote(&mut peer(&refusal), rpc, option()).await.unwrap().vote, expected);
+    }
 }
 
 #[tokio::test]
