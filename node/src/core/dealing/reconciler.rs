@@ -113,9 +113,11 @@ impl<P: Platform> Reconciler<P> {
     pub(crate) async fn pay_witnesses(&self) -> Result<(), Refusal> {
         let owed: Vec<_> = lock(&self.owed).iter().copied().take(BATCH).collect();
         let payments = owed.into_iter().map(|(key, version)| async move {
+            // First, because the next epoch may be activated, and owe a witness again, while this one is under way.
+            lock(&self.owed).remove(&(key, version));
             let step = self.host.in_turn(|| reconcile::witness(&*self.host, key, version)).await.or_stop(&self.cx)?;
-            if self.propose(self.host.perform(step).await?.proposal).await {
-                lock(&self.owed).remove(&(key, version));
+            if !self.propose(self.host.perform(step).await?.proposal).await {
+                lock(&self.owed).insert((key, version));
             }
             Ok(())
         });
