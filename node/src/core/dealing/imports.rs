@@ -3,19 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::import::{Asked, Delivery, Offer, OneTimeKeys};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::MessageDigest;
+use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::operation_id;
+use symbolon_protocol::state::records::OperationRecord;
+use symbolon_protocol::table::{StoreFault, read};
 use symbolon_protocol::wire::decode;
 use tokio::sync::Mutex;
 
 use super::host::DealingHost;
 use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
-use crate::core::holder::Holder;
 use crate::core::holder::shares::ShareStore;
+use crate::core::holder::{CATCH_UP, Holder};
 use crate::core::types::{Platform, Surroundings as _};
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,14 +58,29 @@ impl<P: Platform> Imports<P> {
         if let Some(share) = &received.share {
             self.shares.stage(&received.core, share).await?;
         }
+        let core = received.core.clone();
         let mut rng = self.cx.surroundings.rng();
         let step = self.host.on_worker(move |host| received.vote(host, &mut rng)).await?.or_stop(&self.cx)??;
         let vote = self.host.perform(step).await?.proposal;
         drop(keys);
         let vote = vote.ok_or_else(|| Refusal::new(ErrorCode::Internal, "a stored share has no vote"))?;
-        match self.replica.propose(&vote, VOTE_TIMEOUT).await?.1 {
-            Outcome::Refused(refusal) => Err(refusal),
-            _ => Ok(()),
+        let refusal = match self.replica.propose(&vote, VOTE_TIMEOUT).await {
+            Ok((_, Outcome::Refused(refusal))) | Err(refusal) => refusal,
+            Ok(_) => return Ok(()),
+        };
+        // The leader refuses a vote that it has already, as from an import that was interrupted.
+        if refusal.code == ErrorCode::WrongState {
+            self.replica.catch_up(CATCH_UP).await;
         }
+        if self.has_voted(&core).or_stop(&self.cx)? { Ok(()) } else { Err(refusal) }
+    }
+
+    /// Whether the log has this node's vote for a sharing. Once the version has a certificate, all holders have voted.
+    fn has_voted(&self, core: &CertificateCore) -> Result<bool, StoreFault> {
+        let row = replicated::operation(&operation_id(&core.key, core.version));
+        let operation = read::<OperationRecord>(&self.cx.tables(), &row)?;
+        let is_ready =
+            operation.is_some_and(|running| running.ready.get(&self.cx.me).is_some_and(|vote| vote.core == *core));
+        Ok(is_ready || self.cx.version_record(&core.key, core.version)?.is_some_and(|record| record.core().is_some()))
     }
 }
