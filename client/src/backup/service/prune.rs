@@ -1,4 +1,7 @@
-//! Removes the files that no restore within the retention time needs.
+//! Retention: removes the files that no restore within the retention time needs (`docs/spec/backup-service.md`, "The folder").
+//!
+//! State is saved in *chains*: a full snapshot, and the incremental *parts* after it. A key version is saved as a *set* of dealings from
+//! at least t holders, with subshares encrypted to the custodians. A set is *verified* once enough custodians have checked theirs.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +20,10 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 
 impl Service<'_> {
+    /// Prunes old state, and then the sets that a verified one has superseded.
     pub(super) async fn prune(&mut self, custody: &Custody) -> Result<(), Error> {
         let mut removed = self.prune_state()?;
-        // Versions with one set have nothing to spare.
+        // A single set has nothing to supersede it.
         let several: Vec<VersionId> =
             self.stored.iter().filter(|(_, sets)| sets.len() > 1).map(|(id, _)| *id).collect();
         for batch in several.chunks(BATCH) {
@@ -84,9 +88,10 @@ impl Service<'_> {
         others.map(|set| set.report.digest).collect()
     }
 
-    fn remove_sets(&mut self, id: &VersionId, is_meant: impl Fn(&StoredSet) -> bool) -> Result<usize, Error> {
+    /// Deletes the files of some sets of a version, and returns their number.
+    fn remove_sets(&mut self, id: &VersionId, is_obsolete: impl Fn(&StoredSet) -> bool) -> Result<usize, Error> {
         let Some(sets) = self.stored.get_mut(id) else { return Ok(0) };
-        let removed: Vec<StoredSet> = sets.extract_if(.., |set| is_meant(set)).collect();
+        let removed: Vec<StoredSet> = sets.extract_if(.., |set| is_obsolete(set)).collect();
         removed.iter().try_for_each(|set| remove(&self.folder.dealings_path(&set.report)))?;
         Ok(removed.len())
     }

@@ -1,4 +1,7 @@
-//! What would be lost with the cluster: for `status`, `doctor`, metrics and alarms.
+//! Backup coverage: what would be lost with the cluster, for `status`, `doctor`, metrics and alarms.
+//!
+//! The backup service reports what it has written (`docs/spec/backup-service.md`, "A step"), and its *backlog* is every change since.
+//! Under `backup-require` a new version of an included key is *staged*: it serves nothing until it is written ("Staging").
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +26,7 @@ pub(crate) struct BackupHealth {
     is_needed: bool,
     /// The keys with such versions, or with secrets that are newer than their backup.
     keys: BTreeSet<Name>,
+    /// The key versions whose backup is overdue.
     pub(super) versions: usize,
     /// Changes to secrets, keys and rules. Without a service, each key with newer secrets counts as one.
     pub(super) changes: u64,
@@ -37,6 +41,7 @@ pub(crate) struct BackupHealth {
 }
 
 impl BackupHealth {
+    /// `authorities` are the keys of PKI and SSH mounts, which need a backup although they protect no data.
     pub(super) fn of<'a>(
         tables: &impl Tables,
         keys: impl Iterator<Item = &'a KeySummary>,
@@ -45,6 +50,7 @@ impl BackupHealth {
     ) -> Result<Self, StoreFault> {
         let backlog = Backlog::of(tables)?;
         let enabled = enabled_settings(tables)?;
+        // Without a service nothing is on its way, so there is no grace.
         let is_overdue = |since_ms: u64| backlog.is_none() || since_ms.saturating_add(GRACE_MS) <= now_ms;
         let is_off = |setting: &Setting| setting.is_recommended() && !enabled.contains(setting);
         let mut health = Self {
@@ -69,6 +75,7 @@ impl BackupHealth {
         Ok(health)
     }
 
+    /// One for each proposal that holds up a backup, one for all that lacks a backup, and one for the other staged versions.
     pub(super) fn problems(&self) -> impl Iterator<Item = Option<Problem>> {
         let counted = |count: u64, one: &str, many: &str| match count {
             0 => None,
@@ -98,6 +105,7 @@ impl BackupHealth {
         ])
     }
 
+    /// The rows `backup` and `settings` of `doctor`. Problems are appended to the first, which then says nothing itself.
     pub(super) fn checks(&self) -> [Check; 2] {
         let detail = match self.is_needed {
             _ if self.versions > 0 || self.changes > 0 => "",

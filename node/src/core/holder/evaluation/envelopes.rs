@@ -1,7 +1,10 @@
-//! This node's part in envelopes, as holder and as coordinator.
+//! This node's part in envelopes, as holder and as coordinator (`docs/spec/envelopes.md`).
+//!
+//! An *envelope* is a batch of one client's evaluation requests. Each is authorised by itself, but a holder answers all with one
+//! proof ("The proof"), encrypted under one key. The client's *offer* has its public keys for that ("Reply keys").
 //!
 //! So that one request does not hold up the others in its envelope, the coordinator defers each that would have to wait. The client
-//! sends it again in an envelope of its own, where it is treated like any single request.
+//! sends it again in an envelope of its own, where it is treated like any single request ("Requests that would wait").
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -43,16 +46,18 @@ pub struct Collected {
     pub replies: Vec<Reply>,
 }
 
-type Use = (Caller<Request>, Arc<Call>);
+/// A verified request with its coordinator, and what its holders are sent.
+type Evaluation = (Caller<Request>, Arc<Call>);
 
 /// A request whose holders are being asked.
-struct Open {
-    input: Use,
+struct Pending {
+    input: Evaluation,
     core: Arc<CertificateCore>,
+    /// Which holders have been asked and have answered, each answer as an index into [`Collected::replies`].
     tally: Tally<u16>,
 }
 
-impl Open {
+impl Pending {
     fn new(Attempt { caller, call, core, preference, excluded, delivery }: Attempt) -> Self {
         let mut tally = Tally::new(Arc::clone(&core), preference, excluded);
         if delivery == Delivery::FromEveryone {
@@ -83,25 +88,27 @@ impl<P: Platform> Evaluations<P> {
         call.check(&self.cx.cluster)?;
         let HolderCall { offer, calls } = call;
         let signed = Vec::from_iter(calls.iter().map(|call| call.request.clone()));
-        let mut uses = Vec::with_capacity(calls.len());
+        let mut evaluations = Vec::with_capacity(calls.len());
         let mut is_behind = false;
         for (verified, call) in SignedRequest::verify_all(&signed, &self.cx.cluster).into_iter().zip(calls) {
             let request = Arc::new(Request::new(verified?, &call.items)?);
             is_behind = is_behind || self.is_behind(coordinator, &request, &call).await;
-            uses.push((Caller { coordinator, request }, call));
+            evaluations.push((Caller { coordinator, request }, call));
         }
         if is_behind {
             self.replica.catch_up(CATCH_UP).await;
         }
-        self.contribute_all(&offer, uses).await
+        self.contribute_all(&offer, evaluations).await
     }
 
-    async fn contribute_all(&self, offer: &Offer, uses: Vec<Use>) -> Result<HolderAnswer, Refusal> {
-        let requests = Vec::from_iter(uses.iter().map(|(caller, _)| Arc::clone(&caller.request)));
+    /// Passes each request through the release path, and proves and encrypts the *partials* of those that are allowed:
+    /// this holder's share times each of their points.
+    async fn contribute_all(&self, offer: &Offer, evaluations: Vec<Evaluation>) -> Result<HolderAnswer, Refusal> {
+        let requests = Vec::from_iter(evaluations.iter().map(|(caller, _)| Arc::clone(&caller.request)));
         let prover = Prover::new(&self.scheme, offer);
         let mut released = Vec::new();
         let mut refusals = BTreeMap::new();
-        let results = self.signer.release_all(&prover, uses).await;
+        let results = self.signer.release_all(&prover, evaluations).await;
         for (result, request) in results.into_iter().zip(requests) {
             self.cx.counters.share(&result);
             match result {
@@ -128,7 +135,7 @@ impl<P: Platform> Evaluations<P> {
         // The same for all, so that keys with the same holders ask the same ones.
         let random = self.random();
         let attempt = |job: &Job| {
-            // A refusal is final only after catching up, and serials may take an entry in the log.
+            // A refusal is final only after catching up, and the serial numbers of a use limit may take an entry in the log.
             let standing = self.decide(&job.caller.request).ok()?;
             // If this node would wait for a lease, so would the holders.
             self.signer.host.lease.await_fresh(job.caller.request.verified()).now_or_never()?;
@@ -146,6 +153,7 @@ impl<P: Platform> Evaluations<P> {
         Collected { results: results.collect(), replies }
     }
 
+    /// One attempt for the only request of an envelope, which is never deferred.
     async fn collect_alone(&self, offer: &Arc<Offer>, attempt: Attempt) -> Result<(Served, Vec<Reply>), Refusal> {
         let Collected { mut results, replies } = self.collect_all(offer, vec![Some(attempt)]).await;
         Ok((results.pop().flatten().ok_or_else(stalled)??, replies))
@@ -153,28 +161,28 @@ impl<P: Platform> Evaluations<P> {
 
     /// Collects the holders' answers to several requests, with one call to a holder for all that are due for it.
     ///
-    /// It returns when every request is settled. Once the hedge delay has passed, one is enough, so that it does not wait
-    /// for the slow holders of other requests. Those requests are left without a result.
+    /// It returns when every request is settled. Once the hedge delay has passed, after which spare holders are asked too, one is
+    /// enough, so that it does not wait for the slow holders of other requests. Those requests are left without a result.
     async fn collect_all(&self, offer: &Arc<Offer>, attempts: Vec<Option<Attempt>>) -> Collected {
         let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
-        let mut open: BTreeMap<usize, Open> =
-            attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Open::new(one?)))).collect();
+        let mut pending: BTreeMap<usize, Pending> =
+            attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Pending::new(one?)))).collect();
         let mut answers = FuturesUnordered::new();
         let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
         let total = collected.results.len();
         let mut is_late = false;
         loop {
-            let due = advance(&mut open, &mut collected);
-            if open.is_empty() || (is_late && open.len() < total) {
+            let due = advance(&mut pending, &mut collected);
+            if pending.is_empty() || (is_late && pending.len() < total) {
                 return collected;
             }
-            for (node, uses) in due {
-                answers.push(self.ask_all(node, offer, uses));
+            for (node, evaluations) in due {
+                answers.push(self.ask_all(node, offer, evaluations));
             }
             match select(answers.next(), hedge.as_mut()).await {
                 Either::Left((Some((node, indexes, answer)), _)) => {
                     let reply_index = u16::try_from(collected.replies.len()).unwrap_or(u16::MAX);
-                    for (_, one) in open.iter_mut().filter(|(index, _)| indexes.contains(index)) {
+                    for (_, one) in pending.iter_mut().filter(|(index, _)| indexes.contains(index)) {
                         one.answered(node, answer.as_ref(), reply_index);
                     }
                     if let Some(HolderAnswer::Decided { reply, .. }) = answer {
@@ -184,25 +192,30 @@ impl<P: Platform> Evaluations<P> {
                 Either::Left((None, _)) => return collected,
                 Either::Right(_) => {
                     is_late = true;
-                    open.values_mut().for_each(|one| one.tally.hedge());
+                    pending.values_mut().for_each(|one| one.tally.hedge());
                 }
             }
         }
     }
 
+    /// Sends one holder the requests that are due for it. Returns their indexes in the envelope, and its answer unless it is silent.
     async fn ask_all(
         &self,
         node: NodeId,
         offer: &Arc<Offer>,
-        uses: Vec<(usize, Use)>,
+        evaluations: Vec<(usize, Evaluation)>,
     ) -> (NodeId, Vec<usize>, Option<HolderAnswer>) {
-        let (indexes, uses): (Vec<usize>, Vec<Use>) = uses.into_iter().unzip();
+        let (indexes, evaluations): (Vec<usize>, Vec<Evaluation>) = evaluations.into_iter().unzip();
         if node == self.cx.me {
             // Let the calls to peers leave before computing.
             tokio::task::yield_now().await;
-            return (node, indexes, Some(self.contribute_all(offer, uses).await.unwrap_or_else(HolderAnswer::Refused)));
+            return (
+                node,
+                indexes,
+                Some(self.contribute_all(offer, evaluations).await.unwrap_or_else(HolderAnswer::Refused)),
+            );
         }
-        let calls = uses.into_iter().map(|(_, call)| call).collect();
+        let calls = evaluations.into_iter().map(|(_, call)| call).collect();
         let asked = P::now();
         let call = encode(&PeerCall::Envelope(HolderCall { offer: Arc::clone(offer), calls }));
         let answer = self.peers.call_encoded(node, call, ROUND).await.ok();
@@ -214,9 +227,12 @@ impl<P: Platform> Evaluations<P> {
 }
 
 /// Closes the requests that have a result, and returns what to ask of each holder next.
-fn advance(open: &mut BTreeMap<usize, Open>, collected: &mut Collected) -> BTreeMap<NodeId, Vec<(usize, Use)>> {
+fn advance(
+    pending: &mut BTreeMap<usize, Pending>,
+    collected: &mut Collected,
+) -> BTreeMap<NodeId, Vec<(usize, Evaluation)>> {
     let mut due = BTreeMap::<_, Vec<_>>::new();
-    open.retain(|index, one| {
+    pending.retain(|index, one| {
         let result = match one.tally.progress() {
             Progress::Ask(nodes) => {
                 nodes.into_iter().for_each(|node| due.entry(node).or_default().push((*index, one.input.clone())));

@@ -3,7 +3,7 @@
 mod bans;
 mod cggmp24;
 mod coordinator;
-mod loans;
+mod in_use;
 mod pair;
 mod pairs;
 mod recent;

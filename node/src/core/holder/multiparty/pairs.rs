@@ -1,6 +1,11 @@
-//! Keeps a DKLs23 set-up with every node that shares an ECDSA key with this one (`docs/spec/ecdsa.md`).
+//! Keeps a DKLs23 set-up with every node that shares an ECDSA key with this one (`docs/spec/ecdsa.md`, "Pairwise set-up").
 //!
-//! Set-ups exist only in memory, so neither a restart nor a restored disk revives a burnt one.
+//! A *set-up* is the base oblivious transfers (OTs) of two nodes, which every signature extends. Whether a consistency check of
+//! the OTs passes can depend on a secret bit of the set-up, and enough such bits reveal a share. So one failure *burns* the set-up,
+//! which is never used again, and bans the peer until an operator lifts that ("Checks", "Bans").
+//!
+//! Set-ups exist only in memory, so neither a restart nor a restored disk revives one. They become *stale* when the pair's shares
+//! change, and are then replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -22,7 +27,7 @@ use symbolon_protocol::wire::encode;
 use tokio::sync::Notify;
 
 use super::bans::Bans;
-use super::loans::Loans;
+use super::in_use::SetupsInUse;
 use super::pair::Pair;
 use super::sessions::{Sessions, Terms, no_release};
 use crate::core::consensus::{Consensus, Members, Peers, Replica};
@@ -37,8 +42,8 @@ const SETUP_TIMEOUT: Duration = Duration::from_mins(10);
 /// An offer has 143 kB.
 const SETUP_QUOTA: usize = 256 << 10;
 /// How often the partners are derived anew from the shares, so that those of destroyed keys are dropped.
-const SURVEY_MS: u64 = 3_600_000;
-const SURVEY_PAGE: usize = 256;
+const SCAN_INTERVAL_MS: u64 = 3_600_000;
+const SCAN_PAGE_ROWS: usize = 256;
 /// After this many failed set-ups in a row, the node's health lists the peer as unpaired. The pauses between them add up to
 /// about 15 seconds.
 const FAILURES_UNTIL_REPORTED: u32 = 6;
@@ -53,8 +58,10 @@ pub(super) struct PairSetups<P: Platform> {
     replica: Arc<Replica<P>>,
     sessions: Arc<Sessions<P>>,
     pub(super) bans: Bans<P>,
+    /// The state of the set-up with each partner: running, current or stale.
     pairs: Mutex<BTreeMap<Partner, Pair<Arc<PairSetup>>>>,
-    lent: Mutex<Loans<PairSetup>>,
+    in_use: Mutex<SetupsInUse<PairSetup>>,
+    /// Makes the background task look at once.
     wake: Notify,
 }
 
@@ -64,19 +71,19 @@ impl<P: Platform> PairSetups<P> {
         let bans = Bans::open(Arc::clone(&cx))?;
         let pairs = Mutex::default();
         let wake = Notify::new();
-        Ok(Arc::new(Self { cx, members, peers, replica, sessions, bans, pairs, lent: Mutex::default(), wake }))
+        Ok(Arc::new(Self { cx, members, peers, replica, sessions, bans, pairs, in_use: Mutex::default(), wake }))
     }
 
     /// The background task. Without ECDSA keys it only waits.
     pub(super) async fn run(self: Arc<Self>) {
-        let mut survey_ms = 0;
+        let mut next_scan_ms = 0;
         loop {
-            if survey_ms <= self.cx.boot_ms() {
-                survey_ms = self.cx.boot_ms() + SURVEY_MS;
-                let _ = self.survey().await.or_stop(&self.cx);
+            if next_scan_ms <= self.cx.boot_ms() {
+                next_scan_ms = self.cx.boot_ms() + SCAN_INTERVAL_MS;
+                let _ = self.scan_shares().await.or_stop(&self.cx);
             }
             let _ = self.tick().or_stop(&self.cx);
-            if lock(&self.pairs).is_empty() && lock(&self.lent).is_empty() && self.bans.all().is_empty() {
+            if lock(&self.pairs).is_empty() && lock(&self.in_use).is_empty() && self.bans.all().is_empty() {
                 self.wake.notified().await;
             } else {
                 let _ = P::timeout(TICK, self.wake.notified()).await;
@@ -85,11 +92,11 @@ impl<P: Platform> PairSetups<P> {
     }
 
     /// Derives the partners from the shares that this node holds.
-    async fn survey(&self) -> Result<(), StoreFault> {
+    async fn scan_shares(&self) -> Result<(), StoreFault> {
         let mut unneeded = BTreeSet::from_iter(lock(&self.pairs).keys().copied());
         let mut after = Vec::new();
         loop {
-            let page = self.cx.store.scan(Column::Private, private::SHARES, &after, SURVEY_PAGE)?;
+            let page = self.cx.store.scan(Column::Private, private::SHARES, &after, SCAN_PAGE_ROWS)?;
             let Some((last, _)) = page.last() else { break };
             after.clone_from(last);
             for (row, _) in &page {
@@ -124,18 +131,19 @@ impl<P: Platform> PairSetups<P> {
     /// A snapshot may have skipped any number of activations.
     pub(super) fn on_snapshot(self: &Arc<Self>) {
         lock(&self.pairs).values_mut().for_each(|pair| pair.outdate(self.cx.boot_ms()));
-        self.survey_soon();
+        self.scan_shares_soon();
     }
 
-    fn survey_soon(self: &Arc<Self>) {
+    fn scan_shares_soon(self: &Arc<Self>) {
         let this = Arc::clone(self);
         P::spawn(async move {
-            let _ = this.survey().await.or_stop(&this.cx);
+            let _ = this.scan_shares().await.or_stop(&this.cx);
             this.wake.notify_one();
         });
     }
 
-    /// The answer to a probe for a key.
+    /// The answer to a coordinator's probe of whether this node can sign with a key:
+    /// the ids of the set-ups with its other holders, and the bans ("Signing").
     pub(super) fn report(&self, core: &CertificateCore) -> Pairs {
         self.ban_cheaters();
         let mut pairs = lock(&self.pairs);
@@ -161,7 +169,7 @@ impl<P: Platform> PairSetups<P> {
             let mut setups = pairs.get(&(suite, peer)).into_iter().flat_map(Pair::setups);
             let setup = setups.find(|setup| ids.contains(&Digest::from_bytes(setup.id())));
             let setup = setup.ok_or_else(|| aborted(format_args!("no such set-up with node {peer}")))?;
-            Ok((peer, lock(&self.lent).lend(peer, setup)))
+            Ok((peer, lock(&self.in_use).track(peer, setup)))
         };
         signers.iter().copied().filter(|node| *node != self.cx.me).map(select).collect()
     }
@@ -169,10 +177,10 @@ impl<P: Platform> PairSetups<P> {
     /// Bans the peers whose set-up a session has burnt, and stops their sessions on both curves.
     pub(super) fn ban_cheaters(&self) {
         let mut pairs = lock(&self.pairs);
-        let mut lent = lock(&self.lent);
-        for cheater in lent.cheaters(PairSetup::is_burnt) {
+        let mut in_use = lock(&self.in_use);
+        for cheater in in_use.cheaters(PairSetup::is_burnt) {
             self.bans.add(cheater, self.replica.applied_index().unwrap_or(0));
-            lent.recall(cheater).for_each(|setup| setup.burn());
+            in_use.remove_peer(cheater).for_each(|setup| setup.burn());
             pairs.iter_mut().filter(|((_, peer), _)| *peer == cheater).for_each(|(_, pair)| pair.clear());
         }
     }
@@ -185,6 +193,7 @@ impl<P: Platform> PairSetups<P> {
         failing.filter(|peer| self.peers.is_reachable(*peer) && !self.bans.contains(*peer)).collect()
     }
 
+    /// Applies bans and their lifting, drops expired set-ups, and starts those that are missing or stale.
     fn tick(self: &Arc<Self>) -> Result<(), StoreFault> {
         self.ban_cheaters();
         self.bans.follow_lifts()?;
@@ -228,6 +237,7 @@ impl<P: Platform> PairSetups<P> {
         Ok(())
     }
 
+    /// Runs one set-up. The node that `invites` also asks the peer to join it.
     async fn set_up(self: Arc<Self>, partner @ (suite, peer): Partner, curve: EcdsaCurve, invites: bool) {
         let signers = Vec::from_iter(BTreeSet::from([self.cx.me, peer]));
         // The same for both nodes, so that they meet if both begin at once.
@@ -247,7 +257,7 @@ impl<P: Platform> PairSetups<P> {
             pair.end(setup.ok().filter(|_| !self.bans.contains(peer)), self.cx.boot_ms());
             // The peer may refuse because their last common key is gone.
             if pair.failures == FAILURES_UNTIL_REPORTED {
-                self.survey_soon();
+                self.scan_shares_soon();
             }
         }
     }

@@ -1,24 +1,24 @@
-//! The set-ups that sessions have borrowed. A session may burn one after its pair has replaced or dropped it.
+//! The set-ups that running sessions use. One can fail a check, and so be burnt, after its pair has replaced or dropped it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use symbolon_protocol::id::NodeId;
 
-pub(super) struct Loans<S>(Vec<(NodeId, Arc<S>)>);
+pub(super) struct SetupsInUse<S>(Vec<(NodeId, Arc<S>)>);
 
-impl<S> Default for Loans<S> {
+impl<S> Default for SetupsInUse<S> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<S> Loans<S> {
+impl<S> SetupsInUse<S> {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn lend(&mut self, peer: NodeId, setup: &Arc<S>) -> Arc<S> {
+    pub(super) fn track(&mut self, peer: NodeId, setup: &Arc<S>) -> Arc<S> {
         if !self.0.iter().any(|(_, known)| Arc::ptr_eq(known, setup)) {
             self.0.push((peer, Arc::clone(setup)));
         }
@@ -38,7 +38,7 @@ impl<S> Loans<S> {
     }
 
     /// Removes all set-ups with a peer.
-    pub(super) fn recall(&mut self, peer: NodeId) -> impl Iterator<Item = Arc<S>> {
+    pub(super) fn remove_peer(&mut self, peer: NodeId) -> impl Iterator<Item = Arc<S>> {
         self.0.extract_if(.., move |(other, _)| *other == peer).map(|(_, setup)| setup)
     }
 }
@@ -53,14 +53,14 @@ mod tests {
 
     #[test]
     fn a_set_up_that_is_burnt_after_its_replacement_still_names_its_peer() {
-        let mut loans = Loans::default();
+        let mut in_use = SetupsInUse::default();
         let peer = NodeId::new(2).unwrap();
         let is_burnt = |setup: &AtomicBool| setup.load(Relaxed);
-        let of_session = loans.lend(peer, &Arc::new(AtomicBool::new(false)));
-        assert!(loans.cheaters(is_burnt).is_empty());
+        let of_session = in_use.track(peer, &Arc::new(AtomicBool::new(false)));
+        assert!(in_use.cheaters(is_burnt).is_empty());
         of_session.store(true, Relaxed);
         drop(of_session);
-        assert_eq!(loans.cheaters(is_burnt), [peer].into());
-        assert!(loans.is_empty());
+        assert_eq!(in_use.cheaters(is_burnt), [peer].into());
+        assert!(in_use.is_empty());
     }
 }
