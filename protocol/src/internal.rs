@@ -56,6 +56,7 @@ pub mod session {
     };
     pub use crate::schemes::multiparty::rounds::{Inbox, Messages, Outgoing, Round, Seat, Step};
     pub use crate::schemes::multiparty::rsa::RsaJob;
+    pub use crate::schemes::multiparty::rsa::partials::{Combined, Partials};
     pub use crate::schemes::multiparty::selection::Pairs;
     pub use crate::state::signing::bans_lifted_at;
 }

@@ -1,6 +1,7 @@
 //! Turns a node's vitals into the problems that every report shows. It does no I/O.
 
 use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::limits;
 use symbolon_protocol::readiness::span;
 
@@ -21,7 +22,8 @@ impl Vitals {
     pub(super) fn problems(&self) -> Vec<Problem> {
         let own = [lease, lag, damage, repair, changed_files, open_files, overload, unreadable_shares, worn_shares]
             .into_iter()
-            .filter_map(|find| find(self));
+            .filter_map(|find| find(self))
+            .chain(false_partial(self.me, &self.name, self));
         let shared = [unconfirmed_time, clock_skew, round_trip::problem, voters, secrets, login_roles, mounts, restore];
         (self.readiness.iter().cloned())
             .chain(own.map(|problem| problem.on(self.me, &self.name)))
@@ -173,11 +175,20 @@ fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
         vitals.ecdsa.banned.contains(&peer.id).then(|| {
             failure(Condition::MemberBanned, format!("{name} failed a check of ECDSA signing, so {me} has banned it"))
         }),
+        false_partial(peer.id, name, vitals),
         vitals.ecdsa.unpaired.contains(&peer.id).then(|| {
             Problem::new(Condition::PairingFails, format!("the set-up for ECDSA between {me} and {name} keeps failing"))
         }),
     ];
     all.into_iter().flatten().map(|problem| problem.on(peer.id, name)).collect()
+}
+
+/// A coordinator can also find its own partial signature false.
+fn false_partial(holder: NodeId, name: &str, vitals: &Vitals) -> Option<Problem> {
+    vitals.rsa_suspects.contains(&holder).then(|| {
+        let detail = format!("{name} gave an RSA partial signature that contradicts those of other holders");
+        Problem::new(Condition::FalsePartial, detail)
+    })
 }
 
 fn leaked_shares(Departed { id, name, leaked, open, keys }: &Departed) -> Problem {

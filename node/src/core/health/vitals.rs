@@ -29,7 +29,7 @@ use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::disk::DiskHealth;
 use crate::core::holder::Holder;
 use crate::core::holder::blames::Blames;
-use crate::core::holder::multiparty::{EcdsaHealth, MultipartySigner};
+use crate::core::holder::multiparty::{EcdsaHealth, MultipartyCoordinator, MultipartySigner};
 use crate::core::holder::shares::ShareStore;
 use crate::core::lock;
 use crate::core::types::{Platform, Surroundings as _};
@@ -117,6 +117,8 @@ pub(crate) struct Vitals {
     /// The keys whose shares this node cannot unseal.
     pub(super) unreadable: BTreeSet<Name>,
     pub(super) ecdsa: EcdsaHealth,
+    /// The holders whose RSA partial signatures have recently contradicted a valid signature.
+    pub(super) rsa_suspects: BTreeSet<NodeId>,
     pub(super) keys: KeyHealth,
 }
 
@@ -161,6 +163,7 @@ pub(crate) struct VitalsReader<P: Platform> {
     blames: Arc<Blames<P::Store>>,
     shares: Arc<ShareStore<P>>,
     multiparty: Arc<MultipartySigner<P>>,
+    coordinator: Arc<MultipartyCoordinator<P>>,
     inventory: Arc<KeyInventory<P>>,
     capacities: Arc<Capacities<P>>,
     readiness: Arc<Readiness<P>>,
@@ -189,6 +192,7 @@ impl<P: Platform> VitalsReader<P> {
             blames,
             shares,
             multiparty: Arc::clone(&holder.multiparty),
+            coordinator: Arc::clone(&holder.multiparty_coordinator),
             inventory,
             capacities,
             readiness,
@@ -269,6 +273,7 @@ impl<P: Platform> VitalsReader<P> {
                 lease: Freshness { age_ms, staleness_ms, not_fresh },
                 unreadable: BTreeSet::new(),
                 ecdsa: EcdsaHealth { worn: BTreeSet::new(), ..self.multiparty.health() },
+                rsa_suspects: self.coordinator.rsa_suspects(),
                 keys: KeyHealth::default(),
             })
         };
@@ -408,6 +413,7 @@ pub(crate) mod tests {
             lease: Freshness { age_ms: Some(250), staleness_ms: Some(1_000), not_fresh: None },
             unreadable: BTreeSet::new(),
             ecdsa: EcdsaHealth::default(),
+            rsa_suspects: BTreeSet::new(),
             keys: KeyHealth { margins: vec![margin("release", 1)], ..KeyHealth::default() },
         }
     }

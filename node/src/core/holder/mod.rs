@@ -41,7 +41,7 @@ use super::consensus::Consensus;
 use super::types::{Platform, Vault};
 
 /// How long this node catches up with the log before it refuses or retries a request.
-const CATCH_UP: Duration = Duration::from_millis(800);
+pub(super) const CATCH_UP: Duration = Duration::from_millis(800);
 
 /// Checks what a member asks the log key to sign against this node's own history.
 pub(crate) trait StatementCheck: Send + Sync {
@@ -60,7 +60,7 @@ pub(crate) struct Holder<P: Platform> {
     pub(crate) coordinator: Arc<SigningCoordinator<P>>,
     pub(crate) evaluations: Arc<Evaluations<P>>,
     pub(crate) multiparty: Arc<MultipartySigner<P>>,
-    pub(crate) multiparty_coordinator: MultipartyCoordinator<P>,
+    pub(crate) multiparty_coordinator: Arc<MultipartyCoordinator<P>>,
 }
 
 impl<P: Platform> Holder<P> {
@@ -93,7 +93,7 @@ impl<P: Platform> Holder<P> {
         let coordinator = SigningCoordinator::new(consensus, signer.clone(), pool.clone(), shared.clone());
         let evaluations = Evaluations::new(consensus, signer.clone(), shared.clone());
         let multiparty = MultipartySigner::open(consensus, signer.clone())?;
-        let multiparty_coordinator = MultipartyCoordinator::new(consensus, multiparty.clone(), shared);
+        let multiparty_coordinator = Arc::new(MultipartyCoordinator::new(consensus, multiparty.clone(), shared));
         Ok(Self {
             frost,
             blames,

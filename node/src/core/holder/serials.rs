@@ -49,6 +49,11 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    /// Whether it has serials, as it does under a use limit.
+    pub(super) const fn has_serials(&self) -> bool {
+        self.serials.is_some()
+    }
+
     /// A session id that carries its first serial, if it has any.
     pub(super) fn session(&self, random: [u8; 16]) -> SigningSession {
         match (random, &self.serials) {

@@ -1,9 +1,11 @@
 //! Threshold RSA signatures, after Shoup (`docs/spec/rsa.md`). Each signer raises the padded
 //! digests to its share, and the coordinator combines the results.
 
+pub(crate) mod partials;
+
 use super::Contribution;
 use crate::base::error::{ErrorCode, Refusal};
-use crate::base::id::NodeId;
+use crate::base::id::{NodeId, Threshold};
 use crate::base::wire::{Bytes, decode, encode};
 use crate::command::request::VerifiedRequest;
 use crate::crypto::hash::hash64;
@@ -30,6 +32,7 @@ pub struct RsaJob {
     modulus: Modulus,
     share_bits: u32,
     roster: Vec<NodeId>,
+    threshold: Threshold,
     padded: Vec<Element>,
 }
 
@@ -70,7 +73,13 @@ impl RsaJob {
             modulus.decode(&scheme.encode(&digest, salt, modulus.bits())?)
         };
         let padded = (0..=u8::MAX).zip(messages).map(pad).collect::<Result<_, _>>()?;
-        Ok(Self { modulus, share_bits: sharing.share_bits, roster: core.roster.clone(), padded })
+        Ok(Self {
+            modulus,
+            share_bits: sharing.share_bits,
+            roster: core.roster.clone(),
+            threshold: core.threshold,
+            padded,
+        })
     }
 
     /// The work of one signer, in partial signatures of RSA-2048.
@@ -157,9 +166,9 @@ mod tests {
     use crate::sharing::rsa::tests::Shared;
     use crate::testing::{CLUSTER, identity, node};
 
-    const MESSAGE: &[u8] = b"message";
+    pub(super) const MESSAGE: &[u8] = b"message";
 
-    fn request(scheme: &str, payload_type: &str, id: u8) -> VerifiedRequest {
+    pub(super) fn request(scheme: &str, payload_type: &str, id: u8) -> VerifiedRequest {
         let body = RequestBody {
             key: Some(crate::id::KeyId::from_bytes([1; 32])),
             request_id: RequestId::from_bytes([id; 16]),
@@ -172,7 +181,7 @@ mod tests {
         SignedRequest::sign(&body, &identity(100)).verify(&CLUSTER).unwrap()
     }
 
-    fn contributions(job: &RsaJob, shared: &Shared, signers: &[u16]) -> Vec<(NodeId, Bytes)> {
+    pub(super) fn contributions(job: &RsaJob, shared: &Shared, signers: &[u16]) -> Vec<(NodeId, Bytes)> {
         let contribute =
             |number: &u16| (node(*number), Bytes(job.contribute(&shared.shares[&node(*number)]).unwrap().0));
         signers.iter().map(contribute).collect()
@@ -213,6 +222,24 @@ mod tests {
         let padded = RsaScheme::default().encode(&RsaScheme::default().digest(MESSAGE), &[], 4096).unwrap();
         let expected = Modulus::secret_power(&modulus.decode(&padded).unwrap(), &exponent, 4096).unwrap();
         assert_eq!(signature, modulus.encode(&expected));
+    }
+
+    mod constant_time {
+        use super::*;
+        use crate::crypto::secrecy::testing::{classify, sent, without_leaks};
+
+        #[test]
+        fn holders_give_partial_signatures() {
+            let shared = Shared::import(0, &[1, 2], 2).reshare(&[1, 2], 2);
+            let job =
+                RsaJob::new(&shared.core, &request("pss-sha256", payload::RAW, 1), &[Bytes(MESSAGE.to_vec())]).unwrap();
+            let contribute = |(node, share): (&NodeId, &ShareSecret)| {
+                let bytes = share.integer().unwrap().to_bytes();
+                classify(&bytes[..]);
+                (*node, Bytes(sent(&job.contribute(&Integer::from_bytes(&bytes).unwrap().into()).unwrap().0)))
+            };
+            without_leaks(|| assert!(job.combine(&Vec::from_iter(shared.shares.iter().map(contribute))).is_ok()));
+        }
     }
 
     #[test]

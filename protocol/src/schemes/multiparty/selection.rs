@@ -17,7 +17,7 @@ use crate::schemes::sign::coordinator::Shortfall;
 
 /// How many signer sets one request tries.
 const ATTEMPTS: usize = 8;
-/// The same for RSA, whose attempts are cheap. That is enough to avoid one cheater in any roster.
+/// The same for RSA, whose attempts are cheap. That is enough to ask every holder of any roster.
 const RSA_ATTEMPTS: usize = limits::ROSTER_NODES;
 
 /// What the coordinator does next.
@@ -67,8 +67,10 @@ pub struct Selection {
     pairs: BTreeMap<NodeId, Pairs>,
     /// Holders that failed, each with its refusal if it answered.
     failed: BTreeMap<NodeId, Option<Refusal>>,
-    /// Signers that were silent when their session failed.
-    silent: BTreeSet<NodeId>,
+    /// Holders that are asked last.
+    demoted: BTreeSet<NodeId>,
+    /// The holders whose RSA partial signatures the coordinator has.
+    contributors: BTreeSet<NodeId>,
     tried: BTreeSet<Signers>,
     /// The sets that failed this coordinator's recent requests.
     failed_before: BTreeSet<Signers>,
@@ -86,7 +88,8 @@ impl Selection {
             available: BTreeMap::new(),
             pairs: BTreeMap::new(),
             failed: BTreeMap::new(),
-            silent: BTreeSet::new(),
+            demoted: BTreeSet::new(),
+            contributors: BTreeSet::new(),
             tried: BTreeSet::new(),
             failed_before,
         }
@@ -140,9 +143,16 @@ impl Selection {
         self.failed.insert(node, refusal);
     }
 
-    /// A signer was silent when its session failed. It may have been waiting for a cheater, so it stays a candidate.
+    /// A signer was silent when its session failed, or is suspected of cheating. Another one may be at fault, so it stays a
+    /// candidate.
     pub fn demote(&mut self, node: NodeId) {
-        self.silent.insert(node);
+        self.demoted.insert(node);
+    }
+
+    /// A holder gave its RSA partial signatures. Every later set has a holder that has not. Not part of the public API.
+    #[doc(hidden)]
+    pub fn contributed(&mut self, node: NodeId) {
+        self.contributors.insert(node);
     }
 
     /// Whether a threshold of holders has answered.
@@ -197,12 +207,25 @@ impl Selection {
             // A member that denies having any set-up must not cause endless set-ups of its sets.
             let was_set_up = self.reports(set).any(|report| report.setup.is_some());
             let places: usize = set.iter().filter_map(|node| self.preference.iter().position(|at| at == node)).sum();
-            let silent = set.iter().filter(|node| self.silent.contains(node)).count();
+            let demoted = set.iter().filter(|node| self.demoted.contains(node)).count();
             // A Paillier set-up takes far longer than a timeout.
-            let silent = if self.preparation == Preparation::Paillier { 0 } else { silent };
-            (is_stuck, silent, self.has_failed(set), !is_ready, suspects, !is_running, was_set_up, places)
+            let demoted = if self.preparation == Preparation::Paillier { 0 } else { demoted };
+            let contributors = set.iter().filter(|node| self.contributors.contains(node)).count();
+            (
+                is_stuck,
+                demoted,
+                self.has_failed(set),
+                !is_ready,
+                suspects,
+                contributors,
+                !is_running,
+                was_set_up,
+                places,
+            )
         };
-        sets.iter().filter(|set| !self.tried.contains(*set) && self.bans(set).next().is_none()).min_by_key(rank)
+        let is_new =
+            |set: &Signers| !self.tried.contains(set) && !set.iter().all(|node| self.contributors.contains(node));
+        sets.iter().filter(|set| is_new(set) && self.bans(set).next().is_none()).min_by_key(rank)
     }
 
     fn is_ready(&self, set: &Signers) -> bool {
@@ -263,7 +286,7 @@ fn pairs(nodes: &[NodeId]) -> impl Iterator<Item = [NodeId; 2]> {
 }
 
 /// Every subset of a size, in lexicographic order. A roster has at most 6,435.
-fn subsets(nodes: &[NodeId], size: usize) -> Vec<Signers> {
+pub(super) fn subsets(nodes: &[NodeId], size: usize) -> Vec<Signers> {
     match nodes.split_first() {
         _ if size == 0 => vec![Vec::new()],
         Some((first, rest)) if nodes.len() >= size => {

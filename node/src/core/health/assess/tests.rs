@@ -75,6 +75,7 @@ fn provoked(condition: Condition) -> Vitals {
         MemberEquivocated => peer.equivocated_at = Some(7),
         MemberDiverged => peer.diverged_at = Some(7),
         MemberBanned => vitals.ecdsa.banned = [peer.id].into(),
+        FalsePartial => vitals.rsa_suspects = [peer.id].into(),
         PairingFails => vitals.ecdsa.unpaired = [peer.id].into(),
         SharesWorn => vitals.ecdsa.worn = [key()].into(),
         SharesLeaked => {
@@ -122,6 +123,13 @@ fn a_healthy_node_has_no_problem() {
         })
         .is_empty()
     );
+}
+
+#[test]
+fn a_coordinator_reports_its_own_false_partial_signature() {
+    let vitals = Vitals { rsa_suspects: [node(1)].into(), ..healthy() };
+    let problems = Vec::from_iter(vitals.problems().into_iter().map(|problem| (problem.condition, problem.node)));
+    assert_eq!(problems, [(Condition::FalsePartial, Some(vitals.me))]);
 }
 
 #[test]

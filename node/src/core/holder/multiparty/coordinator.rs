@@ -1,5 +1,7 @@
 //! This node as a coordinator: it probes the holders, asks a set of them to sign, and tries other sets if that fails.
 
+mod rsa;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use symbolon_protocol::contribute::Standing;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::Multiparty;
-use symbolon_protocol::internal::session::RsaJob;
+use symbolon_protocol::internal::session::{Partials, RsaJob};
 use symbolon_protocol::multiparty::paillier::PRIMES;
 use symbolon_protocol::multiparty::{self, Answer, Call, Choice, PROGRESS, Selection, Task};
 use symbolon_protocol::peer::PeerCall;
@@ -24,7 +26,6 @@ use symbolon_protocol::suite::{TaprootTweak, VerifyingKey};
 use symbolon_protocol::wire::{Bytes, encode};
 
 use super::recent::{FAILURE_MS, RecentSets};
-use super::sessions::WATCH;
 use super::signer::MultipartySigner;
 use crate::core::conditions::listed;
 use crate::core::consensus::{Consensus, Members, Peers};
@@ -71,6 +72,8 @@ pub(crate) struct MultipartyCoordinator<P: Platform> {
     shared: Arc<Coordination<P>>,
     /// The sets whose last session failed without a refusal that explains it.
     failures: RecentSets,
+    /// The holders whose RSA partial signatures contradicted a valid signature, each as a set of one.
+    suspects: RecentSets,
 }
 
 impl<P: Platform> MultipartyCoordinator<P> {
@@ -80,7 +83,7 @@ impl<P: Platform> MultipartyCoordinator<P> {
         shared: Arc<Coordination<P>>,
     ) -> Self {
         let Consensus { cx, members, peers, .. } = consensus.clone();
-        Self { cx, members, peers, signer, shared, failures: RecentSets::default() }
+        Self { cx, members, peers, signer, shared, failures: RecentSets::default(), suspects: RecentSets::default() }
     }
 
     /// Coordinates a verified request.
@@ -121,6 +124,11 @@ impl<P: Platform> MultipartyCoordinator<P> {
         let preference = if matches!(job.protocol, Multiparty::Cggmp24(_)) { Vec::new() } else { holders };
         let mut selection =
             Selection::new(Arc::clone(job.core), self.failures.at(self.cx.boot_ms())).using(job.protocol, preference);
+        let mut partials = None;
+        if job.protocol == Multiparty::Rsa {
+            partials = Some(Partials::new(RsaJob::new(job.core, &job.caller.request, job.messages)?));
+            self.rsa_suspects().into_iter().for_each(|node| selection.demote(node));
+        }
         self.await_threshold(&mut probes, &mut selection).await;
         loop {
             match selection.choose() {
@@ -128,11 +136,12 @@ impl<P: Platform> MultipartyCoordinator<P> {
                     // Only now, so that waiting for a set-up uses up no serials.
                     let assigned = self.shared.assign_serials(&job.caller.request, standing, claim).await;
                     assigned.map_err(|refusal| self.shared.turn_down(job.caller, job.request, refusal))?;
-                    let signed = match job.protocol {
-                        Multiparty::Rsa => self.combine(job, (&holders, claim), &mut selection).await?,
-                        _ => self.sign(job, (&holders, claim), &mut selection).await,
+                    let signed = match &mut partials {
+                        Some(partials) => (self.collect(job, &holders, claim, &mut selection, partials).await?)
+                            .map(|combined| (combined.signatures, combined.signers)),
+                        None => self.sign(job, (&holders, claim), &mut selection).await.map(|all| (all, holders)),
                     };
-                    if let Some(signatures) = signed {
+                    if let Some((signatures, holders)) = signed {
                         let attempts = u32::try_from(selection.attempts()).unwrap_or(u32::MAX);
                         return Ok(Signatures { signatures, core: Arc::clone(job.core), holders, attempts });
                     }
@@ -239,53 +248,6 @@ impl<P: Platform> MultipartyCoordinator<P> {
         }
         self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
         None
-    }
-
-    /// Combines the partial signatures of all signers, unless one fails or cheats.
-    async fn combine(
-        &self,
-        job: &Job<'_>,
-        (signers, claim): (&[NodeId], &Claim),
-        selection: &mut Selection,
-    ) -> Result<Option<Vec<Bytes>>, Refusal> {
-        let rsa = RsaJob::new(job.core, &job.caller.request, job.messages)?;
-        let timeout = self.cx.round_trips.extend(job.protocol.session_timeout(signers.len()), 1);
-        let mut answers = self.ask(job, signers, (selection.task(signers, job.messages), claim), timeout);
-        let mut partials = Vec::new();
-        let mut awaited = signers.to_vec();
-        let mut is_refused = false;
-        while !awaited.is_empty() {
-            let lost = || awaited.iter().find(|node| !self.peers.is_reachable(**node)).map(|node| (*node, None));
-            let Some((node, answer)) = P::timeout(WATCH, answers.next()).await.unwrap_or_else(|_| lost()) else {
-                continue;
-            };
-            awaited.retain(|other| *other != node);
-            match answer {
-                Some(Answer::Partials(bytes)) => partials.push((node, bytes)),
-                // Under a use limit, it has waited for another signer in vain.
-                Some(Answer::Refused(refusal)) if refusal.code == ErrorCode::PeerMisbehaved => {}
-                Some(Answer::Refused(refusal)) => {
-                    selection.exclude(node, Some(refusal));
-                    is_refused = true;
-                }
-                _ => selection.exclude(node, None),
-            }
-        }
-        if partials.len() < signers.len() {
-            if !is_refused {
-                self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
-            }
-            return Ok(None);
-        }
-        let signatures = self.cx.compute_rsa(move || rsa.combine(&partials)).await?;
-        if let Err(cause) = &signatures {
-            let signers_named = listed(signers.iter().map(|node| self.members.name_of(*node)));
-            tracing::warn!(key = %job.core.name, signers = %signers_named, %cause, "a partial signature is invalid");
-            self.failures.insert(signers, self.cx.boot_ms() + FAILURE_MS);
-        } else {
-            self.failures.remove(signers);
-        }
-        Ok(signatures.ok())
     }
 
     /// Gives a task to holders.
