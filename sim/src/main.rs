@@ -1,12 +1,13 @@
 //! `sim`: replays one seed exactly, or looks for seeds that break an invariant.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Parser, ValueEnum};
 use sim::bugs::{BUGS, Bug};
-use sim::level_b::scenario::{SCENARIOS, SEEDS, Scenario};
+use sim::level_b::scenario::{SCENARIOS, Scenario};
 use sim::matrix;
 use sim::options::Options;
 use sim::shrink::shrink;
@@ -57,8 +58,24 @@ struct Arguments {
     #[arg(long, value_enum, default_value = "a")]
     level: Level,
     /// Plays seeds of one scenario of level b only.
-    #[arg(long, value_parser = scenario, requires = "seeds")]
+    #[arg(long, value_parser = scenario, conflicts_with_all = ["seed", "options", "matrix"])]
     scenario: Option<Scenario>,
+}
+
+impl Arguments {
+    /// Where a sweep begins: at --from, at `default` with --seeds, and otherwise where no earlier sweep has been.
+    fn first_seed(&self, default: u64) -> u64 {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        self.from.unwrap_or(if self.seeds.is_some() { default } else { since.saturating_mul(100_000) })
+    }
+
+    fn seeds_from(&self, first: u64) -> Range<u64> {
+        first..first.saturating_add(self.seeds.unwrap_or(u64::MAX))
+    }
+
+    fn has_time(&self, begun: Instant) -> bool {
+        self.minutes.is_none_or(|minutes| begun.elapsed() < Duration::from_secs(minutes.saturating_mul(60)))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -127,20 +144,21 @@ fn replay_b(out: &mut impl Write, seed: u64, is_traced: bool) -> io::Result<u8> 
 }
 
 fn play_b(out: &mut impl Write, arguments: &Arguments) -> io::Result<u8> {
-    let Some(count) = arguments.seeds else {
-        return writeln!(io::stderr(), "level b runs --seed N, or --seeds N of each scenario").map(|()| 2);
-    };
-    let from = arguments.from.unwrap_or(0);
+    if arguments.options.is_some() {
+        return writeln!(io::stderr(), "level b runs --seed N, --seeds N of each scenario, or --minutes N").map(|()| 2);
+    }
     let scenarios = match arguments.scenario {
         Some(one) => vec![one],
         None => SCENARIOS.into_iter().filter(|scenario| scenario.fails_with().is_none()).collect(),
     };
-    let numbers = from..from.saturating_add(count.min(SEEDS));
-    let seeds: Vec<u64> =
-        numbers.flat_map(|number| scenarios.iter().map(move |scenario| scenario.seed(number))).collect();
+    let first = arguments.first_seed(0);
+    writeln!(out, "from number {first} of each scenario")?;
     let begun = Instant::now();
+    let seeds = arguments.seeds_from(first).flat_map(|number| scenarios.iter().map(move |one| one.seed(number)));
+    let mut count = 0;
     let mut failed = 0;
-    level_b::many::play(&seeds, |seed, played| {
+    level_b::many::play(seeds.take_while(|_| arguments.has_time(begun)), |seed, played| {
+        count += 1;
         let Err(why) = played else { return Ok(()) };
         failed += 1;
         writeln!(out, "seed {seed} FAILED: {why}")?;
@@ -148,7 +166,7 @@ fn play_b(out: &mut impl Write, arguments: &Arguments) -> io::Result<u8> {
         if why.contains("replay:") { Ok(()) } else { writeln!(out, "  replay: {}", level_b::replay(seed)) }
     })?;
     let seconds = begun.elapsed().as_secs();
-    writeln!(out, "{} seeds of level b, {failed} failed; {seconds} s on the clock", seeds.len())?;
+    writeln!(out, "{count} seeds of level b, {failed} failed; {seconds} s on the clock")?;
     Ok(if failed == 0 { 0 } else { OTHER })
 }
 
@@ -194,14 +212,10 @@ fn replay_a(out: &mut impl Write, options: Options, arguments: &Arguments) -> io
 }
 
 fn search(out: &mut impl Write, arguments: &Arguments) -> io::Result<u8> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let unheard_of = if arguments.seeds.is_some() { 1 } else { since.saturating_mul(100_000) };
-    let first = arguments.from.unwrap_or(unheard_of);
-    let end = arguments.seeds.map(|seeds| first.saturating_add(seeds));
-    let time = arguments.minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60)));
+    let first = arguments.first_seed(1);
     writeln!(out, "from seed {first}")?;
     let begun = Instant::now();
-    let seeds = (first..end.unwrap_or(u64::MAX)).take_while(|_| time.is_none_or(|time| begun.elapsed() < time));
+    let seeds = arguments.seeds_from(first).take_while(|_| arguments.has_time(begun));
     let mut sweep = Sweep::default();
     let mut told = Ok(());
     each(seeds.map(Options::draw), arguments.bug, |report| {

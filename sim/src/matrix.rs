@@ -115,6 +115,12 @@ const PROMISES: &[Promise] = &[
     scenario("co-signer: every session has fresh nonces", Scenario::StuckSessionEntropy),
     scenario("co-signer: gets nothing after a failed check of ECDSA", Scenario::ForgetsBans),
     scenario("co-signer: gets nothing after a revocation is enforced", Scenario::LostRevocation),
+    scenario("nodes: they never see an imported key", Scenario::LeaksWholeKey),
+    scenario("dealer: no false RSA dealing is used", Scenario::TrustsDealer),
+    scenario("client: a deleted key answers nobody", Scenario::LostDeletion),
+    scenario("stolen disk: no earlier image yields a share of a deleted key", Scenario::KeepsSlots),
+    scenario("backup: no data depends on a version without one", Scenario::EarlyPromotion),
+    scenario("backup: all that was reported as written is restored", Scenario::StaleFolder),
 ];
 
 /// A line of the matrix as it came out.

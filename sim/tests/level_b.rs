@@ -71,12 +71,21 @@ fn succeeds(scenario: Scenario, seeds: u64) {
 #[test]
 fn a_seed_names_its_scenario() {
     for scenario in SCENARIOS {
-        for number in [0, 1, 999] {
+        for number in [0, 1, 999, 1_000, 180_000_000_000_000, u64::MAX] {
             assert_eq!(Scenario::of(scenario.seed(number)), scenario);
         }
     }
+    assert_eq!([999, 1_000].map(|number| Scenario::Upgrade.seed(number)), [1_999, 1_001_000]);
     assert_eq!(Scenario::of(7), Scenario::Story);
     assert_eq!(Scenario::of(u64::MAX), Scenario::Story);
+}
+
+#[test]
+fn seeds_of_level_b_that_once_failed_succeed() {
+    let seeds = include_str!("corpus-b.txt").lines().filter(|line| !line.starts_with('#'));
+    for seed in seeds.map(|line| line.split(' ').next().unwrap().parse().unwrap()) {
+        play(seed).hash();
+    }
 }
 
 #[test]
@@ -200,6 +209,36 @@ fn a_staged_version_serves_nothing_until_it_is_written() {
 #[test]
 fn a_lost_cluster_is_restored_from_its_backup_folder() {
     succeeds(Scenario::Restore, 0);
+}
+
+#[test]
+fn an_imported_key_is_whole_on_no_node() {
+    succeeds(Scenario::Import, 0);
+}
+
+#[test]
+fn bugs_around_import_deletion_staging_and_restore_are_found() {
+    use Scenario::{EarlyPromotion, KeepsSlots, LeaksWholeKey, LostDeletion, StaleFolder};
+    for scenario in [LeaksWholeKey, LostDeletion, KeepsSlots, EarlyPromotion, StaleFolder] {
+        is_caught(scenario, 1);
+    }
+}
+
+/// One seed has a use limit.
+#[test]
+fn false_partial_signatures_fail_no_request_and_get_their_sender_named() {
+    for played in [0, 1].map(|number| play(Scenario::RsaCheaters.seed(number))) {
+        played.hash();
+    }
+}
+
+/// One seed has a false offset, the other false subshares.
+#[test]
+fn a_false_rsa_dealing_is_left_out() {
+    for played in [0, 1].map(|number| play(Scenario::RsaDealer.seed(number))) {
+        played.hash();
+    }
+    is_caught(Scenario::TrustsDealer, 1);
 }
 
 /// ECDSA is played twice, because it takes its randomness from the operating system.

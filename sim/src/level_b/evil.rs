@@ -1,9 +1,10 @@
 //! What evil nodes make of what their programs say and hear, over the real codec. `forks`: a leader that feeds two histories;
 //! `checkpoints`: one that forges checkpoints; `retired`: voters that left; `contributions`: holders and coordinators that falsify
-//! evaluations; `envelopes`: the same in envelopes.
+//! evaluations; `envelopes`: the same in envelopes; `dealers`: false RSA dealings.
 
 mod checkpoints;
 mod contributions;
+mod dealers;
 mod envelopes;
 mod forks;
 mod retired;
@@ -28,6 +29,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 
 pub(crate) use checkpoints::{Corrupts, Forgery, HandsOut, Offer};
 pub(crate) use contributions::{LIES, Liar, Lie};
+pub(crate) use dealers::{FalseDealer, Falsified, LateDealer, Voter};
 pub(crate) use envelopes::{ENVELOPE_LIES, EnvelopeLie};
 pub(crate) use forks::{Agrees, Face, Forks};
 pub(crate) use retired::{OldState, Vouches};

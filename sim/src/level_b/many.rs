@@ -9,11 +9,14 @@ use crate::sweep::in_parallel;
 ///
 /// # Errors
 /// When this program cannot be started again, or what `tell` says; then no further seed is begun.
-pub fn play(seeds: &[u64], mut tell: impl FnMut(u64, Result<String, String>) -> io::Result<()>) -> io::Result<()> {
+pub fn play(
+    seeds: impl Iterator<Item = u64> + Send,
+    mut tell: impl FnMut(u64, Result<String, String>) -> io::Result<()>,
+) -> io::Result<()> {
     let program = std::env::current_exe()?;
     let mut told = Ok(());
-    let play = |seed: &u64| (*seed, play_one(&program, *seed));
-    in_parallel(seeds.iter(), play, |(seed, played)| {
+    let play = |seed| (seed, play_one(&program, seed));
+    in_parallel(seeds, play, |(seed, played)| {
         if told.is_ok() {
             told = played.and_then(|played| tell(seed, played));
         }

@@ -1,4 +1,4 @@
-//! What is done. The seed decides that too: each scenario has a thousand seeds of its own.
+//! What is done. The seed decides that too: of each million seeds, a scenario has a thousand.
 
 mod archive;
 mod barrier;
@@ -20,6 +20,7 @@ mod restart;
 mod restore;
 mod retired;
 mod rights;
+mod rsa_cheaters;
 mod shares;
 mod slow_disks;
 mod spoilers;
@@ -40,8 +41,10 @@ use std::fmt;
 use super::evaluation::checks::{self, Bug};
 use crate::invariants::{NO_FALSE_BLAME, NONCE_ONCE, USAGE_FIRST};
 
-/// Seeds of each scenario.
-pub const SEEDS: u64 = 1_000;
+/// The consecutive seeds of one scenario.
+const SEEDS: u64 = 1_000;
+/// After this many seeds, the scenarios repeat.
+const PERIOD: u64 = 1_000_000;
 
 /// One row for each scenario: its name, the function that plays a seed, and for an injected fault the error that it must cause.
 macro_rules! scenarios {
@@ -176,11 +179,11 @@ scenarios! {
     /// Planted bug: as [`Scenario::Withdrawals`], but the clocks of the minority run at half speed.
     LongLeases("long-leases") => withdrawals::play(barrier::Clocks::HalfSpeed), fails with checks::WITHDRAWN;
     /// A key is deleted and undeleted while nodes crash and its shares move; another is erased while a holder is away.
-    Deletion("deletion") => deletion::play();
+    Deletion("deletion") => deletion::play(None);
     /// New versions wait for the backup service, which a holder misses.
-    Staging("staging") => staging::play();
+    Staging("staging") => staging::play(None);
     /// A backup service follows a cluster through crashes. The cluster is then lost, and restored from the folder.
-    Restore("restore") => restore::play();
+    Restore("restore") => restore::play(None);
     /// ECDSA, BIP-340 and hybrid keys sign through crashes, refreshes, a slow holder and a cheater, until they are revoked.
     Suites("suites") => suites::play(None);
     /// An RSA key is imported, signs through the same faults, and is healed and reshared.
@@ -210,20 +213,38 @@ scenarios! {
     ExposesPrfKeys("exposes-prf-keys") => post_quantum::play(Some(Bug::ExposesPrfKeys)), fails with checks::PRF_SEALED;
     /// Leaders hand over before they stop, also while they lose power or a link.
     Transfer("transfer") => transfer::play();
+    /// A key is imported while a holder crashes, after a holder has refused a share of another key.
+    Import("import") => import::play(None);
+    /// Planted bug: the importer puts the whole key into its request.
+    LeaksWholeKey("leaks-whole-key") => import::play(Some(Bug::LeaksWholeKey)), fails with "an imported key in a message";
+    /// Two of five holders give false RSA partial signatures.
+    RsaCheaters("rsa-cheaters") => rsa_cheaters::play_signers();
+    /// A dealer of an RSA key publishes a false offset, or sends false subshares.
+    RsaDealer("rsa-dealer") => rsa_cheaters::play_dealer(None);
+    /// Planted bug: holders acknowledge an RSA dealing without checking it.
+    TrustsDealer("trusts-dealer") => rsa_cheaters::play_dealer(Some(Bug::TrustsDealer)), fails with checks::DEALING_REJECTED;
+    /// Planted bug: a deletion is reported although nobody ordered it.
+    LostDeletion("lost-deletion") => deletion::play(Some(Bug::LostDeletion)), fails with checks::WITHDRAWN;
+    /// Planted bug: a holder keeps the key slots of the shares that it erases.
+    KeepsSlots("keeps-slots") => deletion::play(Some(Bug::KeepsSlots)), fails with "gives it with the key slots of today";
+    /// Planted bug: the backup service reports too few dealings as complete.
+    EarlyPromotion("early-promotion") => staging::play(Some(Bug::EarlyPromotion)), fails with checks::STAGED_UNUSED;
+    /// Planted bug: the backup service reports a state that it has not written.
+    StaleFolder("stale-folder") => restore::play(Some(Bug::StaleFolder)), fails with checks::RESTORED_WHOLE;
 }
 
 impl Scenario {
     /// The one of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
-        let number = usize::try_from(seed / SEEDS).unwrap_or(usize::MAX);
+        let number = usize::try_from(seed % PERIOD / SEEDS).unwrap_or(usize::MAX);
         SCENARIOS.get(number).copied().unwrap_or(Self::Story)
     }
 
-    /// One of its seeds, by number; they begin anew after [`SEEDS`].
+    /// One of its seeds, by number. Numbers below 10^16 give distinct seeds.
     #[must_use]
     pub const fn seed(self, number: u64) -> u64 {
-        self as u64 * SEEDS + number % SEEDS
+        number / SEEDS % (u64::MAX / PERIOD) * PERIOD + self as u64 * SEEDS + number % SEEDS
     }
 
     /// The one with a name.

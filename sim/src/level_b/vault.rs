@@ -24,6 +24,7 @@ pub(crate) struct SimVault {
     slots: Arc<Mutex<BTreeMap<[u8; 32], [u8; 32]>>>,
     hangs: Arc<AtomicBool>,
     exposes_prf_keys: Arc<AtomicBool>,
+    keeps_slots: Arc<AtomicBool>,
 }
 
 /// Splits bytes into two fields of 32; none when there are not 64.
@@ -52,6 +53,7 @@ impl SimVault {
             slots: Arc::new(Mutex::new(slots)),
             hangs: Arc::default(),
             exposes_prf_keys: Arc::default(),
+            keeps_slots: Arc::default(),
         })
     }
 
@@ -73,6 +75,11 @@ impl SimVault {
     /// A planted bug: from here on only the scalar of a share is encrypted.
     pub(crate) fn expose_prf_keys(&self) {
         self.exposes_prf_keys.store(true, Ordering::Relaxed);
+    }
+
+    /// A planted bug: from here on no slot is erased.
+    pub(crate) fn keep_slots(&self) {
+        self.keeps_slots.store(true, Ordering::Relaxed);
     }
 
     fn cover(&self, key: &[u8; 32], text: &[u8]) -> Vec<u8> {
@@ -109,7 +116,9 @@ impl Vault for SimVault {
 
     fn erase(&self, record: [u8; 32]) -> Result<(), String> {
         self.alive()?;
-        lock(&self.slots).remove(&record);
+        if !self.keeps_slots.load(Ordering::Relaxed) {
+            lock(&self.slots).remove(&record);
+        }
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The names of the checks on evaluations, and the planted bugs that show that each can fail.
+//! The names of the checks on data and its keys, and the planted bugs that show that each can fail.
 
 /// A ciphertext that a client obtained decrypts to its plaintext.
 pub(crate) const DECRYPTS: &str = "ciphertext-decrypts";
@@ -24,6 +24,12 @@ pub(crate) const NODES_BLIND: &str = "nodes-blind";
 pub(crate) const PRF_SEALED: &str = "prf-key-sealed";
 /// A post-quantum version is never served without its PRF values, and no later version of its key is classical.
 pub(crate) const NOT_STRIPPED: &str = "prf-key-not-stripped";
+/// No honest holder acknowledges a false dealing.
+pub(crate) const DEALING_REJECTED: &str = "false-dealing-rejected";
+/// A staged version encrypts nothing until its backup is complete.
+pub(crate) const STAGED_UNUSED: &str = "staged-unused";
+/// A restore gives back everything that the backup service has reported as written.
+pub(crate) const RESTORED_WHOLE: &str = "restored-whole";
 
 /// A bug in the simulated clients or their surroundings. Production code has no hooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,4 +49,10 @@ pub(crate) enum Bug {
     NeverAsksEveryone,
     LeaksReplyKey,
     ExposesPrfKeys,
+    LeaksWholeKey,
+    TrustsDealer,
+    LostDeletion,
+    KeepsSlots,
+    EarlyPromotion,
+    StaleFolder,
 }

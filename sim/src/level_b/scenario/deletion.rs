@@ -15,7 +15,7 @@ use super::keys::version_on;
 use super::world::World;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::{Shape, name};
-use crate::level_b::evaluation::checks::WITHDRAWN;
+use crate::level_b::evaluation::checks::{Bug, WITHDRAWN};
 use crate::level_b::evaluation::{Failure, Route};
 
 const VOTERS: u16 = 3;
@@ -23,8 +23,8 @@ const VOTERS: u16 = 3;
 const LONG_WAIT: Duration = Duration::from_secs(120);
 const SHORT_WAIT: Duration = Duration::from_secs(5);
 
-pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(bug).await?;
     let cluster = &world.cluster;
     let admin = world.admin();
     let mut archive = Archive::create(&world, 2, None).await?;
@@ -51,6 +51,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 
     let shares = cluster.shares()?.len();
     let away = world.any_member()?;
+    if bug == Some(Bug::KeepsSlots) {
+        cluster.node(world.any_except(&[away])?)?.vault.keep_slots();
+    }
     delete(&world, key, SHORT_WAIT).await?;
     let remains = cluster.crash(away).await?;
     sleep(SHORT_WAIT * 2).await;
@@ -71,7 +74,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 async fn delete(world: &DataWorld, key: KeyId, wait: Duration) -> Result<(), String> {
     let command =
         DeletionCommand::Delete { confirm: name(DERIVE_KEY)?, wait_ms: wait.as_secs() * 1_000, companion: None };
-    world.client.withdraw_by(world.any_member()?, &world.about(command, key, VersionSelector::All)).await?;
+    if !world.library().has(Bug::LostDeletion) {
+        world.client.withdraw_by(world.any_member()?, &world.about(command, key, VersionSelector::All)).await?;
+    }
     check_unusable(world, key).await
 }
 

@@ -11,7 +11,9 @@ use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::backup::{DELAY_MS, VersionId};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId, Threshold};
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::backup::{Chain, Dealings, Exposure, Increment, IncrementManifest, Offer, StateFile};
+use symbolon_protocol::internal::backup::{
+    Chain, Dealings, Exposure, Increment, IncrementManifest, Offer, Provenance, SavedState, StateFile,
+};
 use symbolon_protocol::request::{Action, BackupCommand, ServiceCommand, Setting};
 use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::decode;
@@ -19,6 +21,7 @@ use symbolon_protocol::wire::decode;
 use super::archive::{DataWorld, eventually};
 use crate::level_b::client::plan;
 use crate::level_b::cluster::{Cluster, name};
+use crate::level_b::evaluation::checks::Bug;
 
 const CUSTODIANS: [&str; 3] = ["alice", "bob", "carol"];
 
@@ -48,7 +51,7 @@ pub(super) struct Service<'a> {
     pub(super) custodians: Vec<Identity>,
     pub(super) custody: Custody,
     session: Digest,
-    pub(super) chain: Option<Chain>,
+    chain: Option<Chain>,
     /// The newest set of each version.
     pub(super) dealings: BTreeMap<VersionId, Dealings>,
 }
@@ -86,7 +89,9 @@ impl<'a> Service<'a> {
                 if self.dealings.get(&id).is_none_or(|set| !set.report().is_complete) {
                     let set = eventually(async || self.collect(id).await).await?;
                     set.verify(&self.world.client.followed(), &chain.state).map_err(|refusal| refusal.to_string())?;
-                    dealings.push(set.report());
+                    let mut report = set.report();
+                    report.is_complete |= self.world.library().has(Bug::EarlyPromotion);
+                    dealings.push(report);
                     self.dealings.insert(id, set);
                 }
             }
@@ -94,6 +99,12 @@ impl<'a> Service<'a> {
         let written = ServiceCommand::Written { session: self.session, through: chain.origin.index, dealings };
         self.chain = Some(chain);
         self.world.order(written, None).await.map(drop)
+    }
+
+    /// The state that its folder has now.
+    pub(super) fn saved_state(&self) -> Result<SavedState, String> {
+        let chain = self.chain.as_ref().ok_or("the folder is empty")?;
+        SavedState::of_increment(chain.origin, chain.state.clone(), Provenance::Folder).map_err(|e| e.to_string())
     }
 
     async fn read_state(&self) -> Result<StateFile, String> {

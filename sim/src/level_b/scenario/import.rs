@@ -1,13 +1,16 @@
-//! An importer that takes the steps of the real one, while a holder loses power.
+//! An importer that takes the steps of the real one, while a holder loses power. No node may see the whole key, or take a share
+//! of another.
 
 use std::collections::BTreeMap;
 
 use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::group::{Ed25519, Group as _};
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::internal::import::{Offer, WholeKey};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
-    Action, DeletionRules, ImportCommand, KeyPolicy, MessageDigest, Setting, SettingsCommand, Suite, VersionSelector,
+    Action, DeletionRules, ImportCommand, KeyPolicy, MessageDigest, RosterPlan, Setting, SettingsCommand, Suite,
+    VersionSelector,
 };
 use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use symbolon_protocol::wire::{Wire, decode, encode};
@@ -16,7 +19,8 @@ use super::archive::eventually;
 use super::keys::{epoch_on, until_healed};
 use super::world::World;
 use crate::level_b::client::plan;
-use crate::level_b::cluster::name;
+use crate::level_b::cluster::{Shape, name};
+use crate::level_b::evaluation::checks::Bug;
 
 const FIRST: KeyVersion = KeyVersion::FIRST;
 
@@ -30,20 +34,63 @@ pub(super) fn rsa_key() -> Result<WholeKey, String> {
     read().ok_or_else(|| "the RSA key is malformed".to_owned())
 }
 
+pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(3))?.start_for_data(bug).await?;
+    let holders = world.cluster.members();
+    let [scalar, other] = [(); 2].map(|()| Ed25519::reduce(&world.chance.bytes()).to_bytes());
+    let whole = |scalar| WholeKey::new(KeySuite::Ed25519, scalar).ok_or("a scalar is no key");
+    let key = whole(&scalar)?;
+    world.library().secrets.borrow_mut().add("an imported key", &scalar);
+    let attributes = bug.map(|_| ("key".to_owned(), hex::encode(scalar))).into_iter().collect();
+    let id = world.begin_import("release", &key, plan(holders.clone(), 2)?, attributes).await?;
+
+    world.cluster.settle().await?;
+    let deceived = world.any_member()?;
+    let foreign = eventually(async || world.deal_to(deceived, id, &whole(&other)?).await).await?;
+    if world.hand_over(deceived, id, &foreign).await.is_ok() {
+        return Err(format!("node {deceived} took a share of another key"));
+    }
+
+    // An importer that was interrupted delivers again, to a holder whose vote is in the log.
+    let follower = world.any_except(&[world.cluster.leader()?])?;
+    eventually(async || world.deliver(follower, id, &key).await).await?;
+    eventually(async || world.deliver(follower, id, &key).await).await?;
+
+    let certificate = world.finish_import("release", id, &key, &holders).await?;
+    if certificate.core.verifying_key().as_ref() != Some(key.public_key()) {
+        return Err("the imported key has another public key".to_owned());
+    }
+    for on in holders {
+        world.client.sign(on, &certificate, b"message").await?;
+    }
+    world.report(None).await
+}
+
 impl<K> World<K> {
-    /// Imports a 2-of-n key with these request attributes, and waits for its first refresh.
+    /// Imports a key with these request attributes, and waits for its first refresh.
     pub(super) async fn import(
         &self,
         called: &str,
         key: &WholeKey,
+        plan: RosterPlan,
         attributes: BTreeMap<String, String>,
     ) -> Result<KeyCertificate, String> {
+        let holders = plan.roster.clone();
+        let id = self.begin_import(called, key, plan, attributes).await?;
+        self.finish_import(called, id, key, &holders).await
+    }
+
+    async fn begin_import(
+        &self,
+        called: &str,
+        key: &WholeKey,
+        plan: RosterPlan,
+        attributes: BTreeMap<String, String>,
+    ) -> Result<KeyId, String> {
         let on = self.any_member()?;
-        let holders = self.cluster.members();
         let allow = SettingsCommand::Change { enable: [Setting::KeyImport].into(), disable: [].into() };
         self.client.change_by(on, "allow imports", || self.client.command(allow.clone().into())).await?;
         let name = name(called)?;
-        let plan = plan(holders.clone(), 2)?;
         let tags = BTreeMap::new();
         let policy = KeyPolicy::default();
         let begin = ImportCommand::Begin {
@@ -62,12 +109,21 @@ impl<K> World<K> {
             },
         };
         let request = self.client.signed(begin.into(), None, VersionSelector::Active, &[], attributes);
-        let Outcome::Generating { key: id, .. } =
-            self.client.change_by(on, "import", || request.clone()).await?.outcome
-        else {
-            return Err("the import did not begin".to_owned());
-        };
-        for (done, holder) in self.chance.shuffled(&holders).into_iter().enumerate() {
+        match self.client.change_by(on, "import", || request.clone()).await?.outcome {
+            Outcome::Generating { key, .. } => Ok(key),
+            _ => Err("the import did not begin".to_owned()),
+        }
+    }
+
+    async fn finish_import(
+        &self,
+        called: &str,
+        id: KeyId,
+        key: &WholeKey,
+        holders: &[NodeId],
+    ) -> Result<KeyCertificate, String> {
+        let on = self.any_member()?;
+        for (done, holder) in self.chance.shuffled(holders).into_iter().enumerate() {
             if done == 1 {
                 let victim = self.any_member()?;
                 self.cluster.restart(victim, self.cluster.crash(victim).await?).await?;
@@ -97,11 +153,19 @@ impl<K> World<K> {
         if epoch_on(&self.cluster, holder, &id)?.is_some() {
             return Ok(());
         }
+        self.hand_over(holder, id, &self.deal_to(holder, id, key).await?).await
+    }
+
+    /// The encoded delivery for a holder's offer.
+    async fn deal_to(&self, holder: NodeId, id: KeyId, key: &WholeKey) -> Result<Vec<u8>, String> {
         let offer: Offer = self.ask_holder(holder, (id, ImportCommand::Offer(FIRST)), &[]).await?;
         let dealt = key.deal(&offer.ceremony, &[(holder, &offer.key)], &mut self.chance.clone());
-        let bytes = encode(&dealt.and_then(|mut all| all.pop()).ok_or("the key cannot be split")?);
-        let deliver = ImportCommand::Deliver { version: FIRST, attachment: MessageDigest::of(&bytes).digest };
-        self.ask_holder(holder, (id, deliver), &bytes).await
+        Ok(encode(&dealt.and_then(|mut all| all.pop()).ok_or("the key cannot be split")?))
+    }
+
+    async fn hand_over(&self, holder: NodeId, id: KeyId, delivery: &[u8]) -> Result<(), String> {
+        let deliver = ImportCommand::Deliver { version: FIRST, attachment: MessageDigest::of(delivery).digest };
+        self.ask_holder(holder, (id, deliver), delivery).await
     }
 
     async fn ask_holder<T: Wire>(

@@ -62,5 +62,14 @@ pub(super) async fn until_reshared(cluster: &Cluster, on: NodeId, key: &KeyId) -
 }
 
 pub(super) async fn until_healed(cluster: &Cluster, key: &KeyId) -> Result<(), String> {
-    cluster.until("the whole roster to have a share", |cluster| is_healed(cluster, key)).await
+    let Err(why) = cluster.until("the whole roster to have a share", |cluster| is_healed(cluster, key)).await else {
+        return Ok(());
+    };
+    let version = version_on(cluster, cluster.leader()?, key)?;
+    let holders = version.core().map(|core| &core.holders);
+    let VersionRecord { roster, stale, attempts, .. } = &version;
+    let is_final = version.is_final();
+    Err(format!(
+        "{why}: roster {roster:?}, holders {holders:?}, stale {stale:?}, final {is_final}, attempts {attempts:?}"
+    ))
 }

@@ -7,7 +7,7 @@ use symbolon_protocol::backup::dealing::{Staged, Target};
 use symbolon_protocol::backup::handover::{Invitation, Terms};
 use symbolon_protocol::backup::plan::{Choice, Dealers};
 use symbolon_protocol::backup::{ATTRIBUTE, CHUNK_BYTES};
-use symbolon_protocol::internal::backup::{CustodianKey, Dealt, Provenance, SavedState, choose_state};
+use symbolon_protocol::internal::backup::{CustodianKey, Dealt, SavedState, choose_state};
 use symbolon_protocol::request::{MessageDigest, RestoreCommand, Setting};
 use symbolon_protocol::state::restore::view::RestoreView;
 use symbolon_protocol::wire::encode;
@@ -19,11 +19,12 @@ use super::import::rsa_key;
 use super::world::World;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
+use crate::level_b::evaluation::checks::{Bug, RESTORED_WHOLE};
 
 const VOTERS: u16 = 3;
 
-pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(bug).await?;
     let mut service = Service::start(&old).await?;
     let mut archive = Archive::create(&old, 2, None).await?;
     service.step().await?;
@@ -31,7 +32,9 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     // The first versions are classical, and the later ones are not.
     old.set(Setting::PostQuantum, true).await?;
     let keys: Vec<_> = archive.keys().into_iter().zip(KEY_NAMES).collect();
+    let mut earlier = None;
     for (key, name) in old.chance.shuffled(&keys) {
+        earlier = Some(service.saved_state()?);
         archive.put_secret(old.admin(), path(name)?).await?;
         stage(&old, key).await?;
         power_cycle(&old, &[old.any_member()?]).await?;
@@ -49,11 +52,12 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     old.cluster.crash_all(&old.cluster.members()).await?;
 
     let new = World::found(!seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    restore(&new, service).await?;
+    let state = earlier.filter(|_| bug == Some(Bug::StaleFolder)).unwrap_or(service.saved_state()?);
+    restore(&new, &service, state).await?;
     for name in KEY_NAMES {
         new.certify_all(name).await?;
     }
-    archive.check(new.admin()).await.map_err(|why| format!("after the restore: {why}"))?;
+    archive.check(new.admin()).await.map_err(|why| format!("{RESTORED_WHOLE}: {why}"))?;
     Ok(format!("{report}\n{}", new.report(None).await?))
 }
 
@@ -62,12 +66,12 @@ pub(super) async fn play_rsa(seed: u64) -> Result<String, String> {
     let old = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
     let mut service = Service::start(&old).await?;
     let inclusion = [(ATTRIBUTE.to_owned(), service.custody.digest().to_string())];
-    let imported = old.import("release", &rsa_key()?, inclusion.into()).await?;
+    let imported = old.import("release", &rsa_key()?, plan(old.cluster.members(), 2)?, inclusion.into()).await?;
     service.step().await?;
     old.cluster.crash_all(&old.cluster.members()).await?;
 
     let new = World::found(!seed, Shape::of(VOTERS))?.start_for_data(None).await?;
-    restore(&new, service).await?;
+    restore(&new, &service, service.saved_state()?).await?;
     let restored = new.certificate(new.any_member()?, "release").await?;
     if restored.core.verifying_key() != imported.core.verifying_key() {
         return Err("the restored key has another public key".to_owned());
@@ -77,11 +81,9 @@ pub(super) async fn play_rsa(seed: u64) -> Result<String, String> {
     new.cluster.report()
 }
 
-async fn restore(world: &DataWorld, mut service: Service<'_>) -> Result<(), String> {
-    let chain = service.chain.take().ok_or("the folder is empty")?;
-    let terms = Terms { source: chain.origin.cluster, roster: world.cluster.members(), threshold: None };
-    let dealt = deal(world, &service, &invite(world, terms).await?)?;
-    let state = SavedState::of_increment(chain.origin, chain.state, Provenance::Folder).map_err(|e| e.to_string())?;
+async fn restore(world: &DataWorld, service: &Service<'_>, state: SavedState) -> Result<(), String> {
+    let terms = Terms { source: state.origin.cluster, roster: world.cluster.members(), threshold: None };
+    let dealt = deal(world, service, &invite(world, terms).await?)?;
     let versions = service.dealings.keys().copied().collect();
     let (_, state, _) = choose_state(vec![(String::new(), state)], &versions).ok_or("there is no state")?;
     let target = load(world, &state).await?;

@@ -6,14 +6,15 @@ use symbolon_protocol::state::secrets::DEFAULT_KEY;
 
 use super::archive::{Archive, DataWorld, tenant};
 use super::ciphertexts::power_cycle;
-use super::escrow::{Service, stage};
+use super::escrow::{Service, stage, staged};
 use super::world::World;
 use crate::level_b::cluster::Shape;
+use crate::level_b::evaluation::checks::{Bug, STAGED_UNUSED};
 
 const VOTERS: u16 = 3;
 
-pub(super) async fn play(seed: u64) -> Result<String, String> {
-    let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(None).await?;
+pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(VOTERS))?.start_for_data(bug).await?;
     let cluster = &world.cluster;
     let mut service = Service::start(&world).await?;
     let mut archive = Archive::create(&world, 2, None).await?;
@@ -31,6 +32,10 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
     let away = world.any_member()?;
     let remains = cluster.take_down(away).await?;
     service.step().await?;
+    cluster.settle().await?;
+    if !cluster.all(|on, _| Ok(staged(cluster, on, &key)? == Some(next)))? {
+        return Err(format!("{STAGED_UNUSED}: the dealings of two holders promoted version {next}"));
+    }
     check_encrypts_under(&world, key, KeyVersion::FIRST).await?;
     cluster.restart(away, remains).await?;
     cluster.recover().await?;
@@ -45,6 +50,6 @@ pub(super) async fn play(seed: u64) -> Result<String, String> {
 async fn check_encrypts_under(world: &DataWorld, key: KeyId, expected: KeyVersion) -> Result<(), String> {
     match world.admin().encrypt(key, b"data", &tenant("any"), 0).await?.header.version {
         used if used == expected => Ok(()),
-        used => Err(format!("version {used} encrypted in place of version {expected}")),
+        used => Err(format!("{STAGED_UNUSED}: version {used} encrypted in place of version {expected}")),
     }
 }

@@ -82,7 +82,7 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
 
 pub(super) async fn play_rsa(seed: u64, bug: Option<Bug>) -> Result<String, String> {
     let world = World::found(seed, Shape::of(3))?.start().await?;
-    let key = world.import("release", &rsa_key()?, BTreeMap::new()).await?;
+    let key = world.import("release", &rsa_key()?, plan(world.cluster.members(), 2)?, BTreeMap::new()).await?;
     play_with(world.with_key(key), bug).await
 }
 
@@ -147,7 +147,7 @@ async fn create(world: World, suite: KeySuite) -> Result<Keyed, String> {
 
 /// Flips a bit in every session message after the opening. In ECDSA that fails the check of the OT extension.
 /// In RSA it flips a bit of its partial signature.
-struct Cheater;
+pub(super) struct Cheater;
 
 impl Deceit for Cheater {
     fn calls(&self, _: NodeId, _: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
@@ -208,12 +208,12 @@ impl Keyed {
         self.client.change(on, limit(None), key).await.map(drop)
     }
 
-    fn signing_request(&self) -> SignedRequest {
+    pub(super) fn signing_request(&self) -> SignedRequest {
         self.client.request(Action::Sign, Some(self.key.core.key), &[MESSAGE])
     }
 
     /// Asks one node once, verifies the signature, and returns the signers.
-    async fn ask(&self, on: NodeId, request: SignedRequest) -> Result<Result<Vec<NodeId>, Refusal>, String> {
+    pub(super) async fn ask(&self, on: NodeId, request: SignedRequest) -> Result<Result<Vec<NodeId>, Refusal>, String> {
         let disk = self.cluster.node(on)?.store;
         let sent = request.clone();
         let asked = |core: SimCore| async move { core.coordinate_multiparty(sent, &[Bytes(MESSAGE.to_vec())]).await };
@@ -231,7 +231,7 @@ impl Keyed {
         }
     }
 
-    async fn signers_through(&self, on: NodeId) -> Result<Vec<NodeId>, String> {
+    pub(super) async fn signers_through(&self, on: NodeId) -> Result<Vec<NodeId>, String> {
         let signed = self.client.retry(async || self.ask(on, self.signing_request()).await).await?;
         signed.map_err(|refusal| format!("nothing was signed through node {on}: {refusal}"))
     }

@@ -1,0 +1,121 @@
+//! Holders of an RSA key that cheat: with false partial signatures, and with false dealings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::redistribute::Dealings;
+use symbolon_protocol::request::{Action, KeyPolicy};
+use symbolon_protocol::schema::replicated;
+use symbolon_protocol::state::operation_id;
+use symbolon_protocol::state::records::OperationRecord;
+use symbolon_protocol::table::read;
+
+use super::import::rsa_key;
+use super::keys::{epoch_on, until_healed};
+use super::suites::Cheater;
+use super::world::{Keyed, World};
+use crate::invariants::NO_FALSE_BLAME;
+use crate::level_b::client::plan;
+use crate::level_b::cluster::Shape;
+use crate::level_b::evaluation::checks::{Bug, DEALING_REJECTED, LIAR_EXCLUDED};
+use crate::level_b::evil::{FalseDealer, Falsified, LateDealer, Voter};
+
+/// A coordinator draws its first signers at random, and avoids both cheaters one time in four.
+const REQUESTS: usize = 24;
+
+/// Every request to a 3-of-5 key succeeds at its first try, and only cheaters are named. Odd seeds have a use limit.
+pub(super) async fn play_signers(seed: u64) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(5))?.start().await?;
+    let members = world.cluster.members();
+    let key = world.import("release", &rsa_key()?, plan(members.clone(), 3)?, BTreeMap::new()).await?;
+    let world = world.with_key(key);
+    // A lost answer would make an honest holder a third faulty one.
+    world.cluster.network.lose(0);
+    let on = world.any_member()?;
+    if seed % 2 == 1 {
+        let policy = KeyPolicy { uses: Some(100_000), ..KeyPolicy::default() };
+        world.client.change(on, Action::SetKeyPolicy { policy }, Some(world.key.core.key)).await?;
+    }
+    world.cluster.recover().await?;
+    world.signers_through(on).await?;
+
+    let cheaters = BTreeSet::from_iter(world.chance.shuffled(&world.cluster.others(&[on])).into_iter().take(2));
+    cheaters.iter().for_each(|cheater| world.cluster.network.deceive(*cheater, Arc::new(Cheater)));
+    for _ in 0..REQUESTS {
+        let signers = world.ask(on, world.signing_request()).await?;
+        signers.map_err(|refusal| format!("{LIAR_EXCLUDED}: {refusal}"))?;
+        let named = world.named_by(on).await?;
+        if !named.is_subset(&cheaters) {
+            return Err(format!("{NO_FALSE_BLAME}: {named:?} are named, and {cheaters:?} cheat"));
+        }
+        if !named.is_empty() {
+            return world.cluster.report();
+        }
+    }
+    Err("no cheater was named".to_owned())
+}
+
+/// Both honest holders of a 2-of-3 key accuse a false dealer, and the refresh ends without its dealing. A fourth node leads.
+pub(super) async fn play_dealer(seed: u64, bug: Option<Bug>) -> Result<String, String> {
+    let world = World::found(seed, Shape::of(4))?.start().await?;
+    let roster = world.cluster.others(&[world.cluster.leader()?]);
+    let key = world.import("release", &rsa_key()?, plan(roster.clone(), 2)?, BTreeMap::new()).await?;
+    let world = world.with_key(key);
+    let cluster = &world.cluster;
+    let key = world.key.core.key;
+    cluster.network.lose(0);
+    cluster.recover().await?;
+
+    // The import's crash may have made a holder the leader, which then plays the punctual one.
+    let leader = cluster.leader()?;
+    let followers = Vec::from_iter(world.chance.shuffled(&roster).into_iter().filter(|node| *node != leader));
+    let [liar, late, ..] = *followers else { return Err("too few holders follow".to_owned()) };
+    let voter = |node| Ok::<_, String>(Voter { core: cluster.core(node)?, identity: cluster.identity(node)? });
+    let falsified = if seed.is_multiple_of(2) { Falsified::Offset } else { Falsified::Subshares };
+    cluster.network.deceive(liar, Arc::new(FalseDealer::new(voter(liar)?, falsified)));
+    cluster.network.deceive(late, Arc::new(LateDealer { voter: voter(late)?, is_trusting: bug.is_some() }));
+
+    let before = epoch_on(cluster, leader, &key)?;
+    let refresh = world.client.change(leader, Action::RefreshKey { absent: Vec::new() }, Some(key));
+    let verdicts = async {
+        let honest = || roster.iter().copied().filter(|node| *node != liar);
+        let is_accused = |_: &_| {
+            let dealings = world.dealings(leader)?;
+            if let Some(holder) = honest().find(|holder| dealings.acknowledges(*holder, liar)) {
+                return Err(format!(
+                    "{DEALING_REJECTED}: node {holder} acknowledged false {falsified:?} of node {liar}"
+                ));
+            }
+            Ok(honest().all(|holder| dealings.accused.contains(&(liar, holder))))
+        };
+        cluster.until("the honest holders to accuse the dealer", is_accused).await?;
+        cluster.network.repent(late);
+        Ok(())
+    };
+    futures::future::try_join(refresh, verdicts).await?;
+    cluster.until("the refresh", |cluster| Ok(epoch_on(cluster, leader, &key)? > before)).await?;
+    cluster.network.repent(liar);
+    until_healed(cluster, &key).await?;
+    for on in roster {
+        world.signers_through(on).await?;
+    }
+    cluster.report()
+}
+
+impl Keyed {
+    /// The holders that a coordinator's status names for false partial signatures.
+    async fn named_by(&self, on: NodeId) -> Result<BTreeSet<NodeId>, String> {
+        let warnings = self.client.warnings(on).await?;
+        let is_named = |node: &NodeId| warnings.iter().any(|warning| warning.contains(&format!("node{node} gave ")));
+        Ok(self.cluster.members().into_iter().filter(is_named).collect())
+    }
+
+    /// Those of the running attempt; none before it begins.
+    fn dealings(&self, on: NodeId) -> Result<Dealings, String> {
+        let row = replicated::operation(&operation_id(&self.key.core.key, KeyVersion::FIRST));
+        let operation = read::<OperationRecord>(&self.cluster.core(on)?.state_tables(), &row);
+        let moved = operation.map_err(|e| e.to_string())?.and_then(|operation| operation.moved);
+        Ok(moved.map(|moved| moved.dealings).unwrap_or_default())
+    }
+}
