@@ -4,6 +4,7 @@ use std::path::Path;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
+    println!("cargo:rustc-env=OPT_LEVEL={}", std::env::var("OPT_LEVEL")?);
     tonic_prost_build::configure().build_client(false).compile_fds(protox::compile(["kms.proto"], ["proto"])?)?;
     // Google's messages are transcoded to JSON, which takes only their descriptors.
     let mut compiler = protox::Compiler::new(["proto"])?;

@@ -22,6 +22,8 @@ mod engines;
 mod http;
 mod serve;
 
+#[cfg(not(feature = "jemalloc"))]
+use std::alloc::System as Allocator;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -32,17 +34,20 @@ use symbolon_client::Error;
 use symbolon_client::connection::Connection;
 use symbolon_files::{escape, secret, usage};
 use symbolon_protocol::error::ErrorCode;
+// A call allocates many small things, and often frees them on another thread.
+#[cfg(feature = "jemalloc")]
+use tikv_jemallocator::Jemalloc as Allocator;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
+use zeroizing_alloc::ZeroAlloc;
 
-use self::base::parameters;
+use self::base::{parameters, stacks};
 use self::serve::args::Args;
 use self::serve::{init, listeners};
 
-/// A call allocates many small things, and often frees them on another thread.
-#[cfg(feature = "jemalloc")]
+/// Plaintexts pass through strings, JSON values and HTTP buffers, so every block is wiped when it is freed.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: ZeroAlloc<Allocator> = ZeroAlloc(Allocator);
 
 /// Without optimisation, each frame holds copies of the futures below it. The deepest calls then need the default 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
@@ -72,6 +77,7 @@ fn run() -> Result<(), Error> {
         return writeln!(io::stdout(), "{:#}", parameters::describe())
             .map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot write to standard output: {error}")));
     }
+    secret::protect_memory().map_err(internal)?;
     if let Some(directory) = &args.init {
         return init::run(directory, &args);
     }
@@ -79,8 +85,6 @@ fn run() -> Result<(), Error> {
     if args.shuffle_endpoints {
         connection.endpoints.sort_by_cached_key(|_| OsRng.next_u64());
     }
-    // Identities stay in memory for long: keep them from core dumps and debuggers, as ssh-agent does.
-    nix::sys::prctl::set_dumpable(false).map_err(|error| internal(error.into()))?;
     // The usual soft limit is below the number of connections that the listeners allow.
     let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let mut builder = Builder::new_multi_thread();
@@ -88,6 +92,7 @@ fn run() -> Result<(), Error> {
     #[cfg(tokio_unstable)]
     builder.disable_lifo_slot();
     let runtime = builder.thread_stack_size(STACK_BYTES).enable_all().build().map_err(internal)?;
+    stacks::wipe_while_idle(runtime.handle().clone()).map_err(internal)?;
     let ended = runtime.block_on(serve(args, connection));
     // A reload may be waiting for a file.
     runtime.shutdown_background();

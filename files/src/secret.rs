@@ -1,4 +1,4 @@
-//! Keeps secrets that were passed in place of a path out of messages.
+//! Keeps secrets that were passed in place of a path out of messages, and those in memory out of core dumps.
 //!
 //! Whatever names a secret's file is a [`SecretFile`]. For other paths, such as a genesis file's, [`show_path`] recognises the usual
 //! forms of keys.
@@ -20,6 +20,17 @@ pub const SEALED_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v1";
 
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
+
+/// On Linux, keeps this process's memory from core dumps and from debuggers of the same user, as ssh-agent does. Programs that
+/// it starts are not affected.
+///
+/// # Errors
+/// A sandbox refuses the system call.
+pub fn protect_memory() -> std::io::Result<()> {
+    #[cfg(target_os = "linux")]
+    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
+    Ok(())
+}
 
 /// Whether a text holds an identity, a private key as PEM, JWK or age identity, or a webhook secret.
 #[must_use]

@@ -1,6 +1,7 @@
 //! A Kubernetes KMS v2 plugin. kube-apiserver has one seed encrypted for each key version, and derives its data keys from that.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use symbolon_client::encryption::{Ciphertext, EncryptionContext, Header};
 use symbolon_client::{Error, Name};
@@ -22,6 +23,8 @@ mod v2 {
 /// kube-apiserver refuses a longer ciphertext.
 const CIPHERTEXT_BYTES: usize = 1024;
 const MESSAGE_BYTES: usize = 64 * 1024;
+/// kube-apiserver would keep its connection for ever, and a seed in the buffers. Open calls finish, and it connects again.
+const CONNECTION_AGE: Duration = Duration::from_secs(120);
 
 pub(crate) struct Plugin {
     backend: Arc<Backend>,
@@ -57,9 +60,12 @@ impl Plugin {
             async move { streams.send(Ok::<_, std::io::Error>(stream)).await.map_err(std::io::Error::other) }
         });
         let incoming = tokio_stream::wrappers::ReceiverStream::new(incoming);
-        if let ((), Err(error)) =
-            tokio::join!(accept, tonic::transport::Server::builder().serve_with_incoming(service, incoming))
-        {
+        if let ((), Err(error)) = tokio::join!(
+            accept,
+            tonic::transport::Server::builder()
+                .max_connection_age(CONNECTION_AGE)
+                .serve_with_incoming(service, incoming)
+        ) {
             tracing::error!("kubernetes: {error}");
         }
     }

@@ -164,6 +164,12 @@ impl Metrics {
         }
     }
 
+    /// How many calls all listeners have answered.
+    pub(crate) fn finished_calls(&self) -> u64 {
+        let counters = self.calls.iter().filter_map(OnceLock::get).flat_map(|calls| &calls.outcomes.0);
+        counters.map(|counter| counter.load(Ordering::Relaxed)).sum()
+    }
+
     /// Runs a call, and counts it.
     pub(crate) async fn metered<T>(
         &self,

@@ -10,3 +10,4 @@ pub(crate) mod metrics;
 pub(crate) mod parameters;
 pub(crate) mod random;
 pub(crate) mod socket;
+pub(crate) mod stacks;

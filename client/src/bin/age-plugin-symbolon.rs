@@ -1,5 +1,6 @@
 //! `age-plugin-symbolon`, which lets age encrypt and decrypt with keys of a Symbolon cluster.
 
+use std::alloc::System;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -9,6 +10,11 @@ use symbolon_client::file::plugin;
 use symbolon_client::{Config, Error};
 use symbolon_files::{escape, secret, usage};
 use symbolon_protocol::error::ErrorCode;
+use zeroizing_alloc::ZeroAlloc;
+
+/// Keys and plaintexts pass through buffers of other crates, which would free them unwiped.
+#[global_allocator]
+static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 
 /// Lets age use keys of a Symbolon cluster. age starts this program itself when it is on PATH.
 ///
@@ -27,6 +33,8 @@ struct Args {
 }
 
 fn main() -> ExitCode {
+    // Where a sandbox refuses this, the plugin is still of use.
+    let _ = secret::protect_memory();
     let Err(error) = run() else { return ExitCode::SUCCESS };
     // Nobody is left to tell when this fails.
     let _ = writeln!(io::stderr(), "error: {}", escape::line(&error.to_string()));

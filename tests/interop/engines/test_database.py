@@ -14,6 +14,7 @@ from hvac.exceptions import InternalServerError, InvalidRequest, VaultDown, Vaul
 
 from harness import ROOT, Agent, Cluster, Process, run, wait_for
 from postgres_server import CREATE, GRANT, PLUGIN, SUPERUSER, Lease, Shop, identifier
+from residue import CONNECTION_SECONDS, WIPING_SECONDS, Served
 from vault_support import client_of
 
 NO_DBUS = {"DBUS_SESSION_BUS_ADDRESS": "disabled:"}
@@ -61,6 +62,16 @@ def test_the_guide(agent, postgres, tool, tmp_path):
     shell(revoke_prefix)
     assert not postgres.admits(other)
     shell(re.search(r"`(vault lease revoke -force.*?)`", guide)[1])
+
+
+@pytest.mark.long
+def test_an_idle_agent_holds_no_password_that_it_has_issued(agent, shop):
+    shop.configure(password_authentication="password")
+    served = Served()
+    for _ in range(5):
+        served.add("password", shop.lease()["password"].encode())
+    assert served.found_in(agent.process)
+    served.assert_gone(agent.process, CONNECTION_SECONDS + WIPING_SECONDS)
 
 
 def test_hvac(shop):

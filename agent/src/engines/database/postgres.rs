@@ -5,7 +5,7 @@
 //!
 //! No setting or lock outlasts a transaction, since a pooler may give the next one another connection, and this one to others.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use postgres_protocol::escape::{escape_identifier, escape_literal};
@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use symbolon_client::Name;
 use symbolon_client::leases::LeaseId;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Client, SimpleQueryMessage};
 use zeroize::{Zeroize as _, Zeroizing};
 
@@ -27,6 +27,8 @@ use crate::engines::error::{Error, ErrorKind, Result};
 const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The wait for a connection of a pool.
 const POOL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a pool keeps a connection, whose buffers hold the last passwords that it has set.
+const CONNECTION_AGE: Duration = Duration::from_secs(120);
 /// How often, and with what pause, terminated backends are looked for.
 const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
 const DROP_ATTEMPTS: u32 = 3;
@@ -176,11 +178,19 @@ pub(super) fn late() -> Error {
 }
 
 /// A connection. Dropping it rolls its transaction back.
-pub(super) struct Session(Client);
+pub(super) struct Session {
+    client: Client,
+    /// From then on it is not used again.
+    expiry: Instant,
+}
 
 impl Session {
-    pub(super) const fn new(client: Client) -> Self {
-        Self(client)
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, expiry: Instant::now() + CONNECTION_AGE }
+    }
+
+    fn is_expired(&self) -> bool {
+        self.expiry <= Instant::now()
     }
 
     /// Runs statements, and returns the first column of their rows. Outside a transaction, they form one.
@@ -189,7 +199,7 @@ impl Session {
     }
 
     async fn send(&self, sql: &str) -> Result<Vec<String>> {
-        let messages = timeout(QUERY_TIMEOUT, self.0.simple_query(sql))
+        let messages = timeout(QUERY_TIMEOUT, self.client.simple_query(sql))
             .await
             .map_err(|_| late())?
             .map_err(|error| failed(&error))?;
@@ -402,12 +412,12 @@ impl Session {
 pub(super) struct Pool {
     server: Server,
     places: Semaphore,
-    idle: Mutex<Vec<Session>>,
+    idle: Arc<Mutex<Vec<Session>>>,
 }
 
 impl Pool {
     pub(super) fn new(server: Server, size: u32) -> Self {
-        Self { server, places: Semaphore::new(size as usize), idle: Mutex::default() }
+        Self { server, places: Semaphore::new(size as usize), idle: Arc::default() }
     }
 
     pub(super) async fn session(&self) -> Result<Borrowed<'_>> {
@@ -420,9 +430,23 @@ impl Pool {
         let session = match idle {
             // Its server may have closed it, fallen silent, or ceased to be the primary.
             Some(idle) if matches!(timeout(self.server.patience(), idle.check_writable()).await, Ok(Ok(()))) => idle,
-            _ => self.server.connect().await?.0,
+            _ => self.connect().await?,
         };
         Ok(Borrowed { pool: self, session, _place: place })
+    }
+
+    /// A new session, which is closed if it is idle when it expires.
+    async fn connect(&self) -> Result<Session> {
+        let (session, _) = self.server.connect().await?;
+        let expiry = session.expiry;
+        let idle = Arc::downgrade(&self.idle);
+        tokio::spawn(async move {
+            sleep_until(expiry).await;
+            if let Some(idle) = idle.upgrade() {
+                idle.lock().unwrap_or_else(PoisonError::into_inner).retain(|session| !session.is_expired());
+            }
+        });
+        Ok(session)
     }
 }
 
@@ -436,7 +460,10 @@ pub(super) struct Borrowed<'a> {
 impl Borrowed<'_> {
     /// For a session without an open transaction.
     pub(super) fn give_back(self) {
-        self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(self.session);
+        let mut idle = self.pool.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.session.is_expired() {
+            idle.push(self.session);
+        }
     }
 }
 

@@ -99,7 +99,12 @@ impl KeyType {
                     _ => RsaKeySize::_4096,
                 };
                 let _turn = RSA_GENERATIONS.acquire().await;
-                let generate = move || KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size);
+                let generate = move || {
+                    let pair = KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, size);
+                    // This thread is no worker, so nothing else wipes its stack.
+                    crate::base::stacks::wipe();
+                    pair
+                };
                 tokio::task::spawn_blocking(generate).await.map_err(|_| failed())?
             }
         };

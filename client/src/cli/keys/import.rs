@@ -108,9 +108,6 @@ async fn cancel(context: &Context, Create { name, .. }: &Create) -> Done {
 }
 
 pub(super) fn read_key(file: &Path, passphrase_file: Option<&SecretFile>, suite: Option<KeySuite>) -> Done<PrivateKey> {
-    // No core dump, and no debugger of the same user, gets the key.
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_dumpable(false);
     let passphrase_file = passphrase_file.map(SecretFile::existing).transpose()?;
     if is_stdio(file) && passphrase_file.is_some_and(is_stdio) {
         return usage("the key and its passphrase cannot both come from standard input", "put one of them into a file");
