@@ -23,10 +23,10 @@ MINUTES ?= 60
 BENCH_PROFILE ?= release
 FUZZ_SECONDS ?= 180
 
-.PHONY: help setup demo build quick test long interop ci soak fuzz compat lint bench doc book dist install uninstall clean
+.PHONY: help setup demo build quick test long interop ci soak fuzz constant-time compat lint bench doc book dist install uninstall clean
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 
 setup: ## install missing build tools, and a prebuilt RocksDB where micromamba or conda is on PATH
 	@scripts/setup.sh
@@ -58,14 +58,18 @@ interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k k
 ci: ## what continuous integration runs
 	@.ci/run
 
-soak: setup ## the simulations at full size (3,000 seeds, every crash point), 100 model seeds, then new seeds for MINUTES=60
+soak: setup ## the simulations at full size (3,000 seeds, every crash point), 100 model seeds, then new seeds of each level for MINUTES=60
 	@cargo build $(DEVELOPMENT) $(PROGRAMS)
 	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh --numprocesses 3 --dist load tests/interop/model
 	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
 	@target/debug/sim --minutes $(MINUTES)
+	@target/debug/sim --level b --minutes $(MINUTES)
 
 fuzz: setup ## fuzz the wire codec, backup files, login tokens, CRLs, CSRs, TLS handshakes and payloads for FUZZ_SECONDS=180; TARGETS=x509 selects
 	@scripts/fuzz.sh $(FUZZ_SECONDS) $(TARGETS)
+
+constant-time: setup ## check under valgrind that no branch or address depends on a secret
+	@scripts/constant-time.sh
 
 compat: setup ## check against every release: rolling upgrade, its client and agent, the libraries' API
 	@cargo build $(DEVELOPMENT) $(PROGRAMS) --bin seed-primes

@@ -1,5 +1,7 @@
 //! Whole set-ups and signatures in one thread, with every field of every message corrupted in turn.
 
+mod constant_time;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Barrier};
 

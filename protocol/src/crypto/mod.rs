@@ -7,3 +7,4 @@ pub mod pop;
 pub(crate) mod prf;
 pub(crate) mod rng;
 pub(crate) mod rsa;
+pub(crate) mod secrecy;

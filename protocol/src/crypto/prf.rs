@@ -7,6 +7,7 @@ use zeroize::Zeroizing;
 
 use super::hash::hash32;
 use super::rng::Rng;
+use super::secrecy::declassify;
 use crate::base::id::{NodeId, Threshold};
 
 /// A hash of a PRF key.
@@ -29,7 +30,8 @@ impl PrfKey {
 
     pub(crate) fn commitment(&self) -> PrfCommitment {
         let [prefix @ .., _, _, _, _, _, _, _, _] = *hash32("symbolon/prf/commitment/v1", &[self.expose()]);
-        PrfCommitment(prefix)
+        // Certificates publish it.
+        PrfCommitment(declassify(prefix))
     }
 
     /// The value for an encoded point.

@@ -120,7 +120,7 @@ fn check_value(
     value: &Integer,
     bits: u32,
 ) -> Result<(), RsaError> {
-    if Modulus::secret_power(&modulus.generator(), value, bits)? != modulus.evaluate(commitments, position) {
+    if !modulus.is_commitment(&modulus.evaluate(commitments, position), value, bits)? {
         return Err(RsaError::NotOnPolynomial);
     }
     Ok(())
@@ -135,7 +135,7 @@ fn decode_all(modulus: &Modulus, elements: &[Bytes]) -> Result<Vec<Element>, Rsa
 /// # Errors
 /// [`RsaError::WrongPrivateExponent`], or as [`Modulus::secret_power`].
 pub(super) fn check_private_exponent(modulus: &Modulus, exponent: &Integer) -> Result<(), RsaError> {
-    if Modulus::secret_power(&modulus.generator(), exponent, modulus.bits())? != modulus.test_signature() {
+    if !modulus.is_commitment(&modulus.test_signature(), exponent, modulus.bits())? {
         return Err(RsaError::WrongPrivateExponent);
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! The PRF key of a post-quantum version on its way through generation, resharing, a backup and a restore.
 
+mod constant_time;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand_chacha::ChaCha20Rng;

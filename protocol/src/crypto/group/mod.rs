@@ -19,12 +19,13 @@ mod tests;
 
 use std::fmt::Debug;
 
-use vsss_rs::elliptic_curve::ff::PrimeField;
+use vsss_rs::elliptic_curve::ff::{Field as _, PrimeField};
 use vsss_rs::elliptic_curve::group::{self, Group as _, GroupEncoding};
 use zeroize::Zeroize;
 
 use crate::base::id::NodeId;
 use crate::base::wire::Wire;
+use crate::crypto::secrecy::declassify;
 
 pub use self::ed25519::Ed25519;
 pub use self::ristretto255::Ristretto255;
@@ -86,12 +87,14 @@ pub trait DkgGroup: Group {
 
 /// The scalar with this canonical encoding.
 pub(crate) fn scalar<G: Group>(bytes: &[u8; 32]) -> Option<G::Scalar> {
-    G::Scalar::from_repr((*bytes).into()).into()
+    let scalar = G::Scalar::from_repr((*bytes).into());
+    // Every honest secret is canonical.
+    declassify(bool::from(scalar.is_some())).then(|| scalar.unwrap_or(G::Scalar::ZERO))
 }
 
-/// The encoding of `s·B`.
+/// The encoding of `s·B`, which is public.
 pub(crate) fn commit<G: Group>(s: &G::Scalar) -> G::Encoding {
-    G::encode(&G::mul_base(s))
+    declassify(G::encode(&G::mul_base(s)))
 }
 
 /// The x coordinate of a node's share: its number, which is never 0.

@@ -5,6 +5,7 @@ use rand_core::RngCore;
 use zeroize::Zeroizing;
 
 use super::RsaError;
+use crate::crypto::secrecy::declassify;
 
 /// An integer in two's complement. It is wiped when dropped.
 ///
@@ -69,9 +70,9 @@ impl Integer {
         Ok(Self::new(quotient).negated_if(is_negative))
     }
 
-    /// Whether its magnitude is below `2^bits`.
+    /// Whether its magnitude is below `2^bits`. That is public, because every honest value is within its bound.
     pub(crate) fn is_below(&self, bits: u32) -> bool {
-        self.bits() <= bits
+        declassify(self.bits() <= bits)
     }
 
     /// The length of its magnitude. The result is as secret as the value.

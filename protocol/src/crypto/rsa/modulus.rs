@@ -1,11 +1,12 @@
 //! The group of units modulo an RSA modulus.
 
 use crypto_bigint::modular::{BoxedMontyForm, BoxedMontyParams};
-use crypto_bigint::{BoxedUint, CtAssign as _};
+use crypto_bigint::{BoxedUint, CtAssign as _, CtEq as _};
 use zeroize::Zeroizing;
 
 use super::{EXPONENT, Integer, MODULUS_BITS, RsaError, SCALE};
 use crate::crypto::hash::hash32;
+use crate::crypto::secrecy::declassify;
 
 /// A residue modulo a [`Modulus`]. Those of different moduli must not meet.
 pub(crate) type Element = BoxedMontyForm;
@@ -117,6 +118,15 @@ impl Modulus {
             return Err(RsaError::ExponentTooLong);
         }
         Ok(chosen.pow_bounded_exp(&magnitude, bits))
+    }
+
+    /// Whether `commitment` is `v^value`, for a secret `value` of at most `bits`. A holder tells the others if it is not.
+    ///
+    /// # Errors
+    /// As [`Modulus::secret_power`].
+    pub(crate) fn is_commitment(&self, commitment: &Element, value: &Integer, bits: u32) -> Result<bool, RsaError> {
+        let power = Self::secret_power(&self.generator(), value, bits)?;
+        Ok(declassify(power.as_montgomery().ct_eq(commitment.as_montgomery()).to_bool()))
     }
 
     /// The product of `base^exponent` over public terms.

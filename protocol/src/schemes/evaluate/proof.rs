@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 use crate::crypto::group::polynomial::weighted_sum;
 use crate::crypto::group::{Ed25519, Group, Ristretto255, scalar};
 use crate::crypto::hash::hash64;
+use crate::crypto::secrecy::declassify;
 
 /// A group whose points are multiplied by shares of an Ed25519 sharing.
 pub(super) trait Target: Group<Scalar = Scalar, Encoding = [u8; 32]> {
@@ -32,7 +33,8 @@ impl Target for Ed25519 {
 /// The 128-bit weight of a point in a random linear combination.
 pub(super) fn weight(seed: &[u8; 64], index: u32) -> Scalar {
     let hash = hash64("symbolon/evaluate/weight/v1", &[seed, &index.to_be_bytes()]);
-    Scalar::from(hash.iter().take(16).fold(0_u128, |sum, byte| sum << 8 | u128::from(*byte)))
+    // Sums run in a time that depends on their weights. A hash of partials, which cannot be guessed, says nothing about them.
+    Scalar::from(declassify(hash.iter().take(16).fold(0_u128, |sum, byte| sum << 8 | u128::from(*byte))))
 }
 
 /// What a proof is about.

@@ -16,6 +16,7 @@ use crate::base::error::Refusal;
 use crate::base::id::NodeId;
 use crate::base::wire::Bytes;
 use crate::crypto::group::Group;
+use crate::crypto::secrecy::declassify;
 use crate::model::suite::{VerifyingKey, quorum};
 
 /// A signature share, and an ML-DSA part that is empty unless the key is hybrid.
@@ -47,7 +48,7 @@ pub(super) fn start<C: Ciphersuite>(
     let (nonces, commitments): (Vec<_>, Vec<_>) =
         messages.iter().map(|_| round1::commit(packages.own.signing_share(), &mut rng)).unzip();
     let commitments: Vec<Bytes> =
-        commitments.iter().map(|one| one.serialize().map(Bytes)).collect::<Result<_, _>>().map_err(aborted)?;
+        commitments.iter().map(|one| one.serialize().map(published)).collect::<Result<_, _>>().map_err(aborted)?;
     let signing = Signing { seat, packages, ml_dsa, key, messages: messages.to_vec() };
     Ok(Step::send(signing.seat.to_all(&commitments), move |received, rng| {
         let commitments = signing.seat.gather(commitments, &received)?;
@@ -70,7 +71,7 @@ impl<C: Ciphersuite> Signing<C> {
             let package = SigningPackage::new(commitments, message);
             let share = round2::sign(&package, &nonces, &self.packages.own).map_err(aborted)?;
             let part = self.ml_dsa.as_ref().map(|ml_dsa| ml_dsa.sign(&self.key, message, &mut rng));
-            shares.push((Bytes(share.serialize()), Bytes(part.unwrap_or_default())));
+            shares.push((published(share.serialize()), Bytes(part.unwrap_or_default())));
             packages.push(package);
         }
         Ok(Step::withhold(&self.seat.to_all(&shares), move |received, _| {
@@ -96,6 +97,11 @@ impl<C: Ciphersuite> Signing<C> {
         let is_valid = self.key.verifies(package.message(), &signature);
         is_valid.then_some(Bytes(signature)).ok_or_else(|| aborted("a signature is invalid"))
     }
+}
+
+/// A commitment or a signature share, which the other signers get.
+fn published(bytes: Vec<u8>) -> Bytes {
+    Bytes(bytes.into_iter().map(declassify).collect())
 }
 
 /// What every signer sent for one of the messages.

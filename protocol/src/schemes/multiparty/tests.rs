@@ -118,6 +118,28 @@ impl Key {
     }
 }
 
+mod constant_time {
+    use super::*;
+    use crate::crypto::secrecy::testing::{classify, without_leaks};
+
+    /// The nonces are hashed from the shares, and so are secret too.
+    fn sign(suite: KeySuite) {
+        let key = Key::new(suite, (2, 2), 1);
+        key.shares.values().for_each(|share| classify(share.expose()));
+        without_leaks(|| assert!(key.public().verifies(b"message", &key.signature(&[1, 2], payload::RAW, b"message"))));
+    }
+
+    #[test]
+    fn a_bip340_key_signs() {
+        sign(KeySuite::Bip340);
+    }
+
+    #[test]
+    fn a_hybrid_key_signs() {
+        sign(KeySuite::Ed25519MlDsa65);
+    }
+}
+
 #[test]
 fn bip340_keys_of_both_parities_sign_with_any_threshold_of_holders() {
     let keys = (1..=6).map(|seed| Key::new(KeySuite::Bip340, (3, 5), seed));

@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use curve25519_dalek_5::edwards::CompressedEdwardsY;
+use curve25519_dalek_5::traits::Identity as _;
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
 use zeroize::Zeroizing;
 
@@ -9,6 +11,7 @@ use super::arithmetic::{Backend, LagrangeCache, decode_point};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{NodeId, Threshold};
 use crate::base::identity::PublicKey;
+use crate::crypto::group::{self, Ed25519};
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::spec::Protocol;
 
@@ -115,8 +118,9 @@ impl HolderShare {
             Refusal::new(ErrorCode::StorageFailed, message)
         };
         let mut scalar = Box::new(Zeroizing::new(Scalar::ZERO));
-        **scalar = Option::from(Scalar::from_canonical_bytes(*secret)).ok_or_else(broken)?;
-        if **scalar == Scalar::ZERO || EdwardsPoint::mul_base(&scalar).compress().as_bytes() != expected {
+        **scalar = group::scalar::<Ed25519>(&secret).ok_or_else(broken)?;
+        let verifying_share = group::commit::<Ed25519>(&scalar);
+        if verifying_share == CompressedEdwardsY::identity().0 || verifying_share != *expected {
             return Err(broken());
         }
         Ok(Self { node, group, secret: scalar })

@@ -84,8 +84,9 @@ impl ShareSecret {
     #[doc(hidden)]
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        if let Some(integer) = bytes.strip_prefix(&[INTEGER]).filter(|rest| rest.len() == Integer::BYTES) {
-            return Integer::from_bytes(integer).ok().map(Self::from);
+        // The length comes first, because the first byte of a scalar is secret.
+        if bytes.len() == 1 + Integer::BYTES {
+            return Integer::from_bytes(bytes.strip_prefix(&[INTEGER])?).ok().map(Self::from);
         }
         let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
         (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))

@@ -1,5 +1,6 @@
 //! Envelopes from the client through the holders' release paths and back.
 
+mod constant_time;
 mod post_quantum;
 mod vectors;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use curve25519_dalek_5::edwards::CompressedEdwardsY;
-use curve25519_dalek_5::traits::IsIdentity as _;
+use curve25519_dalek_5::traits::{Identity as _, IsIdentity as _};
 use curve25519_dalek_5::{EdwardsPoint, Scalar};
 use rand_core::{CryptoRng, RngCore};
 use sha2::{Digest as _, Sha512};
@@ -11,6 +11,7 @@ use zeroize::Zeroizing;
 
 use super::fast::CONTEXT;
 use crate::base::identity::is_reduced;
+use crate::crypto::secrecy::declassify;
 use crate::format::v1::signing::{CommitmentPair, SentPair};
 
 /// 1/8 modulo the order of the group, little-endian.
@@ -73,7 +74,7 @@ impl Commitment {
 
     /// From points in the prime-order subgroup and their encodings. `None` if either is the identity.
     fn of([hiding, binding]: [EdwardsPoint; 2], encoded: [CompressedEdwardsY; 2]) -> Option<Self> {
-        let is_good = !hiding.is_identity() && !binding.is_identity();
+        let is_good = !encoded.contains(&CompressedEdwardsY::identity());
         is_good.then(|| Self(Arc::new(Points { encoded: pair_of(encoded), hiding, binding })))
     }
 
@@ -135,10 +136,12 @@ impl Nonces {
         let points: Vec<_> = secrets.iter().map(points).collect();
         let encoded = EdwardsPoint::compress_batch_alloc(points.as_flattened());
         let (encoded, _) = encoded.as_chunks();
-        let pair = |((secret, points), [h, b, h8, b8]): ((_, [_; 4]), &[_; 4])| {
+        let pair = |((secret, points), encoded): ((_, [_; 4]), &[_; 4])| {
             let [_, _, hiding, binding] = points;
-            let commitment = Commitment::of([hiding, binding], [*h8, *b8])?;
-            Some(Self { secret, commitment, sent: SentPair(pair_of([*h, *b])) })
+            // Commitments are sent to the coordinator.
+            let [h, b, h8, b8] = declassify(*encoded);
+            let commitment = Commitment::of([hiding, binding], [h8, b8])?;
+            Some(Self { secret, commitment, sent: SentPair(pair_of([h, b])) })
         };
         secrets.into_iter().zip(points).zip(encoded).map(pair).collect()
     }

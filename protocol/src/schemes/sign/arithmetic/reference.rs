@@ -18,6 +18,7 @@ use super::{Nonces, Package, SignatureShare, internal};
 use crate::base::error::Refusal;
 use crate::base::id::NodeId;
 use crate::base::identity::Signature;
+use crate::crypto::group::{self, Ed25519};
 use crate::format::v1::signing::CommitmentPair;
 use crate::schemes::sign::key::{HolderShare, KeyGroup};
 
@@ -58,7 +59,7 @@ pub(super) fn commit(secret: &Scalar, count: usize, rng: &mut (impl RngCore + Cr
         let mut secret = Box::new(Zeroizing::new([Scalar::ZERO; 2]));
         for (scalar, nonce) in secret.iter_mut().zip([nonces.hiding(), nonces.binding()]) {
             let bytes = Zeroizing::new(nonce.serialize());
-            *scalar = Option::from(Scalar::from_canonical_bytes(array(&bytes)?))?;
+            *scalar = group::scalar::<Ed25519>(&array(&bytes)?)?;
         }
         Some(secret)
     };

@@ -1,6 +1,8 @@
 //! Both implementations are RFC 9591, and agree bit for bit, in what they make and in what they refuse.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod constant_time;
+
 use curve25519_dalek_5::EdwardsPoint;
 use curve25519_dalek_5::constants::EIGHT_TORSION;
 use frost_core::round1::NonceCommitment;
