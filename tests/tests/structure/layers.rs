@@ -114,7 +114,7 @@ impl Stack {
     }
 }
 
-fn production_files(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn production_files(path: &Path) -> Vec<PathBuf> {
     if path.file_stem().is_some_and(|stem| stem == "tests" || stem == "testing") {
         Vec::new()
     } else if path.is_dir() {

@@ -5,3 +5,4 @@ mod bindings;
 mod client_reference;
 mod layers;
 mod parameters;
+mod reviewers_guide;

@@ -407,6 +407,26 @@ async fn rules_of_classes_are_what_two_nodes_say() {
     assert_eq!(error.code(), ErrorCode::NotFresh, "{error}");
 }
 
+#[tokio::test]
+async fn an_answer_by_majority_is_never_that_of_one_node() {
+    let (client, _) = client(&[&Node::start(1, Script::default()).await]).await;
+    let ask = async |lie: Result<&'static str, ErrorCode>, others: Result<&'static str, ErrorCode>| {
+        let answer = |_, member| async move {
+            let is_liar = member == name("node1");
+            // The liar answers first.
+            if !is_liar {
+                tokio::task::yield_now().await;
+            }
+            if is_liar { lie } else { others }.map_err(|code| Error::new(code, "refused"))
+        };
+        client.ask_majority("a right", answer).await.map_err(|error| error.code())
+    };
+    assert_eq!(ask(Ok("all"), Ok("read")).await, Ok("read"));
+    assert_eq!(ask(Ok("all"), Err(ErrorCode::PermissionDenied)).await, Err(ErrorCode::PermissionDenied));
+    assert_eq!(ask(Err(ErrorCode::PermissionDenied), Ok("read")).await, Ok("read"));
+    assert!(ask(Ok("all"), Err(ErrorCode::NoQuorum)).await.is_err());
+}
+
 #[test]
 fn an_expired_request_says_how_far_the_clocks_differ() {
     let expired = Refusal::new(ErrorCode::RequestExpired, "the request expired 30 s ago by the clock of this node");
