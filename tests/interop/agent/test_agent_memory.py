@@ -42,10 +42,10 @@ def caller(agent, session):
 def serve_vault(vault, served):
     for number in range(VALUES):
         key = ("data", "quantum")[number % 2]
-        sealed = vault(f"transit/encrypt/{key}", plaintext=served.bytes("plaintext", os.urandom(48)))
+        sealed = vault(f"transit/encrypt/{key}", plaintext=served.base64("plaintext", os.urandom(48)))
         vault(f"transit/decrypt/{key}", ciphertext=sealed["ciphertext"])
-        served.bytes("data key", b64decode(vault(f"transit/datakey/plaintext/{key}")["plaintext"]))
-        vault(f"secret/data/{number}", data={"password": served.bytes("secret", os.urandom(24))})
+        served.base64("data key", b64decode(vault(f"transit/datakey/plaintext/{key}")["plaintext"]))
+        vault(f"secret/data/{number}", data={"password": served.base64("secret", os.urandom(24))})
         vault(f"secret/data/{number}", "GET")
         kind = "rsa" if number % 10 == 0 else ("ec", "ed25519")[number % 2]
         served.private_key(vault(f"pki/issue/{kind}", common_name="www.example.org")["private_key"])
@@ -55,7 +55,7 @@ def serve_google(agent, session, served):
     url = f"{agent.gcp}/v1/projects/p/locations/global/keyRings/default/cryptoKeys/data"
     options = {"headers": {"Authorization": f"Bearer {agent.token}"}, "verify": agent.ca}
     for _ in range(VALUES):
-        plaintext = served.bytes("plaintext of Google's API", os.urandom(32))
+        plaintext = served.base64("plaintext of Google's API", os.urandom(32))
         sealed = session.post(f"{url}:encrypt", json={"plaintext": plaintext}, **options).json()["ciphertext"]
         assert session.post(f"{url}:decrypt", json={"ciphertext": sealed}, **options).json()["plaintext"] == plaintext
 

@@ -46,6 +46,7 @@ impl<P: Platform> Imports<P> {
     }
 
     /// Verifies and stores a share, and returns once the log has this node's vote for it.
+    /// A second delivery with the same commitments is not opened: it acknowledges the share that is stored.
     pub(crate) async fn deliver(&self, asked: Asked, digest: &Digest, attachment: &[u8]) -> Result<(), Refusal> {
         if MessageDigest::of(attachment).digest != *digest {
             return Err(Refusal::new(ErrorCode::BadSignature, "the share is not the one that the client signed for"));

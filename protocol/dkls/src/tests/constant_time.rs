@@ -40,6 +40,16 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> i
     length.cast_signed()
 }
 
+/// Marks a message as public. It must depend on a secret, or the test has measured nothing.
+fn send(message: &[u8]) {
+    let mut undefined = vec![0; message.len()];
+    if is_measured() {
+        memcheck::vbits(message.as_ptr().cast(), &mut undefined).unwrap();
+        assert!(undefined.iter().any(|bits| *bits != 0), "no secret has reached this message");
+    }
+    mark(message, MemState::Defined);
+}
+
 fn sign<C: Arithmetic>(curve: Curve) {
     let errors = || is_measured().then(valgrind::count_errors);
     let before = errors();
@@ -47,7 +57,7 @@ fn sign<C: Arithmetic>(curve: Curve) {
     key.shares.values().for_each(|share| mark(share, MemState::Undefined));
     IS_RANDOMNESS_SECRET.set(true);
     let offers = [(1, 2), (2, 1)].map(|(me, peer)| Offer::new(curve, &[1; 32], me, peer).unwrap());
-    offers.iter().for_each(|(_, message)| mark(message, MemState::Defined));
+    offers.iter().for_each(|(_, message)| send(message));
     let [(first, to_second), (second, to_first)] = offers;
     let with = |peer, setup: Result<Setup, Abort>| BTreeMap::from([(peer, Arc::new(setup.unwrap()))]);
     let setups = Setups::from([(1, with(2, first.complete(&to_first))), (2, with(1, second.complete(&to_second)))]);

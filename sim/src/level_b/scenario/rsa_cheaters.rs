@@ -2,14 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use symbolon_node::core::types::Lane;
 use symbolon_protocol::id::{KeyVersion, NodeId};
+use symbolon_protocol::multiparty::Answer;
 use symbolon_protocol::redistribute::Dealings;
 use symbolon_protocol::request::{Action, KeyPolicy};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::operation_id;
 use symbolon_protocol::state::records::OperationRecord;
 use symbolon_protocol::table::read;
+use symbolon_protocol::wire::decode;
 
 use super::import::rsa_key;
 use super::keys::{epoch_on, until_healed};
@@ -20,11 +24,13 @@ use crate::level_b::client::plan;
 use crate::level_b::cluster::Shape;
 use crate::level_b::evaluation::checks::{Bug, DEALING_REJECTED, LIAR_EXCLUDED};
 use crate::level_b::evil::{FalseDealer, Falsified, LateDealer, Voter};
+use crate::level_b::network::Deceit;
 
 /// A coordinator draws its first signers at random, and avoids both cheaters one time in four.
 const REQUESTS: usize = 24;
 
-/// Every request to a 3-of-5 key succeeds at its first try, and only cheaters are named. Odd seeds have a use limit.
+/// Every request to a 3-of-5 key succeeds at its first try, and only cheaters are named, and then avoided.
+/// Odd seeds have a use limit.
 pub(super) async fn play_signers(seed: u64) -> Result<String, String> {
     let world = World::found(seed, Shape::of(5))?.start().await?;
     let members = world.cluster.members();
@@ -41,19 +47,41 @@ pub(super) async fn play_signers(seed: u64) -> Result<String, String> {
     world.signers_through(on).await?;
 
     let cheaters = BTreeSet::from_iter(world.chance.shuffled(&world.cluster.others(&[on])).into_iter().take(2));
-    cheaters.iter().for_each(|cheater| world.cluster.network.deceive(*cheater, Arc::new(Cheater)));
+    let watched = BTreeMap::from_iter(cheaters.iter().map(|cheater| (*cheater, Arc::<WatchedCheater>::default())));
+    watched.iter().for_each(|(node, cheater)| world.cluster.network.deceive(*node, Arc::clone(cheater) as _));
+    let mut named = BTreeSet::new();
+    let mut asked_again = 0;
     for _ in 0..REQUESTS {
         let signers = world.ask(on, world.signing_request()).await?;
         signers.map_err(|refusal| format!("{LIAR_EXCLUDED}: {refusal}"))?;
-        let named = world.named_by(on).await?;
+        for (node, cheater) in &watched {
+            asked_again += usize::from(cheater.has_answered.swap(false, Ordering::Relaxed) && named.contains(node));
+        }
+        named = world.named_by(on).await?;
         if !named.is_subset(&cheaters) {
             return Err(format!("{NO_FALSE_BLAME}: {named:?} are named, and {cheaters:?} cheat"));
         }
-        if !named.is_empty() {
-            return world.cluster.report();
-        }
     }
-    Err("no cheater was named".to_owned())
+    if named.is_empty() {
+        return Err("no cheater was named".to_owned());
+    }
+    // A named holder is still asked when an honest one answers its probe late.
+    if asked_again > REQUESTS / 4 {
+        return Err(format!("{LIAR_EXCLUDED}: named cheaters were asked {asked_again} more times"));
+    }
+    world.cluster.report()
+}
+
+#[derive(Default)]
+struct WatchedCheater {
+    has_answered: AtomicBool,
+}
+
+impl Deceit for WatchedCheater {
+    fn answers(&self, to: NodeId, lane: Lane, call: &[u8], answer: Vec<u8>) -> Vec<u8> {
+        self.has_answered.fetch_or(matches!(decode(&answer), Ok(Answer::Partials(_))), Ordering::Relaxed);
+        Cheater.answers(to, lane, call, answer)
+    }
 }
 
 /// Both honest holders of a 2-of-3 key accuse a false dealer, and the refresh ends without its dealing. A fourth node leads.
