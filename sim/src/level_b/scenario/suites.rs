@@ -346,10 +346,19 @@ impl Keyed {
         let on = self.any_member()?;
         let request = self.signing_request();
         // Each session takes two of the three holders.
-        for _ in 0..=usize::from(SESSIONS_PER_REQUEST) * 3 / 2 {
+        let most = usize::from(SESSIONS_PER_REQUEST) * 3 / 2;
+        let mut signed = 0;
+        let mut refused = 0;
+        while signed <= most {
             match self.ask(on, request.clone()).await? {
+                Ok(_) => signed += 1,
                 Err(refusal) if refusal.code == ErrorCode::RequestReplayed => return Ok(()),
-                _ => {}
+                Err(refusal) if refused == most => return Err(format!("a replay is refused as {refusal}")),
+                // After a lost ping, the coordinator misses a holder until the next, and reports that instead.
+                Err(_) => {
+                    refused += 1;
+                    sleep(Duration::from_millis(250)).await;
+                }
             }
         }
         Err("one request was signed without end".to_owned())
