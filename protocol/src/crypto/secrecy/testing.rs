@@ -27,14 +27,16 @@ pub(crate) fn classify<T: ?Sized>(value: &T) {
 
 /// A secret copy.
 pub(crate) fn secret<T: Copy>(mut value: T) -> T {
-    classify(black_box(&mut value));
-    *black_box(&mut value)
+    let place = black_box(&mut value);
+    classify(place);
+    *black_box(place)
 }
 
 /// A public copy.
 pub(crate) fn public<T: Copy>(mut value: T) -> T {
-    mark(black_box(&mut value), MemState::Defined);
-    *black_box(&mut value)
+    let place = black_box(&mut value);
+    mark(place, MemState::Defined);
+    *black_box(place)
 }
 
 /// Bytes as their recipient sees them. They must depend on a secret, or the test has measured nothing.
