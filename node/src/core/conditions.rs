@@ -114,7 +114,8 @@ conditions! {
         "treat NODE as compromised or faulty, and replace it; if it is sound, run `symbolon member unban NODE`";
     FalsePartial = "false_partial", Risk, "peers", ClusterWarning "false-partial",
         "check the release and hardware of NODE; the name is no proof, because two other signers or the key's importer \
-         can frame it: compare the signers in the coordinator's log before you replace NODE";
+         can frame it: compare the signers in the coordinator's log before you run \
+         `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost --confirm NODE`";
     PairingFails = "pairing_fails", Degraded, "peers", ClusterWarning "pairing",
         "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
     MemberRestarting = "member_restarting", Risk, "peers", ClusterWarning "restarting",
