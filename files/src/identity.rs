@@ -159,4 +159,20 @@ mod tests {
         assert_eq!(SigningKey::from_bytes(&open("sesame").unwrap()).verifying_key().to_bytes(), public);
         assert_eq!(open("barley").unwrap_err().0, "the passphrase is wrong");
     }
+
+    /// Also in each encoding that editors save.
+    #[test]
+    fn fuzz_identity() {
+        let text = format!("{IDENTITY_HEADER}\n{}\n", hex::encode([7; 32]));
+        let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let pkcs8 = [&b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20"[..], &[7; 32]].concat();
+        let openssh = ssh_key::PrivateKey::from(ssh_key::private::Ed25519Keypair::from_seed(&[7; 32]));
+        let openssh = openssh.to_openssh(ssh_key::LineEnding::CRLF).unwrap().as_bytes().to_vec();
+        symbolon_fuzz::run([text.into_bytes(), utf16, pkcs8, openssh], |bytes| {
+            if let Ok(text) = text::decode(bytes) {
+                assert!(!escape::line(&text).contains(char::is_control));
+            }
+            parse(bytes, || Err(ErrorKind::Unsupported.into())).is_ok()
+        });
+    }
 }

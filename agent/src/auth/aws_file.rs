@@ -160,4 +160,22 @@ mod tests {
         }
         assert_eq!(parse("").err().unwrap(), "no profile has an `aws_access_key_id`");
     }
+
+    /// AWS credentials files and token files.
+    #[test]
+    fn fuzz_credentials() {
+        let seeds = [
+            format!(
+                "[default]\n{ID} = AKID\n{SECRET} = c2VjcmV0\n{SESSION_TOKEN}=t\n; note\n{ACCOUNT} = {DEFAULT_ACCOUNT}\n"
+            ),
+            "# note\nhvs.CAESIJ7kq2Zt8xWm\n0123456789abcdef0123456789abcdef\nc2VjcmV0IFZhbHVlIDEyMzQ1Ng==\n".to_owned(),
+        ];
+        symbolon_fuzz::run_text(seeds, |text| {
+            let tokens = crate::auth::token_file::parse(text);
+            for token in tokens.iter().flatten() {
+                assert!(!token.text.is_empty() && token.text.bytes().all(|byte| byte.is_ascii_graphic()));
+            }
+            parse(text).is_ok() || tokens.is_ok()
+        });
+    }
 }

@@ -116,6 +116,8 @@ fn signature_from_text(text: &str) -> Option<[u8; 64]> {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    mod fuzz;
+
     use super::testing::{self, Scratch};
     use super::*;
 

@@ -8,3 +8,6 @@ pub mod ceremony;
 pub mod events;
 pub mod peer;
 pub mod readiness;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests;

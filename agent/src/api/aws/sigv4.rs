@@ -141,4 +141,15 @@ mod tests {
         assert!(parse("host;x-amz-date", "20260101T000000Z").is_none());
         assert!(parse("host;x-amz-date;x-amz-target", "19690101T000000Z").is_none());
     }
+
+    /// The date, and on the next line the header `Authorization`.
+    #[test]
+    fn fuzz_sigv4() {
+        let seed = "20260101T000000Z\nAWS4-HMAC-SHA256 Credential=AKID/20260101/eu-west-1/kms/aws4_request, \
+                    SignedHeaders=host;x-amz-date;x-amz-target, Signature=ab";
+        symbolon_fuzz::run_text([seed], |text| {
+            let claim = text.split_once('\n').and_then(|(date, header)| Claim::parse(header, Some(date), KMS));
+            claim.inspect(|claim| assert!(claim.signed_headers.contains(&"x-amz-target".to_owned()))).is_some()
+        });
+    }
 }

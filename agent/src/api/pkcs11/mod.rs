@@ -176,3 +176,72 @@ fn refusal(error: Error) -> Refusal {
     };
     Refusal { code, message: escape::line(error.message()).to_string() }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use cryptoki_sys::{
+        CKA_CERTIFICATE_TYPE, CKA_CLASS, CKA_EC_POINT, CKA_LABEL, CKA_VALUE, CKC_X_509, CKM_EDDSA, CKO_CERTIFICATE,
+        CKO_PRIVATE_KEY, CKO_PUBLIC_KEY,
+    };
+    use rcgen::{CertificateParams, KeyPair, PKCS_ED25519, PublicKeyData as _};
+    use symbolon_client::KeySuite;
+    use symbolon_pkcs11::wire::Attributes;
+
+    use super::objects::Kind;
+    use super::*;
+
+    /// Whether a request passes the checks that need no cluster.
+    fn is_valid(request: Request) -> bool {
+        match request {
+            Request::List | Request::Destroy { .. } => true,
+            Request::Sign { mechanism, data, .. } => {
+                Kind::all().filter(|(suite, _)| ToSign::new(*suite, mechanism, data.clone()).is_ok()).count() > 0
+            }
+            Request::Verify { public_key, mechanism, data, signature } => {
+                verify(&public_key, mechanism, data, &signature).is_ok()
+            }
+            Request::Generate { slot, public, private, .. } => Kind::all().any(|(suite, kind)| {
+                kind.slot == slot
+                    && template::of_key(&public, CKO_PUBLIC_KEY, suite, &kind).is_ok()
+                    && template::of_key(&private, CKO_PRIVATE_KEY, suite, &kind).is_ok()
+            }),
+            Request::Create { template, .. } => {
+                template::of_certificate(&template).is_ok()
+                    && template
+                        .get(&CKA_VALUE)
+                        .is_some_and(|der| Certificate::parse(der).map(|one| one.object()).is_ok())
+            }
+            Request::Modify { template, .. } => template::check_change(&template).is_ok(),
+            Request::Describe { slot, template } => template::session_key(slot, template).is_ok(),
+        }
+    }
+
+    /// The input as a request to the agent, and as a reply to the module.
+    #[test]
+    fn fuzz_pkcs11() {
+        let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+        let certificate = CertificateParams::default().self_signed(&key).unwrap();
+        let slot = Kind::of(KeySuite::Ed25519).unwrap().slot;
+        let named = Attributes::from([(CKA_LABEL, b"name".to_vec())]);
+        let signer = Signer { key: "k".to_owned(), version: 1, public_key: vec![1; 32], signature_bytes: 64 };
+        let stored = Attributes::from([
+            (CKA_CLASS, CKO_CERTIFICATE.to_ne_bytes().into()),
+            (CKA_CERTIFICATE_TYPE, CKC_X_509.to_ne_bytes().into()),
+            (CKA_VALUE, certificate.der().to_vec()),
+        ]);
+        let public_key = key.subject_public_key_info();
+        let seeds = [
+            Request::Sign { signer, mechanism: CKM_EDDSA, data: vec![2; 32] },
+            Request::Verify { public_key, mechanism: CKM_EDDSA, data: vec![2; 32], signature: vec![3; 64] },
+            Request::Generate { slot, mechanism: 0, public: named.clone(), private: named.clone() },
+            Request::Create { slot, template: stored },
+            Request::Modify { object: b"id".to_vec(), template: named },
+            Request::Describe { slot, template: [(CKA_EC_POINT, key.public_key_raw().to_vec())].into() },
+        ];
+        symbolon_fuzz::run(seeds.map(|request| wire::encode(&request).unwrap()), |bytes| {
+            let _ = wire::decode::<Result<Vec<Token>, Refusal>>(bytes);
+            wire::decode(bytes).is_ok_and(is_valid)
+        });
+    }
+}

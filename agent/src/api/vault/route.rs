@@ -261,6 +261,7 @@ mod tests {
     use super::KeyAction::{Configure, Create, Encrypt, Import, Rotate, Sign};
     use super::Verb::{Delete, List, Read, Write};
     use super::*;
+    use crate::base::fields::Fields;
 
     /// A space in `path` ends the namespace header's part.
     fn resolve(verb: Verb, path: &'static str) -> Result<Route<'static>> {
@@ -366,5 +367,32 @@ mod tests {
         ] {
             assert_eq!(resolve(Delete, path).unwrap().other_secret().as_deref(), other, "{path}");
         }
+    }
+
+    /// A path, and on the next line a body. The mount is where the path starts.
+    #[test]
+    fn fuzz_vault_request() {
+        let seeds = [
+            "secret/data/app/config\n{\"data\": {\"a\": \"b\"}}",
+            "team/transit/keys/k/rotate\n{\"ttl\": \"1h30.5m\", \"on\": \"true\"}",
+            "transit/sign/k/sha2-256\n{\"input\": \"YQ==\", \"batch_input\": [{\"n\": \"7\"}]}",
+        ];
+        symbolon_fuzz::run_text(seeds, |text| {
+            let (path, body) = text.split_once('\n').unwrap_or((text, ""));
+            for fields in Fields::parse(body.as_bytes()).into_iter().chain([Fields::of_form(body.as_bytes())]) {
+                for name in fields.names() {
+                    let _ = (fields.duration(name), fields.flag(name), fields.bytes(name), fields.objects(name));
+                }
+            }
+            let segments = Vec::from_iter(path.split('/'));
+            let routes = [Read, List, Write, Verb::Patch, Delete]
+                .into_iter()
+                .flat_map(|verb| [0, 1].map(|namespace| Route::resolve(verb, &segments, namespace)));
+            let resolved = routes.flatten().inspect(|route| {
+                assert!(!route.mount.is_empty() && segments.starts_with(route.mount));
+                let _ = (route.usual_path(&segments), route.other_secret());
+            });
+            resolved.count() > 0
+        });
     }
 }

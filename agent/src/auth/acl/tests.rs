@@ -110,3 +110,21 @@ fn a_mount_is_reached_by_rules_that_allow_something_in_it() {
         assert!(!acl(&[&rule(pattern, "deny")]).reaches("kv/a/"));
     }
 }
+
+/// No rule overrides a denial of the exact path.
+#[test]
+fn fuzz_acl() {
+    let seeds = [
+        DEFAULT_TEXT,
+        "/* a */ path \"a/+/b*\" {\n capabilities = [\"read\", \"list\"] # b\n}\npath \"a/*\" { policy = \"write\" }",
+        r#"{"path": [{"a/*": [{"capabilities": ["read"]}]}, {"a/b": {"capabilities": ["deny"]}}]}"#,
+    ];
+    symbolon_fuzz::run_text(seeds, |text| {
+        let Ok(policy) = Policy::parse(text) else { return false };
+        policy.grants_below("a/");
+        let acl = Acl::of([policy, Policy::parse(&rule("a/b", "deny")).unwrap()]);
+        assert_eq!(acl.at("a/b").names(), ["deny"]);
+        assert!(!acl.at("a/c/b").allows_any() || acl.reaches("a/"));
+        true
+    });
+}

@@ -352,10 +352,13 @@ pub(super) fn subject(rule: &TokenRule, claims: &Value, nonce: Nonce<'_>) -> Res
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
+    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+    use base64::Engine as _;
     use serde_json::json;
     use symbolon_protocol::payload::Pattern;
 
     use super::*;
+    use crate::base::fields::URL_SAFE;
 
     #[test]
     fn every_claim_must_match_and_name_a_subject() {
@@ -382,5 +385,47 @@ mod tests {
             claims.as_object_mut().unwrap().insert(name.to_owned(), value);
             assert!(subject(&rule, &claims, Nonce::None).is_err(), "{claims}");
         }
+    }
+
+    /// The input as a token, and as claims that the issuer has signed.
+    #[test]
+    fn fuzz_token() {
+        let key = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+        let issuer =
+            Issuer::of_keys(vec![IssuerKey { id: None, key: DecodingKey::from_ed_der(key.public_key().as_ref()) }]);
+        let mut rule = TokenRule::new("https://issuer.test".to_owned(), "kms".to_owned());
+        rule.claims.insert("/team/name".to_owned(), [Pattern::new("ops*").unwrap()].into());
+        let seed = json!({"iss": rule.issuer, "aud": ["kms"], "exp": 4_102_444_800_u64, "nbf": 1, "sub": "job", "team": {"name": "ops"}});
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        symbolon_fuzz::run([seed.to_string()], move |bytes| {
+            let expected = Expected {
+                issuer: Some(&rule.issuer),
+                audiences: vec![&rule.audience],
+                algorithms: &[],
+                leeway_s: LEEWAY_S,
+                is_reviewed: false,
+                needs_key_id: false,
+            };
+            let verify = |token: &str| runtime.block_on(verify(&issuer, &expected, token));
+            let header = br#"{"alg":"EdDSA"}"#;
+            let signature = URL_SAFE.encode([0; 64]);
+            let signed = [header, bytes].map(|part| URL_SAFE.encode(part)).join(".");
+            let as_header = format!("{}.e30.{signature}", URL_SAFE.encode(bytes));
+            for forged in [&*String::from_utf8_lossy(bytes), &as_header, &format!("{signed}.{signature}")] {
+                assert!(verify(forged).is_err());
+            }
+            let Ok(claims) = verify(&format!("{signed}.{}", URL_SAFE.encode(key.sign(signed.as_bytes())))) else {
+                return false;
+            };
+            let has = |name: &str, wanted: &str| {
+                let claim = claims.get(name).unwrap();
+                claim == wanted || claim.as_array().is_some_and(|all| all.contains(&wanted.into()))
+            };
+            assert!(has("iss", &rule.issuer) && has("aud", &rule.audience) && claims.get("exp").unwrap().is_number());
+            let subject = subject(&rule, &claims, Nonce::None);
+            subject
+                .map(|subject| assert!(!subject.is_empty() && !subject.contains(char::is_control), "{claims}"))
+                .is_ok()
+        });
     }
 }

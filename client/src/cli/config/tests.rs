@@ -338,3 +338,31 @@ fn the_schema_describes_every_field_and_allows_no_other() {
         }
     }
 }
+
+/// A file is planned or refused, and its steps are taken or refused. The cluster can then be shown as a file without changes.
+#[test]
+fn fuzz_cluster_file() {
+    let bodies = [
+        "[clients.ann]\nANN\nroles = ['signer=a*', 'decrypter=b']\ntenant = 'acme'\nsubjects = ['ann']\n[groups]\nred = ['ann']",
+        r#"policies.p.text = 'forbid (principal == Client::"root", action == Action::"sign", resource);'"#,
+        "[login_roles.ci]\nmethod = 'jwt'\nbrokers = ['root']\nissuer = 'https://i.test'\naudience = 'a'\nclaims.sub = ['job*']\nttl = '1h'",
+        "[classes.master]\nrules = { refresh_every = '1d', max_staleness = '5s', uses = 10, rate = 'unlimited' }",
+        "[mounts.app]\nengine = 'kv'\nmax_versions = 3\ncheck_and_set = true\nexpire_after = '30d'",
+        "[keys.k]\nthreshold = 2\ntags.env = 'prod'\nrules.rotate_every = '90d'\npayload = { type = 'sshsig', namespace = ['git'] }",
+    ];
+    let empty = Machine::new();
+    symbolon_fuzz::run_text(bodies.map(|body| file_with(&empty, body)), move |text| {
+        // The field `file` would make the fuzzer read any path.
+        if text.contains("file") {
+            return false;
+        }
+        let Ok(plan) = empty.plan(text, true) else { return false };
+        let mut machine = Machine::new();
+        let needs_no_holder = |work: &&Work| matches!(work, Work::Order { key: None, .. } | Work::Access { .. });
+        let mut steps = plan.steps.iter().map(|step| &step.work).take_while(needs_no_holder);
+        if steps.try_for_each(|work| machine.take(work)).is_ok() && machine.is_administered_by_root() {
+            assert!(machine.plan(&machine.show(), true).unwrap().is_empty(), "{}", machine.show());
+        }
+        true
+    });
+}

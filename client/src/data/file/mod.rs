@@ -249,3 +249,53 @@ impl Read for Reader<'_> {
         self.0.read(buffer).map_err(in_body)
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use symbolon_protocol::evaluate::{self, Ciphertext};
+    use symbolon_protocol::id::Digest;
+    use symbolon_protocol::purpose::KeyPurpose;
+
+    use super::*;
+    use crate::data::wrapped::WrappedKey;
+
+    /// Encrypted files and wrapped keys. Whatever decrypts is what was encrypted.
+    #[test]
+    fn fuzz_encrypted_file() {
+        const PLAINTEXT: &[u8] = b"plaintext";
+        let file_key = || stanza::file_key(&[7; 16]).unwrap();
+        let header = evaluate::Header {
+            key: KeyPurpose::Encrypt.key_id(&Digest::from_bytes([1; _])),
+            version: KeyVersion::FIRST,
+            not_before_ms: 0,
+            nonce: [2; _],
+            commitment: [3; _],
+            wrapped: [4; _],
+        };
+        let wrapped = WrappedKey {
+            key: Name::new("files").unwrap(),
+            context: [("tenant".to_owned(), "acme".to_owned())].into(),
+            ciphertext: Ciphertext { header, body: vec![5; 32].into() },
+        };
+        let [binary, armored] = [Encoding::Binary, Encoding::Armor].map(|encoding| {
+            let stanza = Stanza { tag: "symbolon".to_owned(), args: vec!["files".to_owned()], body: wrapped.body() };
+            let encryptor = Encryptor::new(vec![stanza], file_key(), KeyVersion::FIRST).unwrap();
+            let mut writer = encryptor.writer(Vec::new(), encoding).unwrap();
+            writer.write_all(PLAINTEXT).unwrap();
+            writer.finish().unwrap()
+        });
+        symbolon_fuzz::run([binary, armored, wrapped.to_string().into_bytes()], move |bytes| {
+            if let Ok(key) = String::from_utf8_lossy(bytes).parse::<WrappedKey>() {
+                assert_eq!(key.to_string().parse::<WrappedKey>().unwrap(), key);
+                return true;
+            }
+            let Ok(file) = EncryptedFile::open(bytes) else { return false };
+            let has_valid_stanzas = stanza::wrapped_keys(file.header.stanzas()).is_ok();
+            let mut plaintext = Vec::new();
+            let read = Decrypting::begin(&file_key(), file.body).and_then(|mut body| body.read_to_end(&mut plaintext));
+            assert!(read.is_err() || plaintext == PLAINTEXT);
+            has_valid_stanzas && read.is_ok()
+        });
+    }
+}

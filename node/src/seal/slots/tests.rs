@@ -492,3 +492,25 @@ fn debug_shows_no_secret() {
     let text = format!("{:?}", bench.open().unwrap());
     assert!(text.contains("used: 1") && !text.contains("key"), "{text}");
 }
+
+/// Without the seal key, nobody makes a header, sequence record or slot that is read as another one.
+#[test]
+fn fuzz_slot_file() {
+    use super::layout::{Content, FileKeys, Header, HeaderSide, Sequence, Side, Slot};
+    let keys = FileKeys::new(&Bench::new().seal, [1; 32], 2).unwrap();
+    let header = Header { capacity: 256, generation: 3 };
+    let sequence = Sequence { value: 4, generation: 6 };
+    let seeds = [
+        keys.encode_header(Side::A, header),
+        keys.encode_sequence(Side::A, sequence),
+        keys.seal_slot(Side::A, 0, &Slot { generation: 5, content: Content::Free }, &mut OsRng),
+    ];
+    symbolon_fuzz::run(seeds.map(Result::unwrap), move |bytes| {
+        if let HeaderSide::Good(read) = keys.decode_header(Side::A, bytes).unwrap() {
+            assert_eq!(read, header);
+            return true;
+        }
+        keys.decode_sequence(Side::A, bytes).unwrap().inspect(|read| assert_eq!(*read, sequence)).is_some()
+            || keys.open_slot(Side::A, 0, bytes).inspect(|slot| assert_eq!(slot.generation, 5)).is_some()
+    });
+}

@@ -1,6 +1,7 @@
 //! Payloads as other programs make them, and what is close to one.
 
 mod constraints;
+mod fuzz;
 
 use proptest::prelude::*;
 use serde_json::Value;

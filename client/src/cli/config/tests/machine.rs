@@ -142,6 +142,14 @@ impl Machine {
         }
     }
 
+    /// Whether [`ROOT`] may still read the configuration.
+    pub(super) fn is_administered_by_root(&self) -> bool {
+        records::client_of(&self.tables, &identity(ROOT).public()).unwrap().is_some_and(|client| {
+            let query = Query { client: &client, body: &self.body(ConfigCommand::Show), now_ms: TIME_MS };
+            query.answer(&self.tables).unwrap().is_ok()
+        })
+    }
+
     pub(super) fn cluster(&self) -> Cluster {
         let caller = identity(ROOT).public();
         let client = records::client_of(&self.tables, &caller).unwrap().unwrap();

@@ -276,4 +276,20 @@ mod tests {
             assert!(error.contains(problem) && error.contains(" 3 ") && !error.contains("hunter2"), "{error}");
         }
     }
+
+    /// Each value that is read can be written in double quotes, and is then read as the same.
+    #[test]
+    fn fuzz_dotenv() {
+        let seeds =
+            ["# note\nexport A = b c # note\nB='one\ntwo'\n", "C=\"\\n\\$d\"\nKEY=base64:c2VjcmV0IHZhbHVlcw==\nD=\n"];
+        symbolon_fuzz::run_text(seeds, |text| {
+            let Ok(variables) = parse(text) else { return false };
+            for (name, Variable { line, value }) in variables {
+                assert!(text.split('\n').nth(line - 1).unwrap().contains(name));
+                let quoted = format!("A=\"{}\"", value.replace('\\', r"\\").replace('"', "\\\"").replace('$', r"\$"));
+                assert_eq!(parse(&quoted).unwrap().remove("A").unwrap().value, value);
+            }
+            true
+        });
+    }
 }

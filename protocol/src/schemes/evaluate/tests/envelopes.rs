@@ -291,3 +291,41 @@ fn a_reply_key_is_agreed_once_until_it_expires() {
     assert!(first.agreement == second.agreement && first.nonce != second.nonce);
     assert_ne!(recipient.unseal(&second).unwrap().0, recipient.unseal(&third).unwrap().0);
 }
+
+/// A Byzantine holder sends any envelope, reply or sealed content. What is proved combines to the right output, or to none.
+#[test]
+fn fuzz_envelope() {
+    let mut cluster = Cluster::new();
+    let id = cluster.world.genesis.cluster_id();
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    let [honest, byzantine] = cluster.replies([1, 2], &recipient, &all);
+    let call = HolderCall {
+        offer: Arc::clone(recipient.offer()),
+        calls: all.iter().map(|one| Arc::clone(&one.call)).collect(),
+    };
+    let content = recipient.unseal(&byzantine).unwrap().1;
+    let seeds = [encode(&call), encode(&byzantine), encode(&(byzantine.claims.clone(), Bytes(content.to_vec())))];
+
+    let outputs = |opened: &mut [Opened], Asked { request, core, .. }: &Asked| {
+        Proved::combine(core, &request.digest(), &take(opened, &request.digest())).ok().map(values)
+    };
+    let mut opened = open(&recipient, &all, &[honest.clone(), byzantine.clone()]);
+    let expected = Vec::from_iter(all.iter().map(|asked| outputs(&mut opened, asked).unwrap()));
+    symbolon_fuzz::run(seeds, move |bytes| {
+        if let Ok(call) = decode::<HolderCall>(bytes) {
+            return call.check(&id).is_ok();
+        }
+        let resealed = || {
+            let (claims, Bytes(content)) = decode(bytes).ok()?;
+            recipient.reseal(&Reply { claims, ..byzantine.clone() }, &content)
+        };
+        let Some(reply) = decode(bytes).ok().or_else(resealed) else { return false };
+        let mut opened = open(&recipient, &all, &[honest.clone(), reply]);
+        let combined = all
+            .iter()
+            .zip(&expected)
+            .filter_map(|(asked, expected)| outputs(&mut opened, asked).map(|outputs| assert_eq!(&outputs, expected)));
+        combined.count() > 0
+    });
+}

@@ -455,3 +455,22 @@ fn a_second_factor_that_means_nothing_is_refused_and_lifts_nothing() {
         assert!(!case.decide(&Circumstances { with_factor: true, ..at(0, &none) }).permitted, "{text}");
     }
 }
+
+/// Every replica evaluates what the check admits.
+#[test]
+fn fuzz_policy() {
+    let seeds = [
+        include_str!("../../../../../docs/policies/approvals.cedar"),
+        include_str!("../../../../../docs/policies/ci-by-day.cedar"),
+        include_str!("../../../../../docs/policies/duties.cedar"),
+        include_str!("../../../../../docs/policies/tickets.cedar"),
+    ];
+    symbolon_fuzz::run_text(seeds, |text| {
+        let _ = named(text);
+        let is_valid = check(text).unwrap().is_ok();
+        if is_valid {
+            decide(&policies(&[("fuzz", text)]), &asker("build-1", &["ci"], &[]), "sign", &key("release"), MONDAY);
+        }
+        is_valid
+    });
+}
