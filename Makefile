@@ -22,8 +22,11 @@ CRATE ?= protocol
 MINUTES ?= 60
 BENCH_PROFILE ?= release
 FUZZ_SECONDS ?= 180
+SEED ?= 1
+COUNT ?= 100
+SHARD ?= 0/1
 
-.PHONY: help setup demo build quick test long interop ci soak fuzz constant-time compat lint bench doc book dist install uninstall clean
+.PHONY: help setup demo build quick test long interop ci soak fuzz mutants constant-time compat lint bench doc book dist install uninstall clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -65,8 +68,12 @@ soak: setup ## the simulations at full size (3,000 seeds, every crash point), 10
 	@target/debug/sim --minutes $(MINUTES)
 	@target/debug/sim --level b --minutes $(MINUTES)
 
-fuzz: setup ## fuzz the wire codec, backup files, login tokens, CRLs, CSRs, TLS handshakes and payloads for FUZZ_SECONDS=180; TARGETS=x509 selects
+fuzz: setup ## fuzz each parser for FUZZ_SECONDS=180; TARGETS="x509 dotenv" selects some
 	@scripts/fuzz.sh $(FUZZ_SECONDS) $(TARGETS)
+
+mutants: setup ## test COUNT=100 random mutants of the core, drawn by SEED=1; SHARD=0/2 takes half; an interrupted run continues
+	@scripts/setup-tests.sh
+	@scripts/mutants.sh $(SEED) $(COUNT) $(SHARD)
 
 constant-time: setup ## check under valgrind that no branch or address depends on a secret
 	@scripts/constant-time.sh

@@ -50,7 +50,8 @@ run() {
   local corpus=$FUZZ/corpus/$1 log=$FUZZ/$1.log number=0 digits
   mkdir -p "$corpus"
   while read -r digits; do
-    basenc --base16 -d <<<"${digits^^}" >"$corpus/frozen-$((++number))"
+    number=$((number + 1))
+    basenc --base16 -d <<<"${digits^^}" >"$corpus/frozen-$number"
   done < <(frozen_seeds "$1")
   if ! libfuzzer "$1" "$corpus" "-max_total_time=$FUZZ_SECONDS" "-artifact_prefix=$FUZZ/$1-" &>"$log"; then
     printf '%-16s FAILED, see %s\n' "$1" "$log"

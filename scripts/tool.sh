@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a cargo plugin or a tool for the manual at its pinned version, installing it on first use.
 #
-#   scripts/tool.sh deb|deny|fuzz|nextest|lychee|mdbook [ARGUMENTS]
+#   scripts/tool.sh deb|deny|mutants|nextest|lychee|mdbook [ARGUMENTS]
 set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
@@ -10,7 +10,7 @@ prebuilt=''
 case $name in
   deb) version=3.8 ;;
   deny) version=0.19 prebuilt=1 ;;
-  fuzz) version=0.13 ;;
+  mutants) version=27.1 ;;
   nextest) version=0.9.132 prebuilt=1 ;;
   lychee) version=0.23.0 prebuilt=1 program=$name ;;
   mdbook) version=0.5.2 prebuilt=1 program=$name ;;
