@@ -286,4 +286,17 @@ mod tests {
         assert!(meter.takes(&numbered(10, 2), Some(&given(20, 9)), 7).is_err());
         assert!(meter.spend(&numbered(10, 2), Some(&given(10, 8)), 7, 0).is_err(), "read before the next was granted");
     }
+
+    #[test]
+    fn a_full_meter_serves_the_clients_that_it_knows_and_makes_room_as_buckets_refill() {
+        let mut meter = Meter::default();
+        let (client, _) = client();
+        let mut count = |number: usize, now_ms| {
+            let key = KeyId::from_bytes([number.to_le_bytes(); 4].concat().try_into().unwrap());
+            meter.count((client, key), 1, 60, now_ms).map_err(|refusal| refusal.code)
+        };
+        assert!((0..limits::METERED).all(|number| count(number, 0).is_ok()));
+        assert_eq!([count(0, 0), count(limits::METERED, 0)], [Ok(()), Err(ErrorCode::Overloaded)]);
+        assert_eq!(count(limits::METERED, MINUTE_MS), Ok(()));
+    }
 }

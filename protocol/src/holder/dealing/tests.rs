@@ -1,4 +1,4 @@
-//! The driver under a minimal host. Simulation level A tests it, and the reconciler's decisions, under faults.
+//! The driver and the reconciler under a minimal host. Simulation level A tests them under faults.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,15 +12,19 @@ use crate::base::id::{ClusterId, Digest, Name, OperationId, Threshold};
 use crate::base::limits;
 use crate::base::table::{Overlay, write_to};
 use crate::base::wire::{decode, encode};
+use crate::command::entry::{Payload, Witness};
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
 use crate::format::schema::replicated;
 use crate::format::v1::genesis::{Member, MemberRole};
 use crate::holder::dealing::message::EARLY_PER_PEER;
 use crate::holder::dealing::*;
-use crate::sharing::generate::{Base, Ceremony};
+use crate::model::lifecycle::KeyState;
+use crate::model::purpose::KeyPurpose;
+use crate::schemes::evaluate::tests::Cluster;
+use crate::sharing::generate::{Base, Ceremony, FaultKind};
 use crate::sharing::redistribute::{Dealings, SubshareMessage};
-use crate::state::records::{Moved, OperationRecord, ReadyRecord, Trigger};
-use crate::testing::node;
+use crate::state::records::{AttemptRecord, Moved, OperationRecord, ReadyRecord, Trigger, VersionRecord};
+use crate::testing::{self, node};
 
 struct Node {
     me: NodeId,
@@ -148,6 +152,15 @@ fn a_key_is_generated_and_reshared_across_restarts() {
     let (_, effects) = release(late.handle(staged, node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap());
     assert!(matches!(effects[..], [Effect::Erase(share)] if share == ShareId::of(&second)));
     assert_eq!(late.next_tick_ms(), None);
+
+    // Nothing else erases it, and the reconciler decides about the share of a key generation.
+    let resharing = operation(&[2, 3, 4], 3, Some(&first)).ceremony;
+    let generation = operation(&[2, 3, 4], 3, None).ceremony;
+    node.state.remove(&replicated::operation(&generation.operation));
+    for (ceremony, input) in [(resharing, Input::Tick), (generation, Input::Staged(node.share(&second).unwrap()))] {
+        let step = Attempt::join(ceremony, node.me).unwrap().handle(input, node, 0, &mut ChaCha20Rng::seed_from_u64(2));
+        assert!(release(step.unwrap()).1.is_empty());
+    }
 }
 
 #[test]
@@ -168,4 +181,87 @@ fn early_messages_are_bounded_per_peer_and_expire() {
         early.expire(now_ms);
         assert_eq!(early.take(attempt).len(), kept);
     }
+}
+
+/// A node with a share of a cluster's key.
+fn holder(cluster: &Cluster, number: u16, share: ShareId) -> Node {
+    let private = [(share.record_key(), vec![1; 32])].into();
+    Node { me: node(number), identity: testing::identity(number), state: cluster.world.tables.clone(), private }
+}
+
+/// A cluster that has just activated a key, and its share.
+fn activated() -> (Cluster, ShareId) {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("key", KeyPurpose::Derive);
+    (cluster, ShareId { key, version: KeyVersion::FIRST, epoch: Epoch::FIRST })
+}
+
+fn owed_witness(node: &Node, share: ShareId) -> Option<Witness> {
+    let (writes, effects) = release(reconcile::witness(node, share.key, share.version).unwrap());
+    let Some(Effect::Propose(Payload::Witness(witness))) = effects.into_iter().next() else { return None };
+    assert_eq!(writes.len(), usize::from(witness.activated.is_some()), "a vote is recorded before it leaves");
+    Some(witness)
+}
+
+#[test]
+fn a_node_votes_activated_once_and_only_with_its_share() {
+    let (mut cluster, share) = activated();
+    let without_share = Node { private: BTreeMap::new(), ..holder(&cluster, 1, share) };
+    assert!(matches!(owed_witness(&without_share, share), Some(Witness { activated: None, head: Some(_), .. })));
+    let witness = owed_witness(&holder(&cluster, 1, share), share).unwrap();
+    assert!(witness.activated.is_some() && witness.head.is_some());
+    cluster.order(Payload::Witness(witness)).unwrap();
+    assert!(owed_witness(&holder(&cluster, 1, share), share).is_none());
+}
+
+#[test]
+fn a_share_is_an_orphan_only_if_its_generation_failed_and_a_majority_signed_another() {
+    let (mut cluster, active) = activated();
+    let staged = ShareId { epoch: Epoch::new(7).unwrap(), ..active };
+    let row = replicated::version(&active.key, active.version);
+    let is_orphan = |cluster: &Cluster, share, now_ms, change: &dyn Fn(&mut VersionRecord)| {
+        let mut node = holder(cluster, 1, share);
+        let mut record = decode(&node.state[&row]).unwrap();
+        change(&mut record);
+        node.state.insert(row.clone(), encode(&record));
+        reconcile::orphans(&node, now_ms, &mut Vec::new(), 10).unwrap() == [share]
+    };
+    let ended = |trigger, epoch, fault| {
+        move |record: &mut VersionRecord| {
+            record.attempts = vec![AttemptRecord { trigger, epoch, fault, ..record.attempts[0].clone() }];
+        }
+    };
+    let fault = Some(FaultKind::Unresponsive);
+    for number in [1, 2] {
+        assert!(!is_orphan(&cluster, staged, 0, &ended(Trigger::Generate, staged.epoch, fault)), "no majority yet");
+        cluster.order(Payload::Witness(owed_witness(&holder(&cluster, number, active), active).unwrap())).unwrap();
+    }
+    assert!(is_orphan(&cluster, staged, 0, &ended(Trigger::Generate, staged.epoch, fault)));
+    assert!(!is_orphan(&cluster, staged, 0, &ended(Trigger::Generate, staged.epoch, None)));
+    assert!(!is_orphan(&cluster, staged, 0, &ended(Trigger::Refresh, staged.epoch, fault)));
+    assert!(!is_orphan(&cluster, staged, 0, &ended(Trigger::Generate, active.epoch, fault)));
+    assert!(!is_orphan(&cluster, active, 0, &ended(Trigger::Generate, active.epoch, fault)));
+
+    let due_ms = 1_000 + reconcile::FAILED_SHARE_MS;
+    let failed = |record: &mut VersionRecord| record.state = KeyState::Failed;
+    assert_eq!([due_ms - 1, due_ms].map(|now_ms| is_orphan(&cluster, staged, now_ms, &failed)), [false, true]);
+    assert!(!is_orphan(&cluster, staged, due_ms, &|_| ()));
+}
+
+#[test]
+fn a_node_asks_for_a_missing_share_at_intervals_until_it_has_it() {
+    use reconcile::{Heal, Healing};
+    let (cluster, share) = activated();
+    let healthy = holder(&cluster, 1, share);
+    let [lacking, outsider] = [1, 4].map(|number| Node { private: BTreeMap::new(), ..holder(&cluster, number, share) });
+    let mut healing = Healing::default();
+    for node in [&healthy, &outsider] {
+        healing.suspect(share.key, share.version);
+        assert!(healing.poll(node, 0).unwrap().is_none());
+    }
+    healing.suspect(share.key, share.version);
+    let mut asks = |now_ms| matches!(healing.poll(&lacking, now_ms).unwrap(), Some(Heal::Request(need)) if need.epoch == share.epoch);
+    assert_eq!([0, 4_999, 5_000].map(&mut asks), [true, false, true]);
+    assert!(matches!(healing.poll(&healthy, 10_000).unwrap(), Some(Heal::Withdraw(..))));
+    assert!(healing.poll(&lacking, 20_000).unwrap().is_none());
 }

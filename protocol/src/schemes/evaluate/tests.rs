@@ -3,7 +3,7 @@
 mod catalog;
 mod collector;
 mod envelopes;
-mod gate;
+pub(crate) mod gate;
 mod lies;
 mod rules;
 mod secrets;
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    fn order(&mut self, payload: Payload) -> Result<Outcome, Refusal> {
+    pub(crate) fn order(&mut self, payload: Payload) -> Result<Outcome, Refusal> {
         match self.world.order_at(self.time_ms, payload) {
             Outcome::Refused(refusal) => Err(refusal),
             outcome => Ok(outcome),
@@ -181,13 +181,13 @@ impl Cluster {
         number
     }
 
-    fn create(&mut self, called: &str, purpose: KeyPurpose) -> KeyId {
+    pub(crate) fn create(&mut self, called: &str, purpose: KeyPurpose) -> KeyId {
         let action = create_key_with(called, plan(2, 3), KeyPolicy::for_new_key(), None);
         let outcome = self.ask(ROOT, None, KeyCommand::Create { purpose, action });
         self.deal(outcome.unwrap())
     }
 
-    fn rotate(&mut self, key: KeyId) {
+    pub(crate) fn rotate(&mut self, key: KeyId) {
         let outcome = self.ask(ROOT, Some(key), Action::RotateKey { plan: plan(2, 3), expires_ms: None });
         self.deal(outcome.unwrap());
     }

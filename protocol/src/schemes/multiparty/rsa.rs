@@ -316,4 +316,12 @@ mod tests {
         assert_eq!(job(&shared).combine(&[honest[0].clone(), stranger]), Err(RsaError::NotInRoster));
         assert_eq!(job(&shared).combine(&honest[..1]), Err(RsaError::InvalidSignature));
     }
+
+    #[test]
+    fn the_cost_is_counted_in_signatures_of_2048_bits() {
+        let core = Shared::import(0, &[1, 2], 2).core;
+        let request = request("pkcs1-sha256", payload::RAW, 1);
+        let cost = |count| RsaJob::new(&core, &request, &vec![Bytes(MESSAGE.to_vec()); count]).unwrap().cost();
+        assert_eq!([1, 2].map(cost), [1, 2]);
+    }
 }

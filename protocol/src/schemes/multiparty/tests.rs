@@ -1,5 +1,7 @@
 //! Whole sessions, with a thread for each signer; and the choice of signers.
 
+mod holders;
+
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
@@ -9,12 +11,14 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use super::cggmp24::paillier::{Material, PRIMES, Prime, Primes, Setup};
+use super::rounds::{Outgoing, Seat, Step};
 use super::*;
 use crate::base::id::KeyId;
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, nodes};
 use crate::format::v1::certificate::CertificateCore;
 use crate::model::suite::quorum::PART_BYTES;
+use crate::model::suite::spec::EcdsaCurve;
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, ShareSecret};
 use crate::testing::node;
@@ -379,4 +383,63 @@ fn a_silent_holder_costs_one_timeout_even_if_the_others_failed_earlier() {
     assert!(matches!(selection.choose(), Choice::Sign(signers) if signers.contains(&node(3))));
     selection.demote(node(3));
     assert_eq!(selection.choose(), Choice::Sign(nodes(&[1, 2])));
+}
+
+#[test]
+fn the_preferred_holders_sign() {
+    let mut selection = selection(KeySuite::Bip340, 2, &[0; 3], &[]).using(Multiparty::FrostBip340, nodes(&[3, 2, 1]));
+    assert_eq!(selection.choose(), Choice::Sign(nodes(&[2, 3])));
+}
+
+#[test]
+fn only_a_paillier_session_gets_more_time_for_each_signer() {
+    let seconds = |protocol: Multiparty| [2, 3].map(|signers| protocol.session_timeout(signers).as_secs());
+    let protocols = [Multiparty::FrostBip340, Multiparty::Rsa, Multiparty::Cggmp24(EcdsaCurve::P256)];
+    assert_eq!(protocols.map(seconds), [[4, 4], [6, 6], [40, 60]]);
+}
+
+#[test]
+fn a_signature_is_verified_as_its_payload_type_says() {
+    let key = Key::new(KeySuite::Bip340, (2, 2), 1);
+    let signature = key.signature(&[1, 2], payload::RAW, &[7; 32]);
+    let is_valid = |payload_type, message| verifies(&key.public(), payload_type, message, &signature);
+    assert!(is_valid(payload::RAW, &[7; 32]) && !is_valid(payload::RAW, &[8; 32]));
+    assert!(!is_valid(payload::DIGEST, &[7; 32]));
+}
+
+#[test]
+fn a_pair_is_set_up_only_if_both_saw_the_same_offers() {
+    let rng = &mut ChaCha20Rng::seed_from_u64(1);
+    let signers = nodes(&[1, 2]);
+    let sent = |step| match step {
+        Step::Send(Outgoing::Open(mut messages), round) => (messages.pop_first().unwrap().1, round),
+        _ => unreachable!("a set-up has two open rounds"),
+    };
+    let [(first_offer, first), (second_offer, second)] = [1, 2].map(|me| {
+        let seat = Seat { me: node(me), signers: signers.clone(), execution: Digest::from_bytes([1; 32]) };
+        sent(dkls23::set_up_pair(seat, EcdsaCurve::Secp256k1).unwrap())
+    });
+    let (mut first_id, first) = sent(first.finish([(node(2), second_offer)].into(), rng).unwrap());
+    let (second_id, second) = sent(second.finish([(node(1), first_offer)].into(), rng).unwrap());
+    assert!(matches!(first.finish([(node(2), second_id)].into(), rng), Ok(Step::Done(_))));
+    *first_id.0.last_mut().unwrap() ^= 1;
+    let refusal = second.finish([(node(1), first_id)].into(), rng).err().unwrap();
+    assert!(refusal.message.contains("another set-up"), "{refusal}");
+}
+
+#[test]
+fn paillier_primes_are_sealed_under_a_fresh_key() {
+    let rng = &mut ChaCha20Rng::seed_from_u64(1);
+    let mut material = Material::default();
+    material.add_prime(primes().remove(0), 0);
+    let (key, sealed) = material.seal(rng).unwrap();
+    let (other_key, _) = material.seal(rng).unwrap();
+    assert_eq!(Material::open(&key, &sealed).map(|opened| opened.found()), Some(1));
+    assert!(Material::open(&other_key, &sealed).is_none());
+}
+
+#[test]
+fn a_paillier_message_says_whether_it_is_a_broadcast() {
+    let kind = |mark: u8| cggmp24::read::<bool>(&[&[mark], &b"true"[..]].concat()).map(|(kind, _)| format!("{kind:?}"));
+    assert_eq!([0, 1, 2].map(kind), [Some("P2P".to_owned()), Some("Broadcast".to_owned()), None]);
 }

@@ -100,3 +100,37 @@ impl Receipt {
         custodian.identity.verifies_tagged(RECEIPT, &cluster, digest.as_bytes(), &self.signature)
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::testing::{name, node};
+
+    fn custody(threshold: usize, names: &[&str], delay_ms: u64) -> Custody {
+        let custodians = names.iter().map(|text| (name(text), Digest::from_bytes([0; _]))).collect();
+        Custody { threshold: Threshold::new(threshold, limits::ROSTER_NODES).unwrap(), custodians, delay_ms }
+    }
+
+    #[test]
+    fn a_custody_has_enough_distinct_custodians_and_a_delay() {
+        assert_eq!(custody(2, &["a", "b"], 10_000).check(), Ok(()));
+        for (custody, cause) in [
+            (custody(2, &["a"], 10_000), "2 to 15 custodians"),
+            (custody(3, &["a", "b"], 10_000), "more than the 2"),
+            (custody(2, &["a", "b", "a"], 10_000), "the same name"),
+            (custody(2, &["a", "b"], 9_999), "the delay"),
+        ] {
+            assert!(custody.check().unwrap_err().message.contains(cause), "{cause}");
+        }
+    }
+
+    #[test]
+    fn custodians_are_numbered_from_one() {
+        let custody = custody(2, &["a", "b"], 10_000);
+        assert_eq!(
+            [1, 2, 3].map(|number| custody.name_of(node(number)).map(Name::as_str)),
+            [Some("a"), Some("b"), None]
+        );
+    }
+}

@@ -199,3 +199,63 @@ fn blame<G: DkgGroup>(ceremony: &Ceremony, error: &FrostError<G::Frost>) -> Box<
     let named = |node: &NodeId| identifier::<G>(*node).is_some_and(|id| culprits.contains(&id));
     Box::new(FaultReport::new(kind, ceremony.roster.iter().copied().filter(named)))
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+mod tests {
+    use frost_core::keys::{IdentifierList, generate_with_dealer};
+    use rand_chacha::ChaCha20Rng;
+    use rand_core::SeedableRng as _;
+
+    use super::*;
+    use crate::crypto::group::Ed25519;
+    use crate::crypto::group::testing::{generation, identity, nodes};
+    use crate::model::suite::KeySuite;
+    use crate::sharing::generate::message;
+    use crate::testing::node;
+
+    #[test]
+    fn a_hybrid_key_has_the_ml_dsa_key_of_each_holder() {
+        let rng = &mut ChaCha20Rng::seed_from_u64(1);
+        let mut ceremony = generation::<Ed25519>(nodes(&[1, 2]), 2);
+        ceremony.key = KeySuite::Ed25519MlDsa65.mark(ceremony.key);
+        let drawn = [1, 2].map(|me| draw(&ceremony, node(me), &identity(node(me)), rng).unwrap());
+        let packages = nodes(&[1, 2]).into_iter().zip(drawn.iter().map(|(_, package)| package.clone())).collect();
+        let [(first, _), (_, mut dealt)] = drawn.map(|(polynomial, _)| polynomial.deal(&ceremony, &packages).unwrap());
+        let subshare = dealt.remove(&node(1)).unwrap();
+        assert!(message::parse_round2(&subshare).is_some());
+        let (core, _) = first.finish(&ceremony, &Digest::from_bytes([0; _]), &[(node(2), subshare)].into()).unwrap();
+        let key = core.verifying_key().unwrap();
+        let is_part = |number| quorum::HolderKey::of(&identity(node(number)), &core.key, core.version).is_part_of(&key);
+        assert_eq!([1, 2, 3].map(is_part), [true, true, false]);
+    }
+
+    #[test]
+    fn a_result_of_the_library_that_is_inconsistent_is_refused() {
+        let rng = &mut ChaCha20Rng::seed_from_u64(1);
+        let ceremony = generation::<Ed25519>(nodes(&[1, 2]), 2);
+        let ids = [1, 2, 3].map(|number| identifier::<Ed25519>(node(number)).unwrap());
+        let (secret, _) = dkg::part1(ids[0], 2, 2, &mut *rng).unwrap();
+        let packages = [(ids[1], dkg::part1(ids[1], 2, 2, &mut *rng).unwrap().1)].into();
+        let (secret, _) = dkg::part2(secret, &packages).unwrap();
+        let waiting = Waiting::<Ed25519> { me: node(1), secret, packages, holder_keys: Vec::new() };
+        let concludes = |key: &KeyPackage<_>, public: &PublicKeyPackage<_>| {
+            waiting.conclude(&ceremony, &Digest::from_bytes([0; _]), key, public).is_some()
+        };
+
+        let (shares, of_three) = generate_with_dealer(3, 2, IdentifierList::Custom(&ids), rng).unwrap();
+        let [own, other, third] = ids.map(|id| KeyPackage::try_from(shares[&id].clone()).unwrap());
+        let public = |second: &KeyPackage<_>| {
+            let shares = [(ids[0], *own.verifying_share()), (ids[1], *second.verifying_share())];
+            PublicKeyPackage::new(shares.into(), *own.verifying_key(), Some(2))
+        };
+        let key = |id, share: &KeyPackage<_>| {
+            KeyPackage::new(id, *share.signing_share(), *share.verifying_share(), *own.verifying_key(), 2)
+        };
+        assert!(concludes(&own, &public(&other)));
+        assert!(!concludes(&own, &of_three), "a share of somebody else");
+        assert!(!concludes(&own, &public(&third)), "no sharing of the key");
+        assert!(!concludes(&key(ids[1], &own), &public(&other)), "another identifier");
+        assert!(!concludes(&key(ids[0], &other), &public(&other)), "another share");
+    }
+}

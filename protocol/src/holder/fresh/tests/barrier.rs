@@ -26,6 +26,7 @@ fn everybody(_: NodeId) -> bool {
 #[test]
 fn all_holders_and_b_voters_are_enough_at_once() {
     let mut barrier = barrier([1, 2, 3, 4]);
+    assert_eq!(barrier.index(), R);
     for number in 1..=4 {
         assert_eq!(barrier.progress(0, 10, everybody), Progress::Until(limits::BARRIER_MS));
         barrier.take(10, honest(number, 0, R + u64::from(number)));

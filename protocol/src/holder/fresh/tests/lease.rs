@@ -341,3 +341,21 @@ fn positions_have_the_sizes_of_the_specification() {
     let changed = SignedPosition { position: Position { applied: 11, ..signed.position }, ..signed };
     assert!(!changed.verifies(&identity(2).public(), &CLUSTER));
 }
+
+#[test]
+fn a_change_of_voters_forgets_only_those_that_left_or_have_another_key() {
+    let mut world = World::new(4, 10);
+    let question = world.ask(1_000);
+    (2..=4).for_each(|voter| drop(world.hear(1_010, &honest(voter, question, 9))));
+    world.lease.set_voters([(1, 1), (2, 2), (3, 9)].map(|(voter, key)| (node(voter), identity(key).public())).into());
+    assert_eq!([2, 3, 4].map(|voter| world.lease.highest(node(voter)).is_some()), [true, false, false]);
+}
+
+#[test]
+fn a_second_head_from_outside_a_round_ends_the_trust_in_its_voter() {
+    let mut world = World::new(3, 10);
+    let (is_trusted, notices) = world.lease.compare_one(&honest(2, 1, 9));
+    assert!(is_trusted && notices.is_empty());
+    let (is_trusted, notices) = world.lease.compare_one(&position(2, 2, 9, root(1, 9)).sign(&identity(2), &CLUSTER));
+    assert!(!is_trusted && matches!(notices[..], [Notice::Equivocates(_)]));
+}

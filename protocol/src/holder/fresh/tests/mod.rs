@@ -6,6 +6,7 @@ mod model;
 mod placed;
 mod policy;
 mod report;
+mod scope;
 mod withdrawn;
 
 use std::collections::BTreeMap;

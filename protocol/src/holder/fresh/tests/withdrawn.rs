@@ -6,6 +6,8 @@ use crate::command::request::{Action, RequestBody, SignedRequest, VerifiedReques
 use crate::format::v1::outcome::Outcome;
 use crate::holder::fresh::withdrawn::means_current;
 use crate::holder::fresh::{Subject, Withdrawals};
+use crate::model::purpose::KeyPurpose;
+use crate::schemes::evaluate::tests::Cluster;
 use crate::state::records::RequestRecord;
 
 const NOW: u64 = 1_800_000_000_000;
@@ -65,4 +67,19 @@ fn only_the_current_version_signs() {
     assert!(means_current(VersionSelector::Active, current) && means_current(VersionSelector::All, None));
     assert!(means_current(VersionSelector::Number(KeyVersion::FIRST), current));
     assert!(!means_current(VersionSelector::Number(KeyVersion::new(2).unwrap()), current));
+}
+
+#[test]
+fn a_request_to_stop_the_current_version_withdraws_its_key() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("key", KeyPurpose::Derive);
+    let withdraws_key = |action, version| {
+        let body = RequestBody { key: Some(key), version, ..body(100, action, 1) };
+        Subject::of(&cluster.world.tables, &body).unwrap() == Some(Subject::Key(key))
+    };
+    for action in [Action::SuspendKey, Action::RevokeKey { reason: String::new() }] {
+        assert!(withdraws_key(action.clone(), VersionSelector::Active));
+        assert!(!withdraws_key(action, VersionSelector::Number(KeyVersion::new(2).unwrap())));
+    }
+    assert!(!withdraws_key(Action::Status, VersionSelector::Active));
 }

@@ -329,3 +329,17 @@ fn fuzz_envelope() {
         combined.count() > 0
     });
 }
+
+#[test]
+fn an_answer_has_at_most_one_reply_for_each_request_and_holder() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    let [reply, _] = cluster.replies([1, 2], &recipient, &all);
+    let decodes = |replies| {
+        let outcomes = vec![envelope::Outcome::Refused(Refusal::new(ErrorCode::Overloaded, "busy")); 2];
+        decode::<EnvelopeAnswer>(&encode(&EnvelopeAnswer { outcomes, replies: vec![reply.clone(); replies] })).is_ok()
+    };
+    let most = 2 * crate::base::limits::ROSTER_NODES;
+    assert_eq!([most, most + 1].map(decodes), [true, false]);
+}

@@ -13,18 +13,18 @@ use crate::command::usage::{Decision, UsageRecord};
 use crate::holder::evidence::Blame;
 use crate::holder::fresh::{Evidence, Fresh};
 use crate::holder::release::{
-    Body, Caller, Context, Gate, Host, ReplayWindow, Revisions, Scheme as _, UseRequest as _,
+    Body, Caller, Context, Gate, Host, ReplayWindow, Revisions, Scheme as _, Touched, UseRequest as _,
 };
 use crate::schemes::sign::arithmetic::Backend;
 use crate::schemes::sign::frost::Frost;
 use crate::testing::node;
 
 /// A node with a valid lease.
-pub(super) struct Holder<'a> {
+pub(crate) struct Holder<'a> {
     cluster: &'a Cluster,
     number: u16,
     identity: Identity,
-    pub(super) gate: Gate,
+    pub(crate) gate: Gate,
     frost: Frost,
     pub(super) revisions: Arc<Revisions>,
     /// How far its clock is ahead of state time.
@@ -35,7 +35,7 @@ pub(super) struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    pub(super) fn of(cluster: &'a Cluster, number: u16) -> Self {
+    pub(crate) fn of(cluster: &'a Cluster, number: u16) -> Self {
         let revisions = Arc::<Revisions>::default();
         Self {
             cluster,
@@ -161,4 +161,53 @@ fn a_share_that_is_erased_while_it_is_loaded_is_not_cached() {
     holder.erases_meanwhile.set(true);
     let unsealed = [(); 3].map(|()| holder.frost.key(&holder, core).map(|_| holder.unsealed.get()).unwrap());
     assert_eq!(unsealed, [1, 2, 2]);
+}
+
+#[test]
+fn a_holder_reads_state_time_beside_its_own_clock() {
+    let mut cluster = Cluster::new();
+    cluster.wait(5_000);
+    let holder = Holder::of(&cluster, 1);
+    holder.ahead_ms.set(300);
+    for _ in 0..2 {
+        let Clocks { now_ms, state_ms } = holder.gate.clocks(&holder).unwrap();
+        assert_eq!([now_ms, state_ms], [6_300, 6_000]);
+    }
+}
+
+#[test]
+fn the_uses_of_a_session_count_against_its_client() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let child =
+        SessionCommand::OpenChild { identity: SessionKey::of(&identity(130)), ttl_ms: 60_000, max_ttl_ms: 60_000 };
+    cluster.ask(ROOT, None, child).unwrap();
+    let calls = [ROOT, 130].map(|by| call_by(&mut cluster, by, key, Operation::Mac, Item::Value([1; 32])));
+    let holder = Holder::of(&cluster, 1);
+    let payers = calls.map(|(caller, _)| caller.request.standing(&holder.gate, &holder).unwrap().payer());
+    assert_eq!(payers, [None, Some(identity(ROOT).public())]);
+}
+
+#[test]
+fn a_permission_is_cached_until_a_write_touches_it_or_its_session_ends() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let child =
+        SessionCommand::OpenChild { identity: SessionKey::of(&identity(130)), ttl_ms: 60_000, max_ttl_ms: 60_000 };
+    cluster.ask(ROOT, None, child).unwrap();
+    let calls = [ROOT, 130].map(|by| call_by(&mut cluster, by, key, Operation::Mac, Item::Value([1; 32])));
+    let holder = Holder::of(&cluster, 1);
+    let look_up = || calls.each_ref().map(|(caller, _)| caller.request.standing(&holder.gate, &holder).ok());
+    let are_kept = |change: &dyn Fn()| {
+        let before = look_up().map(Option::unwrap);
+        change();
+        let after = look_up();
+        [0, 1].map(|at| after[at].as_ref().is_some_and(|after| Arc::ptr_eq(&before[at], after)))
+    };
+    let write = |row: Vec<u8>| holder.revisions.change(&Touched::by(&Outcome::Noted, &[(row, None)].into()), || ());
+    assert_eq!(are_kept(&|| write(schema::cluster())), [true, true]);
+    assert_eq!(are_kept(&|| write(schema::SESSION_REVOCATION.to_vec())), [true, false]);
+    assert_eq!(are_kept(&|| write(schema::key_record(&key))), [false, false]);
+    assert_eq!(are_kept(&|| write(schema::client(&name("root")))), [false, false]);
+    assert_eq!(are_kept(&|| holder.ahead_ms.set(60_000)), [true, false]);
 }

@@ -350,6 +350,7 @@ fn many_sets_of_signers_are_remembered_and_forgotten() {
         first.iter().map(|weight| weight * Scalar::from(2_u8)).collect::<Vec<_>>(),
         [Scalar::from(3_u8), -Scalar::ONE]
     );
+    weights(&[1, 2]);
     assert!(Arc::ptr_eq(&first, &weights(&[1, 3])));
     for number in 4..400 {
         assert_eq!(weights(&[1, number]).len(), 2);
@@ -374,6 +375,7 @@ fn signatures_are_good_together_or_not_at_all() {
             (node, SignatureShare::decode(&share).unwrap())
         });
         let signed: BTreeMap<_, _> = signed.collect();
+        assert!(package.candidate(&signed.clone().into_iter().skip(1).collect()).is_none(), "a share is missing");
         (package.candidate(&signed).unwrap(), package.signature(&signed).unwrap())
     };
     let (mut candidates, alone): (Vec<_>, Vec<_>) = [&b"one"[..], b"two", b"three"].map(&mut sign).into_iter().unzip();

@@ -4,6 +4,9 @@ use rand_core::RngCore as _;
 
 use super::*;
 use crate::holder::evidence::SignedPackage;
+use crate::schemes::blame::{BlameRecord, Proofs};
+use crate::sharing::escrow::dealing::ready_vote;
+use crate::sharing::generate::ShareSecret;
 
 /// What was said in one session: the package, and what its signers answered.
 struct Said {
@@ -257,4 +260,25 @@ fn a_coordinator_has_no_proof_against_itself() {
     });
     assert!(ended.misbehaved.contains_key(&id(1)) && ended.kind(1).is_none());
     assert_eq!(ended.refusal().code, ErrorCode::BelowThreshold);
+}
+
+#[test]
+fn a_stored_blame_needs_the_ready_vote_of_the_accused_and_is_of_nobody_else() {
+    let mut world = World::new(&[b"one"]);
+    let said = world.said(1, 1, &[2, 3, 4]);
+    let mut vote = |number| {
+        let Node { share, identity, .. } = &world.nodes[&id(number)];
+        ready_vote(&world.core, (id(number), identity), &ShareSecret::new(share.secret().as_bytes()), &mut world.rng)
+    };
+    let [own, others] = [3, 2].map(&mut vote);
+    let holds = |accused, blame, ready| {
+        let record = BlameRecord { time_ms: NOW, core: world.core.clone(), blame, ready };
+        let proofs = Proofs { accused: id(accused), count: 1, blame: Some((1, record)), equivocation: None };
+        proofs.hold(&world.core.cluster, |node| world.members.get(&node).copied())
+    };
+    let wrong_share = || said.bent(3, 0, [1; 32]);
+    assert!(holds(3, wrong_share(), own.clone()));
+    assert!(!holds(2, wrong_share(), own.clone()));
+    assert!(!holds(3, said.bad_share(3, 0), own));
+    assert!(!holds(3, wrong_share(), None) && !holds(3, wrong_share(), others));
 }

@@ -421,3 +421,14 @@ fn rounds_and_batches_are_told_from_other_calls_by_their_encoding() {
         assert!(!PeerCall::is_holder_call(&encode(&call)), "{call:?}");
     }
 }
+
+#[test]
+fn a_refused_batch_is_asked_for_again() {
+    use crate::schemes::sign::stock::{Demand, Stock};
+    let mut stock = Stock::default();
+    let asks =
+        |stock: &mut Stock| !stock.draw(&[id(1)], 1, Demand { pairs: 1, since_ms: NOW, now_ms: NOW }).1.is_empty();
+    assert_eq!([(); 3].map(|()| asks(&mut stock)), [false, true, false]);
+    stock.refused(id(1));
+    assert!(asks(&mut stock));
+}

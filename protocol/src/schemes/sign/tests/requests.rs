@@ -259,6 +259,7 @@ fn below_the_threshold_the_caller_learns_who_is_missing() {
     assert_eq!(refusal.code, ErrorCode::BelowThreshold);
     assert_eq!(refusal.details.get("unreachable"), Some(&list(&["4", "5"])));
     assert_eq!(refusal.details.get("excluded"), Some(&list(&["3"])));
+    assert_eq!(refusal.message, "key `release` needs 3 holders and 2 can take part; unreachable: 4, 5; excluded: 3");
 }
 
 /// What comes of it when these nodes refuse with these codes in round 1, and the others are silent.
@@ -353,4 +354,11 @@ fn late_repeated_and_unasked_answers_change_nothing() {
     nothing(answer(2, 1, Answer::Shares(stale)));
     nothing(answer(2, 1, refusal(ErrorCode::WrongState)));
     assert!(!coordinator.has_ended());
+}
+
+#[test]
+fn a_holder_that_misses_its_deadline_in_two_rounds_is_replaced() {
+    let (mut coordinator, first) = World::new(&[b"one"]).start(1, &[1, 2, 3, 4, 5], &[]);
+    assert_eq!(asked(&first), [2, 3, 4, 1]);
+    assert_eq!(asked(&coordinator.handle(answer(2, 1, refusal(ErrorCode::DeadlineExceeded)))), [5]);
 }

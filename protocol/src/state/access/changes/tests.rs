@@ -372,7 +372,7 @@ fn the_pieces_of_a_proposal_are_kept_for_its_approvers() {
     let Ok(Outcome::Waiting { proposal }) = change(world, ROOT, |state| bulk(state, "p")) else { unreachable!() };
 
     let later = planned(world, |state| add(state, "eve", 112, &[])).0.last;
-    ask_at(world, ROOT, 2 * limits::ACCESS_PIECE_MS, ConfigCommand::Upload(later)).unwrap();
+    ask_at(world, ROOT, 1_000 + limits::ACCESS_PIECE_MS, ConfigCommand::Upload(later)).unwrap();
     assert_eq!(ask(world, ROOT, ConfigCommand::Apply(abandoned)), Err(ErrorCode::NotFound));
 
     let shown = |number| {

@@ -9,6 +9,7 @@ use crate::command::request::{Grant, Role};
 use crate::format::v1::key::{Purpose, Suite};
 use crate::model::class::KeyClass;
 use crate::model::lifecycle::KeyState;
+use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use crate::testing::name;
 
 fn policies(texts: &[(&str, &str)]) -> Policies {
@@ -473,4 +474,90 @@ fn fuzz_policy() {
         }
         is_valid
     });
+}
+
+#[test]
+fn the_entities_that_a_policy_names_are_listed() {
+    let text =
+        r#"permit (principal in Group::"ci", action, resource == Key::"k") unless { principal == Client::"a" };"#;
+    let expected = [("Client", "a"), ("Group", "ci"), ("Key", "k")].map(|(kind, id)| (kind.to_owned(), id.to_owned()));
+    assert_eq!(named(text), expected.into());
+}
+
+#[test]
+fn keys_may_be_hidden_only_by_a_forbid_on_showing_them_that_can_concern_the_client() {
+    let auditor = asker("ann", &["red"], &[(Role::Auditor, "*")]);
+    let hides = |text: &str| policies(&[("rule", text)]).may_hide_keys(&auditor).unwrap();
+    for (effect, principal, action, expected) in [
+        ("forbid", "", "show key", true),
+        ("forbid", r#"== Client::"ann""#, "show key", true),
+        ("forbid", r#"in Group::"red""#, "show key", true),
+        ("forbid", r#"in Role::"signer""#, "show key", true),
+        ("forbid", r#"== Client::"bob""#, "show key", false),
+        ("forbid", r#"in Group::"blue""#, "show key", false),
+        ("forbid", "", "sign", false),
+        ("permit", "", "show key", false),
+    ] {
+        let text = format!(r#"{effect} (principal {principal}, action == Action::"{action}", resource);"#);
+        assert_eq!(hides(&text), expected, "{text}");
+    }
+    assert!(policies(&[]).may_hide_keys(&asker("ann", &[], &[(Role::Auditor, "a*")])).unwrap());
+}
+
+#[test]
+fn the_limit_on_attributes_is_exact() {
+    assert_eq!([128, 129].map(|count| text::check_shape(&".a".repeat(count)).is_ok()), [true, false]);
+}
+
+#[test]
+fn a_login_is_in_the_group_of_sessions_and_the_child_of_a_client_is_not() {
+    let forbid = format!(r#"forbid (principal in Group::"{SESSIONS_GROUP}", action, resource);"#);
+    let all = policies(&[("rule", &forbid)]);
+    let login = format!("{LOGIN_GROUP_PREFIX}ci");
+    let signs = |groups: &[&str]| decide(&all, &asker("a", groups, &[(Role::Signer, "*")]), "sign", &key("k"), 0).0;
+    assert_eq!([signs(&[SESSIONS_GROUP]), signs(&[SESSIONS_GROUP, &login])], [true, false]);
+}
+
+#[test]
+fn of_two_decisions_the_stricter_counts_and_equal_ones_add_up() {
+    let decision = |policy: &str, permitted, approval: Option<&str>, lacks_factor| Decision {
+        permitted,
+        policies: [policy.to_owned()].into(),
+        approvals: approval.and_then(Approval::parse).into_iter().collect(),
+        lacks_factor,
+    };
+    let permit = decision("permit", true, None, false);
+    let approve = decision("approve", false, Some("1 of leads"), false);
+    let touch = decision("touch", false, None, true);
+    let deny = decision("deny", false, None, false);
+    for (weaker, stricter) in [(&permit, &approve), (&permit, &touch), (&approve, &deny), (&touch, &deny)] {
+        assert_eq!(&weaker.clone().and(stricter.clone()), stricter);
+        assert_eq!(&stricter.clone().and(weaker.clone()), stricter);
+    }
+    let both = approve.clone().and(touch);
+    assert!(both.lacks_factor && both.approvals == approve.approvals && both.policies.len() == 2);
+}
+
+#[test]
+fn strings_and_comments_hide_nothing_that_follows_them_from_the_limits() {
+    let deep = "(".repeat(17);
+    for (text, is_within_limits) in [
+        (format!(r#""{deep}""#), true),
+        (format!(r#""\"{deep}""#), true),
+        (format!("// {deep}"), true),
+        (format!(r#""\\"{deep}"#), false),
+        (format!("// a\n{deep}"), false),
+        (format!("/ {deep}"), false),
+        ("if ".repeat(129), false),
+        ("iffy _if ".repeat(129), true),
+    ] {
+        assert_eq!(text::check_shape(&text).is_ok(), is_within_limits, "{text}");
+    }
+}
+
+#[test]
+fn an_approval_that_is_no_rule_is_refused_with_an_example() {
+    let fault =
+        check(r#"@approval("two") forbid (principal, action == Action::"sign", resource);"#).unwrap().unwrap_err();
+    assert!(fault.to_string().contains("2 of custodians"), "{fault}");
 }

@@ -99,18 +99,24 @@ impl World {
 
     /// Orders a request that takes a right away: its index, its outcome, its place.
     pub(crate) fn place(&mut self, request: &SignedRequest) -> (u64, Outcome, crate::holder::fresh::Placed) {
+        self.try_place(request).unwrap()
+    }
+
+    pub(crate) fn try_place(
+        &mut self,
+        request: &SignedRequest,
+    ) -> Option<(u64, Outcome, crate::holder::fresh::Placed)> {
         let entry = encode(&Entry { time_ms: 1_000, payload: Payload::Request(request.clone()) });
         let index = self.index;
         let mut overlay = Overlay::new(&self.tables);
         let outcome = apply(&mut overlay, &self.genesis, index, LogEntry::Normal(&entry)).unwrap().outcome;
         let writes = overlay.into_writes();
         let cluster = self.genesis.cluster_id();
-        let placed = crate::holder::fresh::Placed::of(&cluster, &self.tables, index, &entry, &outcome, &writes)
-            .unwrap()
-            .unwrap();
+        let placed =
+            crate::holder::fresh::Placed::of(&cluster, &self.tables, index, &entry, &outcome, &writes).unwrap();
         write_to(&mut self.tables, writes);
         self.index += 1;
-        (index, outcome, placed)
+        Some((index, outcome, placed?))
     }
 
     pub(crate) fn signed(&mut self, by: u16, action: Action) -> SignedRequest {

@@ -145,7 +145,11 @@ impl Cluster {
         self.ask_about(OWNER, None, self.login(Some(hash(number)), session))
     }
 
-    fn answer_to<A: crate::base::wire::Wire>(&mut self, by: u16, command: impl Into<Command>) -> Result<A, Refusal> {
+    pub(super) fn answer_to<A: crate::base::wire::Wire>(
+        &mut self,
+        by: u16,
+        command: impl Into<Command>,
+    ) -> Result<A, Refusal> {
         let body = self.body(by, None, command);
         let client = sessions::requester(&self.world.tables, &body.client, self.time_ms).unwrap().unwrap().client;
         let answer =
@@ -260,6 +264,7 @@ fn a_child_has_a_subset_of_the_policies_and_ends_with_its_parent() {
 fn a_secret_id_logs_in_only_while_it_has_time_and_uses_left() {
     let (mut cluster, _) = Cluster::with_owner();
     cluster.store(OWNER, secret_id(2, None, Some(2))).unwrap();
+    assert_eq!(code(cluster.store(OWNER, secret_id(2, None, None))), ErrorCode::AlreadyExists);
     cluster.store(OWNER, secret_id(3, Some(cluster.time_ms + HOUR_MS), None)).unwrap();
     let results =
         [180, 181, 182].map(|session| cluster.use_secret_id(2, session).map(drop).map_err(|refusal| refusal.code));
@@ -511,4 +516,12 @@ fn later_restrictions_are_carried_over_or_keep_the_owner_out() {
         assert!(new.step("ACL policies").is_some());
         assert_eq!(code(new.ask(ConfirmClients([name("platform")].into()))), WrongState);
     }
+}
+
+#[test]
+fn a_forbid_stops_an_owners_logins_and_tokens() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.policy("closed", r#"forbid (principal == Client::"platform", action, resource);"#);
+    assert_eq!(code(cluster.use_secret_id(1, NEXT)), PermissionDenied);
+    assert_eq!(code(cluster.ask_about(OWNER, None, create(NEXT, &["app"], false))), PermissionDenied);
 }

@@ -243,3 +243,43 @@ fn the_users_of_a_key_follow_roles_and_policies() {
     cluster.policy("out", r#"forbid (principal == Client::"app", action == Action::"sign", resource);"#);
     assert_eq!(users(&mut cluster), ["ci:*", "lead"]);
 }
+
+#[test]
+fn an_approval_for_a_client_does_not_pass_to_a_later_one_of_its_name() {
+    let (mut cluster, _) = Cluster::with_signer();
+    cluster.add_approver("alice", THIRD);
+    cluster.policy(
+        "dual",
+        r#"@approval("1 of leads") forbid (principal == Client::"root", action == Action::"add client", resource);"#,
+    );
+    let (proposal, outcome) = cluster.ask(set("app", NEXT, 0)).unwrap();
+    assert_eq!(outcome, Outcome::Waiting { proposal });
+    cluster.wait(1);
+    cluster.ask(Action::RemoveClient { name: name("app") }).unwrap();
+    let again = Action::AddClient { name: name("app"), key: identity(152).public(), grant: grant(Role::Auditor) };
+    cluster.ask_about(SECOND, None, again).unwrap();
+    assert_eq!(code(cluster.ask_about(THIRD, None, Action::Approve { proposal })), ErrorCode::WrongState);
+}
+
+#[test]
+fn the_rest_of_an_overlap_is_shown() {
+    let (mut cluster, _) = Cluster::with_signer();
+    cluster.ask(set("app", NEXT, HOUR_MS)).unwrap();
+    cluster.wait(1_000);
+    assert_eq!(cluster.answer_to(ROOT, ClientCommand::ShowOverlap(name("app"))), Ok(HOUR_MS - 1_000));
+}
+
+#[test]
+fn what_a_viewer_may_do_follows_its_roles() {
+    let (mut cluster, key) = Cluster::with_signer();
+    cluster.add_approver("auditor", THIRD);
+    let tables = &cluster.world.tables;
+    let record = read(tables, &schema::key_record(&key)).unwrap().unwrap();
+    let view = crate::state::view::key_view(tables, record, cluster.time_ms).unwrap();
+    let rights = |number| {
+        let client = records::client_of(tables, &identity(number).public()).unwrap().unwrap();
+        let viewer = Viewer::of(tables, &client, &cluster.collector).unwrap();
+        [viewer.sees_all(), viewer.may_sign(tables, &view), viewer.explains()].map(Result::unwrap)
+    };
+    assert_eq!([APP, THIRD, BROKER].map(rights), [[true, true, false], [true, false, true], [false; 3]]);
+}

@@ -10,8 +10,10 @@ use crate::command::request::{
 use crate::holder::release::{Revisions, Touched};
 use crate::model::payload::Pattern;
 use crate::model::tenant::Tenant;
+use crate::state::access::proposals::ProposalRecord;
 use crate::state::access::signing::{Clocks, Standing};
 use crate::state::backup::increment::{Increment, Secrets};
+use crate::state::login_roles::LoginRoleRecord;
 use crate::state::{login_roles, principals, sessions};
 use ErrorCode::{AlreadyExists, InvalidArgument, PermissionDenied, UnknownClient, WrongState};
 
@@ -206,6 +208,7 @@ fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
         (&assign, &remove_role, true),
         (&assign, &remove_app, true),
         (&join.into(), &remove_app, true),
+        (&replace(|role| role.brokers.extend([name("app")])), &remove_app, true),
         (&assign, &Action::RemoveClient { name: name("broker") }.into(), false),
     ] {
         let (mut cluster, _) = Cluster::with_session();
@@ -216,6 +219,8 @@ fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
             .policy("dual", r#"@approval("1 of leads") forbid (principal, action == Action::"add client", resource);"#);
         let (proposal, _) = cluster.ask(proposed.clone()).unwrap();
         cluster.ask(change.clone()).unwrap();
+        let record: ProposalRecord = read(&cluster.world.tables, &schema::proposal(&proposal)).unwrap().unwrap();
+        assert_eq!(record.expires_ms <= cluster.time_ms, expires);
         let approved = cluster.ask_about(ALICE, None, Action::Approve { proposal });
         let expected = expires.then_some(WrongState);
         assert_eq!(approved.err().map(|refusal| refusal.code), expected, "{proposed:?} after {change:?}");
@@ -531,4 +536,67 @@ fn a_secret_id_needs_the_right_to_add_to_its_roles_groups() {
     let hash = Some(Digest::from_bytes([1; 32]));
     let add = LoginCommand::SetSecretId { role: name("ci"), subject: "host".to_owned(), hash };
     assert_eq!(code(cluster.ask(add)), PermissionDenied);
+}
+
+#[test]
+fn a_shorter_lifetime_ends_no_session_of_another_role_or_of_a_client() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(child(CHILD)).unwrap();
+    for lifetime_ms in [HOUR_MS, 60_000] {
+        let other = LoginRole { name: name("other"), ttl_ms: lifetime_ms, max_ttl_ms: lifetime_ms, ..role() };
+        cluster.ask(LoginCommand::PutRole { role: other, replace: true }).unwrap();
+    }
+    cluster.wait(HOUR_MS / 2);
+    assert!(cluster.is_valid(SESSION) && cluster.is_valid(CHILD));
+}
+
+#[test]
+fn open_sessions_are_counted() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.log_in(BROKER, "job", OTHER).unwrap();
+    assert_eq!(read(&cluster.world.tables, &schema::session_count(schema::SESSIONS, "")).unwrap(), Some(2_u64));
+}
+
+#[test]
+fn a_secret_id_is_unique_in_its_role_and_is_removed_once() {
+    let (mut cluster, _) = Cluster::with_session();
+    let set = |subject: &str, number: Option<u8>| LoginCommand::SetSecretId {
+        role: name("ci"),
+        subject: subject.to_owned(),
+        hash: number.map(|number| Digest::from_bytes([number; 32])),
+    };
+    assert_eq!(code(cluster.ask(set("host", Some(1)))), WrongState);
+    cluster.ask(replace(|role| role.method = LoginMethod::AppRole)).unwrap();
+    cluster.ask(set("host", Some(1))).unwrap();
+    assert_eq!(code(cluster.ask(set("other", Some(1)))), AlreadyExists);
+    cluster.ask(set("other", Some(2))).unwrap();
+    cluster.ask(set("host", None)).unwrap();
+    assert_eq!(code(cluster.ask(set("host", None))), ErrorCode::NotFound);
+    let record = login_roles::record(&cluster.world.tables, &name("ci")).unwrap().unwrap();
+    assert!(record.secret_ids.keys().eq(["other"]));
+}
+
+#[test]
+fn a_login_role_is_shown_to_its_brokers_and_to_those_who_list_clients() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(LoginCommand::AddBroker { name: name("stranger"), key: identity(OTHER).public() }).unwrap();
+    for (by, is_shown) in [(ROOT, true), (BROKER, true), (OTHER, false)] {
+        let shown = cluster.answer_to::<LoginRoleRecord>(by, LoginCommand::ShowRole(name("ci")));
+        assert_eq!(shown.map(|record| record.role).ok(), is_shown.then(role), "{by}");
+        let listed: Vec<LoginRoleRecord> =
+            cluster.answer_to(by, LoginCommand::ListRoles { after: String::new() }).unwrap();
+        assert_eq!(listed.len(), usize::from(is_shown), "{by}");
+    }
+}
+
+#[test]
+fn sessions_are_listed_by_their_role() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.log_in(BROKER, "other", OTHER).unwrap();
+    cluster.ask(child(CHILD)).unwrap();
+    let mut count = |role: Option<&str>| {
+        let list = SessionCommand::List { role: role.map(name), after: None };
+        cluster.answer_to::<Vec<sessions::Session>>(ROOT, list).unwrap().len()
+    };
+    assert_eq!([None, Some("ci"), Some("none")].map(&mut count), [3, 2, 0]);
 }

@@ -428,7 +428,7 @@ fn no_cursor_or_public_list_names_another_tenants_key() {
     assert_eq!(crate::state::view::key_page(tables, &viewer, "", 10, &[].into(), 0).unwrap(), (vec![], None));
     assert_eq!(crate::state::backup::backups::view::overview(tables, &viewer, None, None).unwrap().next, None);
     let revocations = Action::Audit(crate::command::query::Question::Revocations);
-    assert_eq!(cluster.may(APP, None, revocations), Err(PermissionDenied));
+    assert_eq!([APP, ROOT].map(|by| cluster.may(by, None, revocations.clone())), [Err(PermissionDenied), Ok(())]);
 }
 
 #[test]
@@ -589,4 +589,31 @@ fn a_tenant_sees_the_further_keys_of_its_own_mounts_only() {
             assert_eq!(decode(&shown), Ok(BTreeSet::from_iter(expected.clone())), "{path}");
         }
     }
+}
+
+#[test]
+fn a_client_that_joined_a_tenant_after_the_backup_is_restored_into_it() {
+    let (mut cluster, _) = Cluster::with_data();
+    let (mut saved, after) = cluster.saved_in_folder();
+    cluster.ask(TenantCommand::Add(acme())).unwrap();
+    cluster.ask(TenantCommand::AddClient { name: name("app"), key: identity(APP).public(), tenant: acme() }).unwrap();
+    let mut updater = saved.updater();
+    updater.replay(&cluster.history, after);
+    let report = updater.finish().join("\n");
+    assert!(report.contains("tenant `acme` was added") && report.contains("`app` joined tenant `acme`"), "{report}");
+    let confined = saved.snapshot.clients.iter().filter(|client| client.groups.contains(&acme().group()));
+    assert!(confined.map(|client| client.record.name.as_str()).eq(["app"]));
+}
+
+#[test]
+fn tenants_are_listed_and_limited() {
+    let mut cluster = Cluster::new(3);
+    cluster.ask(TenantCommand::Add(acme())).unwrap();
+    assert_eq!(cluster.answer_to(ROOT, TenantCommand::List), Ok(vec![(acme(), 1_000_u64)]));
+    let tenant = |number| Tenant::new(&format!("t{number}")).unwrap();
+    for tenant in (2..crate::base::limits::TENANTS).map(tenant) {
+        cluster.world.tables.insert(schema::tenant(tenant.name()), encode(&(tenant.clone(), 0_u64)));
+    }
+    cluster.ask(TenantCommand::Add(tenant(0))).unwrap();
+    assert_eq!(code(cluster.ask(TenantCommand::Add(tenant(1)))), InvalidArgument);
 }

@@ -301,7 +301,11 @@ fn leaving_a_group_is_reported_only_where_it_can_widen_access() {
         (r#"forbid (principal in Group::"blue", action, resource) when { principal in Group::"red" };"#, None),
         (r#"forbid (principal in Group::"red", action, resource);"#, less.clone()),
         (r#"forbid (principal is Client in Group::"red", action, resource);"#, less.clone()),
-        (r#"forbid (principal, action, resource) when { principal in Group::"red" && resource.name == "a" };"#, less),
+        (
+            r#"forbid (principal, action, resource) when { principal in Group::"red" && resource.name == "a" };"#,
+            less.clone(),
+        ),
+        (r#"forbid (principal, action, resource) when { if principal in Group::"red" then true else false };"#, less),
         (r#"permit (principal, action, resource) unless { principal in Group::"red" };"#, more),
     ] {
         let rules = AccessRules {
@@ -339,6 +343,33 @@ fn a_replaced_login_role_reports_each_requirement_that_it_drops() {
     assert_eq!(gains(&|role| claim(role, &[])), [Gain::MoreLogins]);
     assert_eq!(gains(&|role| claim(role, &["main", "other"])), [Gain::MoreLogins]);
     assert_eq!(gains(&|role| role.method = LoginMethod::AppRole), [Gain::MoreLogins]);
+    let other_audience = |role: &mut LoginRole| {
+        let LoginMethod::Jwt(rule) = &mut role.method else { panic!() };
+        rule.audience = "other".to_owned();
+    };
+    assert_eq!(gains(&other_audience), [Gain::MoreLogins]);
     assert_eq!(gains(&|role| role.max_ttl_ms += 1), [Gain::LongerSessions]);
     assert_eq!(gains(&|role| role.brokers = [name("broker")].into()), [Gain::ApprovesRole(name("ci"))]);
+}
+
+#[test]
+fn a_change_of_all_rules_names_who_gains_from_a_policy_that_is_added_or_removed() {
+    const PERMIT: &str = r#"permit (principal, action == Action::"sign", resource);"#;
+    const FORBID: &str = r#"forbid (principal, action == Action::"sign", resource);"#;
+    let rules = |text: Option<&str>| AccessRules {
+        clients: [(name("ann"), ClientAccess::default())].into(),
+        policies: text.map(|text| (name("rule"), text.to_owned())).into_iter().collect(),
+        ..AccessRules::default()
+    };
+    let other = FORBID.replace("sign", "decrypt");
+    let gains = |before, after| Vec::from_iter(rules(before).widened_in(&rules(after)).unwrap().into_keys());
+    assert_eq!(gains(None, Some(PERMIT)), [Gain::MorePermitted(name("rule"))]);
+    assert_eq!(gains(Some(FORBID), None), [Gain::LessForbidden(name("rule"))]);
+    assert_eq!(gains(Some(FORBID), Some(&other)), [Gain::LessForbidden(name("rule"))]);
+    let removal = Action::RemovePolicy { name: name("rule") }.into();
+    assert!(rules(Some(FORBID)).widened_by(&removal).unwrap().into_keys().eq([Gain::LessForbidden(name("rule"))]));
+    let commented = format!("// Everybody signs.\n{PERMIT}");
+    for (before, after) in [(Some(PERMIT), None), (None, Some(FORBID)), (Some(PERMIT), Some(commented.as_str()))] {
+        assert_eq!(gains(before, after), [], "{before:?} to {after:?}");
+    }
 }

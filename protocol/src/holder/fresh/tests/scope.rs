@@ -1,0 +1,48 @@
+//! Whom a barrier waits for, and when a repeated request still has one.
+
+use super::*;
+use crate::base::id::{KeyId, KeyVersion};
+use crate::command::request::{Action, KeyCommand, RequestBody, SignedRequest, VersionSelector};
+use crate::format::v1::outcome::Outcome;
+use crate::holder::fresh::scope::{Holders, holders_of_change, holders_of_rotation};
+use crate::model::purpose::KeyPurpose;
+use crate::schemes::evaluate::tests::{Cluster, ROOT};
+use crate::testing::name;
+
+/// With an encryption key on nodes 1 to 3, in its second version.
+fn rotated() -> (Cluster, KeyId) {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("data", KeyPurpose::Encrypt);
+    cluster.rotate(key);
+    (cluster, key)
+}
+
+fn numbers(holders: Holders) -> Vec<u16> {
+    assert!(holders.values().all(|staleness_ms| *staleness_ms > 0));
+    holders.into_keys().map(NodeId::get).collect()
+}
+
+#[test]
+fn a_barrier_waits_for_the_holders_of_the_affected_versions() {
+    let (mut cluster, key) = rotated();
+    let replaced = |to| holders_of_rotation(&cluster.world.tables, &key, KeyVersion::new(to).unwrap(), |_| 0).unwrap();
+    assert_eq!([1, 2].map(replaced).map(numbers), [vec![], vec![1, 2, 3]]);
+    let outcome = cluster.ask(ROOT, Some(key), Action::SuspendKey).unwrap();
+    assert_eq!(numbers(holders_of_change(&cluster.world.tables, &outcome, [node(9)], |_| 0).unwrap()), [1, 2, 3]);
+}
+
+#[test]
+fn a_repeated_revocation_is_proved_until_its_version_is_reopened() {
+    let (mut cluster, key) = rotated();
+    let body = cluster.body(ROOT, Some(key), Action::RevokeKey { reason: "lost".to_owned() });
+    let body = RequestBody { version: VersionSelector::Number(KeyVersion::FIRST), ..body };
+    let revoke = SignedRequest::sign_command(&body, &identity(ROOT));
+    assert!((0..2).all(|_| cluster.world.try_place(&revoke).is_some()));
+    cluster
+        .ask(ROOT, None, Action::AddToGroup { group: name("custodians"), clients: [name("second")].into() })
+        .unwrap();
+    let reopen = cluster.ask(ROOT, Some(key), KeyCommand::Reopen(KeyVersion::FIRST));
+    let Ok(Outcome::Waiting { proposal }) = reopen else { unreachable!("{reopen:?}") };
+    cluster.ask(ROOT + 1, None, Action::Approve { proposal }).unwrap();
+    assert!(cluster.world.try_place(&revoke).is_none());
+}
