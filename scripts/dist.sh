@@ -1,12 +1,20 @@
 #!/usr/bin/env bash
 # Builds self-contained programs into target/dist, packs them as a tarball and a .deb into target/packages, and tries both outside
-# the checkout. Run it through `make dist`.
+# the checkout. Run it through `make dist`. It leaves paths and times out of the packages.
 #
 #   scripts/dist.sh CARGO-ARGUMENTS
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-ROCKSDB_COMPILE=1 cargo build --profile dist "$@"
+umask 022
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export SOURCE_DATE_EPOCH LC_ALL=C
+
+# Panic messages and assertions name their source files. Those of the checkout are relative already.
+remap=${CARGO_HOME:-$HOME/.cargo}=/cargo
+# Flags for a target replace `build.rustflags` of .cargo/config.toml, so they repeat its `--cfg`.
+ROCKSDB_COMPILE=1 CFLAGS=-ffile-prefix-map=$remap CXXFLAGS=-ffile-prefix-map=$remap cargo build --profile dist "$@" \
+  --config "target.'cfg(all())'.rustflags = ['--cfg', 'tokio_unstable', '--remap-path-prefix=$remap']"
 if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
   printf 'target/dist/symbolond links a shared RocksDB, which a package must not\n' >&2 && exit 1
 fi
@@ -15,11 +23,20 @@ name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux
 rm -rf target/stage target/packages
 mkdir -p target/packages
 
-DESTDIR=target/stage/tar scripts/install.sh target/dist /usr/local
-tar --create --gzip --file "target/packages/$name.tar.gz" --directory target/stage/tar/usr \
-  --sort=name --owner=0 --group=0 --numeric-owner --transform "s/^local/$name/" local
+scripts/sbom.py target/stage/notices "$@"
+cp target/stage/notices/sbom.cdx.json "target/packages/$name.cdx.json"
 
-DESTDIR=target/stage/deb scripts/install.sh target/dist /usr
+# stage DIRECTORY PREFIX
+stage() {
+  DESTDIR=$1 scripts/install.sh target/dist "$2"
+  cp target/stage/notices/* "$1$2/share/doc/symbolon"
+}
+
+stage target/stage/tar /usr/local
+tar --create --gzip --file "target/packages/$name.tar.gz" --directory target/stage/tar/usr \
+  --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --transform "s/^local/$name/" local
+
+stage target/stage/deb /usr
 mv target/stage/deb/usr/share/zsh/{site-functions,vendor-completions}
 gzip -9n target/stage/deb/usr/share/man/man1/*
 scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --output target/packages/
@@ -27,7 +44,7 @@ scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --out
 # try PREFIX
 try() {
   ls "$1"/lib/systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service >/dev/null
-  ls "$1"/share/doc/symbolon/monitoring/{alerts.yml,dashboard.json} >/dev/null
+  ls "$1"/share/doc/symbolon/{monitoring/{alerts.yml,dashboard.json},sbom.cdx.json,THIRD-PARTY-LICENSES} >/dev/null
   grep -q C_GetFunctionList "$1/lib/libsymbolon_pkcs11.so"
   scripts/smoke.sh "$1/bin"
 }
@@ -39,4 +56,4 @@ if command -v dpkg-deb >/dev/null; then
   dpkg-deb --extract target/packages/*.deb "$unpacked"
   try "$unpacked/usr"
 fi
-(cd target/packages && sha256sum ./*.deb ./*.tar.gz | tee SHA256SUMS)
+(cd target/packages && sha256sum -- *.deb *.tar.gz *.cdx.json | tee SHA256SUMS)

@@ -31,6 +31,9 @@ fn run_page(page: &Path) {
     let cluster = if page.ends_with("docs/import.md") { Cluster::start_for_ecdsa(3) } else { Cluster::start(5) };
     let sh = Shell::new(cluster.cli());
     std::os::unix::fs::symlink(workspace().join("docs"), sh.path("docs")).unwrap();
+    if page.ends_with("docs/releasing.md") {
+        sh.ok("mkdir -p target/packages && cd target/packages && echo 1 >symbolon.deb && sha256sum *.deb >SHA256SUMS");
+    }
     let mut running = sh.spawn(&format!("exec &>.transcript; set -x\n{script}"));
     let succeeded = eventually(&page.to_string_lossy(), Duration::from_secs(180), || running.succeeded());
     assert!(succeeded, "{}:\n{}", page.display(), sh.read(".transcript"));
@@ -59,6 +62,7 @@ page_tests! {
     logins: "docs/logins.md",
     payloads: "docs/payloads.md",
     post_quantum: "docs/post-quantum.md",
+    releasing: "docs/releasing.md",
     secrets: "docs/secrets.md",
     ssh: "docs/ssh.md",
     suites: "docs/suites.md",
