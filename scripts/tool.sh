@@ -6,11 +6,11 @@ set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
 program=cargo-$name
-prebuilt=''
+prebuilt='' optimisation=0
 case $name in
   deb) version=3.8 ;;
   deny) version=0.19 prebuilt=1 ;;
-  mutants) version=27.1 ;;
+  mutants) version=27.1 optimisation=2 ;;
   nextest) version=0.9.132 prebuilt=1 ;;
   lychee) version=0.23.0 prebuilt=1 program=$name ;;
   mdbook) version=0.5.2 prebuilt=1 program=$name ;;
@@ -29,8 +29,8 @@ if [[ ! -x $root/bin/$program ]]; then
     printf 'CI does not compile %s, and could not get it from conda-forge with micromamba or conda\n' "$program" >&2 && exit 1
   fi
   printf 'compiling %s %s into %s%s\n' "$program" "$version" "$root" "${prebuilt:+; micromamba or conda can supply it prebuilt}" >&2
-  # Unoptimised, because compiling takes far longer than running; outside the checkout, whose cargo settings do not apply.
-  (cd / && CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_INCREMENTAL=0 \
+  # Most are unoptimised, because compiling takes far longer than running; outside the checkout, whose cargo settings do not apply.
+  (cd / && CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=$optimisation CARGO_INCREMENTAL=0 \
     cargo install --quiet --locked --debug --root "$root" --version "~$version" "$program")
 fi
 # Only a cargo plugin takes its own name as the first argument.
