@@ -7,8 +7,12 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 umask 022
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)} ||
+  { printf 'outside a git checkout, set SOURCE_DATE_EPOCH to the time of the release in seconds since 1970\n' >&2 && exit 1; }
 export SOURCE_DATE_EPOCH LC_ALL=C
+
+rm -rf target/stage target/packages
+scripts/sbom.py target/stage/notices "$@"
 
 # Panic messages and assertions name their source files. Those of the checkout are relative already.
 remap=${CARGO_HOME:-$HOME/.cargo}=/cargo
@@ -20,10 +24,7 @@ if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
 fi
 
 name=$(target/dist/symbolon --version | tr ' ' -)-$(uname -m)-linux
-rm -rf target/stage target/packages
 mkdir -p target/packages
-
-scripts/sbom.py target/stage/notices "$@"
 cp target/stage/notices/sbom.cdx.json "target/packages/$name.cdx.json"
 
 # stage DIRECTORY PREFIX

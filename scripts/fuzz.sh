@@ -31,7 +31,7 @@ libfuzzer() {
   local test program
   read -r _ test program < <(grep "^$1 " "$FUZZ/targets")
   # libFuzzer notices a hang only on the main thread. On this signal it saves the input too.
-  SYMBOLON_FUZZ=$(printf '%s\n' "${@:2}") timeout --signal ABRT $((FUZZ_SECONDS + 120)) "$program" --exact "$test" --nocapture
+  SYMBOLON_FUZZ=$(printf '%s\n' "${@:2}") timeout --foreground --signal ABRT $((FUZZ_SECONDS + 120)) "$program" --exact "$test" --nocapture
 }
 
 # Prints further seeds in hexadecimal: frozen log records and their entries, or frozen files without header and checksum.
@@ -53,9 +53,10 @@ run() {
     number=$((number + 1))
     basenc --base16 -d <<<"${digits^^}" >"$corpus/frozen-$number"
   done < <(frozen_seeds "$1")
-  if ! libfuzzer "$1" "$corpus" "-max_total_time=$FUZZ_SECONDS" "-artifact_prefix=$FUZZ/$1-" &>"$log"; then
+  if ! libfuzzer "$1" "$corpus" "-max_total_time=$FUZZ_SECONDS" "-artifact_prefix=$FUZZ/$1-" &>"$log" ||
+    grep -aq 'Slowest unit' "$log"; then
     printf '%-16s FAILED, see %s\n' "$1" "$log"
-    grep -a -A2 'panicked at\|ERROR: libFuzzer\|written to' "$log" | cut -c1-300
+    grep -a -A2 'panicked at\|ERROR: libFuzzer\|Slowest unit\|written to' "$log" | cut -c1-300
     return 1
   fi
   printf '%-16s %s\n' "$1" "$(grep -a '^Done' "$log")"

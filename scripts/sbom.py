@@ -38,7 +38,9 @@ def dependencies(selection: list[str]) -> dict[Crate, set[Crate]]:
     """Each crate that is linked into a program, with its direct dependencies."""
     graph: dict[Crate, set[Crate]] = {}
     ancestors: list[Crate] = []
-    tree = output("cargo", "tree", "--edges", "normal,no-proc-macro", "--prefix", "depth", "--format", " {p}", *selection)
+    tree = output(
+        "cargo", "tree", "--edges", "normal,no-proc-macro", "--prefix", "depth", "--format", " {p}", *selection
+    )
     for depth, name, version in re.findall(r"^(\d+) (\S+) v(\S+)", tree, re.MULTILINE):
         crate = Crate(name, version)
         graph.setdefault(crate, set())
@@ -54,7 +56,12 @@ def bill(graph: dict[Crate, set[Crate]], packages: dict[Crate, Any]) -> dict[str
     checksums = {Crate(entry["name"], entry["version"]): entry.get("checksum") for entry in locked}
 
     def component(crate: Crate) -> dict[str, Any]:
-        described: dict[str, Any] = {"type": "library", "bom-ref": crate.purl, "name": crate.name, "version": crate.version}
+        described: dict[str, Any] = {
+            "type": "library",
+            "bom-ref": crate.purl,
+            "name": crate.name,
+            "version": crate.version,
+        }
         if checksum := checksums[crate]:
             described |= {"purl": crate.purl, "hashes": [{"alg": "SHA-256", "content": checksum}]}
         if licence := packages[crate]["license"]:
@@ -80,7 +87,9 @@ def licence_texts(package: Any) -> list[str]:
     # A crate that links a C library has that library's licence in a folder.
     patterns = ["*", "*/*"] if package["links"] else ["*"]
     paths = sorted(path for pattern in patterns for path in Path(package["manifest_path"]).parent.glob(pattern))
-    texts = [path.read_text("utf-8", "replace").strip() for path in paths if LICENCE_FILE.match(path.name) and path.is_file()]
+    texts = [
+        path.read_text("utf-8", "replace").strip() for path in paths if LICENCE_FILE.match(path.name) and path.is_file()
+    ]
     return texts or [f"Licensed under {package['license']}. The crate contains no licence file."]
 
 
@@ -96,7 +105,9 @@ def notices(graph: dict[Crate, set[Crate]], packages: dict[Crate, Any]) -> str:
 def main(directory: Path, selection: list[str]) -> None:
     graph = dependencies(selection)
     host = output("rustc", "--print", "host-tuple").strip()
-    metadata = output("cargo", "metadata", "--locked", "--all-features", "--format-version=1", "--filter-platform", host)
+    metadata = output(
+        "cargo", "metadata", "--locked", "--all-features", "--format-version=1", "--filter-platform", host
+    )
     packages = {Crate(package["name"], package["version"]): package for package in json.loads(metadata)["packages"]}
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "sbom.cdx.json").write_text(json.dumps(bill(graph, packages), indent=1) + "\n", "utf-8")

@@ -353,7 +353,7 @@ fn fuzz_cluster_file() {
     let empty = Machine::new();
     symbolon_fuzz::run_text(bodies.map(|body| file_with(&empty, body)), move |text| {
         // The field `file` would make the fuzzer read any path.
-        if text.contains("file") {
+        if ["file", r"\u", r"\U", r"\x"].iter().any(|spelling| text.contains(spelling)) {
             return false;
         }
         let Ok(plan) = empty.plan(text, true) else { return false };

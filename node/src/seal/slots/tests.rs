@@ -497,7 +497,12 @@ fn debug_shows_no_secret() {
 #[test]
 fn fuzz_slot_file() {
     use super::layout::{Content, FileKeys, Header, HeaderSide, Sequence, Side, Slot};
-    let keys = FileKeys::new(&Bench::new().seal, [1; 32], 2).unwrap();
+    // A fixed key, so that saved inputs stay authentic.
+    let bench = Bench::new();
+    let file = KeyFile::at(bench.directory.path().join("seal.key"));
+    std::fs::write(file.path(), [7; 32]).unwrap();
+    let keys = FileKeys::new(&SealKey::from_key_file(&file).unwrap(), [1; 32], 2).unwrap();
+    drop(bench);
     let header = Header { capacity: 256, generation: 3 };
     let sequence = Sequence { value: 4, generation: 6 };
     let seeds = [
