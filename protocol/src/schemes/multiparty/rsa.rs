@@ -319,9 +319,10 @@ mod tests {
 
     #[test]
     fn the_cost_is_counted_in_signatures_of_2048_bits() {
-        let core = Shared::import(0, &[1, 2], 2).core;
+        // Its modulus is a little longer than that.
+        let core = Shared::import(2, &[1, 2], 2).core;
         let request = request("pkcs1-sha256", payload::RAW, 1);
         let cost = |count| RsaJob::new(&core, &request, &vec![Bytes(MESSAGE.to_vec()); count]).unwrap().cost();
-        assert_eq!([1, 2].map(cost), [1, 2]);
+        assert_eq!([1, 2].map(cost), [2, 4]);
     }
 }

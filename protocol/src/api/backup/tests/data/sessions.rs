@@ -542,7 +542,7 @@ fn a_secret_id_needs_the_right_to_add_to_its_roles_groups() {
 fn a_shorter_lifetime_ends_no_session_of_another_role_or_of_a_client() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(child(CHILD)).unwrap();
-    for lifetime_ms in [HOUR_MS, 60_000] {
+    for lifetime_ms in [HOUR_MS, 60_000, HOUR_MS] {
         let other = LoginRole { name: name("other"), ttl_ms: lifetime_ms, max_ttl_ms: lifetime_ms, ..role() };
         cluster.ask(LoginCommand::PutRole { role: other, replace: true }).unwrap();
     }
