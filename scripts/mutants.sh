@@ -34,7 +34,7 @@ run_tests() {
   module=$(sed -E 's|^[^/]*/src/||; s|(/mod)?\.rs$||; s|/|::|g' <<<"$MUTATED")
   case $MUTATED in
     protocol/src/sharing/*) near="test(/^$(cut -d : -f 1-3 <<<"$module")::/)" ;;
-    protocol/src/state/*) near='test(/^state::/)' ;;
+    protocol/src/state/*) near='test(/^(state|api::backup::tests::data)::/)' ;;
     protocol/*) near='test(/^(holder|schemes)::/)' ;;
     *) near='all()' ;;
   esac
@@ -117,6 +117,8 @@ try() {
   number=$(grep "^$file:" "$MUTANTS/all" | grep -nxF -- "$1" | sed -n '1s/:.*//p')
   total=$(grep -c "^$file:" "$MUTANTS/all")
   output=$results/$(sha256sum <<<"$1" | cut -c 1-12)
+  # If cargo-mutants fails, an earlier outcome must not count.
+  rm -rf "$output"
   MUTATED=$file CARGO=$PWD/scripts/mutants.sh mutants --in-place --baseline skip --timeout 14400 --output "$output" \
     --file "$file" --sharding round-robin --shard "$((number - 1))/$total" </dev/null >&2 9>&- || true
   outcome=$(grep -lxF -- "$1" "$output"/mutants.out/{caught,missed,timeout,unviable}.txt) || return

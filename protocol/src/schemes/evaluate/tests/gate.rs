@@ -175,14 +175,19 @@ fn a_holder_reads_state_time_beside_its_own_clock() {
     }
 }
 
-#[test]
-fn the_uses_of_a_session_count_against_its_client() {
-    let mut cluster = Cluster::new();
+/// A call of the administrator, and one of its session, which lasts a minute.
+fn calls_of_client_and_session(cluster: &mut Cluster) -> [(Caller<Request>, Arc<Call>); 2] {
     let key = cluster.create("tokens", KeyPurpose::Derive);
     let child =
         SessionCommand::OpenChild { identity: SessionKey::of(&identity(130)), ttl_ms: 60_000, max_ttl_ms: 60_000 };
     cluster.ask(ROOT, None, child).unwrap();
-    let calls = [ROOT, 130].map(|by| call_by(&mut cluster, by, key, Operation::Mac, Item::Value([1; 32])));
+    [ROOT, 130].map(|by| call_by(cluster, by, key, Operation::Mac, Item::Value([1; 32])))
+}
+
+#[test]
+fn the_uses_of_a_session_count_against_its_client() {
+    let mut cluster = Cluster::new();
+    let calls = calls_of_client_and_session(&mut cluster);
     let holder = Holder::of(&cluster, 1);
     let payers = calls.map(|(caller, _)| caller.request.standing(&holder.gate, &holder).unwrap().payer());
     assert_eq!(payers, [None, Some(identity(ROOT).public())]);
@@ -191,11 +196,7 @@ fn the_uses_of_a_session_count_against_its_client() {
 #[test]
 fn a_permission_is_cached_until_a_write_touches_it_or_its_session_ends() {
     let mut cluster = Cluster::new();
-    let key = cluster.create("tokens", KeyPurpose::Derive);
-    let child =
-        SessionCommand::OpenChild { identity: SessionKey::of(&identity(130)), ttl_ms: 60_000, max_ttl_ms: 60_000 };
-    cluster.ask(ROOT, None, child).unwrap();
-    let calls = [ROOT, 130].map(|by| call_by(&mut cluster, by, key, Operation::Mac, Item::Value([1; 32])));
+    let calls = calls_of_client_and_session(&mut cluster);
     let holder = Holder::of(&cluster, 1);
     let look_up = || calls.each_ref().map(|(caller, _)| caller.request.standing(&holder.gate, &holder).ok());
     let are_kept = |change: &dyn Fn()| {
@@ -204,6 +205,7 @@ fn a_permission_is_cached_until_a_write_touches_it_or_its_session_ends() {
         let after = look_up();
         [0, 1].map(|at| after[at].as_ref().is_some_and(|after| Arc::ptr_eq(&before[at], after)))
     };
+    let key = calls[0].0.request.verified().body().key.unwrap();
     let write = |row: Vec<u8>| holder.revisions.change(&Touched::by(&Outcome::Noted, &[(row, None)].into()), || ());
     assert_eq!(are_kept(&|| write(schema::cluster())), [true, true]);
     assert_eq!(are_kept(&|| write(schema::SESSION_REVOCATION.to_vec())), [true, false]);
