@@ -168,6 +168,14 @@ def test_a_changed_policy_binds_a_busy_second_agent_when_the_call_returns(root, 
         reader.join()
 
 
+def test_a_changed_policy_binds_an_agent_that_was_idle(root, second, name):
+    root.put_policy(name, hcl({"old/*": "read"}))
+    token = root.child([name])._replace(url=second)
+    assert token.call("GET", "old/db").ok
+    root.put_policy(name, hcl({"old/other": "read"}))
+    assert token.call("GET", "old/db").status == 403
+
+
 def test_a_secret_has_no_path_through_another_mount(root, tokens):
     token = tokens["anything"]
     root.ok("POST", "secret/data/top", {"data": {"n": 0}})
@@ -235,6 +243,11 @@ def test_an_authority_gets_no_key_from_outside_its_mount(cluster, root, tokens, 
         answer = token.call("POST", f"{name}-{path}", {"common_name": "CA", "key_ref": f"{name}-pki-other/key"})
         assert answer.status == 403 and "names only keys below" in answer.text, path
     token.ok("POST", f"{name}-pki/root/generate/existing", {"common_name": "CA", "key_ref": f"{name}-pki/own"})
+
+    # In Vault, `+` covers the id of every key.
+    path = f"{name}-pki/key/{name}-pki/own"
+    assert token.call("GET", path).ok
+    assert root.allowing({"*": "read", f"{name}-pki/key/+": "deny"}).call("GET", path).status == 403
 
 
 def test_a_token_stays_in_its_namespace_however_that_is_spelt(cluster, root, tokens, tmp_path):

@@ -119,6 +119,10 @@ def test_the_owner_alone_uses_accessors(twins):
     assert agent == vault
 
 
+def test_there_are_no_token_roles(twins):
+    assert twins.each(lambda api: api.call("LIST", "auth/token/roles").json()) == ({"errors": []},) * 2
+
+
 def test_renewals_give_what_vault_gives(twins):
     def minutes(api, options, increment):
         reply = child(api, policies=["reader"], **options).call("POST", "auth/token/renew-self", increment=increment)

@@ -36,8 +36,10 @@ def test_sts_gives_temporary_credentials(broker, cluster, issuer, role):
 
     # A session token travels beside each signature, so it is no credential by itself.
     assert not hvac.Client(broker.vault, keys["aws_session_token"]).is_authenticated()
-    with aws_client.refused("InvalidSignature"):
-        aws_client.decrypt(aws_client.connect(broker, **keys | {"aws_secret_access_key": "guess"}), blob)
+    others = assume_role(broker, role, issuer.token())["aws_secret_access_key"]
+    for guess in ("guess", others):
+        with aws_client.refused("InvalidSignature"):
+            aws_client.decrypt(aws_client.connect(broker, **keys | {"aws_secret_access_key": guess}), blob)
     with pytest.raises(ClientError, match="InvalidIdentityToken"):
         kms_as(broker, role, issuer.token(aud="other"))
     with pytest.raises(ClientError, match="would not be enforced"):

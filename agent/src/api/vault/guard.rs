@@ -186,3 +186,29 @@ fn is_literal_name(mount: &Mount, id: &str) -> bool {
         || (id.len() == SUCCESSOR_DIGITS && id.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f')));
     looks_shortened(id) || (is_suffix && !mount.engine.prefix(mount.path.as_str()).is_empty())
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+    use crate::auth::acl::Policy;
+
+    #[test]
+    fn a_final_slash_is_part_of_the_path_and_passes_no_denial() {
+        let rules = ["kv/a/", "kv/b", "sys/mounts/a/", "sys/mounts/b/", "sys/mounts/b"];
+        let acl = Acl::of(rules.map(|path| Policy::parse(&format!("path {path:?} {{ policy = \"read\" }}")).unwrap()));
+        for (verb, path, is_allowed) in [
+            (Verb::Read, "kv/a", false),
+            (Verb::Read, "kv/a/", true),
+            (Verb::Read, "kv/b", true),
+            (Verb::Read, "kv/b/", false),
+            (Verb::List, "kv/a", true),
+            (Verb::List, "kv/b/", true),
+            (Verb::Read, "sys/mounts/a/", false),
+            (Verb::Read, "sys/mounts/b/", true),
+        ] {
+            let spellings = capabilities(&acl, verb, &Vec::from_iter(path.split_terminator('/')), path.ends_with('/'));
+            assert_eq!(spellings.iter().all(|one| one.allows(Capability::Read)), is_allowed, "{verb:?} {path}");
+        }
+    }
+}

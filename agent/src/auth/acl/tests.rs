@@ -45,6 +45,13 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         (r#"path "a/+*" { capabilities = ["read"] }"#, "wildcards"),
         (r#"path "a" { capabilities = ["Read"] }"#, "invalid capability"),
         (r#"path "a" { capabilities = [read] }"#, "invalid capability"),
+        (r#"path "a" { capabilities = ["write"] }"#, r#"invalid capability "write""#),
+        (r#"path "a" { capabilities = "read" }"#, "must be a list"),
+        (r#"path "a" { capabilities ["read"] }"#, "before a list"),
+        (r#"path "a" { capabilities == ["read"] }"#, "not expected here"),
+        (r#"path "a" { subscribe_event_types = ["*"] }"#, "not enforced"),
+        (r#"path "a" { comment = [[[[[[1]]]]]] }"#, "nested too deeply"),
+        ("path \"a\nb\" {}", "the string is not closed"),
         (r#"path "a" { capability = ["read"] }"#, "invalid key"),
         (r#"paths "a" { capabilities = ["read"] }"#, "invalid key"),
         (r#"path = { "a" = { policy = "deny" } "a" = { policy = "read" } }"#, "redefined"),
@@ -93,6 +100,9 @@ fn a_plus_is_one_whole_segment_and_only_a_final_star_is_a_glob() {
         ("a/+/c", "a//c", "a/b/b/c"),
         ("a/+", "a/b", "a/b/"),
         ("a/+/c*", "a/b/cd/e", "a/b"),
+        ("a/+/c*", "a/b/c", "ab/b/c"),
+        ("a/+/c", "a/b/c", "a/b/cd"),
+        ("a/$b", "a/$b", "a/$bc"),
         ("a/+b", "a/+b", "a/ab"),
         ("a/*/c", "a/*/c", "a/b/c"),
     ] {
@@ -109,6 +119,26 @@ fn a_mount_is_reached_by_rules_that_allow_something_in_it() {
         assert_eq!(acl(&[&rule(pattern, "read")]).reaches("kv/a/"), is_reached, "{pattern}");
         assert!(!acl(&[&rule(pattern, "deny")]).reaches("kv/a/"));
     }
+}
+
+#[test]
+fn only_a_rule_that_names_the_start_of_a_path_grants_something_below_it() {
+    let rules = [("sys/*", "read"), ("sys/*", "deny"), ("kv/*", "read"), ("*", "read")];
+    let grants =
+        rules.map(|(pattern, capability)| Policy::parse(&rule(pattern, capability)).unwrap().grants_below("sys/"));
+    assert_eq!(grants, [true, false, false, false]);
+}
+
+#[test]
+fn an_exact_rule_decides_a_list_before_any_wildcard() {
+    assert_eq!(acl(&[&rule("a/", "list"), &rule("a*", "deny")]).for_list("a/").names(), ["list"]);
+}
+
+#[test]
+fn the_old_level_sudo_adds_to_write() {
+    let names = |level| acl(&[&format!(r#"path "a" {{ policy = "{level}" }}"#)]).at("a").names();
+    assert_eq!(names("write"), ["create", "delete", "list", "read", "update"]);
+    assert_eq!(names("sudo"), ["create", "delete", "list", "read", "sudo", "update"]);
 }
 
 /// No rule overrides a denial of the exact path.

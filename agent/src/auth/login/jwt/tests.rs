@@ -1,0 +1,267 @@
+use std::sync::Arc;
+
+use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+use base64::Engine as _;
+use serde_json::json;
+use symbolon_protocol::payload::Pattern;
+
+use super::*;
+use crate::base::fields::URL_SAFE;
+
+fn key() -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap()
+}
+
+fn issuer(key_id: Option<&str>) -> Arc<Issuer> {
+    let key = DecodingKey::from_ed_der(key().public_key().as_ref());
+    Issuer::of_keys(vec![IssuerKey { id: key_id.map(str::to_owned), key }])
+}
+
+fn expected() -> Expected<'static> {
+    Expected {
+        issuer: Some("https://issuer.test"),
+        audiences: vec!["kms"],
+        algorithms: &[],
+        leeway_s: LEEWAY_S,
+        is_reviewed: false,
+        needs_key_id: false,
+    }
+}
+
+/// Valid claims, with these changes. `null` removes a claim.
+fn claims(changes: &Value) -> Value {
+    let mut claims = json!({"iss": "https://issuer.test", "aud": ["kms"], "exp": 4_102_444_800_u64, "sub": "job"});
+    let members = claims.as_object_mut().unwrap();
+    members.extend(changes.as_object().unwrap().clone());
+    members.retain(|_, value| !value.is_null());
+    claims
+}
+
+fn signing_input(header: &Value, claims: &Value) -> String {
+    [header, claims].map(|part| URL_SAFE.encode(part.to_string())).join(".")
+}
+
+fn token(header: &Value, claims: &Value) -> String {
+    let input = signing_input(header, claims);
+    format!("{input}.{}", URL_SAFE.encode(key().sign(input.as_bytes())))
+}
+
+/// Empty if there is no failure.
+fn cause<T>(result: Result<T, Failure>) -> String {
+    result.err().map(|failure| failure.to_string()).unwrap_or_default()
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_registered_claim_that_is_wrong() {
+    let header = json!({"alg": "EdDSA"});
+    for (changes, reason, passes_review) in [
+        (json!({"exp": null}), "no valid claim `exp`", true),
+        (json!({"aud": null}), "no valid claim `aud`", true),
+        (json!({"iss": null}), "no valid claim `iss`", false),
+        (json!({"exp": 1}), "has expired", false),
+        (json!({"nbf": 4_000_000_000_u64}), "not valid yet", false),
+        (json!({"iat": 4_000_000_000_u64}), "`iat` lies in the future", false),
+        (json!({"iss": "https://other.test"}), "another issuer", false),
+        (json!({"aud": "other"}), "another audience", false),
+    ] {
+        let token = token(&header, &claims(&changes));
+        assert!(cause(verify(&issuer(None), &expected(), &token).await).contains(reason), "{changes}");
+        let reviewed = Expected { is_reviewed: true, ..expected() };
+        assert_eq!(verify(&issuer(None), &reviewed, &token).await.is_ok(), passes_review, "{changes}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_is_verified_with_the_key_that_it_names() {
+    for (named, known, needs_key_id, is_valid) in [
+        (None, Some("a"), true, true),
+        (Some("a"), Some("a"), true, true),
+        (Some("a"), Some("b"), false, false),
+        (Some("a"), None, false, true),
+        (Some("a"), None, true, false),
+    ] {
+        let token = token(&json!({"alg": "EdDSA", "kid": named}), &claims(&json!({})));
+        let verified = verify(&issuer(known), &Expected { needs_key_id, ..expected() }, &token).await;
+        assert_eq!(verified.is_ok(), is_valid, "{named:?} {known:?} {needs_key_id}");
+    }
+}
+
+#[tokio::test]
+async fn es512_is_verified_where_the_mount_allows_it() {
+    let key = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
+    let issuer =
+        Issuer::of_keys(vec![IssuerKey { id: None, key: DecodingKey::from_ec_der(key.public_key().as_ref()) }]);
+    let [input, other] =
+        ["job", "root"].map(|sub| signing_input(&json!({"alg": ES512}), &claims(&json!({"sub": sub}))));
+    let signature = URL_SAFE.encode(key.sign(&aws_lc_rs::rand::SystemRandom::new(), input.as_bytes()).unwrap());
+    for (input, algorithm, is_valid) in [(&input, ES512, true), (&other, ES512, false), (&input, "EdDSA", false)] {
+        let expected = Expected { algorithms: &[algorithm.to_owned()], ..expected() };
+        assert_eq!(verify(&issuer, &expected, &format!("{input}.{signature}")).await.is_ok(), is_valid, "{algorithm}");
+    }
+}
+
+#[test]
+fn what_is_no_signed_token_is_refused_with_its_cause() {
+    let valid = token(&json!({"alg": "EdDSA"}), &json!({}));
+    for (token, reason) in [
+        ("a".repeat(32_768), "no JSON Web Token"),
+        ("a".repeat(32_769), "at most 32768 bytes"),
+        (format!("{valid}\n"), "line break"),
+        (format!("\"{valid}\""), "a quote"),
+        (token(&json!({"alg": "none"}), &json!({})), "algorithm is none"),
+        (token(&json!({"alg": "HS256"}), &json!({})), "algorithm is HS256"),
+        (token(&json!({"alg": "secret"}), &json!({})), "algorithm is unknown"),
+    ] {
+        assert!(cause(parse(&token)).contains(reason), "{reason}");
+    }
+}
+
+#[test]
+fn times_may_be_off_by_the_leeway() {
+    for (claims, is_valid) in [
+        (json!({"iat": 1_030}), true),
+        (json!({"iat": "1031"}), false),
+        (json!({"iat": "soon"}), false),
+        (json!({"iat": null, "kubernetes.io": {"warnafter": 970}}), true),
+        (json!({"kubernetes.io": {"warnafter": 969}}), false),
+    ] {
+        assert_eq!(check_age(&claims, 1_000, 30).is_ok(), is_valid, "{claims}");
+    }
+}
+
+#[test]
+fn an_id_token_is_bound_to_its_access_token() {
+    // The left halves of FIPS 180's hashes of "abc".
+    for (alg, at_hash) in [
+        ("RS256", "ungWv48Bz-pBQUDeXa4iIw"),
+        ("ES384", "ywB1P0WjXou1oD1pmsZQBycsMqsO3tFj"),
+        ("PS512", "3a81oZNherrMQXNJriBBMRLm-k6JqX6iCp7u5ktV05o"),
+    ] {
+        let id_token = token(&json!({"alg": alg}), &json!({"at_hash": at_hash}));
+        assert_eq!(["abc", "abd"].map(|access| check_access_token(&id_token, access).is_ok()), [true, false], "{alg}");
+    }
+}
+
+#[test]
+fn user_info_adds_claims_only_about_the_same_subject_and_address() {
+    for (signed, info, added) in [
+        (json!({}), json!({"sub": "other", "team": "ops"}), json!({})),
+        (json!({"team": "dev"}), json!({"team": "ops", "nonce": "n", "site": "a"}), json!({"site": "a"})),
+        (json!({"email": "a@x"}), json!({"email": "a@x", "email_verified": true}), json!({"email_verified": true})),
+        (json!({"email": "a@x"}), json!({"email": "b@x", "email_verified": true, "site": "a"}), json!({"site": "a"})),
+        (json!({"email_verified": true}), json!({"email": "b@x"}), json!({"email": "b@x", "email_verified": null})),
+        (json!({"email_verified": true}), json!({}), json!({})),
+    ] {
+        let mut merged = claims(&signed);
+        add_user_info(&mut merged, Some(&claims(&info)));
+        let mut changes = signed;
+        changes.as_object_mut().unwrap().extend(added.as_object().unwrap().clone());
+        assert_eq!(merged, claims(&changes), "{info}");
+    }
+}
+
+fn requiring(claim: &str, pattern: &str) -> TokenRule {
+    let mut rule = TokenRule::new("https://issuer.test".to_owned(), "kms".to_owned());
+    rule.claims.insert(claim.to_owned(), [Pattern::new(pattern).unwrap()].into());
+    rule
+}
+
+#[test]
+fn the_id_token_of_another_application_needs_a_rule_about_it() {
+    for (required, claims, is_valid) in [
+        ("sub", json!({"azp": "kms", "aud": ["kms", "app"]}), true),
+        ("sub", json!({"azp": "caller", "aud": ["kms"]}), true),
+        ("sub", json!({"azp": "app", "aud": ["kms", "app"]}), false),
+        ("/azp", json!({"azp": "app", "aud": ["kms", "app"]}), true),
+    ] {
+        assert_eq!(check_party(&requiring(required, "*"), &["kms"], &claims).is_ok(), is_valid, "{required} {claims}");
+    }
+}
+
+#[test]
+fn an_address_must_be_verified_only_where_the_rule_relies_on_it() {
+    let by_address = requiring("email", "a@example.com");
+    let mut as_subject = requiring("sub", "*");
+    as_subject.subject_claim = "email".to_owned();
+    let rules = [by_address, as_subject, requiring("sub", "*")];
+    for (verified, expected) in
+        [(json!(true), [true; 3]), (json!("true"), [true; 3]), (json!(false), [false, false, true])]
+    {
+        let claims = claims(&json!({"email": "a@Example.COM", "email_verified": verified}));
+        assert_eq!(rules.each_ref().map(|rule| subject(rule, &claims, Nonce::None).is_ok()), expected, "{verified}");
+    }
+}
+
+#[test]
+fn a_number_that_may_have_lost_digits_is_no_value() {
+    let texts = [json!(1.5), json!(u64::MAX), json!(9_007_199_254_740_992.0)].map(|number| text(&number));
+    assert_eq!(texts, [Some("1.5".to_owned()), Some(u64::MAX.to_string()), None]);
+}
+
+#[test]
+fn the_nonce_of_a_sign_in_opens_no_other_session() {
+    let checks = [Nonce::None, Nonce::IfAny("symbolon.a"), Nonce::Required("symbolon.a")];
+    for (given, expected) in
+        [("symbolon.a", [false, true, true]), ("symbolon.b", [false; 3]), ("a", [true, true, false])]
+    {
+        assert_eq!(checks.map(|nonce| nonce.check(&json!({"nonce": given})).is_ok()), expected, "{given}");
+    }
+}
+
+#[test]
+fn every_claim_must_match_and_name_a_subject() {
+    let mut rule = TokenRule::new(String::new(), String::new());
+    for (name, pattern) in [("groups", "ops"), ("/repo/owner", "acme*"), ("email", "*@example.com")] {
+        rule.claims.entry(name.to_owned()).or_default().insert(Pattern::new(pattern).unwrap());
+    }
+    let good =
+        json!({"sub": 7, "groups": ["dev", "ops"], "repo": {"owner": "acme"}, "email": "a@example.com", "nonce": "x"});
+    assert_eq!(subject(&rule, &good, Nonce::None).ok().as_deref(), Some("7"));
+    assert!(subject(&rule, &good, Nonce::Required("symbolon.asked")).is_err());
+    for (name, value) in [
+        ("groups", json!([["ops"]])),
+        ("groups", json!("devops")),
+        ("repo", json!({"owner": null})),
+        ("email", json!("a@example.com.test")),
+        ("email_verified", json!(false)),
+        ("email_verified", json!("false")),
+        ("email_verified", json!([false])),
+        ("nonce", json!("symbolon.other")),
+        ("sub", json!("line\nbreak")),
+        ("sub", json!(["7"])),
+    ] {
+        let mut claims = good.clone();
+        claims.as_object_mut().unwrap().insert(name.to_owned(), value);
+        assert!(subject(&rule, &claims, Nonce::None).is_err(), "{claims}");
+    }
+}
+
+/// The input as a token, and as claims that the issuer has signed.
+#[test]
+fn fuzz_token() {
+    let key = key();
+    let issuer = issuer(None);
+    let rule = requiring("/team/name", "ops*");
+    let seed = claims(&json!({"nbf": 1, "team": {"name": "ops"}}));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    symbolon_fuzz::run([seed.to_string()], move |bytes| {
+        let verify = |token: &str| runtime.block_on(verify(&issuer, &expected(), token));
+        let header = br#"{"alg":"EdDSA"}"#;
+        let signature = URL_SAFE.encode([0; 64]);
+        let signed = [header, bytes].map(|part| URL_SAFE.encode(part)).join(".");
+        let as_header = format!("{}.e30.{signature}", URL_SAFE.encode(bytes));
+        for forged in [&*String::from_utf8_lossy(bytes), &as_header, &format!("{signed}.{signature}")] {
+            assert!(verify(forged).is_err());
+        }
+        let Ok(claims) = verify(&format!("{signed}.{}", URL_SAFE.encode(key.sign(signed.as_bytes())))) else {
+            return false;
+        };
+        let has = |name: &str, wanted: &str| {
+            let claim = claims.get(name).unwrap();
+            claim == wanted || claim.as_array().is_some_and(|all| all.contains(&wanted.into()))
+        };
+        assert!(has("iss", &rule.issuer) && has("aud", &rule.audience) && claims.get("exp").unwrap().is_number());
+        let subject = subject(&rule, &claims, Nonce::None);
+        subject.map(|subject| assert!(!subject.is_empty() && !subject.contains(char::is_control), "{claims}")).is_ok()
+    });
+}
