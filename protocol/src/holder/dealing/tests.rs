@@ -14,8 +14,9 @@ use crate::base::table::{Overlay, write_to};
 use crate::base::wire::{decode, encode};
 use crate::command::entry::{Payload, Witness};
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
-use crate::format::schema::replicated;
+use crate::format::schema::{private, replicated};
 use crate::format::v1::genesis::{Member, MemberRole};
+use crate::holder::dealing::attempt::own_votes;
 use crate::holder::dealing::message::EARLY_PER_PEER;
 use crate::holder::dealing::*;
 use crate::model::lifecycle::KeyState;
@@ -163,6 +164,78 @@ fn a_key_is_generated_and_reshared_across_restarts() {
     }
 }
 
+/// Node 1 at the start of a key generation in which its peers stay silent.
+fn alone() -> (Node, Ceremony) {
+    let record = operation(&[1, 2, 3], 2, None);
+    let mut node = cluster().into_values().next().unwrap();
+    node.state.insert(replicated::operation(&record.ceremony.operation), encode(&record));
+    (node, record.ceremony)
+}
+
+fn tick(attempt: &mut Attempt, node: &mut Node, now_ms: u64) -> Vec<Effect> {
+    let step = attempt.handle(Input::Tick, node, now_ms, &mut ChaCha20Rng::seed_from_u64(1));
+    let (writes, effects) = release(step.unwrap());
+    write_to(&mut node.private, writes.into_iter().map(|write| (write.key, write.value)).collect());
+    effects
+}
+
+#[test]
+fn silent_peers_are_asked_again_with_longer_pauses_and_then_reported() {
+    let (mut node, ceremony) = alone();
+    let mut attempt = Attempt::join(ceremony, node.me).unwrap();
+    let mut sent_ms = Vec::new();
+    let mut reports = Vec::new();
+    while let Some(now_ms) = attempt.next_tick_ms().filter(|now_ms| *now_ms < 4_400) {
+        for effect in tick(&mut attempt, &mut node, now_ms) {
+            match effect {
+                Effect::Send { to, .. } if to.get() == 2 => sent_ms.push(now_ms),
+                Effect::Vote(Vote::Fault { report, .. }) => reports.push((now_ms, report.culprits)),
+                _ => {}
+            }
+        }
+    }
+    assert_eq!(sent_ms, [0, 300, 900, 2_100, 3_300]);
+    assert_eq!(reports, [(4_200, nodes(&[2, 3]))]);
+}
+
+#[test]
+fn a_message_of_the_other_protocol_changes_nothing() {
+    let (mut node, ceremony) = alone();
+    let peer = ceremony.holders[1];
+    let secret = ShareSecret::new(&[3; 32]);
+    let digest = ceremony.digest();
+    let subshare = SubshareMessage::sign(&ceremony.cluster, digest, peer, node.me, digest, &secret, &identity(peer));
+    let mut attempt = Attempt::join(ceremony, node.me).unwrap();
+    tick(&mut attempt, &mut node, 0);
+    let input = Input::Message(Message::subshare(peer, subshare).unwrap());
+    assert!(release(attempt.handle(input, &node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap()).1.is_empty());
+    assert_eq!(attempt.progress().map(|(_, awaited)| Vec::from_iter(awaited)), Some(nodes(&[2, 3])));
+}
+
+#[test]
+fn a_node_that_restarts_before_it_has_a_share_reports_that_and_deals_no_second_polynomial() {
+    let (mut node, ceremony) = alone();
+    let [_, effects] = [(); 2].map(|()| tick(&mut Attempt::join(ceremony.clone(), node.me).unwrap(), &mut node, 0));
+    let [Effect::Vote(Vote::Fault { report, .. }), Effect::Report(_, Event::Restarted)] = &effects[..] else {
+        panic!("{effects:?}")
+    };
+    assert_eq!(report.kind, FaultKind::Restarted);
+}
+
+#[test]
+fn an_activated_vote_bars_any_generation_of_its_version_and_a_resharing_up_to_its_epoch() {
+    let (mut node, first) = alone();
+    let generation = Ceremony { epoch: Epoch::new(2).unwrap(), ..first };
+    let base = Some(Base { core: Digest::from_bytes([0; 32]), dealers: nodes(&[1, 2]) });
+    let resharing = Ceremony { base, ..generation.clone() };
+    for (version, epoch, barred) in [(1, 1, [true, false]), (1, 2, [true; 2]), (1, 3, [true; 2]), (2, 2, [false; 2])] {
+        let row =
+            private::activated_vote(&generation.key, KeyVersion::new(version).unwrap(), Epoch::new(epoch).unwrap());
+        node.private = [(row, Vec::new())].into();
+        assert_eq!([&generation, &resharing].map(|ceremony| own_votes(&node, ceremony).unwrap().activated), barred);
+    }
+}
+
 #[test]
 fn early_messages_are_bounded_per_peer_and_expire() {
     let peers = nodes(&[1, 2]);
@@ -242,7 +315,7 @@ fn a_share_is_an_orphan_only_if_its_generation_failed_and_a_majority_signed_anot
     assert!(!is_orphan(&cluster, staged, 0, &ended(Trigger::Generate, active.epoch, fault)));
     assert!(!is_orphan(&cluster, active, 0, &ended(Trigger::Generate, active.epoch, fault)));
 
-    let due_ms = 1_000 + reconcile::FAILED_SHARE_MS;
+    let due_ms = 1_000 + 24 * 3_600_000;
     let failed = |record: &mut VersionRecord| record.state = KeyState::Failed;
     assert_eq!([due_ms - 1, due_ms].map(|now_ms| is_orphan(&cluster, staged, now_ms, &failed)), [false, true]);
     assert!(!is_orphan(&cluster, staged, due_ms, &|_| ()));
@@ -264,4 +337,58 @@ fn a_node_asks_for_a_missing_share_at_intervals_until_it_has_it() {
     assert_eq!([0, 4_999, 5_000].map(&mut asks), [true, false, true]);
     assert!(matches!(healing.poll(&healthy, 10_000).unwrap(), Some(Heal::Withdraw(..))));
     assert!(healing.poll(&lacking, 20_000).unwrap().is_none());
+}
+
+#[test]
+fn a_voter_signs_a_head_once() {
+    let (mut cluster, share) = activated();
+    let without_share = Node { private: BTreeMap::new(), ..holder(&cluster, 1, share) };
+    cluster.order(Payload::Witness(owed_witness(&without_share, share).unwrap())).unwrap();
+    let witness = owed_witness(&holder(&cluster, 1, share), share);
+    assert!(matches!(witness, Some(Witness { activated: Some(_), head: None, .. })));
+}
+
+#[test]
+fn a_loss_is_reported_at_once_but_a_share_is_healed_at_most_once_an_hour() {
+    let (cluster, share) = activated();
+    let row = replicated::version(&share.key, share.version);
+    for (is_known, now_ms, asks) in
+        [(false, 0, true), (true, limits::HEAL_MS - 1, false), (true, limits::HEAL_MS, true)]
+    {
+        let mut node = Node { private: BTreeMap::new(), ..holder(&cluster, 1, share) };
+        let mut record: VersionRecord = decode(&node.state[&row]).unwrap();
+        record.healed.insert(node.me, 0);
+        record.stale.extend(is_known.then_some(node.me));
+        node.state.insert(row.clone(), encode(&record));
+        let mut healing = reconcile::Healing::default();
+        healing.suspect(share.key, share.version);
+        assert_eq!(healing.poll(&node, now_ms).unwrap().is_some(), asks, "at {now_ms}");
+    }
+}
+
+/// Node 1 with the shares of three epochs.
+fn with_three_epochs() -> (Node, [ShareId; 3]) {
+    let (cluster, first) = activated();
+    let shares = [1, 2, 3].map(|epoch| ShareId { epoch: Epoch::new(epoch).unwrap(), ..first });
+    let private = shares.iter().map(|share| (share.record_key(), vec![1; 32])).collect();
+    (Node { private, ..holder(&cluster, 1, first) }, shares)
+}
+
+#[test]
+fn only_superseded_shares_are_erased_and_that_is_reported_afterwards() {
+    let (mut node, [old, current, _]) = with_three_epochs();
+    assert!(reconcile::due_erasures(&node, 0, 9).unwrap().is_empty());
+    node.state.insert(replicated::erasure(node.me, &old.key, old.version), encode(&current.epoch));
+    let owed = reconcile::due_erasures(&node, 0, 9).unwrap().pop().unwrap();
+    let (_, effects) = release(reconcile::erase(&node, owed).unwrap());
+    let [Effect::Erase(erased), Effect::Propose(Payload::Erased(report))] = &effects[..] else { panic!("{effects:?}") };
+    assert_eq!((*erased, report.below), (old, current.epoch));
+}
+
+#[test]
+fn the_search_for_orphans_visits_every_share_and_starts_again() {
+    let (node, shares) = with_three_epochs();
+    let mut cursor = Vec::new();
+    let cursors = [(); 3].map(|()| reconcile::orphans(&node, 0, &mut cursor, 2).map(|_| cursor.clone()).unwrap());
+    assert_eq!(cursors, [shares[1].record_key(), Vec::new(), shares[1].record_key()]);
 }

@@ -324,6 +324,9 @@ mod tests {
     use super::*;
     use crate::base::id::Digest;
     use crate::base::identity::Identity;
+    use crate::command::request::Action;
+    use crate::schemes::evaluate::tests::gate::Holder;
+    use crate::schemes::evaluate::tests::{Cluster, ROOT};
 
     #[test]
     fn a_lookup_never_sees_half_of_a_write() {
@@ -378,5 +381,43 @@ mod tests {
         let meanwhile = revisions.replace(now);
         let differ = |a: [u64; 3], b: [u64; 3]| a.iter().zip(b).all(|(a, b)| *a != b);
         assert!(differ(before, meanwhile) && differ(meanwhile, now()), "before and after");
+    }
+
+    #[test]
+    fn each_kind_of_row_has_counters_of_its_own() {
+        let key = KeyId::from_bytes([0; 32]);
+        for (row, raised) in [
+            (schema::key_record(&key), [2, 2, 0, 2]),
+            ([schema::CLIENTS, &[0; 2]].concat(), [2, 0, 0, 2]),
+            (schema::session_revocation(), [0, 0, 2, 0]),
+            (schema::cluster(), [0; 4]),
+        ] {
+            let revisions = Revisions::default();
+            revisions.change(&Touched::by(&Outcome::Noted, &[(row, None)].into()), || ());
+            assert_eq!(
+                [revisions.of(Some(key)), revisions.of_key(&key), revisions.of_sessions(), revisions.of_all()],
+                raised
+            );
+        }
+        let revisions = Revisions::default();
+        revisions.replace(|| ());
+        assert_eq!([0, 0xff].map(|byte| revisions.of_key(&KeyId::from_bytes([byte; 32]))), [2; 2]);
+    }
+
+    #[test]
+    fn a_full_cache_drops_sessions_first() {
+        let mut cluster = Cluster::new();
+        let mut body = cluster.body(ROOT, None, Action::Sign);
+        let host = Holder::of(&cluster, 1);
+        let revisions = Revisions::default();
+        for (clients, left) in [(CAPACITY / 2 - 1, CAPACITY / 2), (CAPACITY / 2, 1)] {
+            let cache = Cache(Mutex::default());
+            for (before, number) in (0..=CAPACITY).zip(1..) {
+                body.version = KeyVersion::new(number).map_or(VersionSelector::Active, VersionSelector::Number);
+                let term = (before >= clients).then_some(SessionTerm { ends_ms: u64::MAX, payer: body.client });
+                assert!(cache.get_or_look_up(&body, &revisions, &host, || Ok(()), |()| term).is_ok());
+            }
+            assert_eq!(lock(&cache.0).len(), left);
+        }
     }
 }

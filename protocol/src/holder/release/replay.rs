@@ -157,10 +157,14 @@ mod tests {
     const EXPIRES: u64 = 1_800_000_000_000;
 
     fn request(id: u8, payload_type: &str) -> (RequestBody, SignedRequest) {
+        expiring(id, payload_type, EXPIRES)
+    }
+
+    fn expiring(id: u8, payload_type: &str, expires_ms: u64) -> (RequestBody, SignedRequest) {
         let client = identity(4);
         let body = RequestBody {
             request_id: RequestId::from_bytes([id; 16]),
-            expires_ms: EXPIRES,
+            expires_ms,
             version: VersionSelector::Active,
             payload_type: payload_type.to_owned(),
             ..RequestBody::for_test(CLUSTER, client.public(), 0, Action::Sign)
@@ -210,5 +214,37 @@ mod tests {
             short.grant(used(4, "raw"), now_ms + 1, at(now_ms));
             assert_eq!(short.may_lack(used(5, "raw")), is_incomplete);
         }
+    }
+
+    /// A grant at which state time was at least [`EXPIRES`].
+    fn grant(id: u8, expires_ms: u64) -> UsageRecord {
+        let request = &expiring(id, "raw", expires_ms).1;
+        Decision { now_ms: EXPIRES + STATE_BEHIND_MS, request, coordinator: NodeId::MIN, refused: None, used: None }
+            .record((0, NO_RECORD))
+    }
+
+    fn restored(newest_first: impl IntoIterator<Item = UsageRecord>) -> usize {
+        ReplayWindow::restore(newest_first.into_iter().map(Ok), 9).unwrap().granted()
+    }
+
+    #[test]
+    fn the_log_is_read_for_as_long_as_an_earlier_grant_can_be_valid() {
+        let oldest_ms = EXPIRES - REQUEST_LIFETIME_MS - STATE_BEHIND_MS;
+        let behind = |expired_ms| restored([grant(2, expired_ms), grant(1, EXPIRES + 1)]);
+        assert_eq!([oldest_ms + 1, oldest_ms].map(behind), [1, 0]);
+    }
+
+    #[test]
+    fn a_grant_from_before_the_time_was_set_back_is_not_restored() {
+        let latest_ms = EXPIRES + 3 * REQUEST_LIFETIME_MS;
+        assert_eq!([latest_ms, latest_ms + 1].map(|expires_ms| restored([grant(1, expires_ms)])), [1, 0]);
+    }
+
+    #[test]
+    fn a_restart_reads_a_bounded_number_of_refusals() {
+        let valid = grant(1, EXPIRES + 1);
+        let refusal = UsageRecord { refused: Some(ErrorCode::PermissionDenied), ..valid.clone() };
+        let behind = |count| restored(std::iter::repeat_n(refusal.clone(), count).chain([valid.clone()]));
+        assert_eq!([SEEN_REQUESTS, SEEN_REQUESTS + 1].map(behind), [1, 0]);
     }
 }

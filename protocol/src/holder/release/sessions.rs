@@ -60,4 +60,15 @@ mod tests {
         assert!(counts.count(Digest::from_bytes([2; 32]), 200, node(1), 100).is_ok());
         assert_eq!(counts.0.values().map(BTreeMap::len).sum::<usize>(), 1);
     }
+
+    #[test]
+    fn one_coordinator_fills_at_most_half_of_the_table() {
+        let mut counts = SessionCounts::default();
+        let mut is_counted = |expires_ms, coordinator| {
+            counts.count(Digest::from_bytes([1; 32]), expires_ms, node(coordinator), 0).is_ok()
+        };
+        let half = SEEN_REQUESTS as u64 / 2;
+        assert!((1..=half).all(|expires_ms| is_counted(expires_ms, 1)));
+        assert_eq!([is_counted(half + 1, 1), is_counted(half, 1), is_counted(half + 1, 2)], [false, true, true]);
+    }
 }

@@ -424,7 +424,7 @@ fn layouts_and_sizes_are_those_of_the_specification() {
     let bench = Bench::new(n, t);
     let sizes = [Kind::Round1, Kind::Echo, Kind::Round2].map(|kind| bench.genuine(kind, 2).to_bytes().len());
     assert_eq!(sizes, [144 + POINT * (t + 1), 105 + 98 * usize::from(n), 144]);
-    assert!(sizes.into_iter().all(|size| size <= MESSAGE_BYTES));
+    assert_eq!(sizes.into_iter().max(), Some(MESSAGE_BYTES));
     assert!(SignedMessage::from_bytes(&[1; MESSAGE_BYTES + 1]).is_err());
     // Ours and FROST's encoding of a subshare are the same.
     let subshare = &bench.subshares(2)[&identifier::<G>(node(1)).unwrap()];

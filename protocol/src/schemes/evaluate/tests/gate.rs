@@ -1,6 +1,6 @@
 //! Evaluation on a holder's release path, with its caches of permissions and shares.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
@@ -8,6 +8,7 @@ use zeroize::Zeroizing;
 use super::*;
 use crate::base::id::{BootId, Epoch, NodeId, SigningSession};
 use crate::base::identity::{Identity, PublicKey};
+use crate::base::limits;
 use crate::base::table::{StoreFault, Tables};
 use crate::command::usage::{Decision, UsageRecord};
 use crate::holder::evidence::Blame;
@@ -29,6 +30,9 @@ pub(crate) struct Holder<'a> {
     pub(super) revisions: Arc<Revisions>,
     /// How far its clock is ahead of state time.
     pub(super) ahead_ms: Cell<u64>,
+    lease_age_ms: Cell<u64>,
+    /// Its usage log.
+    decisions: RefCell<Vec<Result<(), ErrorCode>>>,
     unsealed: Cell<usize>,
     /// Whether the key is unloaded while its share is being unsealed, as another thread's erasure would.
     erases_meanwhile: Cell<bool>,
@@ -45,6 +49,8 @@ impl<'a> Holder<'a> {
             revisions,
             ahead_ms: Cell::new(0),
             frost: Frost::new(node(number), BootId { counter: 1, random: [1; 16] }, Backend::default()),
+            lease_age_ms: Cell::new(0),
+            decisions: RefCell::default(),
             unsealed: Cell::new(0),
             erases_meanwhile: Cell::new(false),
         }
@@ -54,7 +60,7 @@ impl<'a> Holder<'a> {
         Evaluator::new(Arc::clone(self.frost.keyring()))
     }
 
-    fn begin(&self, (caller, call): &(Caller<Request>, Arc<Call>)) -> Result<(), ErrorCode> {
+    pub(super) fn begin(&self, (caller, call): &(Caller<Request>, Arc<Call>)) -> Result<(), ErrorCode> {
         self.gate.begin(self, &self.evaluator(), caller, call).map(drop).map_err(|refusal| refusal.code)
     }
 }
@@ -64,7 +70,7 @@ impl Host for Holder<'_> {
         self.cluster.time_ms + self.ahead_ms.get()
     }
     fn boot_ms(&self) -> u64 {
-        0
+        self.lease_age_ms.get()
     }
     fn tables(&self) -> &dyn Tables {
         &self.cluster.world.tables
@@ -99,7 +105,8 @@ impl Host for Holder<'_> {
     fn prf_key(&self, core: &CertificateCore) -> Result<Zeroizing<[u8; 32]>, Refusal> {
         Ok(Zeroizing::new(self.cluster.prf_keys[&(core.key, core.version)]))
     }
-    fn append(&self, _: Body<'_>, _: &Decision<'_>) -> Result<(), Refusal> {
+    fn append(&self, _: Body<'_>, decision: &Decision<'_>) -> Result<(), Refusal> {
+        self.decisions.borrow_mut().push(decision.refused.map_or(Ok(()), |refusal| Err(refusal.code)));
         Ok(())
     }
     fn alarm(&self, _: NodeId, _: &Refusal, _: &CertificateCore, _: Vec<Blame>) {}
@@ -173,6 +180,9 @@ fn a_holder_reads_state_time_beside_its_own_clock() {
         let Clocks { now_ms, state_ms } = holder.gate.clocks(&holder).unwrap();
         assert_eq!([now_ms, state_ms], [6_300, 6_000]);
     }
+    let Holder { gate, revisions, .. } = holder;
+    revisions.change(&Touched::default(), || cluster.wait(1));
+    assert_eq!(gate.clocks(&Holder::of(&cluster, 1)).unwrap().state_ms, 6_001);
 }
 
 /// A call of the administrator, and one of its session, which lasts a minute.
@@ -212,4 +222,63 @@ fn a_permission_is_cached_until_a_write_touches_it_or_its_session_ends() {
     assert_eq!(are_kept(&|| write(schema::key_record(&key))), [false, false]);
     assert_eq!(are_kept(&|| write(schema::client(&name("root")))), [false, false]);
     assert_eq!(are_kept(&|| holder.ahead_ms.set(60_000)), [true, false]);
+}
+
+fn mac(cluster: &mut Cluster, by: u16, key: KeyId) -> (Caller<Request>, Arc<Call>) {
+    call_by(cluster, by, key, Operation::Mac, Item::Value([1; 32]))
+}
+
+#[test]
+fn uses_and_refusals_are_logged_except_those_that_anybody_can_provoke() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let expired = mac(&mut cluster, ROOT, key);
+    cluster.wait(limits::REQUEST_LIFETIME_MS);
+    let outsider = cluster.grant(110, DataRole::Deriver, "other");
+    let [permitted, denied, unknown] = [ROOT, outsider, 111].map(|by| mac(&mut cluster, by, key));
+    let holder = Holder::of(&cluster, 1);
+    let logged = [permitted, denied].map(|call| holder.begin(&call));
+    assert_eq!(logged, [Ok(()), Err(ErrorCode::PermissionDenied)]);
+    assert_eq!(holder.begin(&unknown), Err(ErrorCode::UnknownClient));
+    assert_eq!(holder.begin(&expired), Err(ErrorCode::RequestExpired));
+    assert_eq!(holder.decisions.take(), logged);
+}
+
+#[test]
+fn a_coordinator_repeats_a_request_only_so_often() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let call = mac(&mut cluster, ROOT, key);
+    let holder = Holder::of(&cluster, 1);
+    (0..=limits::SESSIONS_PER_REQUEST).for_each(|_| holder.begin(&call).unwrap());
+    assert_eq!(holder.begin(&call), Err(ErrorCode::RequestReplayed));
+}
+
+#[test]
+fn a_lease_is_no_older_than_the_key_allows() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let policy = KeyPolicy { max_staleness_ms: 5_000, ..KeyPolicy::for_new_key() };
+    cluster.ask(ROOT, Some(key), Action::SetKeyPolicy { policy }).unwrap();
+    let call = mac(&mut cluster, ROOT, key);
+    let holder = Holder::of(&cluster, 1);
+    for (age_ms, expected) in [(4_900, Ok(())), (5_001, Err(ErrorCode::NotFresh))] {
+        holder.lease_age_ms.set(age_ms);
+        assert_eq!(holder.begin(&call), expected);
+    }
+}
+
+#[test]
+fn a_rate_limit_binds_decryption_and_a_use_limit_only_encryption() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("data", KeyPurpose::Encrypt);
+    let header = cluster.encrypt(ROOT, key, "", 0).unwrap().header;
+    let policy = KeyPolicy { rate: Some(2), uses: Some(1_000), ..KeyPolicy::for_new_key() };
+    cluster.ask(ROOT, Some(key), Action::SetKeyPolicy { policy }).unwrap();
+    let item = Seed::generate(&mut cluster.rng).encrypt(PLAINTEXT).unwrap().item(context(""), 0);
+    let without_serial = call(&mut cluster, key, Operation::Encrypt, item);
+    let decryptions = [(); 3].map(|()| call(&mut cluster, key, Operation::Decrypt, header.item(context(""))));
+    let holder = Holder::of(&cluster, 1);
+    assert!(holder.begin(&without_serial).is_err());
+    assert_eq!(decryptions.map(|call| holder.begin(&call)), [Ok(()), Ok(()), Err(ErrorCode::RateLimited)]);
 }

@@ -96,6 +96,22 @@ fn a_key_serves_its_purpose_only() {
 }
 
 #[test]
+fn a_forbid_sees_the_context_of_each_item_although_the_log_does_not() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("data", KeyPurpose::Encrypt);
+    let [a, b, c] =
+        ["a", "b", "c"].map(|tenant| cluster.encrypt(ROOT, key, tenant, 0).unwrap().header.item(context(tenant)));
+    cluster.policy(
+        r#"forbid (principal, action == Action::"decrypt", resource)
+           when { context.request.hasTag("tenant") && context.request.getTag("tenant") == "b" };"#,
+    );
+    let refusal = |second| {
+        cluster.evaluate(ROOT, (key, Some(KeyVersion::FIRST)), Operation::Decrypt, vec![a.clone(), second]).err()
+    };
+    assert_eq!([b, c].map(refusal), [Some(PermissionDenied), None]);
+}
+
+#[test]
 fn policies_see_the_context_that_the_ciphertext_is_bound_to() {
     let mut cluster = Cluster::new();
     let key = cluster.create("data", KeyPurpose::Encrypt);

@@ -127,6 +127,19 @@ fn the_previous_version_is_served_for_its_grace_period() {
 }
 
 #[test]
+fn a_holder_does_not_reuse_the_permission_to_seal_one_secret_for_another() {
+    let (mut cluster, key) = with_key();
+    let writer = cluster.grant(110, DataRole::SecretWriter, "db");
+    let calls = ["db", "other"].map(|at| {
+        let item = Seed::generate(&mut cluster.rng).encrypt(PLAINTEXT).unwrap().item(context(""), 0);
+        let secret = SecretId { path: path(at), generation: 0, version: 1 };
+        call_by(&mut cluster, writer, key, Operation::SealSecret(secret), item)
+    });
+    let holder = Holder::of(&cluster, 1);
+    assert_eq!(calls.map(|call| holder.begin(&call)), [Ok(()), Err(PermissionDenied)]);
+}
+
+#[test]
 fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
     let (mut cluster, key) = with_key();
     let reader = cluster.grant(110, DataRole::SecretReader, "db");
@@ -154,6 +167,7 @@ fn a_cached_lookup_ends_with_a_grace_period_a_share_a_lifetime_or_any_write() {
     assert_eq!(served_after(0), [true, true, true, false]);
     let first = standing(&reads[2]).unwrap();
     let is_same = Arc::ptr_eq;
+    standing(&reads[1]).unwrap();
     assert!(is_same(&first, &standing(&reads[2]).unwrap()));
     holder.revisions.change(&Touched::default(), || ());
     assert!(!is_same(&first, &standing(&reads[2]).unwrap()));

@@ -1,6 +1,7 @@
 //! One holder against every coordinator: nonces, packages, limits, evidence.
 
 use super::*;
+use crate::schemes::sign::nonce::NoncePool;
 
 #[test]
 fn messages_have_the_sizes_that_are_documented_and_travel_unchanged() {
@@ -131,6 +132,39 @@ fn the_pool_is_bounded_and_frees_what_is_old() {
     let round1 = world.round1(1);
     assert!(world.first(2, &round1, NOW).is_ok());
     assert_eq!(world.nodes.get(&id(2)).unwrap().holder.pool().open_pairs(), limits::MESSAGES_PER_REQUEST);
+}
+
+#[test]
+fn the_messages_of_open_sessions_count_against_the_pool() {
+    let mut world = World::new(&[b"abc"]);
+    let round1 = world.round1(1);
+    world.first(2, &round1, NOW).unwrap();
+    let has_room = |bytes| {
+        let large = Round1 { messages: vec![Bytes(vec![0; bytes])], ..(*round1).clone() };
+        world.nodes[&id(2)].holder.pool().check_room(&large).is_ok()
+    };
+    assert_eq!([(256 << 20) - 3, (256 << 20) - 2].map(has_room), [true, false]);
+}
+
+#[test]
+fn answers_are_cached_up_to_a_number_and_a_size() {
+    for (messages, kept) in [(1, limits::CACHED_ANSWERS), (limits::MESSAGES_PER_REQUEST, 1_024)] {
+        let mut world = World::of(4, 4, &vec![b"m".as_slice(); messages]);
+        let (mut coordinator, _) = world.start(1, &[1, 2, 3, 4], &[]);
+        let mut effects = world.package(1, &[2, 3, 4, 1]).signers.into_iter().flat_map(|commitments| {
+            let from = commitments.node;
+            coordinator.handle(Input::Answer { from, session: session(1), answer: Answer::Commitments(commitments) })
+        });
+        let Some(Effect::Finish(_, signers)) = effects.find(|effect| matches!(effect, Effect::Finish(..))) else {
+            panic!()
+        };
+        let slot = |number: usize| (id(1), SigningSession::from_bytes((number as u128).to_be_bytes()));
+        let mut pool = NoncePool::default();
+        for number in 0..=kept {
+            pool.remember(&slot(number), &signers, Arc::clone(&world.verified), Arc::new(ContentRule::Raw));
+        }
+        assert_eq!([0, 1, kept].map(|number| pool.answer(&slot(number)).is_some()), [false, true, true]);
+    }
 }
 
 #[test]

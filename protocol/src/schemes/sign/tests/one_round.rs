@@ -5,7 +5,7 @@ use crate::api::peer::WorkCall;
 use crate::format::v1::signing::{DrawnPackage, DrawnPair};
 use crate::holder::evidence::SignedPackage;
 use crate::schemes::sign::holder::Met;
-use crate::schemes::sign::lot::{ANY_KEY, Drawn, Lot};
+use crate::schemes::sign::lot::{ANY_KEY, BatchParties, Drawn, Lot, Making};
 use crate::schemes::sign::stock::{Demand, Stock};
 
 fn demand(pairs: usize, now_ms: u64) -> Demand {
@@ -177,6 +177,10 @@ fn nonces_of_lots_end() {
 
     let mut world = World::new(&[b"one"]);
     let one = package(&mut world, &[2, 3, 4]);
+    world.at_once(2, &one, NOW + limits::LOT_MS).unwrap();
+
+    let mut world = World::new(&[b"one"]);
+    let one = package(&mut world, &[2, 3, 4]);
     world.nodes.get_mut(&id(2)).unwrap().holder = Holder::new(BootId { counter: 2, random: [8; 16] });
     // The new batch has a nonce under the number that the package names, so only the boot id tells them apart.
     assert_eq!((world.lot(2, 8).first_sequence, one.signers[0].pairs[0].sequence), (0, 0));
@@ -305,6 +309,24 @@ fn a_batch_is_signed_for_one_coordinator_and_any_key() {
     let label = (world.core.key, world.core.version, world.core.epoch);
     let for_one_key = holder.begin_lot((id(1), id(2)), 0, NOW).unwrap().lot(label, identity, &CLUSTER);
     assert!(check(&world, &for_one_key, 2, 1).is_err());
+}
+
+#[test]
+fn a_signed_batch_is_refused_if_it_is_too_large_or_its_numbers_overflow() {
+    let mut world = World::new(&[b"one"]);
+    let Node { share, identity, .. } = &world.nodes[&id(2)];
+    let parties = BatchParties { coordinator: id(1), holder: id(2) };
+    for (first, count, is_valid) in
+        [(0, limits::LOT_PAIRS, true), (0, limits::LOT_PAIRS + 1, false), (u64::MAX, 1, false)]
+    {
+        let mut making = Making::new(parties, BootId { counter: 1, random: [8; 16] }, first, count);
+        making.go_on((share.group().backend(), identity), count, &mut world.rng).unwrap();
+        assert_eq!(making.commitments().len(), count);
+        let lot = making.lot(ANY_KEY, identity, &CLUSTER);
+        assert_eq!(lot.check(id(2), id(1), &CLUSTER, &identity.public()).is_ok(), is_valid, "{count} from {first}");
+    }
+    world.lot(2, 3);
+    assert_eq!(world.nodes[&id(2)].holder.pool().open_pairs(), 3);
 }
 
 #[test]

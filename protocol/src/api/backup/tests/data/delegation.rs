@@ -8,10 +8,14 @@ use crate::command::request::{
     ClientCommand, Grant, LoginCommand, LoginRole, Planned, Role, SessionCommand, SessionKey, TenantCommand,
 };
 use crate::holder::release::Revisions;
-use crate::model::delegation::{AclPolicy, AuthMethod, AuthMount, AuthRole, Record, RecordId, SecretId, TokenDetails};
+use crate::model::delegation::{
+    AclPolicy, AuthMethod, AuthMount, AuthRole, Collection, Record, RecordId, SecretId, TokenDetails,
+};
 use crate::model::tenant::Tenant;
 use crate::state::access::data_grants::GrantPage;
+use crate::state::access::delegation::Shown;
 use crate::state::access::delegation::records::{self as stored, Stored};
+use crate::state::access::delegation::restore::waiting_owners;
 use crate::state::backup::snapshot::Snapshot;
 use crate::state::handler::Query;
 use crate::state::principals::{self, Owner};
@@ -468,6 +472,7 @@ fn records_come_back_when_their_owner_is_confirmed_but_no_counted_secret_id() {
     let backup = old.whole_backup();
     let mut new = backup.restore(None, BeginStrict);
     assert_eq!(new.delegated(), []);
+    assert_eq!(waiting_owners(&new.world.tables).unwrap(), [name("platform")].into());
     new.ask(ConfirmClients([name("platform")].into())).unwrap();
     assert_eq!(new.delegated(), kept);
     assert!(!new.is_valid(TOKEN));
@@ -524,4 +529,84 @@ fn a_forbid_stops_an_owners_logins_and_tokens() {
     cluster.policy("closed", r#"forbid (principal == Client::"platform", action, resource);"#);
     assert_eq!(code(cluster.use_secret_id(1, NEXT)), PermissionDenied);
     assert_eq!(code(cluster.ask_about(OWNER, None, create(NEXT, &["app"], false))), PermissionDenied);
+}
+
+#[test]
+fn a_child_of_a_token_has_its_own_policies() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.ask_about(TOKEN, None, create(NEXT, &["deny"], false)).unwrap();
+    let session: Session =
+        cluster.answer_to(OWNER, of("platform", Delegation::ShowToken(identity(NEXT).public()))).unwrap();
+    assert!(matches!(session.owner, Owner::Delegate(delegate) if delegate.policies == [name("deny")].into()));
+}
+
+#[test]
+fn an_owner_lists_only_its_own_tokens() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.ask(child(NEXT)).unwrap();
+    let listed: Vec<Session> = cluster.answer_to(OWNER, of("platform", Delegation::ListTokens(None))).unwrap();
+    assert!(listed.iter().map(|session| session.identity).eq([identity(TOKEN).public()]));
+}
+
+#[test]
+fn agents_learn_of_every_change_of_a_policy_by_its_revision() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let revision = |cluster: &mut Cluster| {
+        cluster.answer_to::<Shown>(OWNER, of("platform", Delegation::Show([].into()))).unwrap().revision
+    };
+    let first = revision(&mut cluster);
+    cluster.store(OWNER, policy("app", "narrow")).unwrap();
+    let second = revision(&mut cluster);
+    cluster.remove_record(&policy("app", ""));
+    assert!(first < second && second < revision(&mut cluster));
+}
+
+#[test]
+fn a_mount_keeps_its_method_and_its_roles_fit_that() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let jwt = AuthMount { path: name("approle"), method: AuthMethod::Jwt, settings: String::new() };
+    let Record::Role(role) = app_role("other", "") else { panic!() };
+    for record in [Record::Mount(jwt), Record::Role(AuthRole { role_id: None, ..role })] {
+        assert_eq!(code(cluster.store(OWNER, record)), InvalidArgument);
+    }
+}
+
+#[test]
+fn each_owner_has_its_own_quota_of_mounts() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.ask(delegator("rival", RIVAL)).unwrap();
+    cluster.fill(RIVAL, crate::base::limits::AUTH_MOUNTS_OF_OWNER, |number| {
+        of("rival", Delegation::Put { record: mount(&format!("m{number}")), replaces: None, parent: None })
+    });
+}
+
+#[test]
+fn records_are_counted_by_their_size_and_listed_in_pages() {
+    let (mut cluster, _) = Cluster::with_owner();
+    let sizes = |cluster: &Cluster| {
+        ["platform", ""].map(|of| read::<u64>(&cluster.world.tables, &schema::delegation_size(of)).unwrap().unwrap())
+    };
+    let before = sizes(&cluster);
+    let large = Vec::from_iter((10..30).map(|number| policy(&format!("p{number}"), &"#".repeat(20_000))));
+    large.iter().for_each(|record| drop(cluster.store(OWNER, record.clone()).unwrap()));
+    let [own, all] = sizes(&cluster);
+    assert!(own == all && (400_000..404_000).contains(&(own - before[0])), "{own}");
+
+    let list = of("platform", Delegation::List { collection: Collection::Policies, after: None });
+    assert_eq!(cluster.answer_to::<Vec<Stored>>(OWNER, list).unwrap().len(), 1 + 14);
+    large.iter().for_each(|record| cluster.remove_record(record));
+    assert_eq!(sizes(&cluster), before);
+}
+
+#[test]
+fn a_restore_reports_the_removal_of_a_record_that_it_had() {
+    let (mut old, _) = Cluster::with_owner();
+    let mut saved = old.whole_backup().saved(None);
+    let after = old.history.len() as u64;
+    old.store(OWNER, mount("later")).unwrap();
+    [mount("later"), policy("app", "")].iter().for_each(|record| old.remove_record(record));
+    let mut updater = saved.updater();
+    updater.replay(&old.history, after);
+    let removals = Vec::from_iter(updater.finish().into_iter().filter(|change| change.ends_with("was removed")));
+    assert_eq!(removals, [format!("{} of `platform` was removed", policy("app", "").id())]);
 }

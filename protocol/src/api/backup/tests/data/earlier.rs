@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::api::backup::saved::{Provenance, SavedState};
-use crate::command::request::{EarlierSigning, SigningCommand, TimeCommand};
+use crate::command::request::{EarlierSigning, SigningCommand, TimeCommand, VerifiedRequest};
+use crate::model::payload;
 use crate::model::settings::Setting;
+use crate::state::access::signing::Standing;
 use crate::state::backup::increment::{Increment, Secrets};
 use crate::state::keys::earlier;
 
@@ -40,4 +42,25 @@ fn setting_the_time_back_does_not_prolong_an_earlier_version() {
     let state_ms = std::mem::replace(&mut cluster.time_ms, right_ms);
     cluster.ask(Command::Time(TimeCommand::Set { time_ms: right_ms, state_ms, sequence: 0 })).unwrap();
     assert_eq!(earlier::of(&cluster.world.tables, &key).unwrap().until_ms(v(1)), Some(right_ms + HOUR_MS));
+}
+
+#[test]
+fn an_earlier_version_that_signs_only_revocation_lists_signs_no_digest() {
+    for (only_crls, refusals) in [(false, [false; 2]), (true, [false, true])] {
+        let (mut cluster, key) = with_rule();
+        let rule = EarlierSigning { only_crls, ..EarlierSigning::anything(HOUR_MS) };
+        cluster.change(key, VersionSelector::All, SigningCommand::SetEarlier(Some(rule)));
+        cluster.rotate(key, None);
+        let is_refused_as_earlier = |payload_type: &str| {
+            let body = cluster.signing(ROOT, key).body().clone();
+            let body =
+                RequestBody { version: VersionSelector::Number(v(1)), payload_type: payload_type.to_owned(), ..body };
+            let standing =
+                Standing::of(&cluster.world.tables, &VerifiedRequest::for_test(body.clone())).unwrap().unwrap();
+            standing
+                .signs(cluster.time_ms, &body)
+                .is_err_and(|refusal| refusal.message.contains("only revocation lists"))
+        };
+        assert_eq!([payload::RAW, payload::DIGEST].map(is_refused_as_earlier), refusals);
+    }
 }

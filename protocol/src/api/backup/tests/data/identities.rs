@@ -283,3 +283,33 @@ fn what_a_viewer_may_do_follows_its_roles() {
     };
     assert_eq!([APP, THIRD, BROKER].map(rights), [[true, true, false], [true, false, true], [false; 3]]);
 }
+
+#[test]
+fn removing_a_role_leaves_the_others_also_in_a_restore() {
+    let (mut cluster, _) = Cluster::with_signer();
+    let [removed, kept] = ["a", "b"].map(|key| DataGrant { role: DataRole::Decrypter, pattern: key.to_owned() });
+    for grant in [removed.clone(), kept.clone()] {
+        cluster.ask(GrantCommand::Add { name: name("app"), key: identity(APP).public(), grant }).unwrap();
+    }
+    cluster.create("included", true);
+    let mut saved = cluster.whole_backup().saved(None);
+    let after = cluster.history.len() as u64;
+    let grants = [grant(Role::Signer)].into();
+    cluster.ask(ClientCommand::RemoveGrants { name: name("app"), grants, data_grants: [removed].into() }).unwrap();
+    saved.updater().replay(&cluster.history, after);
+    let app = saved.snapshot.clients.iter().find(|client| client.record.name == name("app")).unwrap();
+    assert_eq!(app.record.grants, [grant(Role::KeyAdmin)].into());
+    assert_eq!(app.data_grants, [kept].into());
+    assert_eq!(read(&cluster.world.tables, &schema::data_grants(&name("app"))).unwrap(), Some(app.data_grants.clone()));
+}
+
+#[test]
+fn a_seat_goes_only_to_the_identity_of_a_client_with_that_role() {
+    let (mut cluster, _) = Cluster::with_signer();
+    for (client, number, role) in [("app", APP, Role::Admin), ("app", APP, Role::Signer), ("root", NEXT, Role::Admin)] {
+        let take = Action::AddClient { name: name(client), key: identity(number).public(), grant: grant(role) };
+        let mut body = cluster.body(ROOT, None, take);
+        body.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
+        assert_eq!(code(cluster.submit(ROOT, &body)), NotFound, "{client} as {role}");
+    }
+}

@@ -208,6 +208,7 @@ fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
         (&assign, &remove_role, true),
         (&assign, &remove_app, true),
         (&join.into(), &remove_app, true),
+        (&Action::AddToGroup { group: name("ops"), clients: [name("app")].into() }.into(), &remove_app, true),
         (&replace(|role| role.brokers.extend([name("app")])), &remove_app, true),
         (&assign, &Action::RemoveClient { name: name("broker") }.into(), false),
     ] {
@@ -215,8 +216,9 @@ fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
         cluster.ask(TenantCommand::Add(tenant.clone())).unwrap();
         cluster.ask(LoginCommand::AddBroker { name: name("app"), key }).unwrap();
         cluster.add_approver("alice", ALICE);
+        let actions = r#"[Action::"add client", Action::"add to group"]"#;
         cluster
-            .policy("dual", r#"@approval("1 of leads") forbid (principal, action == Action::"add client", resource);"#);
+            .policy("dual", &format!(r#"@approval("1 of leads") forbid (principal, action in {actions}, resource);"#));
         let (proposal, _) = cluster.ask(proposed.clone()).unwrap();
         cluster.ask(change.clone()).unwrap();
         let record: ProposalRecord = read(&cluster.world.tables, &schema::proposal(&proposal)).unwrap().unwrap();
@@ -599,4 +601,50 @@ fn sessions_are_listed_by_their_role() {
         cluster.answer_to::<Vec<sessions::Session>>(ROOT, list).unwrap().len()
     };
     assert_eq!([None, Some("ci"), Some("none")].map(&mut count), [3, 2, 0]);
+}
+
+#[test]
+fn the_principal_of_a_proposal_is_kept_until_that_has_expired() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.add_approver("alice", ALICE);
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    cluster.ask_about(SESSION, Some(key), Action::SuspendKey).unwrap();
+    cluster.wait(limits::PROPOSAL_MS - 1);
+    assert_eq!(cluster.rows(schema::PRINCIPALS).len(), 1);
+    cluster.wait(1);
+    assert_eq!(cluster.rows(schema::PRINCIPALS), []);
+}
+
+#[test]
+fn a_corrected_clock_ends_no_session_that_was_opened_by_then() {
+    let (mut cluster, _) = Cluster::with_session();
+    let time_ms = cluster.time_ms;
+    cluster.wait(HOUR_MS / 2);
+    let state_ms = std::mem::replace(&mut cluster.time_ms, time_ms);
+    cluster.ask(Command::Time(TimeCommand::Set { time_ms, state_ms, sequence: 0 })).unwrap();
+    assert!(cluster.is_valid(SESSION));
+}
+
+#[test]
+fn a_removed_client_passes_no_subjects_or_data_roles_to_a_later_one_of_its_name() {
+    let (mut cluster, _) = Cluster::with_data();
+    cluster.ask(LoginCommand::SetSubjects { client: name("app"), subjects: ["job".to_owned()].into() }).unwrap();
+    let rows = [schema::subjects(&name("app")), schema::data_grants(&name("app"))];
+    assert!(rows.iter().all(|row| cluster.world.tables.contains_key(row)));
+    cluster.ask(Action::RemoveClient { name: name("app") }).unwrap();
+    assert!(!rows.iter().any(|row| cluster.world.tables.contains_key(row)));
+}
+
+#[test]
+fn a_holder_signs_on_the_terms_of_the_key() {
+    let (mut cluster, _) = Cluster::with_session();
+    for (called, two_rounds, max_staleness_ms) in [("quick", false, 2_000), ("careful", true, 500)] {
+        cluster.wait(1);
+        let policy = KeyPolicy { max_staleness_ms, two_rounds, ..KeyPolicy::default() };
+        let key = cluster.create_with(called, None, policy).unwrap();
+        let request = cluster.signing(SESSION, key);
+        let standing = Standing::of(&cluster.world.tables, &request).unwrap().unwrap();
+        assert_eq!(standing.two_rounds(), two_rounds);
+        assert_eq!([standing.staleness_ms(), standing.committed_ms()], [max_staleness_ms.into(), cluster.time_ms]);
+    }
 }

@@ -7,7 +7,7 @@ use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginMethod, L
 use crate::model::payload::Pattern;
 use crate::model::tenant::Tenant;
 use crate::state::access::data_grants::DataGrants;
-use crate::state::access::policy::widening::{AccessRules, Gain, Grantee};
+use crate::state::access::policy::widening::{AccessRules, Gain, Grantee, only_requires_approvals};
 use crate::state::access::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject};
 use crate::state::records::ClientRecord;
 use crate::state::{login_roles, policies, principals, sessions, view};
@@ -348,6 +348,12 @@ fn a_replaced_login_role_reports_each_requirement_that_it_drops() {
         rule.audience = "other".to_owned();
     };
     assert_eq!(gains(&other_audience), [Gain::MoreLogins]);
+    let other_issuer = |role: &mut LoginRole| {
+        let LoginMethod::Jwt(rule) = &mut role.method else { panic!() };
+        rule.issuer = "https://other.test".to_owned();
+    };
+    assert_eq!(gains(&other_issuer), [Gain::MoreLogins]);
+    assert_eq!(gains(&|role| role.ttl_ms += 1), [Gain::LongerSessions]);
     assert_eq!(gains(&|role| role.max_ttl_ms += 1), [Gain::LongerSessions]);
     assert_eq!(gains(&|role| role.brokers = [name("broker")].into()), [Gain::ApprovesRole(name("ci"))]);
 }
@@ -372,4 +378,29 @@ fn a_change_of_all_rules_names_who_gains_from_a_policy_that_is_added_or_removed(
     for (before, after) in [(Some(PERMIT), None), (None, Some(FORBID)), (Some(PERMIT), Some(commented.as_str()))] {
         assert_eq!(gains(before, after), [], "{before:?} to {after:?}");
     }
+}
+
+#[test]
+fn a_policy_reaches_those_within_its_scope() {
+    let text = r#"permit (principal in Group::"leads", action, resource);
+        forbid (principal in Role::"secret-reader", action, resource);"#;
+    let lead = ClientAccess { groups: [name("leads")].into(), ..ClientAccess::default() };
+    let rules = AccessRules {
+        clients: [(name("ann"), lead), (name("bob"), ClientAccess::default())].into(),
+        login_roles: [(name("ci"), role())].into(),
+        policies: [(name("rule"), text.to_owned())].into(),
+    };
+    let reach = rules.reach_of(&name("rule")).unwrap();
+    let named = |grantees: BTreeSet<Grantee>| Vec::from_iter(grantees.iter().map(Grantee::to_string));
+    assert_eq!(named(reach.permits), ["client `ann`"]);
+    assert_eq!(named(reach.forbids), ["client `ann`", "client `bob`"], "a secret can be shared with any client");
+}
+
+#[test]
+fn what_cannot_widen_access_is_known_without_the_rules() {
+    let removals = [Action::RemovePolicy { name: name("rule") }, Action::RemoveClient { name: name("ann") }];
+    assert_eq!(removals.map(|action| AccessRules::can_be_widened_by(&action.into())), [true, false]);
+    let forbid = r#"forbid (principal, action == Action::"sign", resource);"#;
+    let approval = format!(r#"@approval("1 of leads") {forbid}"#);
+    assert!(only_requires_approvals(&approval) && !only_requires_approvals(&format!("{approval} {forbid}")));
 }
