@@ -256,8 +256,8 @@ mod tests {
         assert!(spend(10, 1, 0));
         assert!(spend(10, 1, 0), "in another session");
         assert!(!spend(10, 2, 0) && !spend(11, 2, 0), "one of them is enough");
-        assert!(spend(12, 2, 0));
-        assert!(spend(14, 3, 200) && !spend(10, 1, 200), "the request has expired");
+        assert!(spend(12, 2, 99) && spend(10, 1, 99));
+        assert!(spend(14, 3, 100) && !spend(10, 1, 100), "the request has expired");
         assert!(!spend(9, 4, 0) && !spend(15, 4, 0), "not all of them were given");
     }
 

@@ -26,9 +26,14 @@ def dumps_core(command, env, directory):
     return ended.si_code == os.CLD_DUMPED
 
 
-def test_the_command_line_and_the_age_plugin_dump_no_core(cluster, shared_key, tmp_path):
+@pytest.mark.parametrize("program", ["symbolon", "age-plugin-symbolon", "symbolon-agent"])
+def test_a_program_that_handles_plaintexts_dumps_no_core(cluster, shared_key, tmp_path, program):
     # Any other pattern would put the control's core file outside this directory.
     if "/" in Path("/proc/sys/kernel/core_pattern").read_text() or not dumps_core(["cat"], None, tmp_path):
         pytest.skip("this machine writes no core files into the working directory")
-    for program, *arguments in ("symbolon", "encrypt", shared_key), ("age-plugin-symbolon", "--age-plugin=identity-v1"):
-        assert not dumps_core([BIN / program, *arguments], cluster.env(), tmp_path), program
+    arguments = {
+        "symbolon": ["encrypt", shared_key],
+        "age-plugin-symbolon": ["--age-plugin=identity-v1"],
+        "symbolon-agent": ["--vault", "127.0.0.1:0", "--token-file", "/dev/stdin"],
+    }
+    assert not dumps_core([BIN / program, *arguments[program]], os.environ | cluster.env(), tmp_path)

@@ -17,6 +17,7 @@ def test_a_renewal_extends_a_token_up_to_its_limit(broker, issuer, add_role):
     vault = log_in(broker, add_role("--ttl", "10m", "--max-ttl", "1h"), issuer.token())
     shown = vault.auth.token.lookup_self()["data"]
     assert 480 < shown["ttl"] <= 600 == shown["creation_ttl"] and shown["meta"]["subject"] == "job-1"
+    assert shown["renewable"]
     child = child_of(vault).granted
     assert (child["policies"], child["metadata"], child["orphan"]) == (["default"], shown["meta"], False)
     assert 1080 < vault.auth.token.renew_self("20m")["auth"]["lease_duration"] <= 1200

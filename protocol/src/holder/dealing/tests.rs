@@ -217,7 +217,7 @@ fn a_node_that_restarts_before_it_has_a_share_reports_that_and_deals_no_second_p
     let (mut node, ceremony) = alone();
     let [_, effects] = [(); 2].map(|()| tick(&mut Attempt::join(ceremony.clone(), node.me).unwrap(), &mut node, 0));
     let [Effect::Vote(Vote::Fault { report, .. }), Effect::Report(_, Event::Restarted)] = &effects[..] else {
-        panic!("{effects:?}")
+        unreachable!("{effects:?}")
     };
     assert_eq!(report.kind, FaultKind::Restarted);
 }
@@ -381,7 +381,9 @@ fn only_superseded_shares_are_erased_and_that_is_reported_afterwards() {
     node.state.insert(replicated::erasure(node.me, &old.key, old.version), encode(&current.epoch));
     let owed = reconcile::due_erasures(&node, 0, 9).unwrap().pop().unwrap();
     let (_, effects) = release(reconcile::erase(&node, owed).unwrap());
-    let [Effect::Erase(erased), Effect::Propose(Payload::Erased(report))] = &effects[..] else { panic!("{effects:?}") };
+    let [Effect::Erase(erased), Effect::Propose(Payload::Erased(report))] = &effects[..] else {
+        unreachable!("{effects:?}")
+    };
     assert_eq!((*erased, report.below), (old, current.epoch));
 }
 

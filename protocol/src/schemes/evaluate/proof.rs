@@ -136,4 +136,12 @@ mod tests {
             assert!(!is_accepted(errors), "{errors:?}");
         }
     }
+
+    /// Prover and verifier would agree on any other combination too, but not with another release.
+    #[test]
+    fn the_combination_is_the_weighted_sum() {
+        let point = |number: u64| RistrettoPoint::mul_base(&Scalar::from(number));
+        let combined = Statement::<Ristretto255>::combine(&[5_u64, 7].map(Scalar::from), &[2, 3, 4].map(point));
+        assert_eq!(combined, point(2 + 5 * 3 + 7 * 4));
+    }
 }

@@ -36,6 +36,15 @@ fn all_holders_and_b_voters_are_enough_at_once() {
 }
 
 #[test]
+fn the_position_of_a_liar_counts_no_longer() {
+    let mut barrier = barrier(1..=4);
+    (1..=4).for_each(|number| barrier.take(10, honest(number, 0, R)));
+    barrier.leave_out(20, &nodes([4]));
+    assert_eq!(barrier.missing(), nodes([4, 5]));
+    assert_eq!(barrier.progress(0, 20, everybody), Progress::Until(limits::BARRIER_MS));
+}
+
+#[test]
 fn a_holder_that_is_missing_is_waited_out() {
     let mut barrier = barrier(1..=5);
     for number in 1..=3 {

@@ -2,12 +2,15 @@
 
 use super::*;
 use crate::base::id::{KeyId, KeyVersion};
-use crate::command::request::{Action, KeyCommand, RequestBody, SignedRequest, VersionSelector};
+use crate::command::entry::Payload;
+use crate::command::request::{
+    Action, EarlierSigning, KeyCommand, RequestBody, SignedRequest, SigningCommand, VersionSelector,
+};
 use crate::format::v1::outcome::Outcome;
 use crate::holder::fresh::scope::{Holders, holders_of_change, holders_of_rotation};
 use crate::model::purpose::KeyPurpose;
 use crate::schemes::evaluate::tests::{Cluster, ROOT};
-use crate::testing::name;
+use crate::testing::{create_key_with, name, plan};
 
 /// With an encryption key on nodes 1 to 3, in its second version.
 fn rotated() -> (Cluster, KeyId) {
@@ -29,6 +32,41 @@ fn a_barrier_waits_for_the_holders_of_the_affected_versions() {
     assert_eq!([1, 2].map(replaced).map(numbers), [vec![], vec![1, 2, 3]]);
     let outcome = cluster.ask(ROOT, Some(key), Action::SuspendKey).unwrap();
     assert_eq!(numbers(holders_of_change(&cluster.world.tables, &outcome, [node(9)], |_| 0).unwrap()), [1, 2, 3]);
+}
+
+#[test]
+fn a_change_waits_for_every_version_only_where_each_depends_on_it() {
+    let (mut cluster, data) = rotated();
+    let [plain, ca, suspended] = ["plain", "ca", "suspended"].map(|called| {
+        let outcome = cluster.ask(ROOT, None, create_key_with(called, plan(2, 3), Default::default(), None));
+        cluster.deal(outcome.unwrap())
+    });
+    let body = cluster.body(ROOT, Some(ca), SigningCommand::SetEarlier(Some(EarlierSigning::anything(60_000))));
+    let rule = SignedRequest::sign_command(&RequestBody { version: VersionSelector::All, ..body }, &identity(ROOT));
+    cluster.order(Payload::Request(rule)).unwrap();
+    let suspension = cluster.ask(ROOT, Some(suspended), Action::SuspendKey).unwrap();
+    let of_no_version = |key| Outcome::KeyChanged { key, versions: Vec::new() };
+    for (outcome, awaited) in [
+        (of_no_version(data), &[1, 2, 3][..]),
+        (of_no_version(ca), &[1, 2, 3]),
+        (of_no_version(plain), &[]),
+        (suspension, &[1, 2, 3]),
+        (Outcome::PolicyChanged { key: plain }, &[1, 2, 3]),
+        (Outcome::PolicyChanged { key: suspended }, &[]),
+        (Outcome::ClientChanged { name: name("app") }, &[9]),
+    ] {
+        let holders = holders_of_change(&cluster.world.tables, &outcome, [node(9)], |_| 0).unwrap();
+        assert_eq!(numbers(holders), awaited, "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_repeated_removal_of_a_policy_is_not_proved_again() {
+    let mut cluster = Cluster::new();
+    cluster.policy(r#"permit (principal, action == Action::"sign", resource);"#);
+    let body = cluster.body(ROOT, None, Action::RemovePolicy { name: name("rule") });
+    let removal = SignedRequest::sign_command(&body, &identity(ROOT));
+    assert_eq!([(); 2].map(|()| cluster.world.try_place(&removal).is_some()), [true, false]);
 }
 
 #[test]

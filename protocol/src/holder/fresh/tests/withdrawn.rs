@@ -83,3 +83,12 @@ fn a_request_to_stop_the_current_version_withdraws_its_key() {
     }
     assert!(!withdraws_key(Action::Status, VersionSelector::Active));
 }
+
+#[test]
+fn a_removal_withdraws_a_client_unless_only_its_seat_moves() {
+    let cluster = Cluster::new();
+    let mut body = body(100, Action::RemoveClient { name: crate::testing::name("second") }, 1);
+    assert!(Subject::of(&cluster.world.tables, &body).unwrap() == Some(Subject::Client(identity(101).public())));
+    body.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
+    assert!(Subject::of(&cluster.world.tables, &body).unwrap().is_none());
+}

@@ -43,6 +43,17 @@ fn a_holder_that_is_silent_slow_or_wrong_is_replaced() {
 }
 
 #[test]
+fn a_contribution_is_no_larger_than_a_valid_one_can_be() {
+    for (bytes, next) in [(2_160, "done [1, 2]"), (2_161, "ask [3]")] {
+        let (mut collector, mut all) = begin(&[]);
+        step(&mut collector);
+        all[1].sealed.0.resize(bytes, 0);
+        all.into_iter().take(2).for_each(|one| collector.answered(one.node, Some(Ok(one))));
+        assert_eq!(step(&mut collector), next);
+    }
+}
+
+#[test]
 fn a_refusal_is_passed_on_only_if_it_decided_the_outcome() {
     let denied = || Some(Err(Refusal::new(ErrorCode::PermissionDenied, "no")));
     for (third, expected) in [(denied(), "permission_denied"), (None, "below_threshold")] {

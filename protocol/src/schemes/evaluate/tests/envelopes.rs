@@ -343,3 +343,25 @@ fn an_answer_has_at_most_one_reply_for_each_request_and_holder() {
     let most = 2 * crate::base::limits::ROSTER_NODES;
     assert_eq!([most, most + 1].map(decodes), [true, false]);
 }
+
+#[test]
+fn a_request_travels_only_with_the_reply_keys_that_it_names() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let [own, other] = [ROOT; 2].map(|by| cluster.recipient(by));
+    for (by, to, fits) in [(ROOT, &own, true), (ROOT, &other, false), (ROOT + 1, &own, false)] {
+        let asked = cluster.enclose((by, to), key, Operation::MacKey, vec![Item::Empty]);
+        assert_eq!(own.offer().check_request(asked.request.verified.body()).is_ok(), fits);
+    }
+}
+
+#[test]
+fn a_reply_is_no_larger_than_a_valid_one_can_be() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let all = cluster.mixed(&recipient);
+    let [reply, _] = cluster.replies([1, 2], &recipient, &all);
+    let longest = 32 + 96 * ENVELOPE_ITEMS + 16;
+    let fits = |bytes| Reply { sealed: Bytes(vec![0; bytes]), ..reply.clone() }.fits(node(1));
+    assert_eq!([longest, longest + 1].map(fits), [true, false]);
+}

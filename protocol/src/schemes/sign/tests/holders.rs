@@ -156,7 +156,7 @@ fn answers_are_cached_up_to_a_number_and_a_size() {
             coordinator.handle(Input::Answer { from, session: session(1), answer: Answer::Commitments(commitments) })
         });
         let Some(Effect::Finish(_, signers)) = effects.find(|effect| matches!(effect, Effect::Finish(..))) else {
-            panic!()
+            unreachable!()
         };
         let slot = |number: usize| (id(1), SigningSession::from_bytes((number as u128).to_be_bytes()));
         let mut pool = NoncePool::default();

@@ -105,6 +105,22 @@ fn who_bends_a_share_is_proved_to_and_the_others_sign() {
 }
 
 #[test]
+fn when_a_session_fails_whoever_did_not_sign_its_shares_is_named_too() {
+    let mut world = World::new(&[b"one"]);
+    let start = world.start(1, &[2, 3, 4, 5, 1], &[]);
+    let ended = world.drive(start, |node, reply| {
+        match (node.get(), reply) {
+            (2, Reply::Second(shares)) => shares.shares[0] = [0; 32],
+            (3, Reply::Second(shares)) => shares.signature = UNSIGNED,
+            _ => {}
+        }
+        true
+    });
+    world.assert_signed(&ended, &[1, 4, 5]);
+    assert!(ended.misbehaved.keys().eq(&[2, 3].map(id)));
+}
+
+#[test]
 fn malformed_answers_of_round_2_name_their_sender_and_signed_ones_prove_it() {
     type Change = fn(&mut Shares);
     let changes: [(Change, &str, bool); 5] = [

@@ -71,6 +71,36 @@ fn nobody_may_what_no_policy_permits_and_what_forbids_wins() {
 }
 
 #[test]
+fn each_form_of_scope_covers_whom_it_names() {
+    let askers = [asker("build", &["ci"], &[]), asker("other", &[], &[])];
+    for (scope, covered) in [
+        ("", [true, true]),
+        ("is Client", [true, true]),
+        (r#"== Client::"build""#, [true, false]),
+        (r#"in Group::"ci""#, [true, false]),
+        (r#"is Client in Group::"ci""#, [true, false]),
+    ] {
+        let statement = |effect| format!(r#"{effect} (principal {scope}, action == Action::"sign", resource);"#);
+        let open = policies(&[("rule", &statement("permit"))]);
+        let closed = policies(&[("all", "permit (principal, action, resource);"), ("rule", &statement("forbid"))]);
+        for (asker, is_covered) in askers.iter().zip(covered) {
+            let signs = [&open, &closed].map(|policies| decide(policies, asker, "sign", &key("release"), 0).0);
+            assert_eq!(signs, [is_covered, !is_covered], "{scope}");
+        }
+    }
+}
+
+#[test]
+fn a_forbid_that_cannot_be_evaluated_forbids_and_is_named() {
+    let overflow = r#"forbid (principal, action == Action::"sign", resource) when { context.messages + 9223372036854775807 < 0 };"#;
+    let policies = policies(&[("broken", overflow)]);
+    for roles in [&[][..], &[(Role::Signer, "*")]] {
+        let decision = decide(&policies, &asker("build", &[], roles), "sign", &key("release"), 0);
+        assert_eq!(decision, (false, vec!["broken".to_owned()]));
+    }
+}
+
+#[test]
 fn every_policy_that_decides_is_named_in_order() {
     let permit = r"permit (principal, action, resource);";
     let several = policies(&[

@@ -2,6 +2,7 @@
 
 use super::sessions::{BROKER, OTHER};
 use super::*;
+use crate::base::identity::{Identity, tagged_hash};
 use crate::command::request::{ClientCommand, Grant, Role, SessionCommand};
 use crate::format::v1::payload::{ContentRule, Dsse};
 use crate::model::payload::Pattern;
@@ -114,4 +115,16 @@ fn an_agent_is_authorised_as_for_one_message_now() {
         let answer = cluster.answer_to::<crate::state::principals::Owner>(by, question);
         assert_eq!(answer.err().map(|refusal| refusal.code), refusal, "{by} {action}");
     }
+}
+
+#[test]
+fn a_long_list_of_users_says_that_it_is_incomplete() {
+    let (mut cluster, _) = Cluster::with_session();
+    for number in 0..500_u16 {
+        let key = Identity::from_seed(tagged_hash("test", &number.to_be_bytes()).as_bytes()).public();
+        let grant = Grant { role: Role::Signer, keys: "release".to_owned() };
+        cluster.ask(Action::AddClient { name: name(&format!("c{number}")), key, grant }).unwrap();
+    }
+    let KeyUsers { users, is_complete } = cluster.answer_to(ROOT, ClientCommand::ListUsers(name("release"))).unwrap();
+    assert_eq!((users.len(), is_complete), (500, false));
 }

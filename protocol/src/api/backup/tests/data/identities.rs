@@ -4,7 +4,7 @@ use super::sessions::{BROKER, SESSION, child};
 use super::*;
 use crate::api::backup::saved::{Provenance, SavedState};
 use crate::base::wire::decode;
-use crate::command::request::{ClientCommand, Grant, Planned, Role, TimeCommand};
+use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginRole, Planned, Role, TimeCommand};
 use crate::state::access::signing::{Clocks, Standing};
 use crate::state::backup::increment::{Increment, Secrets};
 use crate::state::handler::Query;
@@ -311,5 +311,26 @@ fn a_seat_goes_only_to_the_identity_of_a_client_with_that_role() {
         let mut body = cluster.body(ROOT, None, take);
         body.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
         assert_eq!(code(cluster.submit(ROOT, &body)), NotFound, "{client} as {role}");
+    }
+}
+
+#[test]
+fn at_state_version_3_an_approval_admits_no_later_client_of_the_name_either() {
+    let join = Action::AddToGroup { group: name("ops"), clients: [name("app")].into() };
+    let role = LoginRole { brokers: [name("app")].into(), ..super::sessions::role() };
+    for proposed in [Command::from(join), LoginCommand::PutRole { role, replace: true }.into()] {
+        let (mut cluster, _) = Cluster::with_signer();
+        cluster.set_state_version(3);
+        cluster.add_approver("alice", THIRD);
+        let actions = r#"[Action::"add client", Action::"add to group"]"#;
+        let rule =
+            format!(r#"@approval("1 of leads") forbid (principal == Client::"root", action in {actions}, resource);"#);
+        cluster.policy("dual", &rule);
+        let (proposal, _) = cluster.ask(proposed).unwrap();
+        cluster.wait(1);
+        cluster.ask(Action::RemoveClient { name: name("app") }).unwrap();
+        let again = Action::AddClient { name: name("app"), key: identity(NEXT).public(), grant: grant(Role::Auditor) };
+        cluster.ask_about(SECOND, None, again).unwrap();
+        assert_eq!(code(cluster.ask_about(THIRD, None, Action::Approve { proposal })), ErrorCode::WrongState);
     }
 }

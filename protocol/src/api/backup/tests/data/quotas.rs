@@ -2,6 +2,7 @@
 
 use super::sessions::role;
 use super::*;
+use crate::base::identity::tagged_hash;
 use crate::base::limits;
 use crate::command::request::{Grant, LoginCommand, LoginMethod, LoginRole, Role};
 use crate::state::login_roles::LoginRoleRecord;
@@ -58,7 +59,7 @@ fn of_secret_ids() {
         .ask(LoginCommand::PutRole { role: LoginRole { method: LoginMethod::AppRole, ..role() }, replace: true })
         .unwrap();
     cluster.fill(ROOT, limits::SECRET_IDS, |number| {
-        let hash = Some(crate::base::identity::tagged_hash("test", &number.to_be_bytes()));
+        let hash = Some(tagged_hash("test", &number.to_be_bytes()));
         LoginCommand::SetSecretId { role: name("ci"), subject: format!("host{number}"), hash }
     });
 }
