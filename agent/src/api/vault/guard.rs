@@ -194,7 +194,7 @@ mod tests {
     use crate::auth::acl::Policy;
 
     #[test]
-    fn a_final_slash_is_part_of_the_path_and_passes_no_denial() {
+    fn a_final_slash_is_part_of_the_path_and_an_optional_one_needs_both_spellings() {
         let rules = ["kv/a/", "kv/b", "sys/mounts/a/", "sys/mounts/b/", "sys/mounts/b"];
         let acl = Acl::of(rules.map(|path| Policy::parse(&format!("path {path:?} {{ policy = \"read\" }}")).unwrap()));
         for (verb, path, is_allowed) in [

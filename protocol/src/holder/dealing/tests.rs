@@ -185,7 +185,8 @@ fn silent_peers_are_asked_again_with_longer_pauses_and_then_reported() {
     let mut attempt = Attempt::join(ceremony, node.me).unwrap();
     let mut sent_ms = Vec::new();
     let mut reports = Vec::new();
-    while let Some(now_ms) = attempt.next_tick_ms().filter(|now_ms| *now_ms < 4_400) {
+    for _ in 0..100 {
+        let Some(now_ms) = attempt.next_tick_ms().filter(|now_ms| *now_ms < 4_400) else { break };
         for effect in tick(&mut attempt, &mut node, now_ms) {
             match effect {
                 Effect::Send { to, .. } if to.get() == 2 => sent_ms.push(now_ms),
@@ -208,7 +209,8 @@ fn a_message_of_the_other_protocol_changes_nothing() {
     let mut attempt = Attempt::join(ceremony, node.me).unwrap();
     tick(&mut attempt, &mut node, 0);
     let input = Input::Message(Message::subshare(peer, subshare).unwrap());
-    assert!(release(attempt.handle(input, &node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap()).1.is_empty());
+    let (writes, effects) = release(attempt.handle(input, &node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap());
+    assert!(writes.is_empty() && effects.is_empty());
     assert_eq!(attempt.progress().map(|(_, awaited)| Vec::from_iter(awaited)), Some(nodes(&[2, 3])));
 }
 
@@ -388,7 +390,7 @@ fn only_superseded_shares_are_erased_and_that_is_reported_afterwards() {
 }
 
 #[test]
-fn the_search_for_orphans_visits_every_share_and_starts_again() {
+fn the_cursor_of_the_search_for_orphans_advances_and_wraps() {
     let (node, shares) = with_three_epochs();
     let mut cursor = Vec::new();
     let cursors = [(); 3].map(|()| reconcile::orphans(&node, 0, &mut cursor, 2).map(|_| cursor.clone()).unwrap());

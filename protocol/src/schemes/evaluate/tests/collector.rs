@@ -44,7 +44,8 @@ fn a_holder_that_is_silent_slow_or_wrong_is_replaced() {
 
 #[test]
 fn a_contribution_is_no_larger_than_a_valid_one_can_be() {
-    for (bytes, next) in [(2_160, "done [1, 2]"), (2_161, "ask [3]")] {
+    let longest = 32 * (3 + crate::base::limits::MESSAGES_PER_REQUEST) + 16;
+    for (bytes, next) in [(longest, "done [1, 2]"), (longest + 1, "ask [3]")] {
         let (mut collector, mut all) = begin(&[]);
         step(&mut collector);
         all[1].sealed.0.resize(bytes, 0);

@@ -279,6 +279,6 @@ fn a_rate_limit_binds_decryption_and_a_use_limit_only_encryption() {
     let without_serial = call(&mut cluster, key, Operation::Encrypt, item);
     let decryptions = [(); 3].map(|()| call(&mut cluster, key, Operation::Decrypt, header.item(context(""))));
     let holder = Holder::of(&cluster, 1);
-    assert!(holder.begin(&without_serial).is_err());
+    assert_eq!(holder.begin(&without_serial), Err(ErrorCode::SerialsRefused));
     assert_eq!(decryptions.map(|call| holder.begin(&call)), [Ok(()), Ok(()), Err(ErrorCode::RateLimited)]);
 }

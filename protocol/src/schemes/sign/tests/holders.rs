@@ -148,7 +148,8 @@ fn the_messages_of_open_sessions_count_against_the_pool() {
 
 #[test]
 fn answers_are_cached_up_to_a_number_and_a_size() {
-    for (messages, kept) in [(1, limits::CACHED_ANSWERS), (limits::MESSAGES_PER_REQUEST, 1_024)] {
+    // A package has a pair for each of four signers and each message, and the cache has room for 2^18 pairs.
+    for (messages, kept) in [(1, limits::CACHED_ANSWERS), (64, (1 << 18) / (4 * 64))] {
         let mut world = World::of(4, 4, &vec![b"m".as_slice(); messages]);
         let (mut coordinator, _) = world.start(1, &[1, 2, 3, 4], &[]);
         let mut effects = world.package(1, &[2, 3, 4, 1]).signers.into_iter().flat_map(|commitments| {

@@ -325,6 +325,11 @@ fn a_signed_batch_is_refused_if_it_is_too_large_or_its_numbers_overflow() {
         let lot = making.lot(ANY_KEY, identity, &CLUSTER);
         assert_eq!(lot.check(id(2), id(1), &CLUSTER, &identity.public()).is_ok(), is_valid, "{count} from {first}");
     }
+}
+
+#[test]
+fn batched_nonces_count_as_open() {
+    let mut world = World::new(&[b"one"]);
     world.lot(2, 3);
     assert_eq!(world.nodes[&id(2)].holder.pool().open_pairs(), 3);
 }

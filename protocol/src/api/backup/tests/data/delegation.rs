@@ -592,8 +592,15 @@ fn records_are_counted_by_their_size_and_listed_in_pages() {
     let [own, all] = sizes(&cluster);
     assert!(own == all && (400_000..404_000).contains(&(own - before[0])), "{own}");
 
-    let list = of("platform", Delegation::List { collection: Collection::Policies, after: None });
-    assert_eq!(cluster.answer_to::<Vec<Stored>>(OWNER, list).unwrap().len(), 1 + 14);
+    let mut after = None;
+    let pages = [(); 3].map(|()| {
+        let list = of("platform", Delegation::List { collection: Collection::Policies, after: after.take() });
+        let page: Vec<Stored> = cluster.answer_to(OWNER, list).unwrap();
+        after = page.last().map(|stored| stored.record.id());
+        page.len()
+    });
+    // The first page has `app`, and 14 large policies to reach 256 KiB.
+    assert_eq!(pages, [15, 6, 0]);
     large.iter().for_each(|record| cluster.remove_record(record));
     assert_eq!(sizes(&cluster), before);
 }

@@ -46,21 +46,19 @@ fn setting_the_time_back_does_not_prolong_an_earlier_version() {
 
 #[test]
 fn an_earlier_version_that_signs_only_revocation_lists_signs_no_digest() {
-    for (only_crls, refusals) in [(false, [false; 2]), (true, [false, true])] {
+    for (only_crls, cause) in [(false, "the request is for `digest`"), (true, "only revocation lists, and no digest")] {
         let (mut cluster, key) = with_rule();
         let rule = EarlierSigning { only_crls, ..EarlierSigning::anything(HOUR_MS) };
         cluster.change(key, VersionSelector::All, SigningCommand::SetEarlier(Some(rule)));
         cluster.rotate(key, None);
-        let is_refused_as_earlier = |payload_type: &str| {
-            let body = cluster.signing(ROOT, key).body().clone();
-            let body =
-                RequestBody { version: VersionSelector::Number(v(1)), payload_type: payload_type.to_owned(), ..body };
-            let standing =
-                Standing::of(&cluster.world.tables, &VerifiedRequest::for_test(body.clone())).unwrap().unwrap();
-            standing
-                .signs(cluster.time_ms, &body)
-                .is_err_and(|refusal| refusal.message.contains("only revocation lists"))
-        };
-        assert_eq!([payload::RAW, payload::DIGEST].map(is_refused_as_earlier), refusals);
+        let [raw, digest] = [payload::RAW, payload::DIGEST].map(|payload_type| {
+            let mut body = cluster.signing(ROOT, key).body().clone();
+            body.version = VersionSelector::Number(v(1));
+            body.payload_type = payload_type.to_owned();
+            let standing = Standing::of(&cluster.world.tables, &VerifiedRequest::for_test(body.clone()));
+            standing.unwrap().unwrap().signs(cluster.time_ms, &body).map(drop)
+        });
+        assert_eq!(raw, Ok(()));
+        assert!(digest.unwrap_err().message.contains(cause), "{cause}");
     }
 }

@@ -310,7 +310,8 @@ fn a_seat_goes_only_to_the_identity_of_a_client_with_that_role() {
         let take = Action::AddClient { name: name(client), key: identity(number).public(), grant: grant(role) };
         let mut body = cluster.body(ROOT, None, take);
         body.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
-        assert_eq!(code(cluster.submit(ROOT, &body)), NotFound, "{client} as {role}");
+        let refusal = cluster.submit(ROOT, &body).unwrap_err();
+        assert_eq!(refusal.message, format!("client `{client}` does not have this identity with the role `{role}`"));
     }
 }
 
@@ -331,6 +332,7 @@ fn at_state_version_3_an_approval_admits_no_later_client_of_the_name_either() {
         cluster.ask(Action::RemoveClient { name: name("app") }).unwrap();
         let again = Action::AddClient { name: name("app"), key: identity(NEXT).public(), grant: grant(Role::Auditor) };
         cluster.ask_about(SECOND, None, again).unwrap();
-        assert_eq!(code(cluster.ask_about(THIRD, None, Action::Approve { proposal })), ErrorCode::WrongState);
+        let refusal = cluster.ask_about(THIRD, None, Action::Approve { proposal }).unwrap_err();
+        assert!(refusal.message.starts_with("`app` is another client"), "{refusal}");
     }
 }

@@ -80,6 +80,7 @@ fn of_login_roles_which_are_listed_in_pages() {
         .unwrap()[..]
     {
         after = last.role.name.to_string();
+        assert!(pages.len() <= limits::LOGIN_ROLES, "the pages do not end");
     }
     assert_eq!(pages.iter().sum::<usize>(), limits::LOGIN_ROLES);
     assert!((2..limits::LOGIN_ROLES).contains(&pages[0]), "{pages:?}");
