@@ -16,9 +16,12 @@ scripts/sbom.py target/stage/notices "$@"
 
 # Panic messages and assertions name their source files. Those of the checkout are relative already.
 remap=${CARGO_HOME:-$HOME/.cargo}=/cargo
+# The standard library's are named by their installed path if the toolchain has the component rust-src.
+remap_std=$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')
+# The age crate embeds SOURCE_DATE_EPOCH, and cargo would keep that of an earlier commit.
 # Flags for a target replace `build.rustflags` of .cargo/config.toml, so they repeat its `--cfg`.
-ROCKSDB_COMPILE=1 CFLAGS=-ffile-prefix-map=$remap CXXFLAGS=-ffile-prefix-map=$remap cargo build --profile dist "$@" \
-  --config "target.'cfg(all())'.rustflags = ['--cfg', 'tokio_unstable', '--remap-path-prefix=$remap']"
+SOURCE_DATE_EPOCH=0 ROCKSDB_COMPILE=1 CFLAGS=-ffile-prefix-map=$remap CXXFLAGS=-ffile-prefix-map=$remap cargo build --profile dist "$@" \
+  --config "target.'cfg(all())'.rustflags = ['--cfg', 'tokio_unstable', '--remap-path-prefix=$remap', '--remap-path-prefix=$remap_std']"
 if [[ $(ldd target/dist/symbolond) == *librocksdb* ]]; then
   printf 'target/dist/symbolond links a shared RocksDB, which a package must not\n' >&2 && exit 1
 fi
