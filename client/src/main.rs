@@ -12,7 +12,5 @@ use zeroizing_alloc::ZeroAlloc;
 static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 
 fn main() -> ExitCode {
-    // Where a sandbox refuses this, the command is still of use.
-    let _ = symbolon_files::secret::protect_memory();
-    cli::main()
+    symbolon_files::secret::run_protected(cli::main)
 }

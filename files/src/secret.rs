@@ -4,10 +4,12 @@
 //! forms of keys.
 
 mod file;
+mod memory;
 
 use std::path::Path;
 
 pub use self::file::{Missing, SecretFile};
+pub use self::memory::{protect_memory, run_protected};
 
 /// What a message shows in place of a secret.
 pub const HIDDEN: &str = "(value hidden: it looks like a secret, but the path of a file is expected)";
@@ -20,17 +22,6 @@ pub const SEALED_IDENTITY_HEADER: &str = "symbolon-sealed-identity-v1";
 
 /// Shortest run of hexadecimal or base64 characters that is treated as key material.
 const ENCODED_CHARS: usize = 32;
-
-/// On Linux, keeps this process's memory from core dumps and from debuggers of the same user, as ssh-agent does. Programs that
-/// it starts are not affected.
-///
-/// # Errors
-/// A sandbox refuses the system call.
-pub fn protect_memory() -> std::io::Result<()> {
-    #[cfg(target_os = "linux")]
-    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
-    Ok(())
-}
 
 /// Whether a text holds an identity, a private key as PEM, JWK or age identity, or a webhook secret.
 #[must_use]

@@ -33,9 +33,7 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    // Where a sandbox refuses this, the plugin is still of use.
-    let _ = secret::protect_memory();
-    let Err(error) = run() else { return ExitCode::SUCCESS };
+    let Err(error) = secret::run_protected(run) else { return ExitCode::SUCCESS };
     // Nobody is left to tell when this fails.
     let _ = writeln!(io::stderr(), "error: {}", escape::line(&error.to_string()));
     ExitCode::FAILURE
