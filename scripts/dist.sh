@@ -18,6 +18,8 @@ scripts/sbom.py target/stage/notices "$@"
 remap=${CARGO_HOME:-$HOME/.cargo}=/cargo
 # The standard library's are named by their installed path if the toolchain has the component rust-src.
 remap_std=$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')
+# jemalloc would take these from the builder's CPU and kernel. Linux maps nothing above 48 bits unless it is asked to.
+export JEMALLOC_SYS_WITH_LG_VADDR=48 JEMALLOC_SYS_WITH_LG_HUGEPAGE=21
 # The age crate embeds SOURCE_DATE_EPOCH, and cargo would keep that of an earlier commit.
 # Flags for a target replace `build.rustflags` of .cargo/config.toml, so they repeat its `--cfg`.
 SOURCE_DATE_EPOCH=0 ROCKSDB_COMPILE=1 CFLAGS=-ffile-prefix-map=$remap CXXFLAGS=-ffile-prefix-map=$remap cargo build --profile dist "$@" \
@@ -38,7 +40,7 @@ stage() {
 
 stage target/stage/tar /usr/local
 tar --create --gzip --file "target/packages/$name.tar.gz" --directory target/stage/tar/usr \
-  --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --transform "s/^local/$name/" local
+  --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX,a-s --transform "s/^local/$name/" local
 
 stage target/stage/deb /usr
 mv target/stage/deb/usr/share/zsh/{site-functions,vendor-completions}
