@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// More than a command uses of its stack.
+/// Covers the frames that handle keys. An unoptimised build uses a little more stack than this.
 const WIPED_STACK_BYTES: usize = 1 << 20;
 
 /// On Linux, keeps this process's memory from core dumps and from debuggers of the same user, as ssh-agent does. Programs that
