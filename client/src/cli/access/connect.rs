@@ -102,7 +102,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     out.note("send an administrator these lines for the cluster's configuration file:");
     out.block(&registration.config())?;
     if founder.is_some() {
-        out.block("# An administrator at the founding. Give it `admin` only if that still holds.")?;
+        out.block("# The genesis file made it an administrator. If it was removed since, do not add it again.")?;
     }
     out.note("without such a file, the administrator runs:");
     registration.commands().iter().for_each(|command| out.note(&format!("  {command}")));

@@ -14,8 +14,8 @@ use crate::cli::common::out::{Done, Stop};
 
 /// The keys that are examined without `--production`, so that a health check stays quick.
 const QUICK_KEYS: usize = 256;
-const NOT_CHECKED: &str =
-    "seals, zones, dual control and the verification of backups are not checked: see `symbolon report compliance`";
+const NOT_CHECKED: &str = "seals, zones, dual control and the verification of backups are not checked: \
+                           see `symbolon report compliance --standard pci-dss`";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

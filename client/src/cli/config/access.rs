@@ -93,7 +93,8 @@ fn check_references(state: &AccessState, present: &AccessState) -> Checked<()> {
 
 fn public_key(text: &str) -> Result<PublicKey, String> {
     if text.ends_with("_KEY") {
-        return Err("this is a placeholder: put in the public key that `symbolon connect` printed".to_owned());
+        let hint = "put in the public key that `symbolon connect` or `symbolon identity show` printed";
+        return Err(format!("this is a placeholder: {hint}"));
     }
     let bytes = parse_public(text.as_bytes()).map_err(|error| error.to_string())?;
     PublicKey::from_bytes(&bytes).map_err(|error| error.to_string())
