@@ -34,7 +34,7 @@ fn people_and_services_connect_with_an_address_and_the_id() {
         r#"identity=$SYMBOLON_IDENTITY; {} --identity "$identity""#,
         on("root", &format!("symbolon connect {target}"))
     );
-    sh.ok(&founder).prints("[clients.admin]").prints(r#"roles = ["admin"]"#).prints("only if that still holds");
+    sh.ok(&founder).prints("[clients.admin]").prints(r#"roles = ["admin"]"#).prints("If it was removed since");
     sh.ok(&format!("{founder} --role operator")).says("lack the role `admin`");
     nothing_is_overwritten(&cluster, &sh, &target);
     the_backup_service_connects(&sh, &target);
