@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_protocol::certificate::KeyCertificate;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::group::{Ed25519, Group as _};
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::internal::import::{Offer, WholeKey};
@@ -40,7 +41,9 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     let [scalar, other] = [(); 2].map(|()| Ed25519::reduce(&world.chance.bytes()).to_bytes());
     let whole = |scalar| WholeKey::new(KeySuite::Ed25519, scalar).ok_or("a scalar is no key");
     let key = whole(&scalar)?;
-    world.library().secrets.borrow_mut().add("an imported key", &scalar);
+    for secret in [&scalar, &other] {
+        world.library().secrets.borrow_mut().add("an imported key", secret);
+    }
     let attributes = bug.map(|_| ("key".to_owned(), hex::encode(scalar))).into_iter().collect();
     let id = world.begin_import("release", &key, plan(holders.clone(), 2)?, attributes).await?;
 
@@ -63,7 +66,25 @@ pub(super) async fn play(seed: u64, bug: Option<Bug>) -> Result<String, String> 
     for on in holders {
         world.client.sign(on, &certificate, b"message").await?;
     }
+    import_through_partition(&world, &whole(&other)?).await?;
     world.report(None).await
+}
+
+/// A holder that cannot record its vote must not acknowledge its share, or the importer would not deliver it again.
+async fn import_through_partition<K>(world: &World<K>, key: &WholeKey) -> Result<(), String> {
+    let cluster = &world.cluster;
+    let holders = cluster.members();
+    let id = world.begin_import("partitioned", key, plan(holders.clone(), 2)?, BTreeMap::new()).await?;
+    let isolated = world.any_member()?;
+    let delivery = eventually(async || world.deal_to(isolated, id, key).await).await?;
+    cluster.network.part(&[isolated], &cluster.others(&[isolated]));
+    match world.hand_over(isolated, id, &delivery).await {
+        Err(refusal) if refusal.contains(&ErrorCode::NoQuorum.to_string()) => {}
+        answer => return Err(format!("node {isolated} was cut off, and answered a delivery with {answer:?}")),
+    }
+    cluster.network.heal();
+    cluster.recover().await?;
+    world.finish_import("partitioned", id, key, &holders).await.map(drop)
 }
 
 impl<K> World<K> {
