@@ -45,6 +45,8 @@ def ed25519_scalars(seed):
     return digest[8:24], (clamped % ED25519_ORDER).to_bytes(32, "little")
 
 
+# An import of P-256 would otherwise wait for the holders' ECDSA set-ups.
+@pytest.mark.usefixtures("p256")
 @pytest.mark.parametrize("kind", GENERATORS)
 def test_key_import_exits_without_the_key(cluster, name, tmp_path, require, kind):
     require("strace")
