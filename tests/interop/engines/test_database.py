@@ -386,6 +386,13 @@ def test_concurrent_calls_with_grants_on_one_table_and_rotations(cluster, shop):
     assert shop.holds() and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
 
 
+def test_a_rotation_that_never_gets_its_turn_says_why_and_changes_nothing(cluster, shop):
+    before = shop.stored(cluster)
+    with shop.connection(SUPERUSER, lock("rotation")), pytest.raises(VaultDown, match="another rotation"):
+        shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    assert shop.stored(cluster) == before and shop.postgres.admits(shop.admin)
+
+
 @either_administrator
 def test_rotation_and_no_password_in_any_log(cluster, agent, shop):
     before = shop.lease()

@@ -31,6 +31,9 @@ const POOL_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTION_AGE: Duration = Duration::from_secs(120);
 /// How often, and with what pause, terminated backends are looked for.
 const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
+/// How often, and with what pause, a rotation asks for its lock. Each one ahead of it writes to the cluster and logs in
+/// several times, so the wait is longer than that for any other lock.
+const ROTATION_POLLS: (u32, Duration) = (200, Duration::from_millis(100));
 const DROP_ATTEMPTS: u32 = 3;
 /// A drop that waits for a table holds up all creations, and that table's readers.
 const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '200ms'";
@@ -233,9 +236,23 @@ impl Session {
         Ok(self.query_primary(&sql).await?.first().and_then(|oid| oid.parse().ok()))
     }
 
+    /// Takes a lock until the end of the transaction, if it is free.
+    async fn try_lock(&self, name: &str) -> Result<bool> {
+        let sql = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(name));
+        Ok(!self.query(&sql).await?.is_empty())
+    }
+
     /// Excludes other rotations until this one is finished, or the session is dropped.
     pub(super) async fn begin_rotation(&self) -> Result<()> {
-        self.query(&format!("BEGIN; {}", lock("rotation"))).await.map(drop)
+        self.query("BEGIN").await?;
+        let (polls, pause) = ROTATION_POLLS;
+        for _ in 0..polls {
+            if self.try_lock("rotation").await? {
+                return Ok(());
+            }
+            sleep(pause).await;
+        }
+        Err(Error::new(ErrorKind::Unavailable, "another rotation in this database has not finished"))
     }
 
     pub(super) async fn finish_rotation(&self, name: &str, password: &Password, statements: &[String]) -> Result<()> {
@@ -345,8 +362,7 @@ impl Session {
     async fn try_drop(&self, (user, oid): (&User, u32), statements: &[String], attempt: u32) -> Result<()> {
         self.lock_out(user, oid).await?;
         self.query("BEGIN").await?;
-        let try_lock = format!("SELECT 1 WHERE pg_catalog.pg_try_advisory_xact_lock({})", lock_key(LONG_DROP));
-        let may_wait = attempt == DROP_ATTEMPTS && !self.query(&try_lock).await?.is_empty();
+        let may_wait = attempt == DROP_ATTEMPTS && self.try_lock(LONG_DROP).await?;
         let waits = if may_wait { LONG_WAITS } else { BRIEF_WAITS };
         self.query(&format!("{}; {}", lock(&user.name), lock(GRANTS))).await?;
         if !statements.is_empty() && self.oid(&user.name).await?.is_some() {
