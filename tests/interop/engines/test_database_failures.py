@@ -35,7 +35,11 @@ class Proxy:
 
     def stop_at(self, words, decide):
         """Calls `decide` for the next statement with these words. It returns whether the server gets that."""
-        self._trap = words.encode(), decide
+        self._trap = lambda chunk: chunk.startswith(b"Q") and words.encode() in chunk, decide
+
+    def stop_at_login(self, decide):
+        """The same for the next startup message."""
+        self._trap = lambda chunk: b"application_name\0symbolon-agent" in chunk, decide
 
     def _accept(self, port):
         with suppress(OSError):
@@ -54,7 +58,7 @@ class Proxy:
 
     def _passes(self, chunk):
         trap = self._trap
-        if not (trap and chunk.startswith(b"Q") and trap[0] in chunk):
+        if not (trap and trap[0](chunk)):
             return True
         self._trap = None
         return trap[1]()
@@ -187,6 +191,25 @@ def test_a_crash_at_each_step_of_a_rotation(cluster, shop, crash):
         shop.vault.sys.revoke_lease(shop.lease().id)
     rotate()
     assert list(map(shop.admits_admin, shop.stored(cluster))) == [True] and shop.holds()
+
+
+@pytest.mark.parametrize("call", ["lease", "renewal", "revocation", "rotation"])
+def test_a_call_succeeds_although_its_password_is_rotated_as_it_logs_in(cluster, shop, proxy, call):
+    def rotate():
+        return shop.vault.write_data(f"db/rotate-root/{shop.name}").status_code == 204
+
+    lease = shop.lease()
+    calls = {
+        "lease": shop.lease,
+        "renewal": lambda: shop.vault.sys.renew_lease(lease.id),
+        "revocation": lambda: shop.vault.sys.revoke_lease(lease.id),
+        "rotation": rotate,
+    }
+    shop.vault.write_data(f"db/reset/{shop.name}")
+    proxy.stop_at_login(rotate)
+    calls[call]()
+    assert len(shop.users()) == {"lease": 2, "revocation": 0}.get(call, 1)
+    assert not shop.postgres.admits(shop.admin) and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
 
 
 @pytest.mark.long

@@ -116,8 +116,11 @@ pub(crate) async fn reset(mounted: &Mounted<'_>, name: &Name) -> Result<()> {
 /// May return a warning.
 pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<String>> {
     let mount = &mounted.mount.path;
-    let (.., first) = existing(mounted, name).await?;
-    let (session, _) = mounted.engines.server(mount, &first).await?.connect().await?;
+    let (path, _, first) = existing(mounted, name).await?;
+    let session = match mounted.engines.server(mount, &first).await?.connect().await {
+        Ok((session, _)) => session,
+        Err(error) => mounted.engines.retry_login(mount, &path, &first, error).await?,
+    };
     session.begin_rotation().await?;
     // Only under the lock can no other rotation change which password works.
     let (path, secret, mut settings) = existing(mounted, name).await?;

@@ -66,7 +66,7 @@ pub(crate) async fn open(mounted: &Mounted<'_>, namespace: &str, role_name: &Nam
     let encoded = database.settings.encode(&password);
     let deputy = engines.deputy(&path, &caller).await?;
 
-    let borrowed = database.pool.session().await?;
+    let borrowed = engines.session(&database).await?;
     borrowed.session.begin_creation(&user).await?;
     let [ttl_ms, max_ttl_ms] = lifetimes_ms(mounted, &role, None);
     let now_ms = now_ms();
@@ -155,7 +155,7 @@ impl Engines {
                 // A role that is deleted or damaged must not keep its users.
                 let role = role.map(|role| role.and_then(|role| Role::parse(&role.value).ok()).unwrap_or_default());
                 let user = User::of(&lease.terms.role, &lease.id);
-                let borrowed = database.pool.session().await.inspect_err(note)?;
+                let borrowed = self.session(&database).await.inspect_err(note)?;
                 match &role {
                     Ok(role) => borrowed.session.drop_user(&user, &role.revocation_statements).await?,
                     // The drop waits until the role's statements can be read.
@@ -213,7 +213,7 @@ pub(crate) async fn renew(mounted: &Mounted<'_>, (role_name, id): (&Name, LeaseI
     let deleted = || Error::bad(format!("error during renew: could not find role with name \"{role_name}\""));
     let role = engines.role(mount, role_name, Age::Recent).await?.ok_or_else(deleted)?;
     let database = engines.open_database(mount, &lease.terms.connection).await?;
-    let borrowed = database.pool.session().await?;
+    let borrowed = engines.session(&database).await?;
 
     let asked = mounted.seconds("increment")?;
     let now_ms = now_ms();

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use symbolon_client::Name;
+use symbolon_client::secrets::SecretPath;
 use symbolon_client::tenants::Tenant;
 
 use super::connection::Connection;
-use super::postgres::Pool;
+use super::postgres::{Borrowed, Pool, Session};
 use super::records::Folder;
 use super::server::Server;
 use super::state::Database;
@@ -14,6 +15,9 @@ use crate::backend::Age;
 use crate::engines::error::{Error, Result};
 use crate::engines::settings::Settings as _;
 use crate::engines::state::Engines;
+
+/// Each follows a change of the stored settings.
+const LOGIN_RETRIES: u32 = 5;
 
 pub(super) fn unknown(name: &Name) -> Error {
     Error::bad(format!("failed to find entry for connection with name: \"{name}\""))
@@ -42,8 +46,38 @@ impl Engines {
         let pool = Pool::new(self.server(mount, &settings).await?, settings.max_open_connections);
         let mut pools = self.database.pools.lock();
         let open = pools.remove(&path).filter(is_current);
-        let open = open.unwrap_or_else(|| Arc::new(Database { settings, pool }));
+        let open =
+            open.unwrap_or_else(|| Arc::new(Database { mount: mount.clone(), path: path.clone(), settings, pool }));
         pools.insert(path, Arc::clone(&open));
         Ok(open)
+    }
+
+    pub(super) async fn session<'a>(&self, database: &'a Database) -> Result<Borrowed<'a>> {
+        let Database { mount, path, settings, pool } = database;
+        pool.session(|error| self.retry_login(mount, path, settings, error)).await
+    }
+
+    /// Follows a login that failed with `error`, since a rotation may have replaced the password after `settings` were read.
+    pub(super) async fn retry_login(
+        &self,
+        mount: &Name,
+        path: &SecretPath,
+        settings: &Connection,
+        mut error: Error,
+    ) -> Result<Session> {
+        let mut tried = settings.clone();
+        for _ in 0..LOGIN_RETRIES {
+            let Ok(Some(secret)) = self.secret(path, Age::Fresh).await else { break };
+            let current = Connection::parse(&secret.value)?;
+            if current == tried || !current.has_login_of(&tried) {
+                break;
+            }
+            match self.server(mount, &current).await?.connect().await {
+                Ok((session, _)) => return Ok(session),
+                Err(next) => error = next,
+            }
+            tried = current;
+        }
+        Err(error)
     }
 }

@@ -436,7 +436,11 @@ impl Pool {
         Self { server, places: Semaphore::new(size as usize), idle: Arc::default() }
     }
 
-    pub(super) async fn session(&self) -> Result<Borrowed<'_>> {
+    /// If it needs a new session and the login fails, `retry` may still open one.
+    pub(super) async fn session<F>(&self, retry: impl FnOnce(Error) -> F) -> Result<Borrowed<'_>>
+    where
+        F: Future<Output = Result<Session>>,
+    {
         let place = timeout(POOL_TIMEOUT, self.places.acquire())
             .await
             .ok()
@@ -446,14 +450,16 @@ impl Pool {
         let session = match idle {
             // Its server may have closed it, fallen silent, or ceased to be the primary.
             Some(idle) if matches!(timeout(self.server.patience(), idle.check_writable()).await, Ok(Ok(()))) => idle,
-            _ => self.connect().await?,
+            _ => self.adopt(match self.server.connect().await {
+                Ok((session, _)) => session,
+                Err(error) => retry(error).await?,
+            }),
         };
         Ok(Borrowed { pool: self, session, _place: place })
     }
 
-    /// A new session, which is closed if it is idle when it expires.
-    async fn connect(&self) -> Result<Session> {
-        let (session, _) = self.server.connect().await?;
+    /// Has a new session closed if it is idle when it expires.
+    fn adopt(&self, session: Session) -> Session {
         let expiry = session.expiry;
         let idle = Arc::downgrade(&self.idle);
         tokio::spawn(async move {
@@ -462,7 +468,7 @@ impl Pool {
                 idle.lock().unwrap_or_else(PoisonError::into_inner).retain(|session| !session.is_expired());
             }
         });
-        Ok(session)
+        session
     }
 }
 

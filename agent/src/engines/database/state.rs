@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use symbolon_client::Name;
 use symbolon_client::secrets::{Secret, SecretPath};
 
 use super::connection::Connection;
@@ -11,6 +12,8 @@ use crate::backend::Cache;
 
 /// An open connection.
 pub(super) struct Database {
+    pub(super) mount: Name,
+    pub(super) path: SecretPath,
     pub(super) settings: Connection,
     pub(super) pool: Pool,
 }

@@ -102,7 +102,7 @@ impl Engines {
         }
         let database = self.open_database(mount, connection).await?;
         let list = async || {
-            let borrowed = database.pool.session().await?;
+            let borrowed = self.session(&database).await?;
             let mut users = borrowed.session.users(mount, &scope.name_prefix()).await?;
             borrowed.give_back();
             users.retain(|(user, standing)| scope.covers(user, *standing));
@@ -161,7 +161,7 @@ impl Engines {
         let name = stray.user.name();
         let drop_user = async {
             let database = self.open_database(mount, &stray.connection).await?;
-            let borrowed = database.pool.session().await?;
+            let borrowed = self.session(&database).await?;
             borrowed.session.drop_user(&stray.user, statements).await?;
             borrowed.give_back();
             Ok(())
