@@ -163,8 +163,9 @@ class Postgres:
 class PgBouncer:
     """Takes passwords from the server. In transaction mode, it gives each transaction another connection if it can."""
 
-    def __init__(self, directory, require, server, mode):
+    def __init__(self, directory, require, server, mode, pool_size=20):
         require(PGBOUNCER)
+        self._pool_size = pool_size
         self._server, self._mode, self.port = server, mode, free_ports()
         self._home = Path(tempfile.mkdtemp(prefix="pgbouncer."))
         self._home.chmod(0o755)
@@ -185,7 +186,7 @@ class PgBouncer:
             *("[databases]", f"* = host=127.0.0.1 port={self._server.port}", "[pgbouncer]"),
             *("listen_addr = 127.0.0.1", f"listen_port = {self.port}", "unix_socket_dir =", "admin_users = postgres"),
             *("auth_type = scram-sha-256", f"auth_file = {self._home}/users", "auth_user = postgres"),
-            *(f"pool_mode = {self._mode}", "server_round_robin = 1"),
+            *(f"pool_mode = {self._mode}", "server_round_robin = 1", f"default_pool_size = {self._pool_size}"),
         ]
         (self._home / "ini").write_text("\n".join(lines) + "\n")
 
@@ -256,6 +257,9 @@ class Shop:
 
     def lease(self, vault=None):
         return Lease((vault or self.vault).read(self.prefix))
+
+    def rotate(self):
+        self.vault.write_data(f"db/rotate-root/{self.name}")
 
     def add_stray(self, role=None, mount="db", until="infinity"):
         """A user as a lost lease leaves it. With `mount` None, it has no comment."""

@@ -239,7 +239,7 @@ def test_a_template_that_would_not_be_filled_in_is_refused(cluster, shop):
         stored = json.loads(cluster.cli("secret", "get", f"@{path}"))
         cluster.cli("secret", "put", f"@{path}", input=json.dumps(stored | change))
         assert "{{ password }}" in json.dumps(shop.vault.read(path))
-    for call in shop.lease, lambda: shop.vault.write_data(f"db/rotate-root/{shop.name}"):
+    for call in shop.lease, shop.rotate:
         with pytest.raises(InvalidRequest, match="not be filled in"):
             call()
     shop.vault.sys.revoke_lease(lease.id)
@@ -251,7 +251,7 @@ def test_a_server_gets_plain_passwords_only_on_request(cluster, agent, shop):
         shop.configure(password_authentication="md5")
     assert "plain text" in shop.configure(password_authentication="password")["warnings"][0]
     assert shop.vault.read(shop.config)["data"]["connection_details"]["password_authentication"] == "password"
-    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    shop.rotate()
     lease = shop.lease()
     assert shop.postgres.admits(lease)
     for password in lease["password"], *shop.stored(cluster):
@@ -386,17 +386,18 @@ def test_concurrent_calls_with_grants_on_one_table_and_rotations(cluster, shop):
     assert shop.holds() and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
 
 
+@pytest.mark.long
 def test_a_rotation_that_never_gets_its_turn_says_why_and_changes_nothing(cluster, shop):
     before = shop.stored(cluster)
     with shop.connection(SUPERUSER, lock("rotation")), pytest.raises(VaultDown, match="another rotation"):
-        shop.vault.write_data(f"db/rotate-root/{shop.name}")
+        shop.rotate()
     assert shop.stored(cluster) == before and shop.postgres.admits(shop.admin)
 
 
 @either_administrator
 def test_rotation_and_no_password_in_any_log(cluster, agent, shop):
     before = shop.lease()
-    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    shop.rotate()
     (rotated,) = shop.stored(cluster)
     assert shop.admits_admin(rotated) and not shop.postgres.admits(shop.admin)
     after = shop.lease()
@@ -422,6 +423,6 @@ def test_a_rotation_that_sets_no_password_keeps_the_old_one(shop):
     for statement, error in ("SELECT 1", InvalidRequest), ("SELECT 1 / 0", InternalServerError):
         shop.vault.write_data(shop.config, data={"root_rotation_statements": statement})
         with pytest.raises(error):
-            shop.vault.write_data(f"db/rotate-root/{shop.name}")
+            shop.rotate()
     shop.vault.write_data(f"db/reset/{shop.name}")
     assert shop.holds(shop.lease()) and shop.postgres.admits(shop.admin)

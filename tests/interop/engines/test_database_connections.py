@@ -158,7 +158,7 @@ def test_an_untried_connection_needs_every_check_until_it_is_tried(shop):
         shop.vault.write_data(shop.config, data={"verify_connection": True})
     assert "is not verified" in connect(shop, "require", verify_connection=True)
     shop.vault.write_data(shop.config, data={"allowed_roles": shop.name})
-    shop.vault.write_data(f"db/rotate-root/{shop.name}")
+    shop.rotate()
     assert shop.holds(shop.lease())
 
 
@@ -269,6 +269,16 @@ def test_through_pgbouncer(cluster, shop, postgres, start_agent, require, tmp_pa
         shop.configure(**admin)
 
 
+def test_waiting_rotations_leave_a_poolers_connections_to_the_one_that_runs(
+    cluster, shop, postgres, require, tmp_path
+):
+    with PgBouncer(tmp_path, require, postgres, "transaction", pool_size=2) as pooler, ThreadPoolExecutor(3) as pool:
+        shop.configure(connection_url=shop.url(port=pooler.port))
+        list(pool.map(lambda _: shop.rotate(), range(3)))
+        assert list(map(shop.admits_admin, shop.stored(cluster))) == [True]
+        shop.configure(password=shop.stored(cluster)[0])
+
+
 def test_a_rotation_says_that_a_pooler_has_its_own_copy_and_loses_no_password(
     cluster, shop, postgres, require, tmp_path
 ):
@@ -276,7 +286,7 @@ def test_a_rotation_says_that_a_pooler_has_its_own_copy_and_loses_no_password(
         pooler.copy_password(shop.admin)
         shop.configure(connection_url=shop.url(port=pooler.port))
         with pytest.raises((InvalidRequest, VaultDown), match="their password is in version"):
-            shop.vault.write_data(f"db/rotate-root/{shop.name}")
+            shop.rotate()
         [new] = filter(shop.admits_admin, shop.stored(cluster))
         assert new != shop.admin["password"]
         pooler.copy_password(shop.admin | {"password": new})

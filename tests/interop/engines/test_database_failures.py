@@ -5,7 +5,7 @@ import re
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import pytest
 import requests
@@ -177,39 +177,73 @@ def test_a_crash_at_each_step_of_a_revocation(shop, crash):
 
 
 def test_a_crash_at_each_step_of_a_rotation(cluster, shop, crash):
-    def rotate():
-        shop.vault.write_data(f"db/rotate-root/{shop.name}")
-
     # Each starts from what the one before has left. The list says which of the stored passwords work.
     for words, is_run, working in (
         ("advisory", True, [True]),
         ("ALTER ROLE", True, [False, True]),
         ("ALTER ROLE", False, [True, False]),
     ):
-        crash(rotate, words, is_run)
+        crash(shop.rotate, words, is_run)
         assert list(map(shop.admits_admin, shop.stored(cluster))) == working, (words, is_run)
         shop.vault.sys.revoke_lease(shop.lease().id)
-    rotate()
+    shop.rotate()
     assert list(map(shop.admits_admin, shop.stored(cluster))) == [True] and shop.holds()
+
+
+@contextmanager
+def before_the_next_login(shop, proxy, change):
+    """Makes a change after the agent has read the connection's settings, and before the server sees its login."""
+
+    def decide():
+        change()
+        changed.set()
+        return True
+
+    changed = threading.Event()
+    shop.configure(connection_url=shop.url(port=proxy.port, query="?connect_timeout=30"))
+    shop.vault.write_data(f"db/reset/{shop.name}")
+    proxy.stop_at_login(decide)
+    yield
+    assert changed.wait(PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize("call", ["lease", "renewal", "revocation", "rotation"])
 def test_a_call_succeeds_although_its_password_is_rotated_as_it_logs_in(cluster, shop, proxy, call):
-    def rotate():
-        return shop.vault.write_data(f"db/rotate-root/{shop.name}").status_code == 204
-
     lease = shop.lease()
     calls = {
         "lease": shop.lease,
         "renewal": lambda: shop.vault.sys.renew_lease(lease.id),
         "revocation": lambda: shop.vault.sys.revoke_lease(lease.id),
-        "rotation": rotate,
+        "rotation": shop.rotate,
     }
-    shop.vault.write_data(f"db/reset/{shop.name}")
-    proxy.stop_at_login(rotate)
-    calls[call]()
+    with before_the_next_login(shop, proxy, shop.rotate):
+        calls[call]()
     assert len(shop.users()) == {"lease": 2, "revocation": 0}.get(call, 1)
     assert not shop.postgres.admits(shop.admin) and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
+
+
+def test_a_login_is_not_retried_with_settings_that_the_call_was_not_checked_against(shop, proxy):
+    def rotate_and_forbid():
+        shop.rotate()
+        shop.vault.write_data(shop.config, data={"allowed_roles": "another"})
+
+    # Or an invalid request, if the sweeper's login came first.
+    with before_the_next_login(shop, proxy, rotate_and_forbid), pytest.raises((VaultDown, InvalidRequest)):
+        shop.lease()
+    assert not shop.users()
+
+
+def test_a_rotation_keeps_the_password_of_one_that_overtakes_it(cluster, shop, proxy):
+    def overtake():
+        passwords.append(shop.stored(cluster)[-1])
+        shop.rotate()
+        return True
+
+    passwords = []
+    proxy.stop_at("ALTER ROLE", lambda: proxy.stop_at("pg_try_advisory", overtake) or True)
+    shop.rotate()
+    passwords += shop.stored(cluster)
+    assert list(map(shop.admits_admin, passwords)) == [False, True]
 
 
 @pytest.mark.long
@@ -267,7 +301,7 @@ def test_with_a_node_down(cluster, shop):
     before = shop.lease()
     cluster.kill(1)
     try:
-        shop.vault.write_data(f"db/rotate-root/{shop.name}")
+        shop.rotate()
         during = shop.lease()
         shop.vault.sys.revoke_lease(before.id)
         assert shop.holds(during)

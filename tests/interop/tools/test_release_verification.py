@@ -29,5 +29,5 @@ def test_only_signed_packages_verify(tmp_path, require, change):
     blocks = (ROOT / "docs/releasing.md").read_text().split("```")
     [verify] = [block.removeprefix("sh") for block in blocks if "ssh-keygen -Y verify" in block]
     subprocess.run(["bash", "-ec", RELEASE + change], cwd=tmp_path, check=True)
-    status = subprocess.run(["bash", "-c", verify], cwd=tmp_path / "target/packages", check=False).returncode
+    status = subprocess.run(["sh", "-c", verify], cwd=tmp_path / "target/packages", check=False).returncode
     assert (status == 0) == CHANGES[change]

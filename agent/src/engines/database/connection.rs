@@ -136,6 +136,13 @@ impl Connection {
         self.connection_url == other.connection_url && self.username == other.username
     }
 
+    /// Whether it differs from `earlier` in its passwords, and in nothing else.
+    pub(super) fn is_rotation_of(&self, earlier: &Self) -> bool {
+        let rotated =
+            Self { password: self.password.clone(), next_password: self.next_password.clone(), ..earlier.clone() };
+        self != earlier && *self == rotated
+    }
+
     /// Whether its servers have passed every check, and `new` names no other host, `sslmode` or CA.
     pub(super) fn vouches_for(&self, new: &Self) -> bool {
         let names =

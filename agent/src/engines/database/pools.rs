@@ -16,7 +16,7 @@ use crate::engines::error::{Error, Result};
 use crate::engines::settings::Settings as _;
 use crate::engines::state::Engines;
 
-/// Each follows a change of the stored settings.
+/// Each follows a change of the stored passwords.
 const LOGIN_RETRIES: u32 = 5;
 
 pub(super) fn unknown(name: &Name) -> Error {
@@ -69,7 +69,8 @@ impl Engines {
         for _ in 0..LOGIN_RETRIES {
             let Ok(Some(secret)) = self.secret(path, Age::Fresh).await else { break };
             let current = Connection::parse(&secret.value)?;
-            if current == tried || !current.has_login_of(&tried) {
+            // The call was checked against the other settings, and its session joins their pool.
+            if !current.is_rotation_of(&tried) {
                 break;
             }
             match self.server(mount, &current).await?.connect().await {

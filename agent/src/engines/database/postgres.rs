@@ -31,9 +31,9 @@ const POOL_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTION_AGE: Duration = Duration::from_secs(120);
 /// How often, and with what pause, terminated backends are looked for.
 const DISCONNECT_POLLS: (u32, Duration) = (200, Duration::from_millis(10));
-/// How often, and with what pause, a rotation asks for its lock. Each one ahead of it writes to the cluster and logs in
-/// several times, so the wait is longer than that for any other lock.
-const ROTATION_POLLS: (u32, Duration) = (200, Duration::from_millis(100));
+/// The wait for the lock of rotations, whose holder writes to the cluster and logs in several times.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(20);
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DROP_ATTEMPTS: u32 = 3;
 /// A drop that waits for a table holds up all creations, and that table's readers.
 const BRIEF_WAITS: &str = "SET LOCAL lock_timeout = '200ms'";
@@ -244,13 +244,15 @@ impl Session {
 
     /// Excludes other rotations until this one is finished, or the session is dropped.
     pub(super) async fn begin_rotation(&self) -> Result<()> {
-        self.query("BEGIN").await?;
-        let (polls, pause) = ROTATION_POLLS;
-        for _ in 0..polls {
+        let deadline = Instant::now() + ROTATION_TIMEOUT;
+        while Instant::now() < deadline {
+            self.query("BEGIN").await?;
             if self.try_lock("rotation").await? {
                 return Ok(());
             }
-            sleep(pause).await;
+            // An open transaction would keep a pooler's connection from the lock's holder.
+            self.send("ROLLBACK").await?;
+            sleep(ROTATION_POLL_INTERVAL).await;
         }
         Err(Error::new(ErrorKind::Unavailable, "another rotation in this database has not finished"))
     }
