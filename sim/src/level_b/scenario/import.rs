@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::group::{Ed25519, Group as _};
-use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, NodeId};
 use symbolon_protocol::internal::import::{Offer, WholeKey};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
@@ -17,7 +17,7 @@ use symbolon_protocol::suite::{KeySuite, VerifyingKey};
 use symbolon_protocol::wire::{Wire, decode, encode};
 
 use super::archive::eventually;
-use super::keys::{epoch_on, until_healed};
+use super::keys::{epoch_on, until_healed, until_refreshed};
 use super::world::World;
 use crate::level_b::client::plan;
 use crate::level_b::cluster::{Shape, name};
@@ -152,7 +152,7 @@ impl<K> World<K> {
             }
             eventually(async || self.deliver(holder, id, key).await).await?;
         }
-        self.cluster.until("the first refresh", |cluster| Ok(epoch_on(cluster, on, &id)? > Some(Epoch::FIRST))).await?;
+        until_refreshed(&self.cluster, on, &id).await?;
         until_healed(&self.cluster, &id).await?;
         self.certificate(on, called).await
     }

@@ -1,12 +1,15 @@
 //! A key as the nodes' tables show it: its first version, unless another is named.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use symbolon_protocol::id::{Epoch, KeyId, KeyVersion, NodeId};
+use symbolon_protocol::limits;
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::operation_id;
 use symbolon_protocol::state::records::{self, VersionRecord};
 use symbolon_protocol::table::{Tables as _, read};
+use tokio::time::sleep;
 
 use crate::level_b::cluster::Cluster;
 
@@ -55,6 +58,17 @@ pub(super) fn is_healed(cluster: &Cluster, key: &KeyId) -> Result<bool, String> 
             && version.stale.is_empty()
             && version.is_final())
     })
+}
+
+/// Waits for the automatic refresh of the first epoch. Lost messages can fail an attempt, and the next follows after a pause.
+pub(super) async fn until_refreshed(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<(), String> {
+    let is_refreshed = |cluster: &Cluster| Ok(epoch_on(cluster, on, key)? > Some(Epoch::FIRST));
+    cluster.until("a refresh to begin", |cluster| Ok(version_on(cluster, on, key)?.epoch > Epoch::FIRST)).await?;
+    until_reshared(cluster, on, key).await?;
+    if !is_refreshed(cluster)? {
+        sleep(Duration::from_millis(limits::REFRESH_RETRY_MS)).await;
+    }
+    cluster.until("the first refresh", is_refreshed).await
 }
 
 pub(super) async fn until_reshared(cluster: &Cluster, on: NodeId, key: &KeyId) -> Result<(), String> {
