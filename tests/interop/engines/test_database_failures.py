@@ -12,7 +12,7 @@ import requests
 from hvac.exceptions import InvalidRequest, VaultDown, VaultError
 
 from harness import PATIENCE_SECONDS, ROOT, wait_for
-from postgres_server import Postgres, Shop
+from postgres_server import Postgres, Shop, certify
 from vault_support import client_of
 
 WAITING = "SELECT pid FROM pg_locks WHERE NOT granted"
@@ -190,25 +190,34 @@ def test_a_crash_at_each_step_of_a_rotation(cluster, shop, crash):
     assert list(map(shop.admits_admin, shop.stored(cluster))) == [True] and shop.holds()
 
 
-@contextmanager
-def before_the_next_login(shop, proxy, change):
+@pytest.fixture
+def before_the_next_login(shop, proxy, take_over):
     """Makes a change after the agent has read the connection's settings, and before the server sees its login."""
 
-    def decide():
-        change()
-        changed.set()
-        return True
+    @contextmanager
+    def changing(change):
+        def decide():
+            change()
+            changed.set()
+            return True
 
-    changed = threading.Event()
+        changed = threading.Event()
+        shop.vault.write_data(f"db/reset/{shop.name}")
+        proxy.stop_at_login(decide)
+        yield
+        assert changed.wait(PATIENCE_SECONDS)
+
     shop.configure(connection_url=shop.url(port=proxy.port, query="?connect_timeout=30"))
-    shop.vault.write_data(f"db/reset/{shop.name}")
-    proxy.stop_at_login(decide)
-    yield
-    assert changed.wait(PATIENCE_SECONDS)
+    # A new agent logs in once by itself, to search for users without a lease.
+    shop.agent.kill()
+    shop.add_stray(until="2001-01-01")
+    take_over()
+    shop.wait_until_it_holds()
+    return changing
 
 
 @pytest.mark.parametrize("call", ["lease", "renewal", "revocation", "rotation"])
-def test_a_call_succeeds_although_its_password_is_rotated_as_it_logs_in(cluster, shop, proxy, call):
+def test_a_call_succeeds_although_its_password_is_rotated_as_it_logs_in(cluster, shop, before_the_next_login, call):
     lease = shop.lease()
     calls = {
         "lease": shop.lease,
@@ -216,21 +225,33 @@ def test_a_call_succeeds_although_its_password_is_rotated_as_it_logs_in(cluster,
         "revocation": lambda: shop.vault.sys.revoke_lease(lease.id),
         "rotation": shop.rotate,
     }
-    with before_the_next_login(shop, proxy, shop.rotate):
+    with before_the_next_login(shop.rotate):
         calls[call]()
     assert len(shop.users()) == {"lease": 2, "revocation": 0}.get(call, 1)
     assert not shop.postgres.admits(shop.admin) and list(map(shop.admits_admin, shop.stored(cluster))) == [True]
 
 
-def test_a_login_is_not_retried_with_settings_that_the_call_was_not_checked_against(shop, proxy):
+def test_a_login_is_not_retried_with_settings_that_the_call_was_not_checked_against(shop, before_the_next_login):
     def rotate_and_forbid():
         shop.rotate()
         shop.vault.write_data(shop.config, data={"allowed_roles": "another"})
 
-    # Or an invalid request, if the sweeper's login came first.
-    with before_the_next_login(shop, proxy, rotate_and_forbid), pytest.raises((VaultDown, InvalidRequest)):
+    with before_the_next_login(rotate_and_forbid), pytest.raises(VaultDown, match="authentication failed"):
         shop.lease()
     assert not shop.users()
+
+
+def test_a_rotation_sends_no_password_to_a_server_whose_ca_was_replaced(shop, proxy, tmp_path):
+    def replace_ca():
+        shop.configure(connection_url=shop.url(port=proxy.port), tls_ca=ca, verify_connection=False)
+        return True
+
+    ca = certify(tmp_path / "ca", "Another CA")
+    proxy.stop_at("pg_try_advisory", replace_ca)
+    with pytest.raises(InvalidRequest, match="changed meanwhile"):
+        shop.rotate()
+    assert shop.postgres.admits(shop.admin)
+    shop.configure(tls_ca="")
 
 
 def test_a_rotation_keeps_the_password_of_one_that_overtakes_it(cluster, shop, proxy):

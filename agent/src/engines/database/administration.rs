@@ -124,7 +124,8 @@ pub(crate) async fn rotate(mounted: &Mounted<'_>, name: &Name) -> Result<Option<
     session.begin_rotation().await?;
     // Only under the lock can no other rotation change which password works.
     let (path, secret, mut settings) = existing(mounted, name).await?;
-    if !settings.has_login_of(&first) {
+    // The new password goes over the session that `first` has opened.
+    if !settings.has_login_of(&first) || !settings.has_tls_checks_of(&first) {
         return bad("the connection was changed meanwhile");
     }
     statements::ROTATION.check_password(&settings.root_rotation_statements)?;

@@ -136,6 +136,10 @@ impl Connection {
         self.connection_url == other.connection_url && self.username == other.username
     }
 
+    pub(super) fn has_tls_checks_of(&self, other: &Self) -> bool {
+        self.tls_ca == other.tls_ca && self.strictness == other.strictness
+    }
+
     /// Whether it differs from `earlier` in its passwords, and in nothing else.
     pub(super) fn is_rotation_of(&self, earlier: &Self) -> bool {
         let rotated =
