@@ -22,6 +22,8 @@ DIFFERENCES = {
     # The guide names these two.
     "revoke nonsense": 400,
     "look up renewed": {"data.last_renewal"},
+    # The agent also shows which TLS checks it has chosen.
+    **dict.fromkeys(["read connection", "read changed connection"], frozenset({"data.tls_checks"})),
     # Vault ignores it without a warning.
     "unknown parameter": 200,
 }
