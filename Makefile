@@ -103,7 +103,7 @@ dist: ## a self-contained .deb and tarball, into target/packages; compiles Rocks
 	@SYMBOLON_REQUIRE=deb scripts/setup.sh
 	@scripts/dist.sh $(SHIPPED)
 
-install: ## programs, man pages, completions and the systemd units, under PREFIX (/usr/local); `make build` first
+install: ## programs, the manual, man pages, completions and the systemd units, under PREFIX (/usr/local); `make build` first
 	@DESTDIR="$(DESTDIR)" scripts/install.sh target/release "$(PREFIX)"
 	@echo "installed under $(DESTDIR)$(PREFIX). For a node, as root:"
 	@echo "  systemd-sysusers $(PREFIX)/lib/sysusers.d/symbolon.conf     (or: useradd --system --shell /usr/sbin/nologin symbolon)"

@@ -3,6 +3,7 @@
 #
 #   scripts/book.sh            build
 #   scripts/book.sh --check    also check the site, without the network
+#   scripts/book.sh --files    only list the pages and the files that they link to
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -31,21 +32,25 @@ folder_page() {
   done
 }
 
-gather() {
+# The pages, the files that they link to, and the files of the folders that they link to. The check reports what does not exist.
+manual_files() {
   local path
   local -a pages
+  mapfile -t pages < <(links docs/SUMMARY.md | grep '\.md$')
+  links docs/SUMMARY.md "${pages[@]}" | while read -r path; do
+    [[ ! -e $path || $path == ../* ]] || find "$path" -maxdepth 1 -type f
+  done | sort -u
+}
+
+gather() {
+  local path
   rm -rf "$SOURCE" && mkdir -p "$SOURCE"
-  cp --recursive docs "$SOURCE"
-  rm "$SOURCE/docs/SUMMARY.md"
   sed 's|](|](docs/|; s|](docs/\.\./|](|; s|/)$|/index.md)|' docs/SUMMARY.md >"$SOURCE/SUMMARY.md"
   while read -r path; do
     [[ -e $path ]] || fail "docs/SUMMARY.md lists $path, which does not exist"
-    if [[ -d $path ]]; then folder_page "$path" >"$SOURCE/$path/index.md"; else pages+=("$path"); fi
+    if [[ -d $path ]]; then mkdir -p "$SOURCE/$path" && folder_page "$path" >"$SOURCE/$path/index.md"; fi
   done < <(links docs/SUMMARY.md)
-  # The check reports what does not exist.
-  links docs/SUMMARY.md "${pages[@]}" | while read -r path; do
-    [[ ! -f $path || $path == ../* ]] || cp --parents "$path" "$SOURCE"
-  done
+  manual_files | xargs -d '\n' cp --parents --target-directory "$SOURCE"
 }
 
 check() {
@@ -59,7 +64,11 @@ check() {
   scripts/tool.sh lychee --offline --include-fragments --index-files index.html --no-progress "$SITE"
 }
 
-[[ $* == '' || $* == --check ]] || fail 'usage: scripts/book.sh [--check]'
+[[ $* == @(|--check|--files) ]] || fail 'usage: scripts/book.sh [--check|--files]'
+if [[ $* == --files ]]; then
+  manual_files
+  exit
+fi
 # Installs it, so that only its own messages count as warnings.
 scripts/tool.sh mdbook --version >/dev/null
 gather

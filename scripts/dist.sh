@@ -50,7 +50,7 @@ scripts/tool.sh deb --package symbolon-node --no-build --no-strip --locked --out
 # try PREFIX
 try() {
   ls "$1"/lib/systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service >/dev/null
-  ls "$1"/share/doc/symbolon/{monitoring/{alerts.yml,dashboard.json},sbom.cdx.json,THIRD-PARTY-LICENSES} >/dev/null
+  ls "$1"/share/doc/symbolon/{docs/production.md,monitoring/{alerts.yml,dashboard.json},sbom.cdx.json,THIRD-PARTY-LICENSES} >/dev/null
   grep -q C_GetFunctionList "$1/lib/libsymbolon_pkcs11.so"
   scripts/smoke.sh "$1/bin"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs built programs with their man pages, completions and systemd files. The result needs nothing from the checkout.
+# Installs built programs with the manual, man pages, completions and systemd files. The result needs nothing from the checkout.
 #
 #   [DESTDIR=STAGE] scripts/install.sh PROGRAM-DIRECTORY PREFIX
 set -euo pipefail
@@ -34,6 +34,7 @@ for unit in {symbolond,symbolon-agent,symbolon-backup}.service; do
   sed "s|/usr/local/bin|$prefix/bin|g" "deploy/$unit" | put "lib/systemd/system/$unit"
 done
 put lib/sysusers.d/symbolon.conf <deploy/symbolon.sysusers.conf
-install -D -m 644 -t "$root/share/doc/symbolon" README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT
+scripts/book.sh --files | while read -r file; do install -D -m 644 "$file" "$root/share/doc/symbolon/$file"; done
+install -D -m 644 -t "$root/share/doc/symbolon" LICENSE-APACHE LICENSE-MIT
 install -D -m 644 -t "$root/share/doc/symbolon/config" deploy/config/*.toml
 install -D -m 644 -t "$root/share/doc/symbolon/monitoring" deploy/monitoring/{alerts.yml,dashboard.json}
