@@ -15,6 +15,7 @@ use super::generate::{self, Base, Ceremony, FaultKind, Generate, OwnVotes, Share
 use super::redistribute::{self, Dealings, Redistribute, SubshareMessage};
 use crate::base::id::{Digest, Epoch, NodeId, Threshold};
 use crate::base::identity::PublicKey;
+use crate::base::wire::WireError;
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, key_of, nodes, release};
 use crate::format::v1::certificate::CertificateCore;
@@ -256,4 +257,25 @@ fn a_restore_never_goes_on_without_the_prf_key() {
         };
         assert_eq!(escrow(from, way, bare).err(), Some(vec![node(2)]));
     }
+}
+
+#[test]
+fn a_message_beyond_its_size_is_not_parsed() {
+    let is_too_large = |error| matches!(error, Some(WireError::Invalid(what)) if what.starts_with("the size of"));
+    for excess in [0, 1] {
+        let generation = vec![0; generate::message::MESSAGE_BYTES + excess];
+        let subshare = vec![0; redistribute::vote::RSA_MESSAGE_BYTES + excess];
+        let errors = [SignedMessage::from_bytes(&generation).err(), SubshareMessage::from_bytes(&subshare).err()];
+        assert_eq!(errors.map(is_too_large), [excess > 0; 2]);
+    }
+}
+
+#[test]
+fn verifying_shares_lie_on_one_polynomial_only_at_their_own_nodes() {
+    let core = generate([1, 2, 3], None).unwrap().core;
+    let is_sharing = |roster: [u16; 3]| {
+        let shares = roster.map(node).into_iter().zip(core.verifying_shares.clone()).collect();
+        generate::transcript::on_one_polynomial(&shares, core.threshold, &core.public_key)
+    };
+    assert_eq!([[1, 2, 3], [1, 2, 4]].map(is_sharing), [true, false]);
 }

@@ -11,9 +11,11 @@ use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use super::cggmp24::paillier::{Material, PRIMES, Prime, Primes, Setup};
-use super::rounds::{Outgoing, Seat, Step};
+use super::rounds::{Inbox, Outgoing, Seat, Step};
+use super::session::drive;
 use super::*;
 use crate::base::id::KeyId;
+use crate::base::wire::{decode, encode};
 use crate::crypto::group::Ed25519;
 use crate::crypto::group::testing::{generation, identity, nodes};
 use crate::format::v1::certificate::CertificateCore;
@@ -100,6 +102,11 @@ impl Key {
         self.core.verifying_key().unwrap()
     }
 
+    fn signer(&self, me: NodeId) -> Signer {
+        let share = ShareSecret::new(self.shares[&me].expose());
+        Signer::new(Arc::clone(&self.core), share, &identity(me), self.setups.get(&me).cloned())
+    }
+
     fn sign(
         &self,
         signers: &[u16],
@@ -108,11 +115,7 @@ impl Key {
         messages: &[&[u8]],
     ) -> Vec<Result<Vec<Bytes>, ErrorCode>> {
         let messages: Vec<Bytes> = messages.iter().map(|message| Bytes(message.to_vec())).collect();
-        run(&nodes(signers), first, |me, session, rng| {
-            let share = ShareSecret::new(self.shares[&me].expose());
-            let signer = Signer::new(Arc::clone(&self.core), share, &identity(me), self.setups.get(&me).cloned());
-            session.sign(&signer, (payload_type, &messages), rng)
-        })
+        run(&nodes(signers), first, |me, session, rng| session.sign(&self.signer(me), (payload_type, &messages), rng))
     }
 
     fn signature(&self, signers: &[u16], payload_type: &str, message: &[u8]) -> Vec<u8> {
@@ -442,4 +445,105 @@ fn paillier_primes_are_sealed_under_a_fresh_key() {
 fn a_paillier_message_says_whether_it_is_a_broadcast() {
     let kind = |mark: u8| cggmp24::read::<bool>(&[&[mark], &b"true"[..]].concat()).map(|(kind, _)| format!("{kind:?}"));
     assert_eq!([0, 1, 2].map(kind), [Some("P2P".to_owned()), Some("Broadcast".to_owned()), None]);
+}
+
+#[test]
+fn a_repeated_call_is_another_execution_if_either_party_has_fresh_randomness() {
+    let execution = |own_seed, peer_byte: u8| {
+        let rng = &mut ChaCha20Rng::seed_from_u64(own_seed);
+        let Step::Send(_, round) = Seat::open(Digest::from_bytes([1; 32]), node(1), &nodes(&[1, 2]), rng) else {
+            unreachable!()
+        };
+        let received = [(node(2), Bytes(encode(&[peer_byte; 32])))];
+        let Ok(Step::Done(seat)) = round.finish(received.into(), rng) else { unreachable!() };
+        seat.execution
+    };
+    assert_eq!(execution(1, 1), execution(1, 1));
+    assert_ne!(execution(1, 1), execution(2, 1));
+    assert_ne!(execution(1, 1), execution(1, 2));
+}
+
+#[test]
+fn a_message_that_overtook_the_opening_round_is_kept() {
+    let mut inbox = Inbox::new(node(1), &nodes(&[1, 2, 3]));
+    [(2, 1), (2, 2), (3, 1)].into_iter().for_each(|(from, round)| inbox.push(node(from), Bytes(vec![round])));
+    assert!(inbox.take_round().is_some());
+    assert_eq!([(); 2].map(|()| inbox.take_any()), [Some((node(2), Bytes(vec![2]))), None]);
+}
+
+#[test]
+fn a_pair_signs_a_digest_with_dkls23() {
+    let key = Key::new(KeySuite::EcdsaSecp256k1, (2, 2), 1);
+    let signers = nodes(&[1, 2]);
+    let signed = run(&signers, (HONEST, true), |me, Session { seat, channel, .. }, rng| {
+        let inbox = &mut Inbox::new(me, &signers);
+        let setup = drive(dkls23::set_up_pair(seat.clone(), EcdsaCurve::Secp256k1)?, channel, inbox, rng)?;
+        let signer = key.signer(me).paired(seat.others().zip([Arc::new(setup)]).collect());
+        let digest = Bytes(Sha256::digest(b"message").to_vec());
+        drive(signer.start(seat, payload::DIGEST, &[digest], rng)?, channel, inbox, rng)
+    });
+    assert!(signed.into_iter().all(|signatures| key.public().verifies(b"message", &signatures.unwrap()[0].0)));
+}
+
+#[test]
+fn a_tweaked_signature_verifies_under_the_output_key() {
+    let key = Key::new(KeySuite::Bip340, (2, 2), 1);
+    let tweak = crate::model::suite::TaprootTweak::KeyOnly;
+    let signed = run(&nodes(&[1, 2]), (HONEST, true), |me, session, rng| {
+        session.sign(&key.signer(me).tweaked(Some(tweak)), (payload::RAW, &[Bytes(vec![7; 32])]), rng)
+    });
+    assert!(tweak.output_key(&key.public()).unwrap().verifies(&[7; 32], &signed[0].as_ref().unwrap()[0].0));
+}
+
+#[test]
+fn a_node_keeps_64_paillier_set_ups_and_drops_that_of_the_earliest_nodes() {
+    let setup = encode(&(Digest::from_bytes([1; 32]), Bytes(Vec::new())));
+    let mut material = Material::default();
+    (1..=65).for_each(|peer| material.add_setup(nodes(&[peer, 100]), decode(&setup).unwrap()));
+    assert!(material.setups().keys().map(|signers| signers[0].get()).eq(2..=65));
+}
+
+fn failure(selection: &mut Selection) -> ErrorCode {
+    match selection.choose() {
+        Choice::Fail(refusal) => refusal.code,
+        other => unreachable!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_request_tries_eight_sets() {
+    let mut selection = selection(KeySuite::Bip340, 2, &[0; 5], &[]);
+    assert!((0..8).all(|_| matches!(selection.choose(), Choice::Sign(_))));
+    assert_eq!(failure(&mut selection), ErrorCode::PeerMisbehaved);
+    assert_eq!(selection.attempts(), 8);
+}
+
+#[test]
+fn a_ban_is_not_named_as_the_cause_once_a_set_has_failed() {
+    let mut selection = paired([(&[], &[2, 3]), (&[(3, 3)], &[]), (&[(2, 3)], &[])]);
+    assert_eq!(selection.choose(), Choice::Sign(nodes(&[2, 3])));
+    assert_eq!(failure(&mut selection), ErrorCode::PeerMisbehaved);
+}
+
+#[test]
+fn a_failure_is_temporary_if_a_holder_was_too_busy_to_take_part() {
+    let mut selection = selection(KeySuite::Bip340, 2, &[0; 3], &[]);
+    selection.exclude(node(3), Some(Refusal::new(ErrorCode::Overloaded, "busy")));
+    assert_eq!(selection.choose(), Choice::Sign(nodes(&[1, 2])));
+    assert_eq!(failure(&mut selection), ErrorCode::Overloaded);
+}
+
+#[test]
+fn earlier_failures_guide_every_choice_but_for_rsa_only_the_first() {
+    let core = Key::new(KeySuite::Bip340, (2, 5), 1).core;
+    for (suite, second) in [(KeySuite::Bip340, [1, 3]), (KeySuite::Rsa, [1, 5])] {
+        let core = CertificateCore { key: suite.mark(KeyId::from_bytes([3; 32])), ..CertificateCore::clone(&core) };
+        let mut selection = Selection::new(Arc::new(core), [nodes(&[1, 2])].into());
+        (1..=5).for_each(|number| selection.probed(node(number), Status::default()));
+        assert_eq!(
+            [(); 2].map(|()| selection.choose()),
+            [[3, 4], second].map(|set| Choice::Sign(nodes(&set))),
+            "{suite}"
+        );
+    }
 }

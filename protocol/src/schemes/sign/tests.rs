@@ -6,6 +6,8 @@ mod blames;
 mod content;
 mod holders;
 mod one_round;
+mod pool;
+mod release;
 mod requests;
 mod schedules;
 

@@ -248,6 +248,8 @@ fn a_dealing_set_has_t_dealers_and_keeps_the_secret() {
     // Beside holder 3, holder 1 has the Lagrange coefficient 3/2.
     assert_eq!(check(&[dealing(1, 1), dealing(3, 0)]), Err(RsaError::NotDivisible));
     assert_eq!(check(&[dealing(1, 2), dealing(3, 0)]), Err(RsaError::SecretChanged));
+    let is_kept = |added| vss::keeps_secret(&shared.core, &[dealing(1, added), dealing(3, 0)].into(), *threshold);
+    assert_eq!([0, 2].map(is_kept), [true, false]);
 }
 
 #[test]
@@ -404,4 +406,30 @@ fn a_subshare_message_has_its_stated_size() {
     let message = SubshareMessage::sign(&core.cluster, digest, node(1), node(2), digest, share, &identity(node(1)));
     assert_eq!(encode(&message).len(), RSA_MESSAGE_BYTES);
     assert!(ShareSecret::from_bytes(message.subshare.expose()).unwrap().is_share_of(&core, node(1)));
+}
+
+#[test]
+fn escrow_names_a_dealer_that_splits_another_share_than_its_own() {
+    let Shared { core, shares } = Shared::import(0, &[1, 2, 3], 2);
+    let context = Digest::from_bytes([5; 32]);
+    let keys = core.roster.iter().map(|one| (*one, OpeningKey::from_seed(&[1; 32]).public())).collect();
+    let to = (&Recipients { context, keys }, core.threshold);
+    let dealing = dealing::Dealing::new(&core, (node(1), &shares[&node(1)]), to, &mut rng(1)).unwrap();
+    let target =
+        Target { context, cluster: core.cluster, membership: 0, epoch: Epoch::FIRST, roster: core.roster.clone() };
+    let mut resharing = Resharing { base: core, dealings: [(node(1), dealing.clone())].into() };
+    assert!(!resharing.is_spoiled(shares.keys().copied()), "too few dealings say nothing about the shares");
+    resharing.dealings.insert(node(2), dealing);
+    assert_eq!(resharing.result(&target), Err(vec![node(2)]));
+}
+
+#[test]
+fn a_whole_key_changes_its_suite_only_within_its_group() {
+    let suites = [KeySuite::Rsa, KeySuite::Bip340, KeySuite::EcdsaP256];
+    let convert = |key: WholeKey| suites.map(|suite| Some(key.for_suite(suite)?.public_key().suite()));
+    assert_eq!(convert(whole(0)), [Some(KeySuite::Rsa), None, None]);
+    assert_eq!(
+        convert(WholeKey::new(KeySuite::EcdsaSecp256k1, &[7; 32]).unwrap()),
+        [None, Some(KeySuite::Bip340), None]
+    );
 }

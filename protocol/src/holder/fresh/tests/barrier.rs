@@ -41,6 +41,8 @@ fn the_position_of_a_liar_counts_no_longer() {
     (1..=4).for_each(|number| barrier.take(10, honest(number, 0, R)));
     barrier.leave_out(20, &nodes([4]));
     assert_eq!(barrier.missing(), nodes([4, 5]));
+    assert_eq!(barrier.holders(), nodes(1..=4));
+    assert_eq!(barrier.positions(), [1, 2, 3].map(|number| honest(number, 0, R)));
     assert_eq!(barrier.progress(0, 20, everybody), Progress::Until(limits::BARRIER_MS));
 }
 
@@ -165,4 +167,16 @@ fn voters_from_before_a_change_are_done_with_when_all_who_stayed_know_more() {
     // They do not speak for the voters of now.
     barrier.set_electorates(50, vec![before(&[1, 2, 3]), Electorate::of(nodes(8..=12))]);
     assert_eq!(barrier.progress(0, limits::BARRIER_MS, everybody), Progress::Done(Enforced::No));
+}
+
+#[test]
+fn a_lease_is_waited_out_only_if_it_ends_within_the_longest_wait() {
+    let last_ms = limits::BARRIER_LONGEST_MS - W - W / 20;
+    for (now_ms, expected) in
+        [(last_ms, Progress::Until(limits::BARRIER_LONGEST_MS)), (last_ms + 1, Progress::Done(Enforced::No))]
+    {
+        let mut barrier = barrier([5]);
+        (1..=4).for_each(|number| barrier.take(now_ms, honest(number, 0, R)));
+        assert_eq!(barrier.progress(0, now_ms, everybody), expected);
+    }
 }

@@ -15,6 +15,7 @@ fn a_majority_makes_a_lease_from_the_time_of_the_question() {
     world.hear(5_400, &honest(3, question, 8));
     assert!(world.fresh(5_400, W) && world.fresh(5_999, W));
     assert!(!world.fresh(6_000, W), "W after the question was sent, not after the answer came");
+    assert_eq!([5_999, 6_000].map(|now_ms| world.lease.tally(now_ms, W).counted.len()), [3, 1]);
     // The same evidence serves keys with another W.
     assert!(!world.fresh(5_400, 300) && world.fresh(14_000, 10_000));
     assert!(!world.fresh(4_999, W), "a clock that goes back proves nothing");
@@ -57,7 +58,7 @@ fn an_answer_that_is_ahead_counts_when_the_node_is_there_and_agrees() {
 #[test]
 fn another_history_never_counts_and_is_told_once_a_minute() {
     let mut world = World::new(5, 10);
-    for (at, told) in [(1_000, true), (1_300, false), (60_999, false), (61_100, true)] {
+    for (at, told) in [(1_000, true), (1_300, false), (60_999, false), (61_000, true)] {
         let question = world.ask(at);
         // At an index that was applied, and at one that is reached later.
         let odd = position(2, question, 10, root(1, 10)).sign(&identity(2), &CLUSTER);
@@ -127,6 +128,7 @@ fn two_heads_for_one_index_are_a_proof_and_end_a_voters_say() {
     world.hear(1_620, &honest(3, third, 10));
     assert!(world.fresh(1_620, W), "the other voter is enough");
     assert_eq!(world.lease.view(1_620, Some(W)).equivocations, [proof]);
+    assert_eq!(world.lease.liars(), [node(2)].into());
     // After a restart the proof still counts.
     let mut again = World::new(3, 10);
     let mut lease = Lease::new(node(1), CLUSTER, [proof]);
@@ -305,6 +307,7 @@ fn a_node_counts_itself_only_when_it_would_sign() {
         let mut hear = |of: u16| lease.answer(1_001, node(of), &honest(of, 1, 4), Some(4), &tables(4)).unwrap();
         hear(2);
         assert_eq!(lease.fresh(1_001, W).is_some(), alone, "node {me}, ready: {ready}");
+        assert_eq!(lease.tally(1_001, W).counted.contains(&node(me)), alone);
         let mut hear = |of: u16| lease.answer(1_001, node(of), &honest(of, 1, 4), Some(4), &tables(4)).unwrap();
         hear(3);
         assert!(lease.fresh(1_001, W).is_some(), "two others are a majority of three");
@@ -358,4 +361,25 @@ fn a_second_head_from_outside_a_round_ends_the_trust_in_its_voter() {
     assert!(is_trusted && notices.is_empty());
     let (is_trusted, notices) = world.lease.compare_one(&position(2, 2, 9, root(1, 9)).sign(&identity(2), &CLUSTER));
     assert!(!is_trusted && matches!(notices[..], [Notice::Equivocates(_)]));
+}
+
+#[test]
+fn a_voter_is_reported_as_ahead_only_if_a_majority_confirmed_that_round() {
+    for (confirmed, expected) in [(1, None), (2, Some(Notice::Ahead { node: node(3), index: 11 }))] {
+        let mut world = World::new(3, 10);
+        let [_, question] = [1_000, 1_100].map(|now_ms| world.ask(now_ms));
+        world.hear(1_101, &honest(2, confirmed, 10));
+        world.hear(1_101, &honest(3, question, 11));
+        let later = (3..).take(limits::LEASE_QUESTIONS).flat_map(|round| world.lease.ask(2_000, nonce(round)).1);
+        assert_eq!(Vec::from_iter(later), expected.as_slice());
+    }
+}
+
+#[test]
+fn equivocation_is_found_among_a_bounded_number_of_positions() {
+    for (heard, is_trusted) in [(limits::POSITIONS_KEPT, false), (limits::POSITIONS_KEPT + 1, true)] {
+        let mut lease = World::new(3, 10).lease;
+        (0..).take(heard).for_each(|applied| drop(lease.compare_one(&honest(2, 1, applied))));
+        assert_eq!(lease.compare_one(&position(2, 2, 0, root(1, 0)).sign(&identity(2), &CLUSTER)).0, is_trusted);
+    }
 }

@@ -340,3 +340,11 @@ fn all_members_that_stayed_speak_for_the_voters_from_before() {
         assert!(believed(&signed, &lie).is_err());
     }
 }
+
+#[test]
+fn a_former_voter_is_not_missed_once_its_voter_set_has_a_quorum() {
+    let (followed, report, request, outcome) = behind_a_change(&[1, 2, 3, 4], &[1, 2, 3, 6]);
+    let claim = Claim::Request(&request, &outcome, report.index);
+    let checked = report.check(&Expected { cluster: followed.cluster(), followed: &followed, claim }).unwrap();
+    assert_eq!(checked.missing, [node(4)].into());
+}

@@ -33,6 +33,7 @@ fn what_is_withdrawn_stays_so_until_the_state_knows_or_it_expires() {
     let sign = body(101, Action::Sign, 9);
     assert!(!withdrawals.hit(&sign, NOW));
     withdrawals.note(&suspend(1), Subject::Key(KEY));
+    assert!(!withdrawals.is_empty());
     assert!(withdrawals.hit(&sign, NOW) && withdrawals.hit(&sign, NOW + 59_999));
     assert!(!withdrawals.hit(&sign, NOW + 60_000), "expired");
     assert!(!withdrawals.hit(&RequestBody { key: Some(KeyId::from_bytes([6; 32])), ..sign.clone() }, NOW));

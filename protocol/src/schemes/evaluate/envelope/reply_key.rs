@@ -270,3 +270,45 @@ impl ReplyKeys {
         lock(&self.0).retain(|_, (expires_ms, _)| boot_ms < *expires_ms);
     }
 }
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use rand_chacha::ChaCha20Rng;
+    use rand_core::SeedableRng as _;
+
+    use super::*;
+    use crate::testing::{CLUSTER, identity, node};
+
+    fn offer(rng: &mut ChaCha20Rng) -> Offer {
+        OfferSecrets::generate(&identity(100), &CLUSTER, ReplyKeyPair::generate(rng), rng).1
+    }
+
+    /// A coordinator could otherwise put a holder's signature on a reply key of its own.
+    #[test]
+    fn a_holder_signs_the_offer_its_own_number_and_both_encapsulations() {
+        let rng = &mut ChaCha20Rng::seed_from_u64(1);
+        let [offer, other_offer] = [(); 2].map(|()| offer(rng));
+        let [signed, other] =
+            [(); 2].map(|()| Agreement::make(&offer, &CLUSTER, node(1), &identity(1), rng).unwrap().0);
+        let verifies = |agreement: &Agreement, offer: &Offer, holder| {
+            agreement.is_signed_by(&identity(1).public(), &CLUSTER, &offer.digest(), node(holder))
+        };
+        assert!(verifies(&signed, &offer, 1));
+        assert!(!verifies(&signed, &other_offer, 1));
+        assert!(!verifies(&signed, &offer, 2));
+        assert!(!verifies(&Agreement { x25519: other.x25519, ..signed }, &offer, 1));
+        assert!(!verifies(&Agreement { xwing: other.xwing, ..signed }, &offer, 1));
+    }
+
+    #[test]
+    fn an_expired_key_is_replaced_even_before_it_is_wiped() {
+        let rng = &mut ChaCha20Rng::seed_from_u64(1);
+        let offer = offer(rng);
+        let keys = ReplyKeys::default();
+        let [first, last, next] = [0, REPLY_KEY_MS - 1, REPLY_KEY_MS]
+            .map(|boot_ms| *keys.get_or_agree(&offer, &CLUSTER, node(1), &identity(1), boot_ms, rng).unwrap().key.0);
+        assert_eq!(first, last);
+        assert_ne!(last, next);
+    }
+}

@@ -365,3 +365,40 @@ fn a_reply_is_no_larger_than_a_valid_one_can_be() {
     let fits = |bytes| Reply { sealed: Bytes(vec![0; bytes]), ..reply.clone() }.fits(node(1));
     assert_eq!([longest, longest + 1].map(fits), [true, false]);
 }
+
+#[test]
+fn a_coordinator_takes_an_envelope_up_to_its_limit_and_for_its_own_cluster() {
+    let mut cluster = Cluster::new();
+    let recipient = cluster.recipient(ROOT);
+    let asked = cluster.mixed(&recipient).remove(0);
+    let check = |items, cluster| {
+        let enclosed = Enclosed {
+            request: asked.call.request.clone(),
+            items: vec![Bytes(Vec::new()); items],
+            known_certificate: None,
+            excluded: Vec::new(),
+            asks_everyone: false,
+        };
+        Envelope { offer: Arc::new(Offer::clone(recipient.offer())), requests: vec![enclosed] }.check(cluster)
+    };
+    assert_eq!(check(ENVELOPE_ITEMS, &asked.core.cluster), Ok(()));
+    assert_eq!(check(1, &crate::testing::CLUSTER).unwrap_err().code, ErrorCode::BadSignature);
+    let refusal = check(ENVELOPE_ITEMS + 1, &asked.core.cluster).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::InvalidArgument);
+    assert!(!needs_envelope(&refusal));
+}
+
+#[test]
+fn a_refused_request_in_an_envelope_is_recorded() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("theirs", KeyPurpose::Derive);
+    let app = cluster.grant(120, DataRole::Deriver, "mine");
+    let recipient = cluster.recipient(app);
+    let Asked { request, call, .. } =
+        cluster.enclose((app, &recipient), key, Operation::Mac, vec![Item::Value([1; 32])]);
+    let holder = Holder::of(&cluster, 1);
+    let evaluator = holder.evaluator();
+    let prover = Prover::new(&evaluator, recipient.offer());
+    assert!(holder.gate.begin(&holder, &prover, &Caller { coordinator: node(2), request }, &call).is_err());
+    assert_eq!(holder.decisions.take(), [Err(ErrorCode::PermissionDenied)]);
+}

@@ -24,15 +24,15 @@ use crate::testing::node;
 pub(crate) struct Holder<'a> {
     cluster: &'a Cluster,
     number: u16,
-    identity: Identity,
+    pub(crate) identity: Identity,
     pub(crate) gate: Gate,
-    frost: Frost,
+    pub(crate) frost: Frost,
     pub(super) revisions: Arc<Revisions>,
     /// How far its clock is ahead of state time.
     pub(super) ahead_ms: Cell<u64>,
     lease_age_ms: Cell<u64>,
     /// Its usage log.
-    decisions: RefCell<Vec<Result<(), ErrorCode>>>,
+    pub(crate) decisions: RefCell<Vec<Result<(), ErrorCode>>>,
     unsealed: Cell<usize>,
     /// Whether the key is unloaded while its share is being unsealed, as another thread's erasure would.
     erases_meanwhile: Cell<bool>,
@@ -281,4 +281,29 @@ fn a_rate_limit_binds_decryption_and_a_use_limit_only_encryption() {
     let holder = Holder::of(&cluster, 1);
     assert_eq!(holder.begin(&without_serial), Err(ErrorCode::SerialsRefused));
     assert_eq!(decryptions.map(|call| holder.begin(&call)), [Ok(()), Ok(()), Err(ErrorCode::RateLimited)]);
+}
+
+#[test]
+fn unloading_a_key_drops_the_shares_of_all_its_versions_and_no_others() {
+    let mut cluster = Cluster::new();
+    let keys = ["one", "other"].map(|called| cluster.create(called, KeyPurpose::Encrypt));
+    cluster.rotate(keys[0]);
+    let holder = Holder::of(&cluster, 1);
+    for unloaded in keys {
+        let cores = Vec::from_iter(cluster.shares.values().map(|shares| shares[0].group().core()));
+        let loaded = Vec::from_iter(cores.iter().map(|core| Arc::downgrade(&holder.frost.key(&holder, core).unwrap())));
+        holder.frost.unload(Some(&unloaded));
+        for (core, loaded) in cores.iter().zip(loaded) {
+            assert_eq!(loaded.upgrade().is_none(), core.key == unloaded);
+        }
+    }
+}
+
+#[test]
+fn nonces_are_usable_from_the_commit_of_a_share_or_its_loading_whichever_is_earlier() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let holder = Holder::of(&cluster, 1);
+    let loaded = holder.frost.key(&holder, cluster.shares[&(key, KeyVersion::FIRST)][0].group().core()).unwrap();
+    assert_eq!([900, 1_100].map(|committed_ms| loaded.nonces_since_ms(committed_ms)), [900, 1_000]);
 }

@@ -135,3 +135,15 @@ fn holders_refuse_a_sender_outside_the_prime_order_subgroup() {
         assert_eq!(sender(u), None, "{}", hex::encode(u));
     }
 }
+
+/// The simulation searches traffic and disks for these bytes.
+#[test]
+fn a_contribution_unseals_to_its_proof_and_partial_for_its_own_request_only() {
+    let mut cluster = Cluster::new();
+    let key = cluster.create("tokens", KeyPurpose::Derive);
+    let session = Session::new(Operation::Mac, vec![Item::Value([1; 32])], &mut cluster.rng).unwrap();
+    let body = cluster.request(ROOT, (key, None), &session);
+    let Answered { session, digest, contributions, .. } = cluster.answer(ROOT, &body, session).unwrap();
+    let unsealed_bytes = |request| session.unseal(&request, &contributions[0]).map(|content| content.len());
+    assert_eq!([digest, Digest::from_bytes([0; 32])].map(unsealed_bytes), [Some(96), None]);
+}

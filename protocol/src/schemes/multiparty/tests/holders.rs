@@ -13,10 +13,10 @@ use crate::command::request::{
     SignedRequest, SigningCommand, VersionSelector,
 };
 use crate::crypto::group::testing::nodes;
-use crate::holder::release::Caller;
+use crate::holder::release::{Begun, Caller};
 use crate::model::payload::{DIGEST, RAW};
 use crate::model::purpose::KeyPurpose;
-use crate::model::suite::{KeySuite, TaprootTweak, migration};
+use crate::model::suite::{KeySuite, RsaScheme, TaprootTweak, migration};
 use crate::schemes::evaluate::tests::gate::Holder;
 use crate::schemes::evaluate::tests::{Cluster, ROOT};
 use crate::testing::{create_key_with, identity, name, node, plan};
@@ -207,4 +207,37 @@ fn a_session_does_not_begin_beyond_the_rate_of_its_key() {
         Ok::<_, Refusal>(())
     };
     assert_eq!([1, 2].map(|id| begin(id).map_err(|refusal| refusal.code)), [Ok(()), Err(ErrorCode::RateLimited)]);
+}
+
+#[test]
+fn a_first_contribution_is_recorded_whether_it_is_released_or_refused() {
+    let scene = Scene::new(KeySuite::Bip340);
+    let holder = Holder::of(&scene.cluster, 1);
+    let begin = |length| {
+        let call = call(&scene.body(RAW, &messages(1, 5)), Task::Sign(nodes(&[1, 2]), messages(1, length)));
+        holder.gate.begin(&holder, &Release, &scene.caller(&call), &(Arc::new(call), Contribution(b"first".to_vec())))
+    };
+    let [Err(_), Ok(Begun::Recorded(recorded, record))] = [6, 5].map(begin) else { unreachable!() };
+    let withheld = recorded.compute(&holder, &Release).unwrap();
+    assert_eq!(withheld.release(&holder.gate, &holder, &Release, &record.durable()).unwrap(), b"first");
+    assert_eq!(holder.decisions.take(), [Err(ErrorCode::BadSignature), Ok(())]);
+}
+
+#[test]
+fn a_node_whose_ml_dsa_key_is_not_part_of_a_hybrid_key_takes_no_part() {
+    let scene = Scene::new(KeySuite::Ed25519MlDsa65);
+    let call = call(&scene.body(RAW, &messages(1, 5)), Task::Probe);
+    assert_eq!(scene.authorise(&call), Ok(()));
+    let mut successor = Holder::of(&scene.cluster, 1);
+    successor.identity = identity(9);
+    let refusal = authorise((node(1), &successor.gate, &successor), &scene.caller(&call), &call).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::WrongState);
+}
+
+#[test]
+fn an_rsa_digest_has_the_length_of_its_scheme() {
+    let mut body = Scene::new(KeySuite::Bip340).body(DIGEST, &[]);
+    body.context.insert(RsaScheme::ATTRIBUTE.to_owned(), "pss-sha384".to_owned());
+    let check = |length| super::super::check_messages(KeySuite::Rsa, &body, &messages(1, length));
+    assert_eq!([48, 32].map(|length| check(length).map_err(|refusal| refusal.code)), [Ok(()), Err(InvalidArgument)]);
 }

@@ -282,3 +282,35 @@ fn a_stored_blame_needs_the_ready_vote_of_the_accused_and_is_of_nobody_else() {
     assert!(!holds(3, said.bad_share(3, 0), own));
     assert!(!holds(3, wrong_share(), None) && !holds(3, wrong_share(), others));
 }
+
+#[test]
+fn a_package_that_no_holder_would_sign_proves_nothing() {
+    let mut world = World::new(&[b"one"]);
+    let mut said = world.said(1, 1, &[2, 3, 4, 5]);
+    let all = said.package.signers.clone();
+    for (places, is_proof) in [(&[0, 1, 2][..], true), (&[0, 2, 3], false), (&[1, 0, 2], false), (&[0, 1, 2, 2], false)]
+    {
+        said.package.signers = places.iter().map(|place| all[*place].clone()).collect();
+        said.shares.get_mut(&id(3)).unwrap().package = said.package.digest(&said.digest);
+        assert_eq!(world.proves(&said.bent(3, 0, [0xff; 32])), is_proof, "{places:?}");
+    }
+}
+
+#[test]
+fn a_coordinator_blames_a_holder_that_commits_twice_before_or_after_the_package() {
+    for committed in [&[2][..], &[2, 3, 4]] {
+        let mut world = World::new(&[b"one", b"two"]);
+        let (mut coordinator, _) = world.start(1, &[2, 3, 4, 5], &[]);
+        let mut answer = |commitments: Commitments| {
+            let from = commitments.node;
+            coordinator.handle(Input::Answer { from, session: session(1), answer: Answer::Commitments(commitments) })
+        };
+        let signers = world.package(1, committed).signers;
+        let mut second = signers[0].clone();
+        second.pairs.reverse();
+        signers.into_iter().for_each(|commitments| drop(answer(commitments)));
+        let effects = answer(resign(&second, &world.verified.digest()));
+        let [Effect::Misbehaved { blame: Some(blame), .. }, ..] = &effects[..] else { unreachable!("{effects:?}") };
+        assert!(blame.accused == id(2) && blame.kind() == BlameKind::SplitView && world.proves(blame));
+    }
+}

@@ -275,3 +275,32 @@ fn a_split_view_is_proved_against_its_author_only() {
     assert!(!proves(&resign(&b, &Digest::from_bytes([0; 32]))));
     assert!(!proves_split_view(&a, &signed, &identity_of(id(3)).public(), &CLUSTER, &request));
 }
+
+#[test]
+fn a_share_and_a_permit_must_both_be_of_the_requested_epoch() {
+    let mut world = World::new(&[b"one"]);
+    let of_share = world.round1(1);
+    world.core.epoch = world.core.epoch.next().unwrap();
+    for round1 in [of_share, world.round1(1)] {
+        assert_eq!(world.first(2, &round1, NOW).unwrap_err().code, ErrorCode::NotFresh);
+    }
+}
+
+#[test]
+fn a_request_for_another_key_gets_no_commitments() {
+    let mut world = World::new(&[b"one"]);
+    let of_other_key = RequestBody { key: Some(KeyId::from_bytes([9; 32])), ..world.verified.body().clone() };
+    world.request = SignedRequest::sign(&of_other_key, &Identity::from_seed(&[0xc1; 32]));
+    world.verified = Arc::new(world.request.verify(&CLUSTER).unwrap());
+    assert_eq!(world.first(2, &world.round1(1), NOW).unwrap_err().code, ErrorCode::BadSignature);
+}
+
+#[test]
+fn a_key_needs_a_verifying_share_for_each_node_and_a_threshold_within_its_roster() {
+    let core = World::new(&[b"one"]).core;
+    let short = CertificateCore { verifying_shares: core.verifying_shares[1..].to_vec(), ..core.clone() };
+    let beyond = CertificateCore { threshold: crate::base::id::Threshold::new(6, 6).unwrap(), ..core };
+    for core in [short, beyond] {
+        assert_eq!(KeyGroup::new(&core).err().unwrap().code, ErrorCode::BadCertificate);
+    }
+}

@@ -13,7 +13,7 @@ fn demand(pairs: usize, now_ms: u64) -> Demand {
 }
 
 impl World {
-    fn lot(&mut self, node: u16, pairs: usize) -> Lot {
+    pub(super) fn lot(&mut self, node: u16, pairs: usize) -> Lot {
         let Node { holder, share, identity } = self.nodes.get_mut(&id(node)).unwrap();
         let mut making = holder.begin_lot((id(1), id(node)), pairs, NOW).unwrap();
         while making.go_on((share.group().backend(), identity), 2, &mut self.rng).unwrap() {}

@@ -81,7 +81,8 @@ fn votes_are_for_this_attempt_by_its_roster() {
     let by = |i: u16, report| Vote::fault(&ceremony, node(i), report, &identity(node(i)));
     let good = by(1, report(FaultKind::BadShare, &[3, 2, 3]));
     good.verify(&ceremony, key_of).unwrap();
-    assert!(good.verify(&Ceremony { epoch: Epoch::new(2).unwrap(), ..ceremony.clone() }, key_of).is_err());
+    let later = Ceremony { epoch: Epoch::new(2).unwrap(), ..ceremony.clone() };
+    assert_eq!(good.verify(&later, key_of).unwrap_err().code, crate::base::error::ErrorCode::WrongState);
     assert!(by(4, report(FaultKind::BadShare, &[2])).verify(&ceremony, key_of).is_err());
     assert!(by(1, report(FaultKind::BadShare, &[4])).verify(&ceremony, key_of).is_err());
     assert!(by(1, report(FaultKind::SplitView, &[2])).verify(&ceremony, key_of).is_err());
@@ -96,6 +97,22 @@ fn votes_are_for_this_attempt_by_its_roster() {
     by(1, split.clone()).verify(&ceremony, key_of).unwrap();
     assert!(by(1, FaultReport { kind: FaultKind::BadShare, ..split.clone() }).verify(&ceremony, key_of).is_err());
     assert!(by(1, FaultReport { culprits: vec![node(3)], ..split }).verify(&ceremony, key_of).is_err());
-    let unsorted = FaultReport { culprits: vec![node(3), node(2)], ..report };
-    assert!(by(1, unsorted).verify(&ceremony, key_of).is_err());
+    for unsorted in [[3, 2], [2, 2]] {
+        let report = FaultReport { culprits: unsorted.map(node).to_vec(), ..report.clone() };
+        assert!(by(1, report).verify(&ceremony, key_of).is_err());
+    }
+}
+
+#[test]
+fn a_result_fits_only_its_own_attempt_and_with_all_verifying_shares() {
+    let (bench, core, _) = staging();
+    let later = CertificateCore { epoch: Epoch::new(2).unwrap(), ..core.clone() };
+    let short = CertificateCore { verifying_shares: core.verifying_shares[1..].to_vec(), ..core.clone() };
+    assert_eq!([core, later, short].map(|core| bench.ceremony.fits(&core)), [true, false, false]);
+}
+
+#[test]
+fn a_refusal_to_start_gives_the_reason_of_the_earlier_vote() {
+    let refused = StartRefused::Own(VoteRefused::Begun);
+    assert_eq!(refused.to_string(), "this node took part in the attempt before it restarted");
 }

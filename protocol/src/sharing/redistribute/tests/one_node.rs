@@ -458,3 +458,20 @@ fn messages_have_one_size() {
     assert!(SubshareMessage::from_bytes(&[1; MESSAGE_BYTES + 1]).is_err());
     assert!(SubshareMessage::from_bytes(&message.to_bytes()[..MESSAGE_BYTES - 33]).is_err());
 }
+
+#[test]
+fn a_dealer_that_gets_no_share_waits_for_the_holders_until_the_dealers_are_chosen() {
+    let rng = &mut ChaCha20Rng::seed_from_u64(1);
+    let key = Key::new(&[1, 2, 3], 2, 1);
+    let ceremony = key.moves(&[2, 3], &[2, 3], 2);
+    let mut machine = begin(start(&key, &ceremony, 1, OwnVotes::default()), rng).unwrap().0;
+    let mut log = Log::new(key, ceremony.clone());
+    for dealer in [2, 3] {
+        log.take(&dealt(&ceremony, dealer, log.key.dealing(dealer, &ceremony, rng).commitments())).unwrap();
+    }
+    for (holder, phase, awaited) in [(2, Phase::Choice, &[3][..]), (3, Phase::Ended, &[])] {
+        log.take(&acknowledged(&ceremony, holder, &[2, 3], &[])).unwrap();
+        machine = machine.handle(Input::Log(log.dealings.clone()), &identity(node(1)), rng).next;
+        assert_eq!(machine.waiting_for(), (phase, BTreeSet::from_iter(nodes(awaited))));
+    }
+}
