@@ -10,6 +10,7 @@ mod identities;
 mod numbers;
 mod pki;
 mod quotas;
+mod rights;
 mod service;
 mod sessions;
 mod steps;

@@ -177,3 +177,12 @@ fn the_digest_of_policies_is_that_of_the_specification() {
     let request = world.signed(100, dismiss("x")).verify(&world.genesis.cluster_id()).unwrap();
     assert_eq!(decide_right(&world.tables, &client, &request).unwrap(), Ok(()));
 }
+
+#[test]
+fn a_policy_is_shown_with_the_name_of_its_author() {
+    let mut world = World::new(3);
+    world.ask(put("staff", ONLY_STAFF));
+    let expected =
+        PolicyRecord { name: name("staff"), text: ONLY_STAFF.to_owned(), put_by: name("root"), put_ms: 1_000 };
+    assert_eq!(shown(&world.tables).unwrap(), [expected]);
+}

@@ -591,3 +591,76 @@ fn an_approval_that_is_no_rule_is_refused_with_an_example() {
         check(r#"@approval("two") forbid (principal, action == Action::"sign", resource);"#).unwrap().unwrap_err();
     assert!(fault.to_string().contains("2 of custodians"), "{fault}");
 }
+
+#[test]
+fn a_rule_about_circumstances_binds_only_the_requests_within_its_scope() {
+    let signer = asker("build", &["ci"], &[(Role::Signer, "*")]);
+    for (principal, verb, resource, is_bound) in [
+        (r#"in Client::"build""#, "sign", "", true),
+        (r#"in Client::"other""#, "sign", "", false),
+        (r#"is Client in Group::"ci""#, "sign", "", true),
+        (r#"is Client in Group::"other""#, "sign", "", false),
+        ("", "rotate key", "", false),
+        ("", "sign", r#"in Key::"release""#, true),
+        ("", "sign", r#"in Key::"other""#, false),
+        ("", "sign", r#"is Key in Key::"release""#, true),
+        ("", "sign", r#"is Key in Key::"other""#, false),
+    ] {
+        let scope = format!(r#"principal {principal}, action == Action::"{verb}", resource {resource}"#);
+        let rules = policies(&[("night", &format!("forbid ({scope}) when {{ context.clock < 800 }};"))]);
+        let case = rules.case(&signer, "sign", &key("release")).unwrap();
+        assert_eq!(case.is_settled(), !is_bound, "{scope}");
+        assert_eq!(case.decide(&at(0, &BTreeMap::new())).permitted, !is_bound, "{scope}");
+    }
+}
+
+#[test]
+fn no_approval_or_second_factor_lifts_a_forbid_that_cannot_be_evaluated() {
+    let signer = asker("build", &[], &[(Role::Signer, "*")]);
+    let attributes = BTreeMap::new();
+    for waiver in ["", r#"@approval("1 of leads")"#, r#"@second_factor("required")"#] {
+        for number in ["resource.threshold", "context.messages"] {
+            let overflow = format!("{number} + {} < 0", i64::MAX);
+            let text =
+                format!(r#"{waiver} forbid (principal, action == Action::"sign", resource) when {{ {overflow} }};"#);
+            let case = policies(&[("broken", &text)]).case(&signer, "sign", &key("release")).unwrap();
+            let refusal = case.judge(&Circumstances { with_factor: true, ..at(0, &attributes) }).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::PermissionDenied, "{text}");
+            assert_eq!(refusal.details["policies"], Detail::List(vec!["broken".to_owned()]), "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_rules_that_confine_sessions_and_tenants_are_named() {
+    let rules = policies(&[("all", "permit (principal, action, resource);")]);
+    let session = asker("ann", &[SESSIONS_GROUP], &[]);
+    for verb in ["put policy", "read backup"] {
+        let decision = decide(&rules, &session, verb, &Subject::Cluster(name("prod")), 0);
+        assert_eq!(decision, (false, vec!["role:session".to_owned()]), "{verb}");
+    }
+    let member = asker("ann", &[Tenant::new("acme").unwrap().group().as_str()], &[]);
+    assert_eq!(decide(&rules, &member, "sign", &key("acme/a"), 0), (true, vec!["all".to_owned()]));
+    assert_eq!(decide(&rules, &member, "sign", &key("globex/a"), 0), (false, vec!["role:tenant".to_owned()]));
+}
+
+#[test]
+fn a_pattern_does_not_limit_an_administrator() {
+    let root = asker("root", &[], &[(Role::Admin, "other")]);
+    assert_eq!(decide(&policies(&[]), &root, "sign", &key("release"), 0), (true, vec!["role:admin".to_owned()]));
+}
+
+#[test]
+fn the_limits_on_brackets_and_arithmetic_are_exact() {
+    for (token, most) in [("(", 16), ("+", 128), ("-", 128), ("*", 128)] {
+        assert_eq!(text::check_shape(&token.repeat(most)), Ok(()), "{token}");
+        assert_eq!(text::check_shape(&token.repeat(most + 1)).unwrap_err().column, most + 1, "{token}");
+    }
+}
+
+#[test]
+fn an_invalid_approval_is_reported_at_its_annotation() {
+    let text = format!("// Dual control.\n  {}", DESTROY.replace("2 of", "two of"));
+    let fault = check(&text).unwrap().unwrap_err();
+    assert_eq!((fault.line, fault.column), (2, 3));
+}

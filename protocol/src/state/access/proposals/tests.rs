@@ -367,3 +367,41 @@ fn to_speak_against_a_change_takes_no_second_factor() {
     let proposal = proposed(&mut world, 100, dismiss("guest"));
     assert_eq!(by(&mut world, ALICE, Action::Reject { proposal }), Ok(Outcome::Dropped { proposal }));
 }
+
+#[test]
+fn a_rule_on_policies_is_refused_until_whoever_needs_a_second_factor_has_one() {
+    for (waiver, client) in [
+        (r#"@approval("1 of custodians, second factor")"#, "alice"),
+        (r#"@approval("1 of custodians") @second_factor("required")"#, "second"),
+    ] {
+        let mut world = world(TWO);
+        let text = format!(r#"{waiver} forbid (principal, action in Action::"rules", resource);"#);
+        let put = Action::PutPolicy { name: name("rules"), text };
+        assert_eq!(world.code(put.clone()), ErrorCode::LastAdministrator, "{waiver}");
+        world.ask(Action::AddCredential {
+            client: name(client),
+            key: identity(210).public(),
+            kind: CredentialKind::File,
+        });
+        assert_eq!(world.ask(put), Outcome::AccessChanged { name: name("rules") }, "{waiver}");
+    }
+}
+
+#[test]
+fn a_waiting_proposal_shows_what_the_current_rules_still_need() {
+    let mut world = world(TWO);
+    let proposal = proposed(&mut world, 100, dismiss("guest"));
+    world.ask(Action::PutPolicy { name: name("others"), text: TWO.replace("2 of custodians", "1 of others") });
+    let root = records::client_of(&world.tables, &identity(100).public()).unwrap().unwrap();
+    let missing = list(&world.tables, &root, false).unwrap().remove(0).missing;
+    assert_eq!(missing, [(name("custodians"), 2), (name("others"), 1)].into());
+
+    for number in [ALICE, BOB] {
+        assert_eq!(by(&mut world, number, Action::Approve { proposal }), Ok(Outcome::Waiting { proposal }));
+    }
+    let waiting = |world: &World| awaited(&world.tables, |command| Some(command.name())).unwrap();
+    let expected = format!("proposal {proposal}, which needs 1 of the clients in group `others`");
+    assert_eq!(waiting(&world)["remove client"].to_string(), expected);
+    by(&mut world, 100, Action::Withdraw { proposal }).unwrap();
+    assert_eq!(waiting(&world), BTreeMap::new());
+}

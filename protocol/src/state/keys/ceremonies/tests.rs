@@ -92,6 +92,9 @@ fn policies_have_their_say_as_well() {
     assert_eq!(say(&mut world, 100, approve.clone()), Err(ErrorCode::ApprovalNeeded));
     assert_eq!(say(&mut world, CARL, approve.clone()), Ok(Outcome::Waiting { proposal }));
     assert!(matches!(say(&mut world, 100, approve), Ok(Outcome::Generating { .. })));
+    let (record, _) = show(&world.tables, &name("ca")).unwrap().unwrap();
+    let confirmed = Vec::from_iter(record.confirmations.keys().map(Name::as_str));
+    assert_eq!(confirmed, ["alice", "bob", "root"], "an approver is no participant");
 }
 
 #[test]
@@ -210,4 +213,17 @@ fn whoever_takes_part_sees_the_ceremony() {
 fn the_check_value_is_that_of_the_specification() {
     let check = check_value(&[1; 32], &KeyId::from_bytes([2; 32]));
     assert!(include_str!("../../../../../docs/spec/ceremony.md").contains(&check.to_string()), "{check}");
+}
+
+#[test]
+fn only_a_participant_reads_a_ceremony_without_a_role_on_its_key() {
+    let mut world = world();
+    made(&mut world);
+    for (number, expected) in [(BOB, Ok(())), (CARL, Err(ErrorCode::PermissionDenied))] {
+        let client = records::client_of(&world.tables, &identity(number).public()).unwrap().unwrap();
+        let request = world.signed(number, Action::ShowCeremony { name: name("ca") });
+        let request = request.verify(&world.genesis.cluster_id()).unwrap();
+        let decided = crate::state::decide_right(&world.tables, &client, &request).unwrap();
+        assert_eq!(decided.map_err(|refusal| refusal.code), expected);
+    }
 }

@@ -617,3 +617,29 @@ fn a_restore_reports_the_removal_of_a_record_that_it_had() {
     let removals = Vec::from_iter(updater.finish().into_iter().filter(|change| change.ends_with("was removed")));
     assert_eq!(removals, [format!("{} of `platform` was removed", policy("app", "").id())]);
 }
+
+#[test]
+fn a_proposed_record_expires_only_with_its_own_owner() {
+    let (mut cluster, _) = Cluster::with_owner();
+    cluster.ask(delegator("rival", RIVAL)).unwrap();
+    cluster.add_approver("lead", LEAD);
+    let scope = r#"principal == Client::"platform", action in Action::"changes", resource"#;
+    cluster.policy("dual", &format!(r#"@approval("1 of leads") forbid ({scope});"#));
+    for (removed, expected) in [("rival", None), ("platform", Some(WrongState))] {
+        let (proposal, _) = cluster.store(OWNER, policy(removed, "wide")).unwrap();
+        cluster.ask(Action::RemoveClient { name: name(removed) }).unwrap();
+        let approved = cluster.ask_about(LEAD, None, Action::Approve { proposal });
+        assert_eq!(approved.err().map(|refusal| refusal.code), expected, "{removed}");
+    }
+}
+
+#[test]
+fn a_restore_gives_no_records_to_an_administrator_of_the_new_cluster() {
+    let (mut old, _) = Cluster::with_owner();
+    let mut new = old.whole_backup().restore(None, BeginStrict);
+    let saved = new.world.tables.remove(&schema::restored_owner(&name("platform"))).unwrap();
+    new.world.tables.insert(schema::restored_owner(&name("root")), saved);
+    new.ask(ConfirmClients([name("root")].into())).unwrap();
+    assert_eq!(new.delegated(), []);
+    assert!(new.step("what `root` had delegated is not restored").is_some());
+}

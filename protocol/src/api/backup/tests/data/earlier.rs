@@ -3,6 +3,7 @@
 use super::*;
 use crate::api::backup::saved::{Provenance, SavedState};
 use crate::command::request::{EarlierSigning, SigningCommand, TimeCommand, VerifiedRequest};
+use crate::format::v1::payload::ContentRule;
 use crate::model::payload;
 use crate::model::settings::Setting;
 use crate::state::access::signing::Standing;
@@ -61,4 +62,19 @@ fn an_earlier_version_that_signs_only_revocation_lists_signs_no_digest() {
         assert_eq!(raw, Ok(()));
         assert!(digest.unwrap_err().message.contains(cause), "{cause}");
     }
+}
+
+#[test]
+fn an_earlier_version_for_revocation_lists_signs_nothing_once_the_payload_rule_excludes_them() {
+    let (mut cluster, key) = with_rule();
+    let rule = EarlierSigning { only_crls: true, ..EarlierSigning::anything(HOUR_MS) };
+    cluster.change(key, VersionSelector::All, SigningCommand::SetEarlier(Some(rule)));
+    cluster.rotate(key, None);
+    let mut body = cluster.signing(ROOT, key).body().clone();
+    body.version = VersionSelector::Number(v(1));
+    body.payload_type = payload::TLS13_SERVER.to_owned();
+    let standing = Standing::of(&cluster.world.tables, &VerifiedRequest::for_test(body.clone())).unwrap().unwrap();
+    let refusal = standing.with_content(ContentRule::tls13_server()).signs(cluster.time_ms, &body).unwrap_err();
+    let message = "version 1 of key `ca` signs only revocation lists, which its payload rule does not allow";
+    assert_eq!(refusal, Refusal::new(ErrorCode::PayloadRefused, message));
 }

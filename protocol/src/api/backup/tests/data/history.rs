@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::command::request::Planned;
-use crate::command::request::config::{AtomicChange, ClientAccess, ClientEntry, ConfigCommand};
+use crate::command::request::config::{AtomicChange, ClientAccess, ClientEntry, ConfigCommand, Piece};
 use crate::state::access::changes::access_state;
 use crate::state::backup::updates::Updater;
 
@@ -244,4 +244,24 @@ fn no_atomic_change_is_made_while_a_restore_is_open() {
     after.clients.insert(name("app"), ClientEntry { key: identity(APP).public(), access: ClientAccess::default() });
     let (change, _) = AtomicChange::between(&before, &after).unwrap();
     assert!(new.ask(ConfigCommand::Apply(change)).is_err_and(|refusal| refusal.message.contains("is open: finish it")));
+}
+
+#[test]
+fn half_of_an_atomic_change_still_removes_a_client() {
+    let (mut old, _) = Cluster::with_data();
+    let mut snapshot = Snapshot::whole(&old.world.tables).unwrap();
+    let before = access_state(&old.world.tables).unwrap();
+    let mut after = before.clone();
+    after.clients.remove(&name("app"));
+    let access = ClientAccess::default();
+    after.clients.insert(name("added"), ClientEntry { key: identity(150).public(), access });
+    let (mut change, _) = AtomicChange::between(&before, &after).unwrap();
+    let piece = Piece { edits: vec![change.last.edits.remove(0)] };
+    change.uploaded.push(piece.digest());
+    old.ask(ConfigCommand::Upload(piece)).unwrap();
+    let uploaded_at = old.history.len() as u64;
+    old.ask(ConfigCommand::Apply(change)).unwrap();
+
+    Updater::new(&mut snapshot).replay(old.history.iter().filter(|record| record.index > uploaded_at), uploaded_at);
+    assert_eq!(Vec::from_iter(snapshot.clients.iter().map(|client| client.record.name.as_str())), ["root", "second"]);
 }

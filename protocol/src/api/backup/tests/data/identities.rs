@@ -336,3 +336,16 @@ fn at_state_version_3_an_approval_admits_no_later_client_of_the_name_either() {
         assert!(refusal.message.starts_with("`app` is another client"), "{refusal}");
     }
 }
+
+#[test]
+fn removing_an_administrator_without_a_seat_leaves_the_membership_alone() {
+    let mut cluster = Cluster::new(3);
+    cluster.ask(set("second", NEXT, 0)).unwrap();
+    let removal = Action::RemoveClient { name: name("second") };
+    let mut vacate = cluster.body(ROOT, None, removal.clone());
+    vacate.context.insert(crate::command::membership::SEAT_ONLY.to_owned(), String::new());
+    cluster.submit(ROOT, &vacate).unwrap();
+    let before = cluster.world.membership();
+    assert_eq!(cluster.ask(removal).unwrap().1, Outcome::ClientChanged { name: name("second") });
+    assert_eq!(cluster.world.membership(), before);
+}

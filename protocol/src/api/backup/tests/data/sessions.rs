@@ -648,3 +648,48 @@ fn a_holder_signs_on_the_terms_of_the_key() {
         assert_eq!([standing.staleness_ms(), standing.committed_ms()], [max_staleness_ms.into(), cluster.time_ms]);
     }
 }
+
+#[test]
+fn a_subject_that_has_only_a_proposal_left_has_no_session_to_revoke() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.add_approver("alice", ALICE);
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    cluster.ask_about(SESSION, Some(key), Action::SuspendKey).unwrap();
+    cluster.ask_about(SESSION, None, SessionCommand::End).unwrap();
+    let revoke = SessionCommand::Revoke(SessionSelector::Subject(name("ci"), "job".to_owned()));
+    assert_eq!(code(cluster.ask(revoke)), ErrorCode::NotFound);
+}
+
+#[test]
+fn a_login_is_listed_with_its_subject_and_the_child_of_a_client_with_none() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.ask(child(CHILD)).unwrap();
+    let listed: Vec<sessions::Session> = cluster.answer_to(ROOT, SessionCommand::ListAll(None)).unwrap();
+    let subjects = BTreeMap::from_iter(listed.iter().map(|session| (session.identity, session.owner.subject_name())));
+    assert_eq!(subjects, [(identity(SESSION).public(), Some("job")), (identity(CHILD).public(), None)].into());
+}
+
+#[test]
+fn assigning_a_broker_grows_a_role_to_the_size_of_a_request_at_most() {
+    for (excess, expected) in [(0, None), (1, Some(ErrorCode::TooLarge))] {
+        let (mut cluster, _) = Cluster::with_session();
+        let mut record = login_roles::record(&cluster.world.tables, &name("ci")).unwrap().unwrap();
+        let padding = limits::REQUEST_BODY_BYTES + excess - encode(&record.role).len();
+        let LoginMethod::Jwt(rule) = &mut record.role.method else { panic!() };
+        rule.audience.push_str(&"x".repeat(padding));
+        record.role.brokers.clear();
+        cluster.world.tables.insert(schema::login_role(&name("ci")), encode(&record));
+        let assigned = cluster.ask(LoginCommand::AssignBroker { role: name("ci"), client: name("broker") });
+        assert_eq!(assigned.err().map(|refusal| refusal.code), expected);
+    }
+}
+
+#[test]
+fn an_entry_removes_a_bounded_number_of_expired_sessions() {
+    let (mut cluster, _) = Cluster::with_session();
+    for session in (140..).take(limits::LOGINS_PER_REQUEST + limits::FORGET_PER_ENTRY) {
+        cluster.log_in(BROKER, "job", session).unwrap();
+    }
+    cluster.wait(HOUR_MS);
+    assert_eq!(cluster.rows(schema::SESSIONS).len(), 1);
+}

@@ -2,7 +2,7 @@
 
 use super::sessions::{BROKER, OTHER, SESSION, role};
 use super::*;
-use crate::command::request::config::ClientAccess;
+use crate::command::request::config::{AccessState, ClientAccess, ClientEntry};
 use crate::command::request::{ClientCommand, Grant, LoginCommand, LoginMethod, LoginRole, Role, TenantCommand};
 use crate::model::payload::Pattern;
 use crate::model::tenant::Tenant;
@@ -403,4 +403,24 @@ fn what_cannot_widen_access_is_known_without_the_rules() {
     let forbid = r#"forbid (principal, action == Action::"sign", resource);"#;
     let approval = format!(r#"@approval("1 of leads") {forbid}"#);
     assert!(only_requires_approvals(&approval) && !only_requires_approvals(&format!("{approval} {forbid}")));
+}
+
+#[test]
+fn a_lost_role_a_left_tenant_and_a_replaced_policy_each_report_their_gain() {
+    let group = Tenant::new("acme").unwrap().group();
+    let grants = BTreeSet::from([Grant { role: Role::Signer, keys: "*".to_owned() }]);
+    let access = ClientAccess { groups: [group.clone()].into(), grants: grants.clone(), ..ClientAccess::default() };
+    let text = r#"forbid (principal, action, resource) when { [principal in Role::"signer"].contains(true) };"#;
+    let rules = AccessRules::from(&AccessState {
+        clients: [(name("ann"), ClientEntry { key: identity(APP).public(), access })].into(),
+        policies: [(name("rule"), text.to_owned())].into(),
+        ..AccessState::default()
+    });
+    let gains = |command: Command| Vec::from_iter(rules.widened_by(&command).unwrap().keys().map(Gain::to_string));
+    let remove = ClientCommand::RemoveGrants { name: name("ann"), grants, data_grants: [].into() };
+    assert_eq!(gains(remove.into()), ["policy `rule` may forbid less"]);
+    let leave = Action::RemoveFromGroup { group, clients: [name("ann")].into() };
+    assert_eq!(gains(leave.into()), ["tenant `acme` no longer confines it"]);
+    let replace = Action::PutPolicy { name: name("rule"), text: text.replace("forbid", "permit") };
+    assert_eq!(gains(replace.into()), ["policy `rule` may forbid less", "policy `rule` may permit more"]);
 }
