@@ -137,14 +137,17 @@ cargo test --locked --no-run --package=symbolon-{features,protocol,agent} --lib 
 draw >"$MUTANTS/drawn"
 wanted=$(((count + ${shard#*/} - 1 - ${shard%/*}) / ${shard#*/}))
 counted=()
-while ((wanted > 0)) && IFS= read -r name; do
-  line=$(grep -F $'\t'"$name"$'\t' "$outcomes" | tail -n 1) || true
-  if [[ -z $line || ($line == missed* && $line != *$'\t'"$attempt") ]]; then
-    line=$(try "$name" 2>"$MUTANTS/last.log") || { cat "$MUTANTS/last.log" >&2 && exit 1; }
-    tee --append "$outcomes" <<<"$line"
-  fi
-  counted+=("$line")
-  [[ $line == unviable* ]] || wanted=$((wanted - 1))
+while ((wanted > 0)) && mapfile -t -n "$wanted" batch && ((${#batch[@]})); do
+  # By file, because a mutant of the agent that follows one of the protocol compiles the whole workspace.
+  while IFS= read -r name; do
+    line=$(grep -F $'\t'"$name"$'\t' "$outcomes" | tail -n 1) || true
+    if [[ -z $line || ($line == missed* && $line != *$'\t'"$attempt") ]]; then
+      line=$(try "$name" 2>"$MUTANTS/last.log") || { cat "$MUTANTS/last.log" >&2 && exit 1; }
+      tee --append "$outcomes" <<<"$line"
+    fi
+    counted+=("$line")
+    [[ $line == unviable* ]] || wanted=$((wanted - 1))
+  done < <(printf '%s\n' "${batch[@]}" | sort)
 done <"$MUTANTS/drawn"
 
 printf '\nSurvivors:\n'
