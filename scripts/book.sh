@@ -32,7 +32,7 @@ folder_page() {
   done
 }
 
-# The pages, the files that they link to, and the files of the folders that they link to. The check reports what does not exist.
+# manual_files : the pages, and the files that they link to, alone or by folder. The check reports what does not exist.
 manual_files() {
   local path
   local -a pages
@@ -66,7 +66,7 @@ check() {
 
 [[ $* == @(|--check|--files) ]] || fail 'usage: scripts/book.sh [--check|--files]'
 if [[ $* == --files ]]; then
-  manual_files
+  manual_files && echo docs/SUMMARY.md
   exit
 fi
 # Installs it, so that only its own messages count as warnings.
