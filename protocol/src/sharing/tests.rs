@@ -261,12 +261,12 @@ fn a_restore_never_goes_on_without_the_prf_key() {
 
 #[test]
 fn a_message_beyond_its_size_is_not_parsed() {
-    let is_too_large = |error| matches!(error, Some(WireError::Invalid(what)) if what.starts_with("the size of"));
+    let too_large = ["the size of a Generate message", "the size of a subshare message"].map(WireError::Invalid);
     for excess in [0, 1] {
         let generation = vec![0; generate::message::MESSAGE_BYTES + excess];
         let subshare = vec![0; redistribute::vote::RSA_MESSAGE_BYTES + excess];
         let errors = [SignedMessage::from_bytes(&generation).err(), SubshareMessage::from_bytes(&subshare).err()];
-        assert_eq!(errors.map(is_too_large), [excess > 0; 2]);
+        assert_eq!(errors.map(|error| too_large.contains(&error.unwrap())), [excess > 0; 2]);
     }
 }
 

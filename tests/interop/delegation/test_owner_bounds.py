@@ -261,3 +261,10 @@ def test_marking_an_administrator_does_not_make_it_an_owner(cluster, tmp_path):
         root.refuses(403, "delegator", "/sys/policies/acl/everything", policy=EVERYTHING)
         root.refuses(403, "except to an administrator", "/sys/auth/approle", type="approle")
         root.refuses(403, "delegator", "/auth/token/create", policies=["default"])
+
+
+def test_a_revocation_that_the_cluster_refuses_is_no_success(cluster, name, tmp_path):
+    with serving(cluster, name, tmp_path) as owner:
+        accessor = owner.root.call("POST", "/auth/token/create", policies=["default"]).json()["auth"]["accessor"]
+        cluster.cli("client", "remove-role", "--role", "delegator", name)
+        owner.root.refuses(403, "delegator", "/auth/token/revoke-accessor", accessor=accessor)

@@ -150,6 +150,7 @@ fn a_key_is_generated_and_reshared_across_restarts() {
     node.state.remove(&replicated::operation(&ceremony.operation));
     let mut late = Attempt::join(ceremony, node.me).unwrap();
     let staged = Input::Staged(node.share(&second).unwrap());
+    assert!(late.is_expensive(&staged) && late.is_expensive(&Input::Tick));
     let (_, effects) = release(late.handle(staged, node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap());
     assert!(matches!(effects[..], [Effect::Erase(share)] if share == ShareId::of(&second)));
     assert_eq!(late.next_tick_ms(), None);
@@ -209,6 +210,7 @@ fn a_message_of_the_other_protocol_changes_nothing() {
     let mut attempt = Attempt::join(ceremony, node.me).unwrap();
     tick(&mut attempt, &mut node, 0);
     let input = Input::Message(Message::subshare(peer, subshare).unwrap());
+    assert!(!attempt.is_expensive(&input), "a peer's messages hold up no other attempt");
     let (writes, effects) = release(attempt.handle(input, &node, 0, &mut ChaCha20Rng::seed_from_u64(2)).unwrap());
     assert!(writes.is_empty() && effects.is_empty());
     assert_eq!(attempt.progress().map(|(_, awaited)| Vec::from_iter(awaited)), Some(nodes(&[2, 3])));

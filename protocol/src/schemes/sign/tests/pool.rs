@@ -71,10 +71,14 @@ fn commitments_expire_two_seconds_before_their_nonces_and_halve_the_next_batch()
 }
 
 #[test]
-fn a_shortfall_overlaps_up_to_four_batches() {
+fn a_shortfall_requests_a_batch_while_another_is_in_flight() {
     let mut pool = Pool::filled(1);
     // The second batch never arrives: three draws leave a pair, and four add up to a shortfall of half a batch.
     assert_eq!([(); 2].map(|()| pool.draws_until_refill(1_000)), [4, 7]);
+}
+
+#[test]
+fn at_most_four_batches_are_in_flight() {
     let mut pool = Pool::new(64);
     assert_eq!(Vec::from_iter((0..100).filter_map(|_| pool.draw(64, 0))), [limits::LOT_PAIRS; 4]);
 }

@@ -100,6 +100,7 @@ fn storing_a_share_bars_the_nonces_that_exist() {
     let package = scene.one_round(&signers);
     signers[0].frost.share_stored((scene.round1.key, KeyVersion::FIRST, Epoch::FIRST));
     assert_eq!(scene.sign(&signers[0], &package), Err(ErrorCode::DeadlineExceeded));
+    assert_eq!(scene.sign(&signers[0], &scene.one_round(&signers)).map(drop), Ok(()), "later nonces sign");
 }
 
 #[test]

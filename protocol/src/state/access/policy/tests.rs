@@ -626,7 +626,7 @@ fn no_approval_or_second_factor_lifts_a_forbid_that_cannot_be_evaluated() {
             let case = policies(&[("broken", &text)]).case(&signer, "sign", &key("release")).unwrap();
             let refusal = case.judge(&Circumstances { with_factor: true, ..at(0, &attributes) }).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::PermissionDenied, "{text}");
-            assert_eq!(refusal.details["policies"], Detail::List(vec!["broken".to_owned()]), "{text}");
+            assert_eq!(refusal.details.get("policies"), Some(&Detail::List(vec!["broken".to_owned()])), "{text}");
         }
     }
 }

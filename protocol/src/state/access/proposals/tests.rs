@@ -401,7 +401,7 @@ fn a_waiting_proposal_shows_what_the_current_rules_still_need() {
     }
     let waiting = |world: &World| awaited(&world.tables, |command| Some(command.name())).unwrap();
     let expected = format!("proposal {proposal}, which needs 1 of the clients in group `others`");
-    assert_eq!(waiting(&world)["remove client"].to_string(), expected);
+    assert_eq!(waiting(&world).get("remove client").unwrap().to_string(), expected);
     by(&mut world, 100, Action::Withdraw { proposal }).unwrap();
     assert_eq!(waiting(&world), BTreeMap::new());
 }

@@ -250,6 +250,8 @@ fn a_child_has_a_subset_of_the_policies_and_ends_with_its_parent() {
     let (mut cluster, _) = Cluster::with_owner();
     let mut bound = token(NEXT);
     bound.details.networks.insert("10.0.0.0/8".to_owned());
+    let inherited = bound.details.clone();
+    bound.details.display_name = "parent".to_owned();
     let policies = [name("app"), name("other")].into();
     cluster
         .ask_about(OWNER, None, of("platform", Delegation::CreateToken { policies, is_orphan: true, token: bound }))
@@ -259,7 +261,7 @@ fn a_child_has_a_subset_of_the_policies_and_ends_with_its_parent() {
     cluster.ask_about(NEXT, None, create(THIRD, &["app"], false)).unwrap();
     let session: Session =
         cluster.answer_to(OWNER, of("platform", Delegation::ShowToken(identity(THIRD).public()))).unwrap();
-    assert!(matches!(session.owner, Owner::Delegate(delegate) if delegate.details.networks.len() == 1));
+    assert!(matches!(session.owner, Owner::Delegate(delegate) if delegate.details == inherited));
     cluster.ask_about(NEXT, None, SessionCommand::End).unwrap();
     assert!(!cluster.is_valid(THIRD));
 }

@@ -204,6 +204,7 @@ fn a_taproot_tweak_asks_for_an_upgrade_before_state_version_3() {
     }
 }
 
+/// A client sets the scheme once, for all keys that it signs with.
 #[test]
 fn a_key_of_another_suite_ignores_the_rsa_scheme() {
     let mut cluster = Cluster::new(3);

@@ -410,6 +410,7 @@ fn a_lost_role_a_left_tenant_and_a_replaced_policy_each_report_their_gain() {
     let group = Tenant::new("acme").unwrap().group();
     let grants = BTreeSet::from([Grant { role: Role::Signer, keys: "*".to_owned() }]);
     let access = ClientAccess { groups: [group.clone()].into(), grants: grants.clone(), ..ClientAccess::default() };
+    // The role must be found even inside an expression that the analysis does not interpret.
     let text = r#"forbid (principal, action, resource) when { [principal in Role::"signer"].contains(true) };"#;
     let rules = AccessRules::from(&AccessState {
         clients: [(name("ann"), ClientEntry { key: identity(APP).public(), access })].into(),
