@@ -1,19 +1,19 @@
 //! Checks a signed token against what a role expects. No reason for a refusal repeats any part of the token.
 
+mod registered;
+
 use aws_lc_rs::digest;
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation, crypto, decode, decode_header,
-    get_current_timestamp,
-};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto, get_current_timestamp};
+use serde::Deserialize;
 use serde_json::Value;
 use symbolon_client::logins::TokenRule;
 use symbolon_client::oidc::NONCE_PREFIX;
 use symbolon_protocol::internal::check_subject;
 
+pub(in crate::auth) use self::registered::Expected;
 use super::failure::{Failure, refused};
 use super::issuers::Issuer;
 use super::key_set::IssuerKey;
@@ -24,124 +24,121 @@ pub(in crate::auth) const LEEWAY_S: u64 = 30;
 /// From here on, different numbers share one floating-point value.
 const INEXACT_FLOAT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 const UNKNOWN_KEY: &str = "no key of the issuer has signed the token";
-const NOT_YET_VALID: &str = "the token is not valid yet";
 /// Algorithms that a refusal may name.
 const OTHER_ALGORITHMS: [&str; 7] = ["none", "HS256", "HS384", "HS512", "ES256K", "Ed25519", "Ed448"];
 const ES512: &str = "ES512";
 
-fn invalid_claim(name: &str) -> Failure {
-    Failure::Refused(format!("the token has no valid claim `{name}`"))
+/// The members of a token's header that decide how it is verified.
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<Vec<String>>,
+    b64: Option<Value>,
 }
 
-/// What a token's registered claims must say.
-pub(in crate::auth) struct Expected<'a> {
-    pub(in crate::auth) issuer: Option<&'a str>,
-    /// One of them. If there is none, the token may name none.
-    pub(in crate::auth) audiences: Vec<&'a str>,
-    /// Empty for all.
-    pub(in crate::auth) algorithms: &'a [String],
-    pub(in crate::auth) leeway_s: u64,
-    /// Whether Kubernetes reviews the token afterwards. That of a legacy Secret has neither an audience nor an expiry.
-    pub(in crate::auth) is_reviewed: bool,
-    /// Whether a key without an id is left out for a token that names its key.
-    pub(in crate::auth) needs_key_id: bool,
-}
-
-impl Expected<'_> {
-    fn validation(&self, algorithm: Algorithm) -> Validation {
-        let mut validation = Validation::new(algorithm);
-        let mut required = Vec::new();
-        if let Some(issuer) = self.issuer {
-            validation.set_issuer(&[issuer]);
-            required.push("iss");
-        }
-        if !self.audiences.is_empty() {
-            validation.set_audience(&self.audiences);
-            required.extend((!self.is_reviewed).then_some("aud"));
-        }
-        required.extend((!self.is_reviewed).then_some("exp"));
-        validation.set_required_spec_claims(&required);
-        validation.validate_nbf = true;
-        validation.leeway = self.leeway_s;
-        validation
+impl Header {
+    /// Whether it asks for anything but the usual, encoded payload (RFC 7515, section 4.1.11; RFC 7797).
+    fn has_extension(&self) -> bool {
+        let is_unencoded = self.b64.as_ref().is_some_and(|b64| b64 != true);
+        is_unencoded || self.crit.as_ref().is_some_and(|critical| critical != &["b64"] || self.b64.is_none())
     }
 }
 
-/// A token of a kind that the agent verifies.
+/// The algorithms that the agent verifies. None of them is an HMAC.
+#[derive(Clone, Copy)]
+enum Scheme {
+    Library(Algorithm),
+    /// The library lacks it.
+    Es512,
+}
+
+impl Scheme {
+    fn named(name: &str) -> Option<Self> {
+        match name.parse::<Algorithm>() {
+            _ if name == ES512 => Some(Self::Es512),
+            Ok(algorithm) if algorithm.family() != AlgorithmFamily::Hmac => Some(Self::Library(algorithm)),
+            _ => None,
+        }
+    }
+}
+
+/// A token of a kind that the agent verifies, in its parts.
 struct Signed<'a> {
-    text: &'a str,
-    algorithm: String,
     header: Header,
-    /// For ES512, which the library lacks: a copy under HS256 and a known key, whose header and claims it can check.
-    copy: Option<String>,
+    scheme: Scheme,
+    /// The encoded header and claims, with the dot between them.
+    signing_input: &'a str,
+    claims: &'a str,
+    signature: &'a str,
 }
 
 impl Signed<'_> {
-    fn family(&self) -> AlgorithmFamily {
-        if self.copy.is_some() { AlgorithmFamily::Ec } else { self.header.alg.family() }
+    fn is_signed_by(&self, key: &DecodingKey) -> bool {
+        let input = self.signing_input.as_bytes();
+        match self.scheme {
+            Scheme::Library(algorithm) => {
+                key.family() == algorithm.family()
+                    && crypto::verify(self.signature, input, key, algorithm).unwrap_or(false)
+            }
+            Scheme::Es512 => match (key.family(), key.try_get_as_bytes(), URL_SAFE_NO_PAD.decode(self.signature)) {
+                (AlgorithmFamily::Ec, Ok(point), Ok(signature)) => {
+                    UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point).verify(input, &signature).is_ok()
+                }
+                _ => false,
+            },
+        }
     }
 
-    fn decode(&self, key: &DecodingKey, validation: &Validation) -> jsonwebtoken::errors::Result<Value> {
-        let Some(copy) = &self.copy else { return Ok(decode(self.text, key, validation)?.claims) };
-        let (message, signature) = self.text.rsplit_once('.').unwrap_or_default();
-        let key = UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, key.try_get_as_bytes()?);
-        let signature = URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
-        key.verify(message.as_bytes(), &signature).map_err(|_| ErrorKind::InvalidSignature)?;
-        Ok(decode(copy, &DecodingKey::from_secret(&COPY_KEY)?, validation)?.claims)
+    /// Whether one of these keys has signed it, and is the one that it names.
+    fn is_signed_by_any(&self, keys: &[IssuerKey], expected: &Expected<'_>) -> bool {
+        let named = &self.header.kid;
+        keys.iter()
+            .filter(|key| named.is_none() || key.id == *named || (key.id.is_none() && !expected.needs_key_id))
+            .any(|key| self.is_signed_by(&key.key))
     }
-}
 
-const COPY_KEY: [u8; 32] = *b"no secret: this key only re-tags";
-
-fn copy_under_hmac(token: &str, mut header: Value) -> Option<String> {
-    *header.get_mut("alg")? = "HS256".into();
-    let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header.to_string()), token.split('.').nth(1)?);
-    let tag = crypto::sign(message.as_bytes(), &EncodingKey::from_secret(&COPY_KEY).ok()?, Algorithm::HS256).ok()?;
-    Some(format!("{message}.{tag}"))
+    /// The JSON of its claims. Empty if they are not in base64.
+    fn decoded_claims(&self) -> Vec<u8> {
+        URL_SAFE_NO_PAD.decode(self.claims).unwrap_or_default()
+    }
 }
 
 /// The claims of a token that the issuer has signed, and that is valid now.
 pub(in crate::auth) async fn verify(issuer: &Issuer, expected: &Expected<'_>, token: &str) -> Result<Value, Failure> {
     let signed = parse(token)?;
-    if !expected.algorithms.is_empty() && !expected.algorithms.contains(&signed.algorithm) {
+    if !expected.algorithms.is_empty() && !expected.algorithms.contains(&signed.header.alg) {
         return refused("the token's algorithm is not among `jwt_supported_algs`");
     }
-    let header = &signed.header;
-    let validation = expected.validation(header.alg);
-    let check = |keys: &[IssuerKey]| {
-        let fits = |key: &&IssuerKey| {
-            let is_named = header.kid.is_none() || key.id == header.kid || (key.id.is_none() && !expected.needs_key_id);
-            is_named && key.key.family() == signed.family()
-        };
-        keys.iter().filter(fits).find_map(|key| match signed.decode(&key.key, &validation) {
-            Ok(claims) => Some(Ok(claims)),
-            Err(error) => reason(error.kind()).map(Err),
-        })
-    };
+    if signed.header.has_extension() {
+        return refused("the token's header has an extension that is not supported");
+    }
+    check_signature(issuer, expected, &signed).await?;
+    expected.check(&signed.decoded_claims(), get_current_timestamp())
+}
+
+/// Fetches the issuer's keys again if none of the known ones has signed the token.
+async fn check_signature(issuer: &Issuer, expected: &Expected<'_>, signed: &Signed<'_>) -> Result<(), Failure> {
     let known = issuer.keys().await?;
-    let claims = match check(&known) {
-        Some(decided) => decided,
-        None => match issuer.refreshed().await {
-            Ok(keys) => check(&keys).unwrap_or_else(|| refused(UNKNOWN_KEY)),
-            Err(_) if known.iter().any(|key| key.id.is_some() && key.id == header.kid) => refused(UNKNOWN_KEY),
-            // The issuer may have a new key.
-            Err(outage) => Err(outage),
-        },
-    }?;
-    check_age(&claims, get_current_timestamp(), expected.leeway_s)?;
-    Ok(claims)
+    if signed.is_signed_by_any(&known, expected) {
+        return Ok(());
+    }
+    match issuer.refreshed().await {
+        Ok(keys) if signed.is_signed_by_any(&keys, expected) => Ok(()),
+        // The issuer may have a new key.
+        Err(outage) if !known.iter().any(|key| key.id.is_some() && key.id == signed.header.kid) => Err(outage),
+        _ => refused(UNKNOWN_KEY),
+    }
 }
 
 /// What a token claims, which only its issuer can confirm.
 pub(in crate::auth) fn unverified_claims(token: &str) -> Result<Value, Failure> {
-    parse(token)?;
-    let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    claims.and_then(|json| serde_json::from_slice(&json).ok()).map_or_else(|| refused("the token has no claims"), Ok)
+    serde_json::from_slice(&parse(token)?.decoded_claims()).or_else(|_| refused("the token has no claims"))
 }
 
 /// Refuses an ID token whose `at_hash` is that of another access token (OpenID Connect Core, 3.1.3.8).
 pub(in crate::auth) fn check_access_token(id_token: &str, access_token: &str) -> Result<(), Failure> {
-    let algorithm = match parse(id_token)?.algorithm.get(2..) {
+    let algorithm = match parse(id_token)?.header.alg.get(2..) {
         Some("256") => &digest::SHA256,
         Some("384") => &digest::SHA384,
         Some("512") => &digest::SHA512,
@@ -184,59 +181,24 @@ fn parse(token: &str) -> Result<Signed<'_>, Failure> {
     if token.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '=')) {
         return refused("the token has a blank, a line break, a quote or a `=`: send it as the issuer made it");
     }
-    let first = token.split('.').next().and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    let members: Value = first.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default();
+    let header = token.split('.').next().and_then(|part| URL_SAFE_NO_PAD.decode(part).ok()).unwrap_or_default();
+    let members: Value = serde_json::from_slice(&header).unwrap_or_default();
     if members.get("enc").is_some() {
         return refused("the token is encrypted: have the issuer only sign it");
     }
-    let Some(algorithm) = members.get("alg").and_then(Value::as_str).filter(|_| token.split('.').count() == 3) else {
+    let (signing_input, signature) = token.rsplit_once('.').unwrap_or_default();
+    let claims = signing_input.split_once('.').map(|(_, claims)| claims).filter(|claims| !claims.contains('.'));
+    let Some((algorithm, claims)) = members.get("alg").and_then(Value::as_str).zip(claims) else {
         return refused("this is no JSON Web Token, which has a header, claims and a signature between dots");
     };
-    if algorithm != ES512 && !algorithm.parse().is_ok_and(|known: Algorithm| known.family() != AlgorithmFamily::Hmac) {
+    let Some(scheme) = Scheme::named(algorithm) else {
         let name = OTHER_ALGORITHMS.into_iter().find(|name| *name == algorithm).unwrap_or("unknown");
         return refused(format!("the token's algorithm is {name}: have the issuer use RSA, ECDSA or EdDSA"));
-    }
-    let copy = (algorithm == ES512).then(|| copy_under_hmac(token, members.clone())).flatten();
-    match decode_header(copy.as_deref().unwrap_or(token)) {
-        Ok(header) => Ok(Signed { text: token, algorithm: algorithm.to_owned(), header, copy }),
+    };
+    match serde_json::from_slice(&header) {
+        Ok(header) => Ok(Signed { header, scheme, signing_input, claims, signature }),
         Err(_) => refused("a member of the token's header has the wrong type"),
     }
-}
-
-/// Why a token is refused. `None` if another key may have signed it.
-fn reason(error: &ErrorKind) -> Option<Failure> {
-    let reason = match error {
-        ErrorKind::ExpiredSignature => return Some(Failure::Expired("the token has expired".to_owned())),
-        ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
-            return Some(invalid_claim(name));
-        }
-        ErrorKind::ImmatureSignature => NOT_YET_VALID,
-        ErrorKind::InvalidIssuer => "the token is from another issuer",
-        ErrorKind::InvalidAudience => "the token is for another audience",
-        ErrorKind::InvalidToken => "the token's header has an extension that is not supported",
-        ErrorKind::Json(_) => "the token's claims are no JSON object, or repeat a name",
-        _ => return None,
-    };
-    Some(Failure::Refused(reason.to_owned()))
-}
-
-/// Checks the times that the library leaves out. Each may be absent.
-fn check_age(claims: &Value, now_s: u64, leeway_s: u64) -> Result<(), Failure> {
-    let time = |pointer: &str, name: &str| {
-        let given = claims.pointer(pointer).filter(|time| !time.is_null());
-        let seconds = |time: &Value| time.as_f64().or_else(|| time.as_str()?.parse().ok()).filter(|s| s.is_finite());
-        given.map(|time| seconds(time).ok_or_else(|| invalid_claim(name))).transpose()
-    };
-    if time("/iat", "iat")?.is_some_and(|issued| issued > now_s.saturating_add(leeway_s) as f64) {
-        return refused(format!("{NOT_YET_VALID}: its `iat` lies in the future"));
-    }
-    // Kubernetes gives a pod's default token a year, for old clients. This is the end that was asked for, and the
-    // kubelet replaces the token well before it.
-    if time("/kubernetes.io/warnafter", "warnafter")?.is_some_and(|end| end < now_s.saturating_sub(leeway_s) as f64) {
-        let reason = "the token has expired by its `warnafter`: read the pod's token file again for each login";
-        return Err(Failure::Expired(reason.to_owned()));
-    }
-    Ok(())
 }
 
 /// Refuses the ID token of another application, unless the rule decides about `azp` itself. An ID token lists its own

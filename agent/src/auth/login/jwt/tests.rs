@@ -5,6 +5,7 @@ use base64::Engine as _;
 use serde_json::json;
 use symbolon_protocol::payload::Pattern;
 
+use super::registered::check_age;
 use super::*;
 use crate::base::fields::URL_SAFE;
 
@@ -63,11 +64,59 @@ async fn a_refusal_names_the_registered_claim_that_is_wrong() {
         (json!({"iat": 4_000_000_000_u64}), "`iat` lies in the future", false),
         (json!({"iss": "https://other.test"}), "another issuer", false),
         (json!({"aud": "other"}), "another audience", false),
+        (json!({"aud": []}), "another audience", false),
+        (json!({"aud": ["kms", 7]}), "no valid claim `aud`", false),
+        (json!({"iss": 7}), "no valid claim `iss`", false),
+        (json!({"exp": "4102444800"}), "no valid claim `exp`", false),
+        (json!({"exp": -1}), "no valid claim `exp`", false),
+        (json!({"nbf": "1"}), "no valid claim `nbf`", false),
     ] {
         let token = token(&header, &claims(&changes));
         assert!(cause(verify(&issuer(None), &expected(), &token).await).contains(reason), "{changes}");
         let reviewed = Expected { is_reviewed: true, ..expected() };
         assert_eq!(verify(&issuer(None), &reviewed, &token).await.is_ok(), passes_review, "{changes}");
+    }
+}
+
+#[test]
+fn a_token_is_valid_from_its_start_to_its_end_with_the_leeway() {
+    for (changes, is_valid) in [
+        (json!({"exp": 970}), true),
+        (json!({"exp": 969.6}), true),
+        (json!({"exp": 969}), false),
+        (json!({"nbf": 1_030}), true),
+        (json!({"nbf": 1_031}), false),
+    ] {
+        assert_eq!(expected().check(claims(&changes).to_string().as_bytes(), 1_000).is_ok(), is_valid, "{changes}");
+    }
+}
+
+#[test]
+fn claims_are_one_object_that_names_no_unexpected_audience() {
+    let unbound = Expected { issuer: None, audiences: Vec::new(), ..expected() };
+    for (json, is_valid) in [
+        (r#"{"exp": 2000, "aud": null}"#, true),
+        (r#"{"exp": 2000, "aud": "kms"}"#, false),
+        (r#"{"exp": 2000, "nbf": null}"#, false),
+        (r#"{"exp": 1, "exp": 2000}"#, false),
+        (r#"{"exp": 2000, "sub": "a", "sub": "b"}"#, false),
+        ("[null, null, 2000, 0, null]", false),
+    ] {
+        assert_eq!(unbound.check(json.as_bytes(), 1_000).is_ok(), is_valid, "{json}");
+    }
+}
+
+#[tokio::test]
+async fn a_header_may_ask_for_no_extension() {
+    for (header, is_valid) in [
+        (json!({"alg": "EdDSA", "b64": true, "crit": ["b64"]}), true),
+        (json!({"alg": "EdDSA", "b64": false}), false),
+        (json!({"alg": "EdDSA", "crit": ["b64"]}), false),
+        (json!({"alg": "EdDSA", "crit": []}), false),
+        (json!({"alg": "EdDSA", "b64": true, "x": 1, "crit": ["b64", "x"]}), false),
+    ] {
+        let verified = verify(&issuer(None), &expected(), &token(&header, &claims(&json!({})))).await;
+        assert_eq!(cause(verified).contains("extension"), !is_valid, "{header}");
     }
 }
 
