@@ -13,13 +13,12 @@ use symbolon_protocol::payload::ContentRule;
 use tokio::sync::OwnedMutexGuard;
 
 use super::config::{self, Config as _, Urls};
+use super::critical::CHAIN_MARK;
 use super::documents::bundle;
 use super::issuer::first_revoked;
 use super::issuers::{Entry, Issuers};
 use super::lists::Revocation;
-use super::records::{
-    CHAIN, CRITICAL_BLOCK, CRL_SIGNING, DEFAULT, ISSUER, KEY, KeyRecord, NEXT_DEFAULT, REVOKED, entry_name,
-};
+use super::records::{CHAIN, CRL_SIGNING, DEFAULT, ISSUER, KEY, KeyRecord, NEXT_DEFAULT, REVOKED, entry_name};
 use crate::backend::{Age, changing};
 use crate::engines::authority::key_stays;
 use crate::engines::catalog::Labels;
@@ -170,7 +169,7 @@ impl<'a> Change<'a> {
         for (label, text) in marks {
             new.entry(label).or_insert(text);
         }
-        new.extend(entries.values().map(|entry| (format!("{ISSUER}{}", entry.id), json!(entry.record).to_string())));
+        new.extend(entries.values().map(|entry| (format!("{ISSUER}{}", entry.id), entry.record.encode())));
         new.extend(keys.iter().map(|(key, record)| (format!("{KEY}{key}"), json!(record).to_string())));
         let is_elsewhere = |entry: &Entry| mount.authority.is_some() && entry.key != mount.authority;
         new.retain(|label, id| {
@@ -192,8 +191,8 @@ impl<'a> Change<'a> {
         // Release 0.3.0 takes name constraints from this chain.
         let is_lost =
             |entry: &&Entry| entry.record.revoked_s.is_some() || shown.iter().all(|one| !one.is_same_ca(entry));
-        let is_critical = own.record.settings.is_critical() || path.iter().any(is_lost);
-        let head = if is_critical { CRITICAL_BLOCK } else { "" };
+        let is_critical = !own.record.settings.critical().is_empty() || path.iter().any(is_lost);
+        let head = if is_critical { CHAIN_MARK } else { "" };
         let chain = format!("{head}{}", bundle(shown.into_iter().map(|entry| &entry.certificate)));
         new.extend(default.key.as_ref().map(|key| (format!("{CHAIN}{key}"), chain)));
         Ok(new)
@@ -238,7 +237,7 @@ impl<'a> Change<'a> {
             let Err(refusal) = check_room(&self.issuers, &self.with_earlier_chains(&labels)) else { return Ok(labels) };
             let Some(entry) = self.dispensable() else {
                 // A withdrawal may use the reserve.
-                let choices = [labels.clone(), self.without_parents(labels)];
+                let choices = [labels.clone(), self.shortest(labels)];
                 let fitting = choices.into_iter().find(|labels| fits(&self.with_earlier_chains(labels)));
                 return fitting.filter(|_| self.is_withdrawal).ok_or(refusal);
             };
@@ -255,10 +254,13 @@ impl<'a> Change<'a> {
         chains.chain(labels).map(|(label, text)| (label.clone(), text.clone())).collect()
     }
 
-    /// A withdrawal can lengthen the default's chain. Only release 0.3.0 reads more than its first certificate.
-    fn without_parents(&self, mut labels: Labels) -> Labels {
+    /// Leaves out what a withdrawal can lengthen and no agent needs: the parents in the default's chain, which only release 0.3.0
+    /// reads, and the lists of critical settings, which every agent that reads such lists knows.
+    fn shortest(&self, mut labels: Labels) -> Labels {
+        labels
+            .extend(self.issuers.all().map(|entry| (format!("{ISSUER}{}", entry.id), json!(entry.record).to_string())));
         if let Ok(Entry { key: Some(key), certificate, .. }) = self.issuers.find(DEFAULT) {
-            labels.insert(format!("{CHAIN}{key}"), format!("{CRITICAL_BLOCK}{}", bundle(std::iter::once(certificate))));
+            labels.insert(format!("{CHAIN}{key}"), format!("{CHAIN_MARK}{}", bundle(std::iter::once(certificate))));
         }
         labels
     }
@@ -308,8 +310,8 @@ impl<'a> Change<'a> {
 }
 
 fn fits(labels: &Labels) -> bool {
-    let size = |(label, text): (&String, &String)| label.len() + text.trim_start_matches(CRITICAL_BLOCK).len();
-    labels.len() <= LABELS && labels.iter().map(size).sum::<usize>() + 2 * CRITICAL_BLOCK.len() <= LABELS_BYTES
+    let size = |(label, text): (&String, &String)| label.len() + text.trim_start_matches(CHAIN_MARK).len();
+    labels.len() <= LABELS && labels.iter().map(size).sum::<usize>() + 2 * CHAIN_MARK.len() <= LABELS_BYTES
 }
 
 /// Refuses labels that would leave no room to revoke every issuer.

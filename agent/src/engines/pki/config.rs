@@ -12,6 +12,7 @@ use x509_cert::ext::pkix::{AccessDescription, AuthorityInfoAccessSyntax};
 use x509_cert::ext::{Extension, ToExtension as _};
 
 use super::change::check_room;
+use super::critical::{self, Critical, SETTINGS_MARK};
 use super::documents::unencodable;
 use super::issuers::Issuers;
 use super::records::entry_name;
@@ -22,22 +23,24 @@ use crate::engines::error::{Error, Result, bad};
 use crate::engines::mounted::Mounted;
 use crate::engines::settings::Settings;
 
-/// Precedes the JSON of critical settings, so that release 0.3.0 refuses them.
-const CRITICAL: &str = "critical ";
 const ISSUER_ID: &str = "{{issuer_id}}";
 
 pub(crate) trait Config: Settings {
     const LABEL: &str;
 
-    /// Whether release 0.3.0 would misread it.
-    fn is_critical(&self) -> bool {
-        false
+    fn critical(&self) -> Option<Critical> {
+        None
+    }
+
+    /// The stored JSON, if there is any. Fails if it has a critical setting of a later release.
+    fn stored_json(labels: &Labels) -> Result<Option<&str>> {
+        let json = labels.get(Self::LABEL).map(|text| text.trim_start_matches(SETTINGS_MARK));
+        json.map_or(Ok(()), critical::check_known).map(|()| json)
     }
 
     /// What the labels say, or else the defaults.
     fn stored(labels: &Labels) -> Result<Self> {
-        let parse = |stored: &String| Self::parse(stored.trim_start_matches(CRITICAL).as_bytes());
-        labels.get(Self::LABEL).map_or_else(|| Ok(Self::default()), parse)
+        Self::stored_json(labels)?.map_or_else(|| Ok(Self::default()), |json| Self::parse(json.as_bytes()))
     }
 }
 
@@ -53,8 +56,8 @@ pub(crate) struct Urls {
 impl Config for Urls {
     const LABEL: &str = "vault.urls";
 
-    fn is_critical(&self) -> bool {
-        self.enable_templating
+    fn critical(&self) -> Option<Critical> {
+        self.enable_templating.then_some(Critical::TemplatedUrls)
     }
 }
 
@@ -235,10 +238,18 @@ pub(crate) async fn show<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
     Ok(C::stored(&labels(mounted).await?)?.shown())
 }
 
+/// The text of the label that stores these settings.
+fn encode<C: Config>(settings: &C) -> Result<String> {
+    let critical = settings.critical();
+    let mark = if critical.is_some() { SETTINGS_MARK } else { "" };
+    Ok(format!("{mark}{}", label_text(C::LABEL, &critical::with_list(json!(settings), critical.as_slice()))?))
+}
+
 /// `labels` are those that the mount's entry has now.
 pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, mut labels: Labels, settings: &C) -> Result<()> {
-    let mark = if settings.is_critical() { CRITICAL } else { "" };
-    let text = format!("{mark}{}", label_text(C::LABEL, &json!(settings))?);
+    // Damaged settings may be replaced, but not a restriction that this release does not know.
+    C::stored_json(&labels)?;
+    let text = encode(settings)?;
     let has_grown = labels.insert(C::LABEL.to_owned(), text.clone()).is_none_or(|before| before.len() < text.len());
     if has_grown && let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels, BTreeSet::new()) {
         check_room(&issuers, &issuers.labels)?;
@@ -258,6 +269,27 @@ pub(crate) async fn configure<C: Config>(mounted: &Mounted<'_>) -> Result<Value>
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+
+    fn stored_urls(text: &str) -> Result<Urls> {
+        Urls::stored(&[(Urls::LABEL.to_owned(), text.to_owned())].into())
+    }
+
+    #[test]
+    fn templated_urls_are_listed_as_critical_and_marked_for_release_0_3_0() {
+        let text = encode(&Urls { enable_templating: true, ..Urls::default() }).unwrap();
+        let json: Value = serde_json::from_str(text.strip_prefix("critical ").unwrap()).unwrap();
+        assert_eq!(json.get("critical").unwrap(), &json!(["templated_urls"]));
+        assert!(stored_urls(&text).unwrap().enable_templating);
+        assert!(!encode(&Urls::default()).unwrap().contains("critical"));
+    }
+
+    #[test]
+    fn a_critical_setting_of_a_later_release_is_refused() {
+        let as_of_0_4_0 = r#"critical {"enable_templating": true}"#;
+        assert!(stored_urls(as_of_0_4_0).unwrap().enable_templating);
+        let later = stored_urls(r#"{"critical": ["templated_urls", "later"], "later": 1}"#).err().unwrap();
+        assert!(later.message.contains(r#""later", which this agent cannot apply"#), "{}", later.message);
+    }
 
     #[test]
     fn a_stored_url_that_is_now_refused_keeps_the_mount_working() {

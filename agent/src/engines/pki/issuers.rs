@@ -13,10 +13,11 @@ use symbolon_files::escape::excerpt;
 use tokio::sync::OnceCell;
 
 use super::config::{Config as _, Defaults};
+use super::critical::CHAIN_MARK;
 use super::documents::{Document, certificates};
 use super::issuer::Issuer;
 use super::lists::Revocation;
-use super::records::{CHAIN, CRITICAL_BLOCK, DEFAULT, ISSUER, IssuerRecord, KEY, KeyRecord, REVOKED, entry_name};
+use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, KEY, KeyRecord, REVOKED, entry_name};
 use crate::backend::Age;
 use crate::engines::catalog::Labels;
 use crate::engines::error::{Error, Result, own};
@@ -106,7 +107,7 @@ impl Issuers {
         let mut keys = BTreeMap::new();
         for (label, text) in &labels {
             if label.starts_with(ISSUER) {
-                let record = IssuerRecord::parse(text.as_bytes())?;
+                let record = IssuerRecord::decode(text)?;
                 for certificate in certificates(&record.certificate)?.into_iter().take(1) {
                     let entry = Entry::new(Document::new(certificate)?, record.clone());
                     entries.insert(entry.id.clone(), entry);
@@ -119,7 +120,7 @@ impl Issuers {
         if let Some(key) = &mount.authority
             && let Some(chain) = labels.get(&format!("{CHAIN}{key}")).filter(|chain| !chain.is_empty())
         {
-            for certificate in certificates(chain.trim_start_matches(CRITICAL_BLOCK))? {
+            for certificate in certificates(chain.trim_start_matches(CHAIN_MARK))? {
                 let entry = Entry::new(Document::new(certificate)?, IssuerRecord::default());
                 let entry = entries.entry(entry.id.clone()).or_insert(entry);
                 if default.is_none() {

@@ -9,6 +9,7 @@ pub(crate) mod certificates;
 mod change;
 pub(crate) mod config;
 mod constraints;
+mod critical;
 pub(crate) mod documents;
 pub(super) mod expiry;
 mod issuance;

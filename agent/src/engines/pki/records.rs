@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use symbolon_client::Name;
 use symbolon_client::mounts::Mount;
 use symbolon_files::escape::excerpt;
 
 use super::config::Urls;
+use super::critical::{self, Critical};
 use crate::engines::catalog::named;
 use crate::engines::error::{Result, bad};
 use crate::engines::settings::{Settings, split};
@@ -20,8 +22,6 @@ pub(super) const ISSUER: &str = "vault.issuer:";
 pub(super) const REVOKED: &str = "vault.revoked:";
 /// The label with the id of the issuer to whose key the default is moving. It stays if that call is cut off.
 pub(super) const NEXT_DEFAULT: &str = "vault.next-default";
-/// Starts the default issuer's chain if that has settings which release 0.3.0 would ignore. It refuses this block.
-pub(super) const CRITICAL_BLOCK: &str = "-----BEGIN CRITICAL SETTINGS-----\n-----END CRITICAL SETTINGS-----\n";
 /// Followed by the key's name in the cluster, the label of a [`KeyRecord`].
 pub(super) const KEY: &str = "vault.key:";
 
@@ -59,6 +59,18 @@ pub(super) struct IssuerRecord {
     pub(super) is_cross_signed: bool,
     #[serde(skip_serializing_if = "IssuerSettings::is_default")]
     pub(super) settings: IssuerSettings,
+}
+
+impl IssuerRecord {
+    /// The text of the label that stores this record.
+    pub(super) fn encode(&self) -> String {
+        critical::with_list(json!(self), &self.settings.critical()).to_string()
+    }
+
+    pub(super) fn decode(text: &str) -> Result<Self> {
+        critical::check_known(text)?;
+        Self::parse(text.as_bytes())
+    }
 }
 
 impl Settings for IssuerRecord {
@@ -136,9 +148,10 @@ impl IssuerSettings {
         }
     }
 
-    /// Whether an agent that does not know them would sign what they forbid, or issue with other URLs.
-    pub(super) fn is_critical(&self) -> bool {
-        !self.allows(ISSUING) || !self.allows(CRL_SIGNING) || self.urls().is_some()
+    /// The settings without which an agent would sign what they forbid, or issue with other URLs.
+    pub(super) fn critical(&self) -> Vec<Critical> {
+        let usage = (!self.allows(ISSUING) || !self.allows(CRL_SIGNING)).then_some(Critical::RestrictedUsage);
+        usage.into_iter().chain(self.urls().map(|_| Critical::IssuerUrls)).collect()
     }
 
     pub(super) fn allows(&self, usage: &str) -> bool {
@@ -177,5 +190,23 @@ pub(super) struct KeyRecord {
 impl Settings for KeyRecord {
     fn validate(&mut self) -> Result<()> {
         check_reference("key_name", &self.key_name)
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issuer_lists_its_critical_settings_and_is_refused_with_unknown_ones() {
+        let mut record = IssuerRecord::default();
+        assert!(!record.encode().contains("critical"));
+        record.settings.usage = format!("{CRL_SIGNING},{READ_ONLY}");
+        record.settings.crl_distribution_points.push("http://ca.test/crl".to_owned());
+        let text = record.encode();
+        assert!(text.contains(r#""critical":["restricted_usage","issuer_urls"]"#), "{text}");
+        assert!(IssuerRecord::decode(&text).unwrap() == record);
+        assert!(IssuerRecord::decode(&text.replace("issuer_urls", "later")).is_err());
     }
 }
