@@ -152,9 +152,11 @@ pub(crate) fn no_tpm() -> Refusal {
 pub enum Priority {
     /// Like the node's other threads.
     Normal,
-    /// It gives way to them.
+    /// Half of a normal thread's share. Nothing that a caller may wait for runs lower, or it would starve on a busy host.
     Low,
-    /// It also gives way to `Low`.
+    /// A tenth of a normal thread's share.
+    Background,
+    /// Only the time that other threads leave.
     Idle,
 }
 

@@ -77,7 +77,7 @@ impl Scrubber {
         let shared = Arc::clone(&progress);
         let interval = config.scrub_interval();
         let (wake, woken) = sync_channel(1);
-        workers::spawn_named(THREAD, Priority::Low, Box::new(move || run(&targets, &shared, interval, &woken)));
+        workers::spawn_named(THREAD, Priority::Background, Box::new(move || run(&targets, &shared, interval, &woken)));
         Self { progress, wake }
     }
 

@@ -15,7 +15,7 @@ type Pool = LazyLock<std::io::Result<Runtime>>;
 
 static FOREGROUND: Pool = LazyLock::new(|| pool(Priority::Normal, cores()));
 /// For the set-ups of ECDSA, whose steps take a second each.
-static BACKGROUND: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
+static SET_UPS: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
 static RSA: Pool = LazyLock::new(|| pool(Priority::Low, cores()));
 
 pub(super) fn cores() -> usize {
@@ -36,13 +36,14 @@ fn pool(priority: Priority, threads: usize) -> std::io::Result<Runtime> {
 fn lower(priority: Priority) {
     let _ = rustix::process::nice(match priority {
         Priority::Normal => 0,
-        Priority::Low => 10,
+        Priority::Low => 3,
+        Priority::Background => 10,
         Priority::Idle => 19,
     });
 }
 
 pub(super) fn queue(priority: Priority, work: Work) {
-    queue_for(if priority == Priority::Normal { &FOREGROUND } else { &BACKGROUND }, work);
+    queue_for(if priority == Priority::Normal { &FOREGROUND } else { &SET_UPS }, work);
 }
 
 pub(super) fn queue_rsa(work: Work) {
@@ -78,6 +79,20 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    /// Linux gives a thread 1.25 times less for each step of niceness.
+    #[test]
+    fn what_a_caller_waits_for_gets_half_the_share_of_a_normal_thread() {
+        fn report(to: mpsc::Sender<i32>) -> Work {
+            Box::new(move || to.send(rustix::process::nice(0).unwrap()).unwrap())
+        }
+        let normal = rustix::process::nice(0).unwrap();
+        let (sender, niceness) = mpsc::channel();
+        queue(Priority::Low, report(sender.clone()));
+        queue_rsa(report(sender));
+        let shares = Vec::from_iter(niceness.iter().map(|niceness| 1.25_f64.powi(normal - niceness)));
+        assert!(shares.len() == 2 && shares.iter().all(|share| *share >= 0.5), "{shares:?}");
+    }
 
     #[test]
     fn rsa_does_not_wait_while_set_ups_hold_every_background_thread() {
