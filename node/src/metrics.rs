@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_rpc::http::{Histogram, LATENCY_MICROS};
 
@@ -149,7 +150,7 @@ impl<K: Ord + Clone> Tally<K> {
     }
     /// All counts; those of `known` are there even if they are zero, so that their first increase can be seen.
     pub(crate) fn counts(&self, known: impl IntoIterator<Item = K>) -> BTreeMap<K, u64> {
-        let mut counts: BTreeMap<K, u64> = known.into_iter().map(|label| (label, 0)).collect();
+        let mut counts: BTreeMap<K, u64> = known.into_iter().map(|label| (label, 0)).collect_map();
         counts.extend(lock(&self.0).iter().map(|(label, count)| (label.clone(), *count)));
         counts
     }

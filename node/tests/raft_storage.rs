@@ -23,7 +23,7 @@ use symbolon_node::core::raft_log::RaftLog;
 use symbolon_node::core::raft_state::StateMachine;
 use symbolon_node::core::types::{RaftLogId, RaftMembership};
 use symbolon_node::daemon::TokioTypes as Types;
-use symbolon_node::store::StateTables;
+use symbolon_node::store::AnyTables;
 use symbolon_node::store::rocks::RocksStore;
 use symbolon_protocol::entry::LogEntry;
 use symbolon_protocol::genesis::Genesis;
@@ -38,7 +38,7 @@ type Machine = StateMachine<RocksStore>;
 type Snapshot = SnapshotOf<Types, ()>;
 
 fn apply_across_gaps(
-    tables: &mut Overlay<'_, StateTables<RocksStore>>,
+    tables: &mut Overlay<'_, AnyTables>,
     genesis: &Genesis,
     index: u64,
     entry: LogEntry<'_>,

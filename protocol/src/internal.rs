@@ -1,5 +1,6 @@
 //! What the other crates of this workspace need beyond the public API. Any release may change it.
 
+pub use crate::base::collect::CollectMap;
 pub use crate::crypto::rsa::RsaError;
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};

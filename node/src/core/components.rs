@@ -25,6 +25,7 @@ use super::timing::RoundTrips;
 use super::types::{Platform, Surroundings as _};
 use super::{Parts, StartError};
 use crate::metrics::Counters;
+use crate::store::AnyTables;
 
 /// The layers of a node. Each uses only those above it in this list.
 pub(crate) struct Components<P: Platform> {
@@ -49,6 +50,7 @@ impl<P: Platform> Components<P> {
             boot: parts.boot,
             state_version: parts.state_version,
             store: parts.store.clone(),
+            tables: AnyTables::of(&parts.store),
             counters: Counters::new(parts.surroundings.now_ms()),
             clock: Arc::new(Clock::new(parts.surroundings.clone())),
             surroundings: parts.surroundings,

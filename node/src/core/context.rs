@@ -20,7 +20,7 @@ use super::clock::Clock;
 use super::timing::RoundTrips;
 use super::types::{Platform, Priority, Surroundings, Timing};
 use crate::metrics::Counters;
-use crate::store::StateTables;
+use crate::store::AnyTables;
 
 pub(crate) fn lost_worker() -> Refusal {
     Refusal::new(ErrorCode::Internal, "a worker thread ended without a result")
@@ -50,6 +50,8 @@ pub(crate) struct NodeContext<P: Platform> {
     /// The newest state version that this program supports.
     pub(crate) state_version: u32,
     pub(crate) store: P::Store,
+    /// The live tables of `store`.
+    pub(crate) tables: AnyTables,
     pub(crate) surroundings: P::Surroundings,
     pub(crate) clock: Arc<Clock<P::Surroundings>>,
     pub(crate) timing: Timing,
@@ -76,8 +78,8 @@ impl<T> OrStop<T> for Result<T, StoreFault> {
 }
 
 impl<P: Platform> NodeContext<P> {
-    pub(crate) fn tables(&self) -> StateTables<P::Store> {
-        StateTables(self.store.clone())
+    pub(crate) fn tables(&self) -> AnyTables {
+        self.tables.clone()
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

@@ -79,7 +79,7 @@ pub use self::parts::Parts;
 pub use self::paths::*;
 use self::types::{Lane, NodeTypes, Surroundings, Transport};
 use crate::metrics::Counters;
-use crate::store::{StateTables, Store};
+use crate::store::{AnyTables, Store};
 
 /// Why a node cannot start.
 type StartError = Box<dyn std::error::Error + Send + Sync>;
@@ -182,7 +182,7 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// The replicated tables.
-    pub fn state_tables(&self) -> StateTables<S> {
+    pub fn state_tables(&self) -> AnyTables {
         self.0.cx.tables()
     }
 

@@ -41,7 +41,7 @@ pub struct Parts<T, S, E> {
     /// Audit log settings.
     pub auditing: Auditing,
     /// The state transition function: [`symbolon_protocol::state::apply`], except when simulating a later release.
-    pub apply: Apply<S>,
+    pub apply: Apply,
 }
 
 impl<T, S, E> Parts<T, S, E> {

@@ -19,7 +19,7 @@ use super::audit::Auditing;
 use super::consensus::store_identity::open_store;
 use super::types::{EntryBytes, Lane, LeaderId, LinkError, OutcomeBytes, Surroundings, Timing, Transport, Vault};
 use super::{Core, Parts, lock};
-use crate::store::{Batch, Change, Column, Store};
+use crate::store::{AnyTables, Batch, Change, Column, Store};
 
 openraft::declare_raft_types!(
     /// The Raft types of tests.
@@ -66,10 +66,8 @@ impl Store for MemoryStore {
         ready(Ok(()))
     }
 
-    type View = Table;
-
-    fn view(&self) -> Table {
-        lock(&self.0).get(&Column::State).cloned().unwrap_or_default()
+    fn view(&self) -> AnyTables {
+        AnyTables::new(lock(&self.0).get(&Column::State).cloned().unwrap_or_default())
     }
 }
 

@@ -16,7 +16,7 @@ use crate::load::{Loaded, load, load_config};
 use crate::seal::{FileVault, SlotFile};
 use crate::store::rocks::{self, RocksStore};
 use crate::store::torn::TornTail;
-use crate::store::{StateTables, suspect};
+use crate::store::{AnyTables, suspect};
 use crate::webhook::config::open_all;
 
 /// Reports what would keep a node from starting; `whole` also reads the whole store. Lesser problems go to `warn`.
@@ -73,7 +73,7 @@ fn unknown_overrides(loaded: &Loaded) -> Result<BTreeSet<&str>, String> {
     }
     // Only the store knows the members that joined later.
     if !unknown.is_empty() && rocks::directory(&loaded.config.data).exists() {
-        let tables = StateTables(read_store(loaded)?);
+        let tables = AnyTables::of(&read_store(loaded)?);
         let current = records::members(&tables).map_err(|e| e.to_string())?.into_values().map(|member| member.name);
         let former = members::departed(&tables).map_err(|e| e.to_string())?.into_values().map(|member| member.name);
         for name in current.chain(former) {

@@ -11,6 +11,7 @@ use symbolon_protocol::backup::handover::{Invitation, Source};
 use symbolon_protocol::backup::snapshot::{Lineage, Origin, Snapshot, is_kept};
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::id::{ClusterId, KeyId};
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::backup::{Dealer, Dealt, HANDOVER_HEADER, HandoverWriter, Increment, Secrets};
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::records;
@@ -23,7 +24,7 @@ use crate::core::holder::shares::unseal;
 use crate::load::load;
 use crate::seal::FileVault;
 use crate::store::rocks::{self, RocksStore};
-use crate::store::{Column, StateTables, Store as _};
+use crate::store::{AnyTables, Column, Store as _};
 
 /// Writes a handover for an invitation from the cluster with this fingerprint, and says what it holds.
 ///
@@ -50,7 +51,7 @@ pub fn deal(config: &Path, invitation: &Path, fingerprint: &ClusterId, out: &Pat
     if SnapshotStore::new(store.clone()).is_installing().map_err(damaged)? {
         return Err("the node stopped while installing a snapshot: start it once to finish the installation".to_owned());
     }
-    let applied = StateTables(store.clone());
+    let applied = AnyTables::of(&store);
     let mut tables = Overlay::new(&applied);
     // Clients of earlier state versions read only the first format of handovers. It has no term by which to compare
     // uncommitted entries, so those are left out.
@@ -116,5 +117,5 @@ fn sharings(tables: &impl Tables, key: &KeyId, time_ms: u64) -> Result<BTreeMap<
     let versions = records::versions(tables, key)?.into_iter();
     let kept = versions.filter(|version| is_kept(version.state) || version.is_pending_deletion(time_ms));
     let cores = kept.flat_map(|version| [version.certificate, version.retiring]).flatten().map(|stored| stored.core);
-    Ok(cores.map(|core| (private::share(&core.key, core.version, core.epoch), core)).collect())
+    Ok(cores.map(|core| (private::share(&core.key, core.version, core.epoch), core)).collect_map())
 }

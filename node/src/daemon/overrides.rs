@@ -7,6 +7,7 @@ use std::sync::Mutex;
 
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::state::view::{Check, Level};
 
 use crate::core::lock;
@@ -30,7 +31,7 @@ impl AddressOverrides {
     /// Replaces the addresses of the current peers.
     pub(super) fn apply(&self, peers: &mut BTreeMap<NodeId, Member>) {
         *lock(&self.advertised) =
-            peers.values().map(|peer| (peer.name.to_string(), peer.peer_address.clone())).collect();
+            peers.values().map(|peer| (peer.name.to_string(), peer.peer_address.clone())).collect_map();
         for peer in peers.values_mut() {
             if let Some(address) = self.configured.get(peer.name.as_str()).filter(|new| **new != peer.peer_address) {
                 tracing::warn!(peer = %peer.name, %address, advertised = %peer.peer_address, "peer address overridden");

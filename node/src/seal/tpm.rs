@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use symbolon_files::escape::{excerpt, line};
 use symbolon_protocol::attestation::Quote;
 use symbolon_protocol::id::Digest;
+use symbolon_protocol::internal::CollectMap as _;
 use tempfile::TempDir;
 use zeroize::Zeroizing;
 
@@ -80,7 +81,7 @@ impl Tpm {
         ))?;
         let values = tools.read_pcrs(&pcrs)?;
         let values = pcrs.into_iter().zip(values.as_chunks().0.iter().copied().map(Digest::from_bytes));
-        Ok(Quote::new(key, tools.read("statement")?, tools.read("signature")?, values.collect()))
+        Ok(Quote::new(key, tools.read("statement")?, tools.read("signature")?, values.collect_map()))
     }
 }
 

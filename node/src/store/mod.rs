@@ -5,6 +5,7 @@
 //! for the sync of what it depends on.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use symbolon_protocol::step::{Receipt, Writes};
 pub use symbolon_protocol::table::paged;
@@ -135,11 +136,8 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// [`StoreFault`]: what is durable is unknown and the node must stop.
     fn sync(&self) -> impl Future<Output = Result<(), StoreFault>> + Send + 'static;
 
-    /// A consistent copy of the replicated tables as they are now; cheap, read later.
-    type View: Tables + Send + Sync + 'static;
-
-    /// Takes a view.
-    fn view(&self) -> Self::View;
+    /// A consistent view of the replicated tables as they are now. It is cheap to take, and can be read later.
+    fn view(&self) -> AnyTables;
 
     /// Runs writes that replace the replicated tables, and must not read them. Other threads that read them wait until it returns.
     fn replace_state<R>(&self, replace: impl FnOnce() -> R) -> R {
@@ -157,9 +155,35 @@ pub trait Store: Clone + Send + Sync + 'static {
     }
 }
 
+/// Replicated tables from any store, live or as a view. The state's functions are generic over the tables, and with this one type they
+/// are compiled once for the node and the simulator.
+#[derive(Clone)]
+pub struct AnyTables(Arc<dyn Tables + Send + Sync>);
+
+impl AnyTables {
+    /// Erases the type of the tables.
+    pub fn new(tables: impl Tables + Send + Sync + 'static) -> Self {
+        Self(Arc::new(tables))
+    }
+
+    /// The live tables of a store.
+    pub fn of(store: &impl Store) -> Self {
+        Self::new(StateTables(store.clone()))
+    }
+}
+
+impl Tables for AnyTables {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.0.get(key)
+    }
+    fn scan(&self, prefix: &[u8], after: &[u8], limit: usize) -> Result<Vec<Pair>, StoreFault> {
+        self.0.scan(prefix, after, limit)
+    }
+}
+
 /// The replicated tables of a store.
 #[derive(Clone)]
-pub struct StateTables<S>(pub S);
+struct StateTables<S>(S);
 
 impl<S: Store> Tables for StateTables<S> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {

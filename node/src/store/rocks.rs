@@ -26,7 +26,7 @@ use super::mark::{self, Mark};
 use super::queues::Queues;
 use super::recent::Recent;
 use super::torn::TornTail;
-use super::{Batch, COLUMNS, Change, Column, Store};
+use super::{AnyTables, Batch, COLUMNS, Change, Column, Store};
 use crate::sched::{DISK_SLICE, request_time_slice};
 
 type Waiter = oneshot::Sender<Result<(), StoreFault>>;
@@ -459,11 +459,9 @@ impl Store for RocksStore {
         replace()
     }
 
-    type View = RocksView;
-
-    fn view(&self) -> RocksView {
+    fn view(&self) -> AnyTables {
         let _reading = self.reading(Column::State);
-        RocksView::new(Arc::clone(&self.db))
+        AnyTables::new(RocksView::new(Arc::clone(&self.db)))
     }
 }
 
@@ -474,7 +472,7 @@ pub(super) fn scan_of(store: &RocksStore, prefix: &[u8], after: &[u8], limit: us
 }
 
 /// A consistent view: the database held together with a snapshot of it.
-pub struct RocksView {
+struct RocksView {
     // Declared before the database: the snapshot must be released first.
     snapshot: rocksdb::SnapshotWithThreadMode<'static, DB>,
     _db: Arc<DB>,

@@ -1,6 +1,7 @@
 //! The codec, identifiers, limits, errors, identities and table access that everything else builds on.
 
 pub mod certainty;
+pub(crate) mod collect;
 pub mod date;
 pub mod error;
 pub mod id;

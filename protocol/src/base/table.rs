@@ -8,6 +8,7 @@ use std::mem::take;
 
 use sha2::{Digest as _, Sha256};
 
+use super::collect::CollectMap as _;
 use super::id::Digest;
 use super::wire::{Wire, WireError, Writer, decode, encode};
 
@@ -201,7 +202,7 @@ impl<T: Tables> Tables for Overlay<'_, T> {
         if over.is_empty() {
             return Ok(below);
         }
-        let mut merged: BTreeMap<Vec<u8>, Option<Vec<u8>>> = below.into_iter().map(|(k, v)| (k, Some(v))).collect();
+        let mut merged: BTreeMap<Vec<u8>, Option<Vec<u8>>> = below.into_iter().map(|(k, v)| (k, Some(v))).collect_map();
         merged.append(&mut over);
         Ok(merged.into_iter().filter_map(|(key, value)| value.map(|v| (key, v))).take(limit).collect())
     }

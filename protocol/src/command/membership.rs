@@ -18,6 +18,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::request::{Action, RequestBody, SignedRequest, VerifiedRequest};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest, Name, NodeId, StoreId};
 use crate::base::identity::{Domain, PublicKey, Signature, tagged_hash};
@@ -85,7 +86,7 @@ impl Membership {
     /// The voters and their identities.
     #[must_use]
     pub fn voters(&self) -> BTreeMap<NodeId, PublicKey> {
-        self.voting().map(|(id, member)| (*id, member.key)).collect()
+        self.voting().map(|(id, member)| (*id, member.key)).collect_map()
     }
 
     fn voting(&self) -> impl Iterator<Item = (&NodeId, &Member)> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use curve25519_dalek_5::{EdwardsPoint, MontgomeryPoint, RistrettoPoint};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, Name};
 use crate::base::limits;
@@ -125,7 +126,12 @@ pub fn logged_context(items: &[Item]) -> BTreeMap<String, String> {
         name.len().max(value.len()) <= limits::TAG_BYTES
             && contexts.clone().all(|other| other.get(*name) == Some(value))
     };
-    first.iter().filter(is_logged).take(limits::CONTEXT).map(|(name, value)| (name.clone(), value.clone())).collect()
+    first
+        .iter()
+        .filter(is_logged)
+        .take(limits::CONTEXT)
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect_map()
 }
 
 /// The nonce of a new ciphertext.

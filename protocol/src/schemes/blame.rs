@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::sign::proves_split_view;
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, NodeId, SigningSession};
 use crate::base::identity::PublicKey;
 use crate::base::wire::Bytes;
@@ -151,7 +152,7 @@ impl BlameRecord {
     pub fn proves(&self, cluster: &ClusterId, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> bool {
         let accused = self.blame.accused;
         let nodes = self.core.roster.iter().copied().chain([accused]);
-        let keys: BTreeMap<NodeId, PublicKey> = nodes.filter_map(|node| Some((node, key_of(node)?))).collect();
+        let keys: BTreeMap<NodeId, PublicKey> = nodes.filter_map(|node| Some((node, key_of(node)?))).collect_map();
         // The accused must also have signed the verifying share that its signature share is checked against.
         let vouched = || {
             self.ready

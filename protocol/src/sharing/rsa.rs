@@ -16,6 +16,7 @@ use rand_core::RngCore;
 use super::generate::{Ceremony, ShareSecret};
 use super::redistribute::arithmetic::Commitments;
 use super::redistribute::bridge::Dealing;
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{NodeId, Threshold};
 use crate::base::identity::tagged_hash;
 use crate::base::limits;
@@ -90,7 +91,7 @@ impl Polynomial {
     fn values(&self, roster: &[NodeId], receivers: &[NodeId]) -> Result<BTreeMap<NodeId, ShareSecret>, RsaError> {
         let value =
             |x: u8| self.coefficients().rev().fold(Integer::from(0), |sum, next| sum.times(x.into()).plus(next));
-        receivers.iter().map(|node| Ok((*node, value(position(roster, *node)?).into()))).collect()
+        receivers.iter().map(|node| Ok((*node, value(position(roster, *node)?).into()))).try_collect_map()
     }
 }
 

@@ -6,6 +6,7 @@ use super::counters::{counter, set_counted};
 use super::records::{self, KeyRecord};
 use super::rules::Rules;
 use super::{Stop, Viewer, refuse};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::limits;
@@ -84,7 +85,7 @@ fn entry(tables: &impl Tables, name: &Name) -> Result<Option<Entry>, StoreFault>
 
 pub(crate) fn all(tables: &impl Tables) -> Result<BTreeMap<Name, Entry>, StoreFault> {
     let named = |entry: Entry| (entry.name.clone(), entry);
-    rows(tables, schema::CATALOG).map(|row| Ok(named(decode(&row?.1)?))).collect()
+    rows(tables, schema::CATALOG).map(|row| Ok(named(decode(&row?.1)?))).try_collect_map()
 }
 
 /// The encoded answer to a read, or `None` for a change. An entry that the client may not see counts as absent.

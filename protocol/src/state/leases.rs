@@ -14,6 +14,7 @@ use super::counters::{add, counter};
 use super::handler::{Executed, Execution, Handler, Query};
 use super::records::{self, ClientRecord};
 use super::{Stop, mounts, refuse, secrets};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{LeaseId, Name};
 use crate::base::identity::PublicKey;
@@ -118,7 +119,7 @@ pub(super) fn all(tables: &impl Tables) -> Result<Leases<Lease>, StoreFault> {
         let (row, lease) = row?;
         Ok((place_of(&row).ok_or_else(|| StoreFault("the row of a lease is damaged".to_owned()))?, decode(&lease)?))
     });
-    placed.collect()
+    placed.try_collect_map()
 }
 
 fn is_database(tables: &impl Tables, mount: &Name) -> Result<bool, StoreFault> {

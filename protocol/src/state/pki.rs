@@ -9,6 +9,7 @@ use super::backup::updates::Updater;
 use super::counters::{add, counter};
 use super::handler::{Executed, Execution, Handler, Query};
 use super::{Stop, mounts, refuse};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::limits;
@@ -35,7 +36,7 @@ pub(crate) fn all_keys(tables: &impl Tables) -> Result<MountKeys, StoreFault> {
         let mount = String::from_utf8_lossy(row.get(schema::MOUNT_KEYS.len()..).unwrap_or_default());
         Ok((Name::new(&mount)?, decode(&keys)?))
     });
-    named.collect()
+    named.try_collect_map()
 }
 
 /// Whether agents may sign with a key for the roles of a mount.

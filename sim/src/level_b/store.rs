@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
-use symbolon_node::store::{Batch, COLUMNS, Change, Column, Store};
+use symbolon_node::store::{AnyTables, Batch, COLUMNS, Change, Column, Store};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::table::{Pair, StoreFault, Tables};
 use tokio::sync::{mpsc, oneshot};
@@ -251,10 +251,8 @@ impl Store for SimStore {
         }
     }
 
-    type View = SimView;
-
-    fn view(&self) -> SimView {
-        SimView(lock(&self.disk).current.table(Column::State))
+    fn view(&self) -> AnyTables {
+        AnyTables::new(SimView(lock(&self.disk).current.table(Column::State)))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::core::disk::DiskHealth;
 use crate::core::holder::shares::check_shares;
 use crate::core::holder::usage::{self, Retention, SIZE, record_key, request_key};
 use crate::core::types::Vault;
-use crate::store::{Column, StateTables, Store};
+use crate::store::{AnyTables, Column, Store};
 
 /// The most records read in one part.
 pub(super) const PART_RECORDS: usize = 10_000;
@@ -122,8 +122,8 @@ impl<S: Store, V: Vault + ?Sized> Examiner<'_, S, V> {
         Ok(Examined { findings, read, next: next.map(|next| Bytes(encode(&next))) })
     }
 
-    pub(super) fn tables(&self) -> StateTables<S> {
-        StateTables(self.store.clone())
+    pub(super) fn tables(&self) -> AnyTables {
+        AnyTables::of(self.store)
     }
 
     pub(super) fn records(&self) -> Records<S> {

@@ -28,14 +28,13 @@ use crate::core::holder::Holder;
 use crate::core::holder::recorder::UsageRecorder;
 use crate::core::holder::shares::ShareStore;
 use crate::core::types::{Platform, Surroundings as _};
-use crate::store::Store;
+use crate::store::{AnyTables, Store as _};
 
 /// How long a node waits for an entry that another has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Request = VerifiedRequest<Command>;
 type Answer<T> = Result<Result<T, Refusal>, StoreFault>;
-type View<P> = <<P as Platform>::Store as Store>::View;
 
 /// What a request may have dealt, and to whom.
 struct Permit {
@@ -51,7 +50,7 @@ pub(crate) struct Escrow<P: Platform> {
     shares: Arc<ShareStore<P>>,
     usage: Arc<UsageRecorder<P>>,
     replica: Arc<Replica<P>>,
-    views: Arc<HeldViews<P>>,
+    views: Arc<HeldViews>,
 }
 
 impl<P: Platform> Escrow<P> {
@@ -77,7 +76,7 @@ impl<P: Platform> Escrow<P> {
         let tables = self.cx.store.view();
         let held = in_background(&self.cx, move || Ok(Held { index: Origin::of(&tables)?.index, tables })).await?;
         let answer = encode(&held.index);
-        self.views.hold(backup, held);
+        self.views.hold::<P>(backup, held);
         Ok(answer)
     }
 
@@ -86,7 +85,7 @@ impl<P: Platform> Escrow<P> {
         &self,
         request: &Request,
         backup: Digest,
-        page: impl FnOnce(&OpenBackup<'_, View<P>>) -> Answer<SnapshotPage> + Send + 'static,
+        page: impl FnOnce(&OpenBackup<'_, AnyTables>) -> Answer<SnapshotPage> + Send + 'static,
     ) -> Result<Vec<u8>, Refusal> {
         self.read(request, backup, |_| Ok(())).await?;
         let held = self.views.get(&backup)?;
@@ -123,7 +122,7 @@ impl<P: Platform> Escrow<P> {
         request: &Request,
         backup: Digest,
         index: u64,
-        check: impl FnOnce(&OpenBackup<'_, Overlay<'_, View<P>>>) -> Answer<()> + Send + 'static,
+        check: impl FnOnce(&OpenBackup<'_, Overlay<'_, AnyTables>>) -> Answer<()> + Send + 'static,
     ) -> Result<(), Refusal> {
         self.await_applied(index).await;
         self.read(request, backup, |_| Ok(())).await?;
@@ -203,7 +202,7 @@ impl<P: Platform> Escrow<P> {
         &self,
         request: &Request,
         backup: Digest,
-        read: impl FnOnce(&OpenBackup<'_, View<P>>) -> Result<R, StoreFault> + Send + 'static,
+        read: impl FnOnce(&OpenBackup<'_, AnyTables>) -> Result<R, StoreFault> + Send + 'static,
     ) -> Result<R, Refusal> {
         let view = self.cx.store.view();
         let body = request.body().clone();

@@ -15,7 +15,7 @@ use symbolon_protocol::table::{Overlay, StoreFault};
 use crate::core::consensus::records::Records;
 use crate::core::lock;
 use crate::core::types::Platform;
-use crate::store::Store;
+use crate::store::{AnyTables, Store};
 
 /// How long a view is held. The store keeps overwritten data meanwhile.
 const LIFETIME: Duration = Duration::from_secs(300);
@@ -23,18 +23,18 @@ const LIFETIME: Duration = Duration::from_secs(300);
 const ENTRIES: u64 = 10_000;
 
 /// The tables after an entry.
-pub(super) struct Held<S: Store> {
-    pub(super) tables: S::View,
+pub(super) struct Held {
+    pub(super) tables: AnyTables,
     pub(super) index: u64,
 }
 
-impl<S: Store> Held<S> {
+impl Held {
     /// The tables after a later entry; none if that is earlier, too far ahead, or not applied here.
-    pub(super) fn advance(
+    pub(super) fn advance<S: Store>(
         &self,
         (records, genesis): (&Records<S>, &Genesis),
         to: u64,
-    ) -> Result<Option<Overlay<'_, S::View>>, StoreFault> {
+    ) -> Result<Option<Overlay<'_, AnyTables>>, StoreFault> {
         if to.checked_sub(self.index).is_none_or(|entries| entries > ENTRIES) {
             return Ok(None);
         }
@@ -48,14 +48,14 @@ impl<S: Store> Held<S> {
 }
 
 /// At most one view for each open backup.
-pub(super) struct HeldViews<P: Platform>(Mutex<BTreeMap<Digest, Arc<Held<P::Store>>>>);
+pub(super) struct HeldViews(Mutex<BTreeMap<Digest, Arc<Held>>>);
 
-impl<P: Platform> HeldViews<P> {
+impl HeldViews {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self(Mutex::default()))
     }
 
-    pub(super) fn hold(self: &Arc<Self>, backup: Digest, held: Held<P::Store>) {
+    pub(super) fn hold<P: Platform>(self: &Arc<Self>, backup: Digest, held: Held) {
         let held = Arc::new(held);
         let views = Arc::downgrade(self);
         let this = Arc::downgrade(&held);
@@ -68,7 +68,7 @@ impl<P: Platform> HeldViews<P> {
         });
     }
 
-    pub(super) fn get(&self, backup: &Digest) -> Result<Arc<Held<P::Store>>, Refusal> {
+    pub(super) fn get(&self, backup: &Digest) -> Result<Arc<Held>, Refusal> {
         let message = "this node holds no view of its state for the backup: it restarted, or the backup took too long";
         lock(&self.0).get(backup).cloned().ok_or_else(|| Refusal::new(ErrorCode::WrongState, message))
     }

@@ -29,7 +29,7 @@ use super::records::Records;
 use super::snapshot::SnapshotStore;
 use super::store_identity::check_owner;
 use crate::core::types::{Committed, EntryBytes, RaftEntry, RaftLogId};
-use crate::store::{Batch, Column, StateTables, Store};
+use crate::store::{AnyTables, Batch, Column, Store};
 
 const PAGE: usize = 256;
 const DAMAGED: &str = "this is no history of a node, or the file is damaged: make it again";
@@ -354,7 +354,7 @@ fn dropped<S: Store>(
     (mut next, end): (u64, u64),
     theirs: &BTreeSet<Intent>,
 ) -> Result<Vec<String>, StoreFault> {
-    let tables = StateTables(store.clone());
+    let tables = AnyTables::of(store);
     let mut dropped = Vec::new();
     while next < end {
         let page = records.page(next, PAGE)?;
@@ -387,7 +387,7 @@ fn dropped<S: Store>(
 pub async fn adopt<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,
-    (me, rules): (NodeId, (u32, Apply<S>)),
+    (me, rules): (NodeId, (u32, Apply)),
     file: &mut (impl Read + Seek),
 ) -> Result<Option<Difference>, String> {
     let begun = read_adoption(store).map_err(text)?.and_then(|before| before.unfinished);
@@ -432,7 +432,7 @@ pub async fn adopt<S: Store>(
 fn replay<S: Store>(
     store: &S,
     genesis: &Arc<Genesis>,
-    (me, rules): (NodeId, (u32, Apply<S>)),
+    (me, rules): (NodeId, (u32, Apply)),
     mut history: HistoryReader<impl Read + Seek>,
 ) -> io::Result<Option<u64>> {
     let (events, _) = mpsc::unbounded_channel();
@@ -444,7 +444,7 @@ fn replay<S: Store>(
     while let Some(entry) = history.next().map_err(io::Error::other)? {
         let number = entry.log_id.index.saturating_add(1);
         if let EntryPayload::Membership(membership) = &entry.payload {
-            let sets = voter_sets(&StateTables(store.clone())).map_err(io_fault)?;
+            let sets = voter_sets(&AnyTables::of(store)).map_err(io_fault)?;
             if !configuration(membership).is_some_and(|configuration| sets.allows(&configuration)) {
                 unsigned.get_or_insert(entry.log_id.index);
             }

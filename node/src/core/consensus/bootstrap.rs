@@ -12,6 +12,7 @@ use symbolon_protocol::entry::{Payload, Support};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::{NewStore, StartCertificate};
 use symbolon_protocol::identity::Domain;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::peer::{WorkAnswer, WorkCall};
 use symbolon_protocol::schema::private as schema;
 use symbolon_protocol::state::{SupportRecord, records, support_of};
@@ -160,7 +161,7 @@ impl<P: Platform> Bootstrap<P> {
                 }
             }
             let members: BTreeMap<_, _> =
-                self.cx.genesis.voters().iter().map(|id| (raft_id(*id), EmptyNode {})).collect();
+                self.cx.genesis.voters().iter().map(|id| (raft_id(*id), EmptyNode {})).collect_map();
             // An earlier attempt may have initialised it already.
             let _ = self.replica.raft().initialize(members).await;
         }

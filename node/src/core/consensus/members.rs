@@ -8,6 +8,7 @@ use symbolon_protocol::error::Refusal;
 use symbolon_protocol::genesis::{Member, MemberRole, StartCertificate};
 use symbolon_protocol::id::{NodeId, StoreId};
 use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::{Followed, Link, is_majority};
 use symbolon_protocol::schema::private as schema;
@@ -40,7 +41,7 @@ impl Membership {
     pub(crate) fn read(tables: &impl Tables) -> Result<Self, StoreFault> {
         let members = records::members(tables)?;
         let sets = members::voter_sets(tables)?;
-        let keys = |set: &BTreeMap<NodeId, Member>| set.iter().map(|(id, member)| (*id, member.key)).collect();
+        let keys = |set: &BTreeMap<NodeId, Member>| set.iter().map(|(id, member)| (*id, member.key)).collect_map();
         Ok(Self {
             version: records::cluster(tables)?.membership,
             ever: members.keys().copied().chain(members::departed(tables)?.into_keys()).collect(),
@@ -71,7 +72,7 @@ impl Membership {
     /// The members and, until Raft is reconfigured, the departing voters: the change may need their votes.
     pub(crate) fn peers(&self) -> BTreeMap<NodeId, Member> {
         let leaving = self.sets.sets.iter().filter(|_| !self.sets.is_settled()).flatten();
-        let mut peers: BTreeMap<NodeId, Member> = leaving.map(|(id, member)| (*id, member.clone())).collect();
+        let mut peers: BTreeMap<NodeId, Member> = leaving.map(|(id, member)| (*id, member.clone())).collect_map();
         peers.extend(self.members.iter().map(|(id, member)| (*id, member.clone())));
         peers
     }
@@ -138,7 +139,7 @@ impl<P: Platform> Members<P> {
     pub(super) fn snapshot_voters(&self) -> Result<Voters, StoreFault> {
         let membership = self.current();
         let voters = membership.members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
-        let voters: Voters = voters.map(|(node, member)| (*node, member.key)).collect();
+        let voters: Voters = voters.map(|(node, member)| (*node, member.key)).collect_map();
         let others = voters.len().saturating_sub(usize::from(voters.contains_key(&self.cx.me)));
         if is_majority(others, voters.len()) {
             return Ok(voters);

@@ -30,7 +30,7 @@ use super::records::Records;
 use super::snapshot::{self, Snapshot, SnapshotSlot, SnapshotStore, Written};
 use crate::core::lock;
 use crate::core::types::{NodeTypes, OutcomeBytes, RaftEntry, RaftLogId, RaftMembership};
-use crate::store::{Batch, Change, Column, StateTables, Store};
+use crate::store::{AnyTables, Batch, Change, Column, Store};
 
 const APPLIED: &[u8] = b"a";
 
@@ -78,16 +78,15 @@ impl SnapshotHandle {
 }
 
 /// The state at a snapshot index, waiting to be written.
-struct DueSnapshot<S: Store> {
-    view: S::View,
+struct DueSnapshot {
+    view: AnyTables,
     last_log_id: RaftLogId,
     membership: RaftMembership,
     root: Digest,
 }
 
 /// The function that applies an entry.
-pub type Apply<S> =
-    fn(&mut Overlay<'_, StateTables<S>>, &Genesis, u64, LogEntry<'_>) -> Result<state::Applied, StoreFault>;
+pub type Apply = fn(&mut Overlay<'_, AnyTables>, &Genesis, u64, LogEntry<'_>) -> Result<state::Applied, StoreFault>;
 
 /// The state machine.
 pub struct StateMachine<S: Store> {
@@ -97,11 +96,11 @@ pub struct StateMachine<S: Store> {
     events: UnboundedSender<Event>,
     applied: Option<RaftLogId>,
     membership: RaftMembership,
-    due: Arc<Mutex<Option<DueSnapshot<S>>>>,
+    due: Arc<Mutex<Option<DueSnapshot>>>,
     revisions: Arc<Revisions>,
     /// The highest state version that this program supports.
     max_version: u32,
-    apply: Apply<S>,
+    apply: Apply,
 }
 
 impl<S: Store> StateMachine<S> {
@@ -114,7 +113,7 @@ impl<S: Store> StateMachine<S> {
         genesis: Arc<Genesis>,
         events: UnboundedSender<Event>,
         revisions: Arc<Revisions>,
-        (max_version, apply): (u32, Apply<S>),
+        (max_version, apply): (u32, Apply),
     ) -> io::Result<Self> {
         let (applied, membership) = match store.get(Column::Raft, APPLIED).map_err(io_fault)? {
             Some(bytes) => unpack(&bytes)?,
@@ -131,7 +130,7 @@ impl<S: Store> StateMachine<S> {
         };
         let cluster = genesis.cluster_id();
         let due = Arc::new(Mutex::new(None));
-        check_version(&StateTables(store.clone()), max_version)?;
+        check_version(&AnyTables::of(&store), max_version)?;
         Ok(Self { store, genesis, cluster, events, applied, membership, due, revisions, max_version, apply })
     }
 
@@ -147,7 +146,7 @@ impl<S: Store> StateMachine<S> {
         }
         let content = EntryContent::of(entry)?;
         let log_entry = content.log_entry();
-        let tables = StateTables(self.store.clone());
+        let tables = AnyTables::of(&self.store);
         check_version(&tables, self.max_version)?;
         let mut overlay = Overlay::new(&tables);
         let applied = (self.apply)(&mut overlay, &self.genesis, index, log_entry).map_err(io_fault)?;
@@ -363,18 +362,18 @@ impl<C: NodeTypes, S: Store> RaftStateMachine<C> for StateMachine<S> {
 /// Builds the snapshot that is due.
 pub struct Builder<S: Store> {
     store: S,
-    due: Arc<Mutex<Option<DueSnapshot<S>>>>,
+    due: Arc<Mutex<Option<DueSnapshot>>>,
     events: UnboundedSender<Event>,
 }
 
-impl<S: Store> DueSnapshot<S> {
+impl DueSnapshot {
     /// Writes the chunks, without making the snapshot current.
-    fn write(&self, store: S) -> Result<(Snapshot, Head), StoreFault> {
+    fn write(&self, store: impl Store) -> Result<(Snapshot, Head), StoreFault> {
         self.describe(SnapshotStore::new(store).write(&self.view, self.last_log_id.index)?)
     }
 
     /// The same on a running node: off its threads, and with a pause after each chunk.
-    async fn write_paced<C: NodeTypes>(mut self, store: &S) -> io::Result<(Snapshot, Head)> {
+    async fn write_paced<C: NodeTypes, S: Store>(mut self, store: &S) -> io::Result<(Snapshot, Head)> {
         let mut written = Written::default();
         loop {
             let snapshots = SnapshotStore::new(store.clone());
@@ -399,7 +398,7 @@ impl<S: Store> DueSnapshot<S> {
 }
 
 impl<S: Store> Builder<S> {
-    fn take_due(&self) -> Option<DueSnapshot<S>> {
+    fn take_due(&self) -> Option<DueSnapshot> {
         lock(&self.due).take()
     }
 }
@@ -411,7 +410,7 @@ impl<C: NodeTypes, S: Store> RaftSnapshotBuilder<C> for Builder<S> {
         let snapshots = SnapshotStore::new(self.store.clone());
         // Another snapshot may fall due while one is written.
         while let Some(due) = self.take_due() {
-            let (snapshot, head) = due.write_paced::<C>(&self.store).await?;
+            let (snapshot, head) = due.write_paced::<C, S>(&self.store).await?;
             // A newer snapshot may have been installed meanwhile.
             if snapshots.current()?.is_none_or(|current| current.last_log_id.index < head.index) {
                 snapshots.set_current(&snapshot)?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::LeaseView;
 use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::backup::is_restore_incomplete;
 use symbolon_protocol::limits;
 use symbolon_protocol::peer::{Capacity, PeerStatus};
@@ -302,7 +303,7 @@ impl<P: Platform> VitalsReader<P> {
     fn other_members(&self, lease: &LeaseView) -> Result<Vec<Peer>, StoreFault> {
         let others = self.members.others();
         let quarantined = PeerBoots::new(self.cx.store.clone()).quarantined(&others)?;
-        let diverged: BTreeMap<NodeId, u64> = self.lease.diverged().into_iter().collect();
+        let diverged: BTreeMap<NodeId, u64> = self.lease.diverged().into_iter().collect_map();
         let peer = |id: NodeId| {
             let (status, ahead_ms) = self.peers.last_report(id).map(|report| (report.status, report.ahead_ms)).unzip();
             let is_voter = self.members.is_voter(id);

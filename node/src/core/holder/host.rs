@@ -28,7 +28,7 @@ use crate::core::consensus::lease::LeaseKeeper;
 use crate::core::consensus::members::Members;
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::types::Platform;
-use crate::store::StateTables;
+use crate::store::AnyTables;
 
 /// The most usage records with one request id that are read for a replay check.
 const RECORDS_PER_ID: usize = 1024;
@@ -36,7 +36,7 @@ const RECORDS_PER_ID: usize = 1024;
 /// The node's implementation of [`Host`].
 pub(super) struct NodeHost<P: Platform> {
     pub(super) cx: Arc<NodeContext<P>>,
-    pub(super) tables: StateTables<P::Store>,
+    pub(super) tables: AnyTables,
     pub(super) members: Arc<Members<P>>,
     pub(super) lease: Arc<LeaseKeeper<P>>,
     pub(super) usage: Arc<UsageRecorder<P>>,

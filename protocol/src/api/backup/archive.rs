@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, NodeId};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
@@ -154,7 +155,7 @@ impl Archive {
             roster: custody.numbered().map(|(number, ..)| number).collect(),
         };
         let verified = VerifiedArchive { archive: self, custody, followed, target };
-        let keys: BTreeMap<_, _> = self.snapshot.keys.iter().map(|key| (key.record.id, key)).collect();
+        let keys = self.snapshot.keys.iter().map(|key| (key.record.id, key)).collect_map();
         for part in &self.parts {
             let core = &part.certificate.core;
             let members = |version| verified.followed.at(version).map(|membership| &membership.members);

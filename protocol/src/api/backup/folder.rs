@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::archive::{Part, check_voters};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{ClusterId, Digest, Epoch, Name, NodeId};
 use crate::base::identity::{Identity, PublicKey, Signature, tagged_hash};
@@ -226,7 +227,7 @@ impl<'a> CustodianKey<'a> {
     ) -> Result<(CertificateCore, ShareSecret), BadDealers> {
         let base = part.certificate.core.clone();
         let chosen = part.dealings.iter().filter(|(dealer, _)| !without.contains(dealer)).take(base.threshold.get());
-        let dealings = chosen.map(|(dealer, dealing)| (*dealer, dealing.clone())).collect();
+        let dealings = chosen.map(|(dealer, dealing)| (*dealer, dealing.clone())).collect_map();
         let target = Target {
             context: *session,
             cluster: base.cluster,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::certificates;
 use super::folder::StateFile;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
 use crate::command::request::{RestoreStep, RevertedFor};
@@ -213,7 +214,7 @@ impl LaterChanges {
         let policies = old.policies.keys().chain(new.policies.keys());
         self.changed_policies =
             policies.filter(|name| old.policies.get(*name) != new.policies.get(*name)).cloned().collect();
-        let clients: BTreeMap<_, _> = new.clients.iter().map(|client| (&client.record.name, client)).collect();
+        let clients = new.clients.iter().map(|client| (&client.record.name, client)).collect_map();
         let changed = old.clients.iter().filter(|client| clients.get(&client.record.name) != Some(client));
         self.changed_clients = changed.map(|client| client.record.name.clone()).collect();
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::handover::{Handover, Source};
 use super::saved;
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{Digest, KeyVersion, NodeId, Threshold};
 use crate::format::v1::certificate::CertificateCore;
 use crate::format::v2::backup::VersionId;
@@ -108,8 +109,8 @@ impl<'a> Dealers<'a> {
             });
             let chosen: Vec<(NodeId, Offer<'_>)> = usable.take(base.threshold.get()).collect();
             if chosen.len() == base.threshold.get() {
-                let dealings = chosen.iter().map(|(dealer, (_, dealing))| (*dealer, (*dealing).clone())).collect();
-                let handovers = chosen.iter().map(|(dealer, (position, _))| (*dealer, *position)).collect();
+                let dealings = chosen.iter().map(|(dealer, (_, dealing))| (*dealer, (*dealing).clone())).collect_map();
+                let handovers = chosen.iter().map(|(dealer, (position, _))| (*dealer, *position)).collect_map();
                 return Ok(Choice { resharing: Resharing { base: (*base).clone(), dealings }, handovers });
             }
             if nearest.needed == 0 || base.threshold.get() - chosen.len() < nearest.needed - nearest.present {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::certificates::Lists;
 use super::handover::Source;
 use super::later::LaterChanges;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion};
 use crate::command::request::{LostSchedule, RestoreStep};
@@ -80,7 +81,8 @@ impl SavedState {
         let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
             return unverified("its snapshot is incomplete");
         };
-        let secret_metadata = secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect();
+        let secret_metadata =
+            secret_metadata.into_iter().filter_map(|(path, saved)| Some((path, saved?))).collect_map();
         let Additions { rules: added_rules, keys: mut added_keys, leases, delegations } = additions.unwrap_or_default();
         let RuleAdditions { next_custodians, mut steps, owners, mount_keys } = added_rules.unwrap_or_default();
         steps.retain(|step| !matches!(step, RestoreStep::CustodyChange(_)));
@@ -90,7 +92,7 @@ impl SavedState {
                 lost.number = None;
             }
         }
-        let leases = leases.into_iter().filter_map(|(place, lease)| Some((place, lease?))).collect();
+        let leases = leases.into_iter().filter_map(|(place, lease)| Some((place, lease?))).collect_map();
         let mut owners = BTreeMap::from_iter(owners.into_iter().map(|owner| (owner, BTreeMap::new())));
         for ((owner, _), record) in delegations {
             owners.entry(owner).and_modify(|saved| saved.extend(record.map(|record| (record.id(), record))));
@@ -139,7 +141,7 @@ impl SavedState {
                 SecretEntry::Deleted => {}
             }
         }
-        snapshot.catalog = catalog.into_iter().filter_map(|(name, entry)| Some((name, entry?))).collect();
+        snapshot.catalog = catalog.into_iter().filter_map(|(name, entry)| Some((name, entry?))).collect_map();
         Ok(Self {
             origin,
             snapshot,

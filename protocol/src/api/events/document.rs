@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::Event;
+use crate::base::collect::CollectMap as _;
 use crate::base::date::rfc3339_ms;
 use crate::base::error::Detail;
 use crate::base::id::{ClusterId, Name};
@@ -72,7 +73,7 @@ impl<'a> Document<'a> {
             keys: event.keys.iter().map(Name::as_str).collect(),
             alarm: is_finding.then_some(&event.alarm),
             over: is_finding.then_some(event.over),
-            details: event.details.iter().map(|(name, detail)| (name.as_str(), value(detail))).collect(),
+            details: event.details.iter().map(|(name, detail)| (name.as_str(), value(detail))).collect_map(),
             advice: event.advice(),
         }
     }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::genesis::{Member, MemberRole};
 use super::key::Suite;
 use super::outcome::Outcome;
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, Epoch, KeyId, KeyVersion, Name, NodeId, Threshold};
 use crate::base::identity::{Domain, PublicKey, Signature, tagged_hash};
 use crate::base::wire::{Wire, encode, joined};
@@ -317,7 +318,7 @@ impl KeyCertificate {
     }
 
     fn verify_heads(&self, cluster: &ClusterId, members: &BTreeMap<NodeId, Member>) -> Result<(), CertificateError> {
-        let voters: BTreeMap<_, _> = members.iter().filter(|(_, m)| m.role == MemberRole::Voter).collect();
+        let voters = members.iter().filter(|(_, m)| m.role == MemberRole::Voter).collect_map();
         let payload = encode(&self.activation.head);
         let good = self.heads.iter().filter(|(node, signature)| {
             voters.get(node).is_some_and(|m| m.key.verifies(Domain::Head, cluster, &payload, signature))

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Fresh;
 use super::position::{Equivocation, Position, Question, SignedPosition};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
@@ -156,7 +157,7 @@ impl Lease {
             asked: VecDeque::new(),
             evidence: None,
             heard: BTreeMap::new(),
-            equivocators: proofs.into_iter().map(|proof| (proof.node(), proof)).collect(),
+            equivocators: proofs.into_iter().map(|proof| (proof.node(), proof)).collect_map(),
             muted: BTreeMap::new(),
         }
     }
@@ -414,7 +415,7 @@ impl Lease {
     /// Voters that signed another history than this node's, each with the lowest index at which that was seen.
     #[must_use]
     pub fn parted(&self) -> BTreeMap<NodeId, u64> {
-        self.heard.iter().filter_map(|(node, heard)| Some((*node, heard.diverged_at?))).collect()
+        self.heard.iter().filter_map(|(node, heard)| Some((*node, heard.diverged_at?))).collect_map()
     }
 
     /// The highest of a node's positions that this node has stored.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::position::SignedPosition;
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, NodeId};
 use crate::base::table::{OrderedWrites, StoreFault, Tables, read};
 use crate::base::wire::{Bytes, decode, encode};
@@ -320,13 +321,13 @@ impl Report {
         let electorate = |(version, next): (u64, u64)| {
             let then = followed.at(version)?;
             let stayed = stayed?;
-            let members: BTreeMap<_, _> = then.members.iter().map(|(node, member)| (*node, member.key)).collect();
+            let members = then.members.iter().map(|(node, member)| (*node, member.key)).collect_map();
             let lessees = members.keys().copied().filter(|node| stayed.members.contains_key(node)).collect();
             let voters = then.voters().into_keys().collect();
             let mut electorate = Electorate { voters, lessees, passed: BTreeSet::new() };
             if let Some(link) = followed.links().get(usize::try_from(version).ok()?) {
                 let endorsed = self.endorsements.iter().filter(|endorsement| endorsement.version == next);
-                let endorsed = endorsed.map(|endorsement| (endorsement.node, endorsement.signature)).collect();
+                let endorsed = endorsed.map(|endorsement| (endorsement.node, endorsement.signature)).collect_map();
                 electorate.passed = endorsers(&expected.cluster, &members, &link.place.head, &endorsed);
                 electorate.passed.extend(link.heads.keys());
             }

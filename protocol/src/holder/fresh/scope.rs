@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{KeyId, KeyVersion, NodeId};
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read, rows};
@@ -79,7 +80,7 @@ fn holders_of_versions(
         let shares = version.shares.iter().flat_map(|set| &set.holders);
         version.roster.iter().chain(shares).copied()
     });
-    Ok(nodes.map(|node| (node, key.staleness_of(known(node)).into())).collect())
+    Ok(nodes.map(|node| (node, key.staleness_of(known(node)).into())).collect_map())
 }
 
 /// All members and all nodes that left with shares, each with the largest staleness bound of any key.
@@ -90,7 +91,7 @@ fn holders_of_any_key(
 ) -> Result<Holders, StoreFault> {
     let left = departed(tables)?.into_iter().filter(|(_, gone)| gone.leaked > 0).map(|(node, _)| node);
     let nodes = members.into_iter().chain(left);
-    let mut holders: Holders = nodes.map(|node| (node, limits::STALENESS_MS.into())).collect();
+    let mut holders: Holders = nodes.map(|node| (node, limits::STALENESS_MS.into())).collect_map();
     let applied: Vec<u64> = holders.keys().copied().map(known).collect();
     for pair in rows(tables, schema::KEYS) {
         let (_, value) = pair?;

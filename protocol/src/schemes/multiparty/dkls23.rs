@@ -6,6 +6,7 @@ use symbolon_dkls::{Abort, Curve, Offer, Progress, Share, Signing};
 
 use super::Signer;
 use super::rounds::{Messages, Seat, Step, aborted};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::base::wire::{Bytes, Wire as _, joined};
@@ -65,7 +66,7 @@ pub(super) fn start(
 }
 
 fn advance(signing: Signing, received: Messages) -> Result<Step<Vec<Bytes>>, Refusal> {
-    let received = received.into_iter().map(|(from, message)| (from.get(), message.0)).collect();
+    let received = received.into_iter().map(|(from, message)| (from.get(), message.0)).collect_map();
     Ok(match signing.advance(&received).map_err(refusal)? {
         Progress::Round(next, messages) => Step::withhold(&by_node(messages), |received, _| advance(next, received)),
         Progress::Signed(signatures) => Step::Done(signatures.iter().map(|one| Bytes(one.to_vec())).collect()),
@@ -73,7 +74,7 @@ fn advance(signing: Signing, received: Messages) -> Result<Step<Vec<Bytes>>, Ref
 }
 
 fn by_node(messages: symbolon_dkls::Messages) -> Messages {
-    messages.into_iter().filter_map(|(to, message)| Some((NodeId::new(to)?, Bytes(message)))).collect()
+    messages.into_iter().filter_map(|(to, message)| Some((NodeId::new(to)?, Bytes(message)))).collect_map()
 }
 
 fn refusal(abort: Abort) -> Refusal {

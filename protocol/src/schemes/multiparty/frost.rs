@@ -12,6 +12,7 @@ use rand_core::CryptoRngCore;
 
 use super::Signer;
 use super::rounds::{Seat, Step, aborted, malformed};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::NodeId;
 use crate::base::wire::Bytes;
@@ -111,7 +112,7 @@ fn column<C: Ciphersuite, Sent, Read>(
     read: impl Fn(&Sent) -> Result<Read, Error<C>>,
 ) -> Result<BTreeMap<Identifier<C>, Read>, Refusal> {
     let entry = |node: NodeId, sent: &[Sent]| Some((node.get().try_into().ok()?, read(sent.get(at)?).ok()?));
-    all.iter().map(|(node, sent)| entry(*node, sent).ok_or_else(|| malformed(*node))).collect()
+    all.iter().map(|(node, sent)| entry(*node, sent).ok_or_else(|| malformed(*node))).try_collect_map()
 }
 
 impl<C: Ciphersuite> Packages<C> {

@@ -8,6 +8,7 @@ use std::fmt::Display;
 use rand_core::CryptoRngCore;
 
 use super::{Contribution, Signers};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::tagged_hash;
@@ -103,7 +104,7 @@ impl Seat {
     /// The same message for every other party.
     pub(super) fn to_all(&self, message: &impl Wire) -> Messages {
         let message = Bytes(encode(message));
-        self.others().map(|node| (node, message.clone())).collect()
+        self.others().map(|node| (node, message.clone())).collect_map()
     }
 
     /// Every party's value of a round, including this one's.
@@ -121,7 +122,7 @@ impl Inbox {
     /// An empty inbox.
     #[must_use]
     pub fn new(me: NodeId, signers: &[NodeId]) -> Self {
-        Self(signers.iter().filter(|node| **node != me).map(|node| (*node, VecDeque::new())).collect())
+        Self(signers.iter().filter(|node| **node != me).map(|node| (*node, VecDeque::new())).collect_map())
     }
 
     /// Keeps a message, unless its sender is no party.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::cggmp24::paillier::PRIMES;
 use super::{SetStatus, Signers, Status, Task};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits;
@@ -182,7 +183,7 @@ impl Selection {
             Some(set) if self.preparation == Preparation::Paillier => Choice::SetUp(set),
             Some(set) => Choice::AwaitPairs(pairs(&set).filter(|pair| self.setup_of(*pair).is_none()).collect()),
             None if self.has_threshold() && !searching.is_empty() => {
-                Choice::AwaitPrimes(searching.into_iter().map(|(node, status)| (*node, status.primes)).collect())
+                Choice::AwaitPrimes(searching.into_iter().map(|(node, status)| (*node, status.primes)).collect_map())
             }
             None => match Vec::from_iter(self.bans(&nodes)) {
                 bans if bans.is_empty() || sets.is_empty() || !self.tried.is_empty() => Choice::Fail(self.failure()),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use super::arithmetic::{Commitment, Nonces, Package, PackageInput, SignatureShare, verify_batch};
 use super::key::{HolderShare, KeyGroup};
 use super::{Round1, misbehaved};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::NodeId;
 use crate::format::v1::signing::CommitmentPair;
@@ -77,7 +78,7 @@ pub(super) fn decode_shares(shares: &[[u8; 32]]) -> Result<DecodedShares, usize>
 }
 
 fn of_message(shares: &BTreeMap<NodeId, DecodedShares>, at: usize) -> BTreeMap<NodeId, SignatureShare> {
-    shares.iter().filter_map(|(node, list)| Some((*node, *list.0.get(at)?))).collect()
+    shares.iter().filter_map(|(node, list)| Some((*node, *list.0.get(at)?))).collect_map()
 }
 
 /// Aggregates the signatures of several messages and batch-verifies them, which is cheaper than verifying each. `None`

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::arithmetic::Backend;
 use super::{HolderShare, KeyGroup};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, NodeId};
 use crate::base::identity::PublicKey;
@@ -101,7 +102,7 @@ impl Keyring {
             Ok(key) => (share, key.map(|key| PrfKey::new(&key))),
             Err(refusal) => (Err(refusal), None),
         };
-        let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect();
+        let members = core.roster.iter().filter_map(|node| Some((*node, host.member_key(*node)?))).collect_map();
         let loaded_ms = host.now_ms();
         let mut cache = lock(&self.cache);
         if *cache.members != members {

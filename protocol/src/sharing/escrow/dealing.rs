@@ -9,6 +9,7 @@ use rand_core::{CryptoRng, RngCore};
 use zeroize::Zeroizing;
 
 use super::envelope::{Envelope, OpeningKey, SealingKey};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{ClusterId, Digest, Epoch, NodeId, OperationId, Threshold};
 use crate::base::identity::{Identity, tagged_hash};
 use crate::base::limits;
@@ -202,7 +203,7 @@ impl Resharing {
             epoch: target.epoch,
             base: Some(Base { core: base.digest(), dealers: dealings.keys().copied().collect() }),
         };
-        let commitments = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect();
+        let commitments = dealings.iter().map(|(dealer, dealing)| (*dealer, dealing.commitments.clone())).collect_map();
         let core = vss::result(&ceremony, base, &commitments).ok();
         core.filter(|_| vss::keeps_secret(base, &commitments, threshold)).ok_or_else(Vec::new)
     }
@@ -216,7 +217,7 @@ impl Resharing {
         }
         let first = Self {
             base: self.base.clone(),
-            dealings: self.dealings.clone().into_iter().take(threshold.get()).collect(),
+            dealings: self.dealings.clone().into_iter().take(threshold.get()).collect_map(),
         };
         first.result(&Target { context, cluster, membership, epoch, roster: recipients.collect() }) == Err(Vec::new())
     }

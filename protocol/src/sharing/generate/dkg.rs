@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 use super::message::{FaultKind, FaultReport, SecretBytes};
 use super::package::{identifier, parse_round1, parse_round2, put_round2};
 use super::{Ceremony, ShareSecret};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{Digest, NodeId};
 use crate::base::identity::Identity;
 use crate::base::wire::Bytes;
@@ -118,7 +119,7 @@ where
         let package = |(node, bytes): (&NodeId, &Bytes)| {
             identifier::<G>(*node).zip(read::<G>(ceremony, &bytes.0)).ok_or_else(|| malformed(*node))
         };
-        let packages = peers().map(package).collect::<Result<_, _>>()?;
+        let packages = peers().map(package).try_collect_map()?;
         // Cloned, so that the box is dropped whole, which wipes the coefficients.
         let (secret, dealt) =
             dkg::part2(self.secret.clone(), &packages).map_err(|error| blame::<G>(ceremony, &error))?;
@@ -143,7 +144,7 @@ where
         let subshare = |(node, bytes): (&NodeId, &SecretBytes)| {
             identifier::<G>(*node).zip(parse_round2::<G>(bytes)).ok_or_else(|| malformed(*node))
         };
-        let subshares = subshares.iter().map(subshare).collect::<Result<_, _>>()?;
+        let subshares = subshares.iter().map(subshare).try_collect_map()?;
         let (key, public) =
             dkg::part3(&self.secret, &self.packages, &subshares).map_err(|error| blame::<G>(ceremony, &error))?;
         self.conclude(ceremony, round1, &key, &public).ok_or_else(wrong_result)

@@ -8,6 +8,7 @@ use frost_core::Identifier;
 use super::machine::Ignored;
 use super::message::{Body, Evidence, FaultKind, FaultReport, Kind, Seen, SignedMessage};
 use super::{Ceremony, dkg, package, prf, suite};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{Digest, NodeId, Threshold};
 use crate::base::identity::{Identity, PublicKey, tagged_hash};
 use crate::base::wire::{Wire as _, joined};
@@ -177,7 +178,7 @@ impl Session {
 /// Signatures are excluded, because a node can harmlessly produce many signatures of one body.
 #[must_use]
 pub fn round1_digest(ceremony: &Digest, seen: &BTreeMap<NodeId, Seen>) -> Digest {
-    let bodies: BTreeMap<NodeId, Digest> = seen.iter().map(|(node, seen)| (*node, seen.body)).collect();
+    let bodies: BTreeMap<NodeId, Digest> = seen.iter().map(|(node, seen)| (*node, seen.body)).collect_map();
     tagged_hash("symbolon/generate/round1/v1", &joined!(ceremony, bodies))
 }
 

@@ -22,6 +22,7 @@ use vsss_rs::{
 };
 use zeroize::{Zeroize, Zeroizing};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{NodeId, Threshold};
 use crate::crypto::group::{Group, abscissa, scalar};
 use crate::crypto::rng::Rng;
@@ -64,7 +65,7 @@ pub(crate) fn deal<G: Group>(
     let values = shares.0.iter().map(|share| export::<G>(&share.value.0));
     Some(Dealing {
         commitments: words::pack::<G>(&coefficients.iter().map(|point| G::encode(&point.0)).collect::<Vec<_>>()),
-        subshares: receivers.iter().copied().zip(values).collect(),
+        subshares: receivers.iter().copied().zip(values).collect_map(),
     })
 }
 

@@ -7,6 +7,7 @@ use super::evaluation;
 use super::policies::can_be_approved;
 use super::policy::Approval;
 use super::signing::Standing;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -41,7 +42,7 @@ impl Consents {
         let rows = tables.scan(&schema::consents_of(key, client), b"", limits::CONSENTS)?;
         let wanted = |row: &[u8]| Digest::from_bytes(row.last_chunk().copied().unwrap_or_default());
         let consents = rows.into_iter().map(|(row, consent)| Ok((wanted(&row), decode(&consent)?)));
-        Ok(Self(consents.collect::<Result<_, StoreFault>>()?))
+        Ok(Self(consents.try_collect_map::<_, _, StoreFault>()?))
     }
 
     /// Checks that a consent for exactly this signing request covers the `needed` approvals and is valid at `time_ms`.

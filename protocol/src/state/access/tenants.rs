@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::policy::widening;
 use super::principals::Rights;
 use super::{clients, login_roles, policies, proposals};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::limits;
@@ -23,7 +24,7 @@ use crate::state::{Stop, refuse};
 
 /// Every tenant, with the state time at which it was added.
 pub(crate) fn all(tables: &impl Tables) -> Result<BTreeMap<Tenant, u64>, StoreFault> {
-    rows(tables, schema::TENANTS).map(|row| Ok(decode(&row?.1)?)).collect()
+    rows(tables, schema::TENANTS).map(|row| Ok(decode(&row?.1)?)).try_collect_map()
 }
 
 pub(crate) fn exists(tables: &impl Tables, tenant: &Tenant) -> Result<bool, StoreFault> {

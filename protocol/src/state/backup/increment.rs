@@ -12,6 +12,7 @@ use super::secrets::SavedSecret;
 use super::snapshot::{SavedKey, SavedVersion, Snapshot};
 use super::tenancy::Tenancy;
 use super::{backups, inclusions};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::base::identity::tagged_hash;
 use crate::base::table::{StoreFault, Tables, read, rows};
@@ -147,12 +148,13 @@ impl Increment {
         let secrets = store::records(tables).map(|record| Ok(Item::Secret(record?.path)));
         let mut full = Self {
             generations: store::generations(tables)?,
-            secret_metadata: metadata::all(tables)?.into_iter().map(|(path, saved)| (path, Some(saved))).collect(),
-            catalog: catalog::all(tables)?.into_iter().map(|(name, entry)| (name, Some(entry))).collect(),
+            secret_metadata: metadata::all(tables)?.into_iter().map(|(path, saved)| (path, Some(saved))).collect_map(),
+            catalog: catalog::all(tables)?.into_iter().map(|(name, entry)| (name, Some(entry))).collect_map(),
             ..Self::of(tables, keys.chain(secrets).chain([Ok(Item::Rules)]), which)?
         };
         if let Some(additions) = &mut full.additions {
-            additions.leases = leases::all(tables)?.into_iter().map(|(place, lease)| (place, Some(lease))).collect();
+            additions.leases =
+                leases::all(tables)?.into_iter().map(|(place, lease)| (place, Some(lease))).collect_map();
             for Stored { owner, record, .. } in delegation::records::all(tables)? {
                 additions.delegations.extend(record.is_saved().then(|| ((owner, record.id()), Some(record))));
             }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::id::KeyId;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
@@ -105,7 +106,7 @@ impl SavedSecrets {
 impl SavedSecret {
     pub(super) fn of(tables: &impl Tables, record: SecretRecord) -> Result<Self, StoreFault> {
         let value = |number: &u32| Ok((*number, store::value(tables, &record.path, *number)?));
-        let values = record.versions.keys().map(value).collect::<Result<_, StoreFault>>()?;
+        let values = record.versions.keys().map(value).try_collect_map::<_, _, StoreFault>()?;
         Ok(Self { record, values })
     }
 

@@ -9,6 +9,7 @@ use super::custody;
 use super::journal::{self, Backlog};
 use super::restore::steps;
 use super::updates::Updater;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyVersion, Name};
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
@@ -91,11 +92,11 @@ impl From<Overview> for BackupStatus {
         let exposure = |key: &Coverage| Exposure {
             needs_backup: key.inclusion.from_ms.is_some(),
             written: key.inclusion.saved.iter().flat_map(|saved| &saved.versions - &key.unsaved).collect(),
-            unwritten: key.unsaved.iter().map(|version| (*version, 0)).collect(),
+            unwritten: key.unsaved.iter().map(|version| (*version, 0)).collect_map(),
             has_newer_secrets: key.inclusion.has_newer_secrets(),
             ..Exposure::default()
         };
-        let exposures = overview.keys.iter().map(|key| (key.name.clone(), exposure(key))).collect();
+        let exposures = overview.keys.iter().map(|key| (key.name.clone(), exposure(key))).collect_map();
         Self { overview, exposures, backlog: None, includes_data_keys: false }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::secrets::SavedSecrets;
 use super::{backups, custody};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, KeyVersion, Name, NodeId};
 use crate::base::identity::tagged_hash;
@@ -143,7 +144,7 @@ impl SavedKey {
         let Some(record) = record.filter(|record| record.purpose != Purpose::Checkpoint) else { return Ok(None) };
         let staged = staging::version(tables, id)?;
         let versions = records::versions(tables, id)?.into_iter().filter(|version| Some(version.number) != staged);
-        let mut versions: BTreeMap<_, _> = versions.filter_map(SavedVersion::of).collect();
+        let mut versions = versions.filter_map(SavedVersion::of).collect_map();
         // Schedules are not saved, so a deletion that consists of them is saved as a pending one.
         for (number, version) in versions.iter_mut().filter(|(_, version)| is_kept(version.state)) {
             if cluster.has_pending_deletion() && deletion::scheduled::covers(tables, &record, *number)? {
@@ -269,7 +270,7 @@ impl Snapshot {
             catalog: BTreeMap::new(),
             keys: Vec::new(),
             clients,
-            policies: policies::all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect(),
+            policies: policies::all(tables)?.into_iter().map(|policy| (policy.name, policy.text)).collect_map(),
             classes: classes::all(tables)?,
             custodians: custody.as_ref().map_or(Ok(Vec::new()), |custody| custody::custodians(tables, custody))?,
             custody,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::collect::CollectMap as _;
 use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
@@ -44,9 +45,9 @@ impl Tenancy {
             login_roles: login_roles::all(tables)?
                 .into_iter()
                 .map(|record| (record.role.name.clone(), record))
-                .collect(),
-            subjects: subjects.collect::<Result<_, StoreFault>>()?,
-            mounts: mounts::all(tables)?.into_iter().map(|mount| (mount.path.clone(), mount)).collect(),
+                .collect_map(),
+            subjects: subjects.try_collect_map::<_, _, StoreFault>()?,
+            mounts: mounts::all(tables)?.into_iter().map(|mount| (mount.path.clone(), mount)).collect_map(),
         })
     }
 

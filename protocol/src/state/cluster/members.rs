@@ -8,6 +8,7 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::links;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, KeyVersion, Name, NodeId, StoreId};
 use crate::base::identity::PublicKey;
@@ -98,7 +99,7 @@ pub fn membership(tables: &impl Tables) -> Result<Membership, StoreFault> {
         members: records::members(tables)?,
         administrators: named_identities(tables, schema::ADMINISTRATORS)?,
         operators: named_identities(tables, schema::OPERATORS)?,
-        departed: departed(tables)?.into_iter().map(|(id, record)| (id, record.key)).collect(),
+        departed: departed(tables)?.into_iter().map(|(id, record)| (id, record.key)).collect_map(),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{SecretRecord, store};
+use crate::base::collect::CollectMap as _;
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
@@ -63,7 +64,7 @@ pub(crate) fn all(tables: &impl Tables) -> Result<BTreeMap<SecretPath, SecretMet
         let path = String::from_utf8_lossy(row.get(schema::SECRET_METADATA.len()..).unwrap_or_default());
         Ok((SecretPath::new(&path)?, decode(&saved)?))
     };
-    rows(tables, schema::SECRET_METADATA).map(|row| entry(row?)).collect()
+    rows(tables, schema::SECRET_METADATA).map(|row| entry(row?)).try_collect_map()
 }
 
 /// The rules of a path and of its mount.

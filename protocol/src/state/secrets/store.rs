@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::SecretRecord;
+use crate::base::collect::CollectMap as _;
 use crate::base::error::ErrorCode;
 use crate::base::id::{KeyId, KeyVersion};
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -77,7 +78,7 @@ fn counters<K: Wire + Ord>(tables: &impl Tables, prefix: &[u8]) -> Result<BTreeM
     let entry = |(row, count): (Vec<u8>, Vec<u8>)| {
         Ok((K::take(&mut Reader::new(row.get(prefix.len()..).unwrap_or_default()))?, decode(&count)?))
     };
-    rows(tables, prefix).map(|row| entry(row?)).collect()
+    rows(tables, prefix).map(|row| entry(row?)).try_collect_map()
 }
 
 /// Writes or removes a row that counts against the quota.

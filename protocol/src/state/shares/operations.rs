@@ -8,6 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{redistributions, turns, upkeep};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Epoch, NodeId, OperationId};
 use crate::base::identity::PublicKey;
@@ -160,7 +161,7 @@ pub(crate) fn commit(
     version.shares.push(share_set(ceremony));
     turns::end(tables, cluster, &running)?;
     let outcome = Outcome::activated(&core);
-    let ready = running.ready.into_iter().map(|(node, vote)| (node, vote.ready)).collect();
+    let ready = running.ready.into_iter().map(|(node, vote)| (node, vote.ready)).collect_map();
     let before = version.certificate.replace(StoredCertificate {
         core,
         ready,

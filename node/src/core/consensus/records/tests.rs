@@ -8,7 +8,7 @@ use symbolon_protocol::table::Overlay;
 
 use super::*;
 use crate::core::testing::MemoryStore;
-use crate::store::StateTables;
+use crate::store::AnyTables;
 use crate::store::rocks::RocksStore;
 
 fn record(index: u64) -> Record {
@@ -68,7 +68,7 @@ fn a_proof_in_a_log_of_a_million() {
     const PROOFS: u32 = 1_000;
     let directory = tempfile::tempdir().unwrap();
     let store = RocksStore::open(directory.path()).unwrap();
-    let tables = StateTables(store.clone());
+    let tables = AnyTables::of(&store);
     let mut index = 0;
     while index < SIZE {
         let mut overlay = Overlay::new(&tables);

@@ -23,7 +23,7 @@ use symbolon_protocol::wire::{Bytes, decode, encode};
 
 use super::raft_log::{io_fault, pack, unpack};
 use crate::core::types::{NodeTypes, RaftLogId, RaftMembership};
-use crate::store::{Batch, Change, Column, StateTables, Store, paged};
+use crate::store::{AnyTables, Batch, Change, Column, Store, paged};
 
 const CURRENT: &[u8] = b"m";
 const INCOMING: &[u8] = b"i";
@@ -228,7 +228,7 @@ impl<S: Store> SnapshotStore<S> {
     }
 
     pub(crate) fn voters_at(&self, version: u64) -> Result<Option<usize>, StoreFault> {
-        let voters = members::voters_at(&StateTables(self.store.clone()), version)?;
+        let voters = members::voters_at(&AnyTables::of(&self.store), version)?;
         Ok(voters.map(|voters| voters.len()))
     }
 
@@ -301,12 +301,13 @@ mod tests {
         let head = Head { index: 16, root, membership: 0, state: Some(root) };
         let snapshot = Snapshot::new(id(1, 16), RaftMembership::default(), &head, chunks);
 
+        let state = || std::collections::BTreeMap::from_iter(store.view().scan(&[], &[], usize::MAX).unwrap());
         // Installation stops at the second chunk, as if the node had crashed.
         let second = Change::Remove(Column::Snapshot, chunk_key(SnapshotSlot::Current, 16, 1));
-        assert!(snapshots.install(&snapshot, Batch(vec![second])).is_err() && store.view().len() == 1);
+        assert!(snapshots.install(&snapshot, Batch(vec![second])).is_err() && state().len() == 1);
         snapshots.write(&rows, 16).unwrap();
         start().await.unwrap();
-        assert!(store.view() == rows && !snapshots.is_installing().unwrap());
+        assert!(state() == rows && !snapshots.is_installing().unwrap());
     }
 
     #[test]

@@ -18,6 +18,7 @@ use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{Fault, Refusal};
 use symbolon_protocol::evaluate::{Call, Progress, Request};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::envelope::{Claim, HolderAnswer, HolderCall, Offer, Prover, Reply, Tally};
 use symbolon_protocol::peer::PeerCall;
 use symbolon_protocol::release::{Caller, UseRequest as _};
@@ -166,7 +167,7 @@ impl<P: Platform> Evaluations<P> {
     async fn collect_all(&self, offer: &Arc<Offer>, attempts: Vec<Option<Attempt>>) -> Collected {
         let mut collected = Collected { results: attempts.iter().map(|_| None).collect(), replies: Vec::new() };
         let mut pending: BTreeMap<usize, Pending> =
-            attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Pending::new(one?)))).collect();
+            attempts.into_iter().enumerate().filter_map(|(index, one)| Some((index, Pending::new(one?)))).collect_map();
         let mut answers = FuturesUnordered::new();
         let mut hedge = pin!(P::sleep(self.shared.hedge_delay()).fuse());
         let total = collected.results.len();

@@ -16,6 +16,7 @@ use symbolon_protocol::dealing::ShareId;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::tagged_hash;
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::session::{PairSetup, Pairs, set_up_pair};
 use symbolon_protocol::internal::{EcdsaCurve, Multiparty};
 use symbolon_protocol::multiparty::{Answer, aborted};
@@ -171,7 +172,7 @@ impl<P: Platform> PairSetups<P> {
             let setup = setup.ok_or_else(|| aborted(format_args!("no such set-up with node {peer}")))?;
             Ok((peer, lock(&self.in_use).track(peer, setup)))
         };
-        signers.iter().copied().filter(|node| *node != self.cx.me).map(select).collect()
+        signers.iter().copied().filter(|node| *node != self.cx.me).map(select).try_collect_map()
     }
 
     /// Bans the peers whose set-up a session has burnt, and stops their sessions on both curves.

@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready, try_join, try_join_all};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, NodeId};
+use symbolon_protocol::internal::CollectMap as _;
 use symbolon_protocol::internal::session::{Inbox, Messages, Outgoing, Seat, Step};
 use symbolon_protocol::limits;
 use symbolon_protocol::multiparty::{Answer, Contribution, Message, Signers, aborted};
@@ -91,7 +92,7 @@ impl<P: Platform> Sessions<P> {
     pub(super) fn join<'a>(self: &'a Arc<Self>, terms: &'a Terms) -> Result<Link<'a, P>, Refusal> {
         let me = self.cx.me;
         let (sender, received) = mpsc::unbounded_channel();
-        let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect();
+        let quotas = terms.signers.iter().filter(|node| **node != me).map(|node| (*node, terms.quota)).collect_map();
         match lock(&self.mailboxes).entry(terms.id) {
             Entry::Vacant(entry) => entry.insert(Mailbox { sender, quotas }),
             Entry::Occupied(_) => return Err(aborted("it is open already")),

@@ -10,6 +10,7 @@ use curve25519_dalek_5::traits::MultiscalarMul as _;
 use curve25519_dalek_5::{EdwardsPoint, RistrettoPoint, Scalar};
 use zeroize::Zeroizing;
 
+use crate::base::collect::CollectMap as _;
 use crate::base::key_tables;
 use crate::crypto::group::{Ed25519, Group as _, Ristretto255, scalar};
 use crate::crypto::hash::hash64;
@@ -47,7 +48,7 @@ impl Statement<'_> {
     /// depend on the shares and the whole statement too, so `random` may repeat.
     pub(super) fn prove(&self, shares: &[&Scalar], partials: &[[u8; 32]], random: &[u8; 32]) -> Zeroizing<Vec<u8>> {
         let seed = self.seed(partials);
-        let shares: BTreeMap<_, _> = self.requests.iter().map(|(verifying, _)| *verifying).zip(shares).collect();
+        let shares = self.requests.iter().map(|(verifying, _)| *verifying).zip(shares).collect_map();
         let nonce = |share: &Scalar| {
             Ed25519::reduce(&hash64("symbolon/evaluate/batch-nonce/v1", &[share.as_bytes(), seed.as_slice(), random]))
         };

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::lagrange::identifier;
 use super::{Candidate, Commitment, Nonces, Package, PackageInput, SignatureShare, internal};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::Refusal;
 use crate::base::id::NodeId;
 use crate::base::key_tables;
@@ -79,7 +80,7 @@ impl FastPackage {
         let signer = |((node, commitment), (binding_factor, weight)): ((&NodeId, &Commitment), _)| {
             (*node, Signer { commitment: commitment.clone(), binding_factor, weight })
         };
-        let signers = signers.iter().zip(computed).map(signer).collect();
+        let signers = signers.iter().zip(computed).map(signer).collect_map();
         Self { group: Arc::clone(group), signers, group_commitment, encoded, challenge }
     }
 }

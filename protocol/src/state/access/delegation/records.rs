@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::tagged_hash;
@@ -122,7 +123,7 @@ pub(super) fn page(
 fn index_rows(owner: &Name, role: &AuthRole) -> BTreeMap<Vec<u8>, Option<Name>> {
     let row = |name: &str| schema::auth_role_name(&login_name_hash(name), &path(&[owner, &role.mount, &role.name]));
     let reserved = [role.name.as_str(), role.login_name()].map(|name| (row(&name.to_ascii_lowercase()), None));
-    reserved.into_iter().chain([(row(role.login_name()), Some(role.name.clone()))]).collect()
+    reserved.into_iter().chain([(row(role.login_name()), Some(role.name.clone()))]).collect_map()
 }
 
 pub(super) fn find_role(

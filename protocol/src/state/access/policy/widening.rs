@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::cedar::{Membership, StatementEffect};
 use super::{Asker, Policies, compile_stored, confinement};
+use crate::base::collect::CollectMap as _;
 use crate::base::id::Name;
 use crate::base::table::{StoreFault, Tables};
 use crate::command::request::config::{AccessState, ClientAccess};
@@ -30,7 +31,7 @@ pub struct AccessRules {
 
 impl From<&AccessState> for AccessRules {
     fn from(state: &AccessState) -> Self {
-        let clients = state.clients.iter().map(|(name, client)| (name.clone(), client.access.clone())).collect();
+        let clients = state.clients.iter().map(|(name, client)| (name.clone(), client.access.clone())).collect_map();
         Self { clients, login_roles: state.login_roles.clone(), policies: state.policies.clone() }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{BackupRecord, Inclusion, all, by_key, due_versions, inclusion, record, reshare_approvals};
+use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, Name, Threshold};
 use crate::base::table::{StoreFault, Tables, read};
@@ -190,7 +191,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     pub fn recipients(&self) -> Result<(Recipients, Threshold), StoreFault> {
         let custody = &self.record.custody;
         let keys = custody.numbered().zip(custody::custodians(self.tables, custody)?);
-        let keys = keys.map(|((number, ..), custodian)| (number, custodian.sealing)).collect();
+        let keys = keys.map(|((number, ..), custodian)| (number, custodian.sealing)).collect_map();
         Ok((Recipients { context: self.record.id, keys }, custody.threshold))
     }
 
