@@ -1,6 +1,7 @@
 //! What the other crates of this workspace need beyond the public API. Any release may change it.
 
 pub use crate::base::collect::CollectMap;
+pub use crate::base::required_version::RequiredVersion;
 pub use crate::crypto::rsa::RsaError;
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};
@@ -12,6 +13,11 @@ pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
 pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
 pub use crate::state::rules::is_known_at;
+
+/// Durations as text.
+pub mod duration {
+    pub use crate::base::duration::{UNITS, format_age, format_as_go, format_duration, format_rounded};
+}
 
 /// Whose access a command widens.
 pub mod widening {

@@ -21,6 +21,7 @@ use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
+use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::{KeyView, StatusView};
 use symbolon_protocol::wire::{Wire, decode, encode};
@@ -60,8 +61,8 @@ pub struct Lies {
     pub key: Option<KeyLie>,
     /// In every answer to a request for signatures or contributions.
     pub sign: Option<SignLie>,
-    /// In its status.
-    pub status: Option<fn(&mut StatusView)>,
+    /// In its status, and in its list of problems.
+    pub status: Option<fn(&mut StatusView, &mut Vec<ProblemView>)>,
     /// In the cluster's configuration.
     pub configuration: Option<fn(&mut Configuration)>,
     /// In each page of the keys' rules.
@@ -229,7 +230,9 @@ impl Symbolon for Proxy {
         let mut reply = self.honest().status(request.into_inner()).await?.into_inner();
         if let Some(lie) = self.telling.lies.lock().expect("a sound lie").status {
             let mut status = decode(&reply.status).expect("the status of an honest node");
-            lie(&mut status);
+            let mut problems = decode(&reply.problems).expect("the problems of an honest node");
+            lie(&mut status, &mut problems);
+            reply.problems = encode(&problems).into();
             reply.status = encode(&status).into();
         }
         Ok(Response::new(reply))

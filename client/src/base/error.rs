@@ -9,6 +9,7 @@ use symbolon_files::secret::{Missing, show_path};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, Name, RequestId};
+use symbolon_protocol::internal::RequiredVersion;
 
 /// The detail of an error that names what waits for approvals.
 const PROPOSAL: &str = "proposal";
@@ -93,10 +94,13 @@ impl Error {
             (Some(Certainty::Unknown), _) => UNKNOWN_HINT,
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
-            // No code tells a missing state version from a wrong argument.
-            _ if self.message().contains("`symbolon cluster upgrade") => UPGRADE_HINT,
+            _ if self.needs_upgrade() => UPGRADE_HINT,
             _ => self.code().row().hint,
         }
+    }
+    /// Whether a later state version would not refuse this. Nodes up to release 0.4.0 say so only in the message.
+    fn needs_upgrade(&self) -> bool {
+        RequiredVersion::of(&self.refusal).is_some() || self.message().contains("`symbolon cluster upgrade")
     }
     /// Whether [`Error::hint`] is specific to this error, and not the error table's hint for its code.
     #[must_use]
@@ -176,6 +180,15 @@ impl std::error::Error for Error {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hint_to_upgrade_follows_the_mark_or_the_words_of_an_earlier_node() {
+        let refusal = |message| Refusal::new(ErrorCode::InvalidArgument, message);
+        let marked = RequiredVersion(5).mark(refusal("not yet"));
+        let earlier = refusal("run `symbolon cluster upgrade --to 4`");
+        let hints = [marked, earlier, refusal("not yet")].map(|refusal| Error::from(refusal).hint() == UPGRADE_HINT);
+        assert_eq!(hints, [true, true, false]);
+    }
 
     #[test]
     fn a_repetition_may_take_effect_unless_the_cluster_knows_its_outcome() {

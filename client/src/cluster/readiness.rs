@@ -13,11 +13,11 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::StatusView;
 use symbolon_rpc::v1;
 
+use super::status::{NodeReport, causes_among};
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ShowStatus;
-use crate::trust::read;
 
 /// How long a node may take to answer, including a new connection over a slow network.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -38,10 +38,18 @@ pub struct Health {
     pub has_stopped_keys: bool,
 }
 
+impl Health {
+    /// Why the asked node is not ready; empty if it is.
+    #[must_use]
+    pub fn causes(&self) -> Vec<Cause> {
+        causes_among(&self.problems, &self.status)
+    }
+}
+
 /// # Readiness and health
 impl Client {
     /// Asks all endpoints for their status at once, and returns the first node that claims to be ready.
-    /// [`StatusView::causes`] says why a node is not.
+    /// [`Health::causes`] says why a node is not.
     ///
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer counts as not ready.
@@ -51,10 +59,12 @@ impl Client {
         let budget = TIMEOUT.min(self.deadline());
         let mut replies: FuturesUnordered<_> = links.iter().map(|link| self.attempt(link, &rpc, budget)).collect();
         while let Some(reply) = replies.next().await {
-            let status = reply.and_then(|reply| read::<StatusView>("status", &reply.status));
+            let report = reply.and_then(|reply| NodeReport::read(&reply));
             // A node of release 0.1.0 reports no causes, but it does report a lost leader.
-            if let Some(status) = status.ok().filter(|status| status.leader.is_some() && status.causes().is_empty()) {
-                return Ok(Some(status.asked));
+            if let Some(ready) =
+                report.ok().filter(|report| report.status.leader.is_some() && report.causes().is_empty())
+            {
+                return Ok(Some(ready.status.asked));
             }
         }
         Ok(None)
@@ -67,10 +77,10 @@ impl Client {
     pub async fn health(&self) -> Result<Health, Error> {
         let mut answer = self.ask_status(false).await?;
         // A node that has left the cluster sees no leader.
-        if answer.0.leader.is_none() && self.follow_at_all().await {
+        if answer.status.leader.is_none() && self.follow_at_all().await {
             answer = self.ask_status(false).await?;
         }
-        let (mut status, lease, problems) = answer;
+        let NodeReport { mut status, lease, problems } = answer;
         let problems = match problems {
             Some(problems) if is_one_release(&status) => problems,
             // The asked node learns nothing from peers of an earlier release.
@@ -120,16 +130,16 @@ impl Client {
         let is_asked = |link: &Link| !link.node(self.trust()).is_some_and(is_skipped);
         let asked = Vec::from_iter(links.iter().filter(|link| is_asked(link)));
         let replies = futures::future::join_all(asked.iter().map(|link| self.attempt(link, &rpc, budget))).await;
-        let own_status = |(link, reply): (&Arc<Link>, Result<v1::StatusReply, _>)| {
-            let status: StatusView = read("status", &reply.ok()?.status).ok()?;
-            (link.node(self.trust()) == Some(status.asked)).then_some(status)
+        let own_report = |(link, reply): (&Arc<Link>, Result<v1::StatusReply, _>)| {
+            let report = NodeReport::read(&reply.ok()?).ok()?;
+            (link.node(self.trust()) == Some(report.status.asked)).then_some(report)
         };
-        let others = Vec::from_iter(asked.into_iter().zip(replies).filter_map(own_status));
-        let full = |status: &StatusView| {
-            let is_full = |cause: &Cause| [USAGE_LOG_FULL, DISK_FULL].contains(&cause.code.as_str());
-            status.causes().into_iter().find(is_full).map(|cause| (status.asked, cause))
-        };
-        Ok(others.iter().filter(|other| other.asked != status.asked).chain([status]).filter_map(full).collect())
+        let others = asked.into_iter().zip(replies).filter_map(own_report);
+        let others =
+            others.map(|report| (report.status.asked, report.causes())).filter(|(node, _)| *node != status.asked);
+        // The caller has only the status of the first node, and so only its warnings.
+        let all = others.chain([(status.asked, status.causes())]);
+        Ok(all.filter_map(|(node, causes)| Some((node, causes.into_iter().find(is_full)?))).collect())
     }
 
     /// A request for the status without keys, which any node can be sent.
@@ -138,6 +148,10 @@ impl Client {
         prepared.call.without_keys = true;
         Ok(ShowStatus(prepared.call))
     }
+}
+
+fn is_full(cause: &Cause) -> bool {
+    [USAGE_LOG_FULL, DISK_FULL].contains(&cause.code.as_str())
 }
 
 fn is_one_release(status: &StatusView) -> bool {

@@ -4,7 +4,7 @@ use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{Command, DeletionCommand, EvaluateCommand, GrantCommand, KeyCommand, SecretCommand};
 
-use super::time::{rfc3339, span};
+use super::time::{format_duration, rfc3339};
 
 /// `key` is what the request's key is called, and `version` the same with its version. None for another kind of request.
 pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<String> {
@@ -16,7 +16,7 @@ pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<St
             format!("reopen the revoked version {number} of {key}: it decrypts or derives again, but never encrypts")
         }
         Command::Evaluate(EvaluateCommand::Allow(operation)) => {
-            let span = span(limits::CONSENT_MS);
+            let span = format_duration(limits::CONSENT_MS);
             format!(
                 "{} with {version}, as often as it is asked, for {span} from the last approval on",
                 usage(operation)?
@@ -38,7 +38,10 @@ pub(super) fn describe(command: &Command, key: &str, version: &str) -> Option<St
 fn deletion(command: &DeletionCommand, key: &str, version: &str) -> Option<String> {
     let text = match *command {
         DeletionCommand::Delete { wait_ms, .. } => {
-            format!("delete {version}: use stops at once, and shares are erased for good {} later", span(wait_ms))
+            format!(
+                "delete {version}: use stops at once, and shares are erased for good {} later",
+                format_duration(wait_ms)
+            )
         }
         DeletionCommand::Undelete { .. } => format!("cancel the deletion of {version}"),
         DeletionCommand::SetRules { locked, min_wait_ms, .. } => {
@@ -52,7 +55,7 @@ fn deletion(command: &DeletionCommand, key: &str, version: &str) -> Option<Strin
 
 pub(super) fn deletion_rules(locked: Option<bool>, min_wait_ms: Option<u64>) -> String {
     let lock = locked.map(|locked| format!("deletion lock {}", if locked { "on" } else { "off" }));
-    let wait = min_wait_ms.map(|ms| format!("a deletion waits at least {}", span(ms)));
+    let wait = min_wait_ms.map(|ms| format!("a deletion waits at least {}", format_duration(ms)));
     lock.into_iter().chain(wait).collect::<Vec<_>>().join(", ")
 }
 
@@ -68,7 +71,7 @@ fn usage(operation: &Operation) -> Option<String> {
 }
 
 fn secret(command: &SecretCommand, key: &str) -> Option<String> {
-    let grace = |ms: u64| format!("a version that it replaces stays readable for {}", span(ms));
+    let grace = |ms: u64| format!("a version that it replaces stays readable for {}", format_duration(ms));
     Some(match command {
         SecretCommand::Put { secret, ciphertext, grace_ms, .. } => format!(
             "write {secret} under version {} of {key}: {} bytes, which approvers cannot see; {}",

@@ -6,7 +6,7 @@ use symbolon_protocol::payload::{
     Checkpoint, ContentRule, Dsse, Jws, Pattern, Patterns, SshCertificate, SshUserauth, Sshsig, X509,
 };
 
-use super::time::span;
+use super::time::format_duration;
 
 /// The type of payloads, `type`, and its constraints. In lists of names `*` stands for any run of characters.
 #[derive(Debug, Serialize)]
@@ -121,7 +121,7 @@ fn constraint((name, value): (&String, &Value)) -> String {
             list.iter().filter_map(Value::as_str).map(|text| format!("{text:?}")).collect::<Vec<_>>().join(", ")
         }
         Value::Bool(yes) => (if *yes { "yes" } else { "no" }).to_owned(),
-        Value::Number(ms) => span(ms.as_u64().unwrap_or(u64::MAX)),
+        Value::Number(ms) => format_duration(ms.as_u64().unwrap_or(u64::MAX)),
         other => other.as_str().unwrap_or_default().to_owned(),
     };
     format!("{} {told}", name.trim_end_matches("_ms").replace('_', " "))

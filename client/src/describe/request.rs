@@ -16,7 +16,7 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::suite::KeySuite;
 
 use super::names::{fingerprints, names, node_names};
-use super::time::{rfc3339, span};
+use super::time::{format_duration, rfc3339};
 use super::{data, rules};
 use crate::transport::client::Client;
 
@@ -115,7 +115,9 @@ fn action(
         Action::ResumeKey => format!("let {what} sign again"),
         Action::RevokeKey { reason } => format!("revoke {what} for good, because: {reason:?}"),
         Action::DestroyKey { wait_ms: 0, .. } => format!("destroy {what} for good, at once{loss}"),
-        Action::DestroyKey { wait_ms, .. } => format!("destroy {what} for good, {} later{loss}", span(*wait_ms)),
+        Action::DestroyKey { wait_ms, .. } => {
+            format!("destroy {what} for good, {} later{loss}", format_duration(*wait_ms))
+        }
         Action::CancelDestroyKey => format!("call off the destruction of {what}"),
         Action::RefreshKey { absent: list } => format!("renew the shares of {what}{}", absent(list)),
         Action::ReshareKey { plan, absent: list } => {
@@ -173,7 +175,7 @@ fn action(
             format!("take out of group `{group}`: {}", names(clients))
         }
         Action::AllowSignatures => {
-            let span = span(limits::CONSENT_MS);
+            let span = format_duration(limits::CONSENT_MS);
             format!("sign these with {what}, as often as it is asked, for {span} from the last approval on:")
         }
         // No other action can wait for approval.

@@ -4,7 +4,7 @@ use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::KeyPolicy;
 
 use super::payload;
-use super::time::span;
+use super::time::format_duration;
 
 /// What a key is used for, in words.
 pub fn serves(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
@@ -27,18 +27,19 @@ pub fn kept(policy: &KeyPolicy, purpose: KeyPurpose) -> String {
     let signs = !purpose.protects_data();
     let (go_on, calls) = if signs { ("keep signing", "signatures") } else { ("keep serving it", "uses") };
     let refreshed = match policy.refresh_every_ms {
-        Some(every) => format!("shares are renewed every {}", span(every)),
+        Some(every) => format!("shares are renewed every {}", format_duration(every)),
         None => "shares are never renewed by schedule".to_owned(),
     };
     let rounds = if signs && policy.takes_two_rounds() { ", in two rounds" } else { "" };
-    let rotated = policy.rotate_every_ms.map(|every| format!(", a new version every {}", span(every)));
-    let aged = policy.max_age_ms.map(|age| format!(", a version expires after {}", span(age)));
+    let rotated = policy.rotate_every_ms.map(|every| format!(", a new version every {}", format_duration(every)));
+    let aged = policy.max_age_ms.map(|age| format!(", a version expires after {}", format_duration(age)));
     let uses = policy.uses.map(|uses| format!(", a version makes {uses} {}", counted(purpose)));
     let rate = policy.rate.map(|rate| format!(", {rate} {calls} a minute for a client"));
     let grace = policy.grace_ms.filter(|_| signs);
-    let grace = grace.map(|grace| format!(", signatures of one that was rotated out count for {}", span(grace)));
+    let grace =
+        grace.map(|grace| format!(", signatures of one that was rotated out count for {}", format_duration(grace)));
     let more: String = [rotated, aged, grace, uses, rate].into_iter().flatten().collect();
     let class = policy.class.map(|class| format!("class {class}: ")).unwrap_or_default();
-    let staleness = span(policy.max_staleness_ms.into());
+    let staleness = format_duration(policy.max_staleness_ms.into());
     format!("{class}{refreshed}, holders {go_on} for {staleness} without a majority{rounds}{more}")
 }

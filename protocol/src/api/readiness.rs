@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub use crate::base::duration::format_rounded as span;
 use crate::base::id::{Name, NodeId};
 use crate::state::view::StatusView;
 
@@ -109,19 +110,12 @@ impl fmt::Display for Cause {
 }
 
 impl StatusView {
-    /// Why the asked node is not ready; empty if it is, or if it runs release 0.1.0.
+    /// Why the asked node is not ready, parsed from its warnings; empty if it is, or if it runs release 0.1.0.
+    /// From release 0.3.0 on, a node also sends each cause as a [`ProblemView`], which clients read first.
     #[must_use]
     pub fn causes(&self) -> Vec<Cause> {
         self.warnings.iter().filter_map(|warning| Cause::from_warning(warning)).collect()
     }
-}
-
-/// A length of time in the largest unit of which it has at least two, such as `365 days`.
-#[must_use]
-pub fn span(ms: u64) -> String {
-    let units = [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes")];
-    let (unit_ms, unit) = units.into_iter().find(|(unit_ms, _)| ms >= 2 * unit_ms).unwrap_or((1_000, "s"));
-    format!("{} {unit}", ms.saturating_add(unit_ms / 2) / unit_ms)
 }
 
 #[cfg(test)]
@@ -133,11 +127,5 @@ mod tests {
         let cause = Cause::new("no_majority", "one (of three): too few", "bring them back");
         assert_eq!(Cause::from_warning(&cause.to_warning()), Some(cause));
         assert_eq!(Cause::from_warning("key `not ready (x): y` expires"), None);
-    }
-
-    #[test]
-    fn spans_are_rounded() {
-        let spans = [45_000, 600_000, 365 * 86_400_000 - 9_000].map(span);
-        assert_eq!(spans, ["45 s", "10 minutes", "365 days"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Formatting of timestamps (RFC 3339, in UTC) and durations.
+//! Formatting of timestamps: RFC 3339, in UTC.
 
 use std::time::Duration;
 
@@ -24,24 +24,9 @@ pub fn rfc3339_ms(ms: u64) -> String {
     rfc3339(ms).replace('Z', &format!(".{:03}Z", ms % 1000))
 }
 
-/// The units of durations and their lengths in milliseconds, longest first.
-pub(crate) const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
-
-/// Formats a duration in the largest unit that divides it, such as `36h`.
-pub(crate) fn span(ms: u64) -> String {
-    let (name, unit) = UNITS.into_iter().find(|(_, unit)| ms.is_multiple_of(*unit)).unwrap_or(("ms", 1));
-    format!("{}{name}", ms / unit)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_span_has_one_unit() {
-        let spans = [604_800_000, 129_600_000, 90_000, 1_500].map(span);
-        assert_eq!(spans, ["7d", "36h", "90s", "1500ms"]);
-    }
 
     #[test]
     fn dates_have_a_leap_day_and_an_end() {

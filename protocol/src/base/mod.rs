@@ -3,12 +3,14 @@
 pub mod certainty;
 pub(crate) mod collect;
 pub mod date;
+pub(crate) mod duration;
 pub mod error;
 pub mod id;
 pub mod identity;
 pub(crate) mod key_tables;
 pub mod limits;
 pub(crate) mod memo;
+pub(crate) mod required_version;
 pub mod step;
 pub mod table;
 pub mod wire;

@@ -27,7 +27,7 @@ fn signs_with_a_custodian(cluster: &Cluster, alice: &Cli, public: &PublicKey) {
 fn refuses_a_status_in_another_nodes_name(cluster: &Cluster, alice: &Cli, check: &str) {
     let address = cluster.free_address();
     let liar = Liar::start_at(&address, cluster.genesis(), &cluster.identity(3), &cluster.endpoint(3));
-    liar.tell(Lies { status: Some(|status| status.asked = NodeId::new(2).unwrap()), ..Lies::default() });
+    liar.tell(Lies { status: Some(|status, _| status.asked = NodeId::new(2).unwrap()), ..Lies::default() });
     let attest = ["ceremony", "attest", "root-ca", "--node", "node3", "--check", check];
     alice.endpoints(&[address]).refused(6, "bad_certificate", &attest).says("answers in the place of node3");
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use symbolon_protocol::readiness::span;
+use symbolon_client::describe::time::format_rounded;
 
 use super::time::utc;
 
@@ -60,7 +60,7 @@ impl Chart {
             from: utc(period_ms.start),
             until: utc(period_ms.end),
             summary,
-            scale: format!("{tallest} requests in {}", span(step_ms)),
+            scale: format!("{tallest} requests in {}", format_rounded(step_ms)),
         }
     }
 }

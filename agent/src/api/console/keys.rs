@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_client::describe::time::format_rounded;
 use symbolon_client::{Client, Error, Health, KeyOrigin, Name, VerifiedKey};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::readiness::{Impact, span};
+use symbolon_protocol::readiness::Impact;
 use symbolon_protocol::state::view::VersionView;
 
 use super::cell::{self, Cell, Tone, code, key_link, moment, nodes, optional, text};
@@ -140,7 +141,7 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
 
 fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
     let view = &key.view;
-    let every = |ms: Option<u64>| optional(ms.map(span));
+    let every = |ms: Option<u64>| optional(ms.map(format_rounded));
     let policy = &view.policy;
     let name = view.name.as_str();
     let row = [

@@ -78,7 +78,7 @@ impl http::Api for Api {
         let health = client.health().shared();
         let (page, health) = tokio::join!(page(client, request.path(), query, health.clone()), health);
         let mut page = page.ok_or_else(|| Failure::new(404, "there is no such page"))?;
-        if page.verdict.is_none() && health.is_ok_and(|health| !health.status.causes().is_empty()) {
+        if page.verdict.is_none() && health.is_ok_and(|health| !health.causes().is_empty()) {
             page.notice =
                 Some("The node that answers is not ready, so this may be out of date. The overview says why.");
         }

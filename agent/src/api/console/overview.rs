@@ -50,7 +50,7 @@ pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Hea
 /// The view of a ready node if there is one, since the first that answers may be cut off from the rest.
 async fn health(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Result<Health, Error> {
     let first = first.await?;
-    let is_ready = |health: &Health| health.status.causes().is_empty();
+    let is_ready = |health: &Health| health.causes().is_empty();
     if is_ready(&first) {
         return Ok(first);
     }
@@ -66,7 +66,8 @@ fn is_watched(key: &KeyStatus) -> bool {
     matches!(key.state, KeyState::Active | KeyState::Suspended | KeyState::Rotated)
 }
 
-fn verdict(Health { status, problems, .. }: &Health) -> (Cell, Vec<Cell>) {
+fn verdict(health: &Health) -> (Cell, Vec<Cell>) {
+    let Health { status, problems, .. } = health;
     let worst = status
         .keys
         .iter()
@@ -75,7 +76,7 @@ fn verdict(Health { status, problems, .. }: &Health) -> (Cell, Vec<Cell>) {
         .max();
     let down: Vec<&str> = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.name.as_str()).collect();
     let (headline, tone) = match worst {
-        _ if !status.causes().is_empty() => ("The cluster cannot serve requests", Tone::Bad),
+        _ if !health.causes().is_empty() => ("The cluster cannot serve requests", Tone::Bad),
         Some(Tone::Bad) => ("Some keys cannot be used", Tone::Bad),
         Some(Tone::Warning) => ("Working, but some keys have no holder to spare", Tone::Warning),
         _ if !down.is_empty() || !problems.is_empty() => ("Working, with warnings", Tone::Warning),

@@ -1,6 +1,6 @@
 //! The page of sessions, and of the login roles that open them.
 
-use symbolon_client::describe::time::span;
+use symbolon_client::describe::time::format_duration;
 use symbolon_client::logins::{LoginRole, LoginRoleRecord, Owner, Session};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::identity::PublicKey;
@@ -63,7 +63,7 @@ fn role_table(heading: &'static str, roles: &[LoginRoleRecord], query: &Query) -
             accepts(role),
             lines(role.roles().into_iter().chain(groups).chain(tenant)),
             lines(&role.brokers),
-            text(format!("{}, with renewals {}", span(role.ttl_ms), span(role.max_ttl_ms))),
+            text(format!("{}, with renewals {}", format_duration(role.ttl_ms), format_duration(role.max_ttl_ms))),
         ]
     };
     let columns = &["Login role", "Accepts", "Roles", "Brokers", "A session lasts"];

@@ -1,7 +1,6 @@
 //! Times and durations for people.
 
-use symbolon_client::describe::time::{rfc3339, span};
-use symbolon_protocol::readiness::span as rounded_span;
+use symbolon_client::describe::time::{format_duration, format_rounded, rfc3339};
 
 /// Such as `2027-01-31 12:00:00`. Every page says that times are in UTC.
 pub(super) fn utc(ms: u64) -> String {
@@ -10,7 +9,7 @@ pub(super) fn utc(ms: u64) -> String {
 
 /// Such as `5 minutes ago` or `in 7 days`.
 pub(super) fn relative(ms: u64, now_ms: u64) -> String {
-    let distance = rounded_span(ms.abs_diff(now_ms));
+    let distance = format_rounded(ms.abs_diff(now_ms));
     if ms > now_ms { format!("in {distance}") } else { format!("{distance} ago") }
 }
 
@@ -30,7 +29,7 @@ fn replace_seconds(text: &str) -> String {
         match after_unit.zip(ms) {
             Some((rest, ms)) => {
                 words.pop();
-                words.push(span(ms) + rest);
+                words.push(format_duration(ms) + rest);
             }
             None => words.push(word.to_owned()),
         }

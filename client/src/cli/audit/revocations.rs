@@ -12,7 +12,7 @@ use super::log_key::log_key;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::files;
 use crate::cli::common::out::Done;
-use crate::cli::common::parse::age;
+use crate::cli::common::parse::format_age;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -52,7 +52,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         .into_iter()
         .map(|one| vec![one.key, one.version.to_string(), one.revoked_at, one.reason, one.public_key]);
     context.out.table(&["KEY", "VERSION", "REVOKED", "REASON", "PUBLIC KEY"], rows.collect())?;
-    let old = age(now_ms().saturating_sub(list.time_s.saturating_mul(1000)));
+    let old = format_age(now_ms().saturating_sub(list.time_s.saturating_mul(1000)));
     context.out.note(&format!("signed at {signed_at}, {old} ago: {} revoked versions", list.revoked.len()));
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! `symbolon cluster set-time`.
 
 use serde::Serialize;
+use symbolon_client::describe::time::format_rounded;
 use symbolon_client::now_ms;
-use symbolon_protocol::readiness::span;
 
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::Done;
@@ -40,8 +40,8 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Done {
     }
     let side = if seen.state_ms > now { "ahead" } else { "behind" };
     out.line(&format!("this machine: {time}"))?;
-    out.line(&format!("state time:   {state_time}, {} {side}", span(seen.state_ms.abs_diff(now))))?;
-    out.line(&format!("unconfirmed:  {}", span(seen.unconfirmed_ms)))?;
+    out.line(&format!("state time:   {state_time}, {} {side}", format_rounded(seen.state_ms.abs_diff(now))))?;
+    out.line(&format!("unconfirmed:  {}", format_rounded(seen.unconfirmed_ms)))?;
     out.line(match request_id {
         Some(_) => "the cluster's time is set to this machine's",
         None => "nothing was changed; if this machine's clock is right, repeat with --confirm",

@@ -28,7 +28,7 @@ pub(crate) async fn run(context: &Context) -> Done {
     loop {
         let health = client.health().await?;
         let status = &health.status;
-        let works = status.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
+        let works = health.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
             let backup = if status.state_version > 1 { coverage::summary(&client).await } else { None };
             show(&context.out, &client, &health, backup).await?;
@@ -87,7 +87,7 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
                 of(key.holders),
                 of(key.usable),
                 format!("{:+}", key.margin),
-                key.shares_age_seconds.map_or_else(dash, |seconds| parse::age(seconds.saturating_mul(1000))),
+                key.shares_age_seconds.map_or_else(dash, |seconds| parse::format_age(seconds.saturating_mul(1000))),
                 list(&key.stale_names),
                 if key.open_epochs.is_empty() { dash() } else { "not yet erased".to_owned() },
             ]

@@ -5,10 +5,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use jiff::fmt::temporal::Pieces;
-use symbolon_client::describe::time::{EPOCH, UNITS};
-pub(crate) use symbolon_client::describe::time::{age, exact, rfc3339, span};
+use symbolon_client::describe::time::EPOCH;
+pub(crate) use symbolon_client::describe::time::{exact, format_age, format_duration, rfc3339};
 use symbolon_client::{DataRole, KeyPurpose, Name, millis};
+use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
+use symbolon_protocol::internal::duration::UNITS;
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
 
 use super::out::{Done, usage};
@@ -231,6 +233,9 @@ pub(crate) fn most<N: FromStr>(text: &str) -> Result<Most<N>, String> {
     }
 }
 
+/// Units that people may write, although durations are never printed in them.
+const INPUT_ONLY_UNITS: [(&str, u64); 2] = [("y", 365 * DAY_MS), ("w", 7 * DAY_MS)];
+
 /// A time span: numbers, each with its unit (ms, s, m, h, d, w, y of 365 days), such as `7d` or `1d12h`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let wrong = || "a time span is written like 300ms, 30m, 12h, 7d, 2w or 1y".to_owned();
@@ -240,7 +245,12 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
         let (number, tail) = rest.split_at(digits);
         let (name, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
-        let unit = UNITS.iter().find(|(unit, _)| *unit == name).map(|(_, ms)| *ms).ok_or_else(wrong)?;
+        let unit = UNITS
+            .iter()
+            .chain(&INPUT_ONLY_UNITS)
+            .find(|(unit, _)| *unit == name)
+            .map(|(_, ms)| *ms)
+            .ok_or_else(wrong)?;
         let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit)).ok_or_else(wrong)?;
         total = total.checked_add(ms).ok_or_else(wrong)?;
         rest = tail;
@@ -283,12 +293,12 @@ mod tests {
     fn time_spans_are_printed_as_they_are_read() {
         for text in ["300ms", "10s", "1m300ms", "12h", "1d12h", "365d", "9d3h4m5s"] {
             assert_eq!(
-                duration(text).map(|time| span(u64::try_from(time.as_millis()).unwrap_or(0))),
+                duration(text).map(|time| format_duration(u64::try_from(time.as_millis()).unwrap_or(0))),
                 Ok(text.to_owned())
             );
         }
-        assert_eq!(span(0), "0s");
-        let ages = [0, 999, 61_999, 3_600_000, 93_784_005].map(age);
+        assert_eq!(format_duration(0), "0s");
+        let ages = [0, 999, 61_999, 3_600_000, 93_784_005].map(format_age);
         assert_eq!(ages, ["0s", "0s", "1m1s", "1h", "1d2h"]);
     }
 

@@ -20,7 +20,7 @@ use super::file::{self, File};
 use super::rules::duration_ms;
 use super::source::{Checked, Place};
 use crate::cli::access::exact;
-use crate::cli::common::parse::{self, AnyRole, span};
+use crate::cli::common::parse::{self, AnyRole, format_duration};
 
 /// The access that a file states.
 pub(super) fn from_file(file: &File, present: &AccessState) -> Checked<AccessState> {
@@ -214,8 +214,8 @@ fn login_role_section(role: &LoginRole) -> file::LoginRole {
         roles: role_texts(&role.grants, &role.data_grants),
         groups: texts(&role.groups),
         tenant: role.tenant.as_ref().map(Tenant::to_string),
-        ttl: Some(span(role.ttl_ms)),
-        max_ttl: Some(span(role.max_ttl_ms)),
+        ttl: Some(format_duration(role.ttl_ms)),
+        max_ttl: Some(format_duration(role.max_ttl_ms)),
         claims: claims.collect(),
     }
 }

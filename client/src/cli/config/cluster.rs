@@ -19,7 +19,7 @@ use super::file::{self, Defaults, EDITION, File, Rules};
 use super::payload::Payload;
 use super::rules::interval;
 use crate::cli::common::out::Done;
-use crate::cli::common::parse::span;
+use crate::cli::common::parse::format_duration;
 
 /// All that a plan compares a file with.
 pub(super) struct Cluster {
@@ -95,7 +95,7 @@ pub(super) fn custodians_section(custody: &Custody) -> file::Custodians {
     });
     file::Custodians {
         threshold: custody.threshold.get(),
-        delay: Some(span(custody.delay_ms)),
+        delay: Some(format_duration(custody.delay_ms)),
         members: members.collect(),
     }
 }
@@ -138,7 +138,7 @@ fn key_section(key: &KeyConfiguration) -> file::Key {
         post_quantum: key.is_post_quantum.then_some(true),
         backup: key.backup,
         deletion_lock: Some(key.deletion.locked),
-        min_deletion_wait: Some(span(key.deletion.min_wait_ms)),
+        min_deletion_wait: Some(format_duration(key.deletion.min_wait_ms)),
         earlier_versions_sign: signs.then(|| interval(key.earlier.map(|rule| rule.duration_ms))),
         only_crls: key.earlier.map(|rule| rule.only_crls),
         tags: Some(key.tags.clone()).filter(|tags| !tags.is_empty()),

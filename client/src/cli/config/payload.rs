@@ -12,7 +12,7 @@ use symbolon_protocol::payload::{ContentRule, Jws};
 
 use super::rules::duration_ms;
 use super::source::{Checked, Place};
-use crate::cli::common::parse::span;
+use crate::cli::common::parse::format_duration;
 use crate::cli::keys::payload::PayloadOptions;
 
 /// The field that stands for `--payload`.
@@ -98,7 +98,7 @@ impl Payload {
                 ("principal", Many(principals)),
                 ("any_principal", Switch(any_principal)),
                 ("option", Many(options)),
-                ("max_validity", One(span(max_validity_ms))),
+                ("max_validity", One(format_duration(max_validity_ms))),
             ],
             Described::X509 { subjects, dns_names, ip_addresses, uris, crl, csr, authority, max_validity_ms } => vec![
                 ("subject", Many(subjects)),
@@ -108,7 +108,7 @@ impl Payload {
                 ("allow_crl", Switch(crl)),
                 ("allow_csr", Switch(csr)),
                 ("authority", Switch(authority)),
-                ("max_validity", One(span(max_validity_ms))),
+                ("max_validity", One(format_duration(max_validity_ms))),
             ],
             Described::Jws { mut types, issuers, audiences, max_validity_ms } => {
                 let mut take = |entry: &str| Switch(types.extract_if(.., |one| one == entry).count() > 0);
@@ -118,7 +118,7 @@ impl Payload {
                     ("token_type", Many(types)),
                     ("issuer", Many(issuers)),
                     ("audience", Many(audiences)),
-                    ("max_validity", One(span(max_validity_ms))),
+                    ("max_validity", One(format_duration(max_validity_ms))),
                 ]
             }
         };

@@ -6,7 +6,7 @@ use symbolon_client::{KeyPolicy, millis};
 
 use super::file::{Limit, Rules};
 use super::source::{Checked, Place};
-use crate::cli::common::parse::{self, span};
+use crate::cli::common::parse::{self, format_duration};
 
 /// A time span in milliseconds.
 pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
@@ -20,7 +20,7 @@ pub(super) fn interval_ms(text: &str) -> Result<Option<u64>, String> {
 
 /// The inverse of [`interval_ms`].
 pub(super) fn interval(ms: Option<u64>) -> String {
-    ms.map_or_else(|| "never".to_owned(), span)
+    ms.map_or_else(|| "never".to_owned(), format_duration)
 }
 
 impl Limit {
@@ -47,8 +47,8 @@ impl Rules {
             rotate_every: Some(interval(policy.rotate_every_ms)),
             max_age: Some(interval(policy.max_age_ms)),
             grace: signs.then(|| interval(policy.grace_ms)),
-            warn: Some(span(policy.warn_ms)),
-            max_staleness: Some(span(policy.max_staleness_ms.into())),
+            warn: Some(format_duration(policy.warn_ms)),
+            max_staleness: Some(format_duration(policy.max_staleness_ms.into())),
             rounds: signs.then_some(1 + u8::from(policy.two_rounds)),
             uses: Some(Limit::of(policy.uses)),
             rate: Some(Limit::of(policy.rate.map(u64::from))),

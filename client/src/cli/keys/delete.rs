@@ -197,7 +197,7 @@ impl Summary {
         [
             pending,
             locked.then(|| "deletion lock on".to_owned()),
-            (min_wait_ms > 0).then(|| format!("a deletion waits at least {}", parse::span(min_wait_ms))),
+            (min_wait_ms > 0).then(|| format!("a deletion waits at least {}", parse::format_duration(min_wait_ms))),
             earliest.map(|at_ms| format!("the earlier minimum wait holds until {}", parse::rfc3339(at_ms))),
         ]
         .into_iter()

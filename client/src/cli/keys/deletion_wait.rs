@@ -92,7 +92,7 @@ async fn examine(client: &Client, key: &VerifiedKey, wait_ms: u64) -> Result<Ste
     }
     Ok(match own_wait_ms(client, key).await? {
         own_ms if own_ms < wait_ms => Step::Pending,
-        own_ms => Step::Skipped(format!("it already waits {}", parse::span(own_ms))),
+        own_ms => Step::Skipped(format!("it already waits {}", parse::format_duration(own_ms))),
     })
 }
 

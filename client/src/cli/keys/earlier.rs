@@ -65,7 +65,10 @@ pub(super) fn line(earlier: &json::EarlierSigning) -> String {
     let what = if earlier.only_crls { " revocation lists" } else { "" };
     let versions: String =
         earlier.versions.iter().map(|one| format!("; version {} until {}", one.version, one.until)).collect();
-    format!("earlier versions sign{what} for {} after their rotation{versions}", parse::span(earlier.duration_ms))
+    format!(
+        "earlier versions sign{what} for {} after their rotation{versions}",
+        parse::format_duration(earlier.duration_ms)
+    )
 }
 
 /// The command that keeps a CA's revocation lists alive across rotations.

@@ -123,7 +123,7 @@ async fn print(context: &Context, client: &Client, operations: &[OperationView])
             operation.attempt.to_string(),
             operation.phase.name().to_owned(),
             if waiting.is_empty() { "-".to_owned() } else { waiting.join(", ") },
-            parse::age(now_ms().saturating_sub(operation.begun_ms)),
+            parse::format_age(now_ms().saturating_sub(operation.begun_ms)),
         ]
     });
     let headings = ["KEY", "VERSION", "WHY", "EPOCH", "ATTEMPT", "PHASE", "WAITS FOR", "AGE"];

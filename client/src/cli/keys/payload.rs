@@ -235,8 +235,8 @@ pub(super) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy) {
     if let (ContentRule::Jws(rule), Some(grace_ms)) = (&policy.content, policy.grace_ms)
         && grace_ms < rule.max_validity_ms
     {
-        let grace = parse::span(grace_ms);
-        let validity = parse::span(rule.max_validity_ms);
+        let grace = parse::format_duration(grace_ms);
+        let validity = parse::format_duration(rule.max_validity_ms);
         context.out.warn(&format!(
             "--grace {grace} is shorter than --max-validity {validity}: after a rotation, unexpired tokens stop verifying"
         ));

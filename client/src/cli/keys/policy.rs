@@ -125,7 +125,7 @@ pub(super) async fn policy(context: &Context, args: Policy) -> Done {
         earlier_signing.iter().try_for_each(|rule| context.out.line(&earlier::line(rule)))?;
     }
     if policy.max_staleness_ms < before_ms {
-        let old = parse::span(before_ms.into());
+        let old = parse::format_duration(before_ms.into());
         context.out.note(&format!("the lower limit takes full effect once the previous limit of {old} has passed"));
     }
     enforcement::enforced(&context.out, &client, enforcement)

@@ -158,7 +158,7 @@ pub(crate) fn warn_of_pitfalls(context: &Context, policy: &KeyPolicy, purpose: K
         KeyPurpose::Agree => "senders need the new public key",
         _ => return,
     };
-    if let Some(every) = policy.rotate_every_ms.map(parse::span) {
+    if let Some(every) = policy.rotate_every_ms.map(parse::format_duration) {
         context
             .out
             .warn(&format!("the key rotates every {every}, and then {effect}; `--rotate-every never` stops that"));

@@ -164,7 +164,7 @@ fn print_data(out: &Out, known: &ControlsView, version: KeyVersion, purpose: Key
 fn print_shares(out: &Out, client: &Client, (version, origin): (&VersionView, KeyOrigin), now_ms: u64) -> Done {
     let names = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
     if let Some(shares) = &version.shares {
-        let age = parse::age(now_ms.saturating_sub(shares.committed_ms));
+        let age = parse::format_age(now_ms.saturating_sub(shares.committed_ms));
         out.line(&format!("  shares of epoch {}, {age} old", shares.epoch))?;
         if !shares.stale.is_empty() {
             out.line(&format!("  without a share: {}", names(&shares.stale)))?;

@@ -374,7 +374,8 @@ async fn show(context: &Context, name: &Name) -> Done {
         return context.out.json(&role);
     }
     let claims: Vec<_> = role.claims.iter().map(|(name, values)| format!("{name}={}", values.join(" or "))).collect();
-    let [ttl, max_ttl] = [role.ttl_seconds, role.max_ttl_seconds].map(|seconds| parse::span(seconds * 1_000));
+    let [ttl, max_ttl] =
+        [role.ttl_seconds, role.max_ttl_seconds].map(|seconds| parse::format_duration(seconds * 1_000));
     fields::print_fields(
         context,
         [

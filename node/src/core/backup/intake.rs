@@ -13,6 +13,7 @@ use symbolon_protocol::dealing::ShareId;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::generate::ShareSecret;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion};
+use symbolon_protocol::internal::RequiredVersion;
 use symbolon_protocol::request::MessageDigest;
 use symbolon_protocol::schema::{private, replicated};
 use symbolon_protocol::state::restore::{self, RestoreRecord, Stage};
@@ -106,10 +107,8 @@ impl<P: Platform> Intake<P> {
         let mut seen = std::collections::BTreeSet::new();
         for Resharing { base, .. } in resharings {
             if base.is_post_quantum() && !self.cx.cluster_record()?.has_post_quantum() {
-                return wrong_state(format!(
-                    "key `{}` is post-quantum: run `symbolon cluster upgrade` first",
-                    base.name
-                ));
+                let message = format!("key `{}` is post-quantum: run `symbolon cluster upgrade` first", base.name);
+                return Err(RequiredVersion(3).mark(Refusal::new(ErrorCode::WrongState, message)));
             }
             let is_listed = self.cx.tables().get(&replicated::restored_key(&base.key)).or_stop(&self.cx)?.is_some();
             let is_restored = self.cx.version_record(&base.key, base.version).or_stop(&self.cx)?.is_some();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::internal::duration::format_rounded;
 use symbolon_protocol::limits::{CLOCK_PAUSE_MS, CLOCK_SETTLE_MS, CLOCK_STEP_MS};
 use symbolon_protocol::membership::is_majority;
-use symbolon_protocol::readiness::span;
 use symbolon_protocol::state::clock::ClockRecord;
 
 use super::replica::Replica;
@@ -53,7 +53,7 @@ pub(crate) async fn run<P: Platform>(replica: Arc<Replica<P>>) {
             continue;
         };
         let Ok(evidence) = evidence(&replica, jump) else { return };
-        let by = span(jump.ahead_ms());
+        let by = format_rounded(jump.ahead_ms());
         if let Some(reason) = reason_to_follow(jump, &evidence) {
             clock.accept(jump);
             reported = false;

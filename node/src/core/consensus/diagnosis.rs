@@ -2,9 +2,10 @@
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::duration::format_rounded;
 use symbolon_protocol::limits;
 use symbolon_protocol::membership::majority;
-use symbolon_protocol::readiness::{CAUSE, span};
+use symbolon_protocol::readiness::CAUSE;
 
 use super::replica::Replica;
 use crate::core::conditions::{Condition, Problem};
@@ -13,7 +14,7 @@ use crate::core::types::Platform;
 
 /// The problem of a wall clock that has jumped ahead.
 pub(crate) fn clock_jump(clock: &str, ahead_ms: u64) -> Problem {
-    Problem::new(Condition::ClockJump, format!("{clock} jumped {} ahead and is not followed", span(ahead_ms)))
+    Problem::new(Condition::ClockJump, format!("{clock} jumped {} ahead and is not followed", format_rounded(ahead_ms)))
 }
 
 pub(crate) fn own_clock_jump<P: Platform>(cx: &NodeContext<P>) -> Option<Problem> {
@@ -27,7 +28,7 @@ impl<P: Platform> Replica<P> {
         let cluster = self.cx.cluster_record()?;
         let ahead_ms = cluster.time_ms.saturating_sub(self.cx.now_ms());
         if ahead_ms > limits::STATE_AHEAD_MS {
-            let detail = format!("replicated state time is {} ahead of this node's clock", span(ahead_ms));
+            let detail = format!("replicated state time is {} ahead of this node's clock", format_rounded(ahead_ms));
             causes.push(Problem::new(Condition::StateTimeAhead, detail));
         }
         let membership = self.members.current();

@@ -2,8 +2,8 @@
 
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::duration::format_rounded;
 use symbolon_protocol::limits;
-use symbolon_protocol::readiness::span;
 
 use super::round_trip;
 use super::vitals::{Departed, Peer, Vitals};
@@ -92,7 +92,8 @@ fn worn_shares(vitals: &Vitals) -> Option<Problem> {
 }
 
 fn unconfirmed_time(vitals: &Vitals) -> Option<Problem> {
-    let detail = format!("state time skipped {}, through downtime or a wrong clock", span(vitals.unconfirmed_ms));
+    let detail =
+        format!("state time skipped {}, through downtime or a wrong clock", format_rounded(vitals.unconfirmed_ms));
     (vitals.unconfirmed_ms > limits::UNCONFIRMED_WARN_MS).then(|| Problem::new(Condition::TimeUnconfirmed, detail))
 }
 
@@ -152,7 +153,7 @@ fn of_peer(peer: &Peer, vitals: &Vitals) -> Vec<Problem> {
             failure(Condition::MemberQuarantined, detail)
         }),
         peer.crash_loop.map(|starts| {
-            let detail = format!("{name} has started {starts} times within {}", span(RESTART_WINDOW_MS));
+            let detail = format!("{name} has started {starts} times within {}", format_rounded(RESTART_WINDOW_MS));
             Problem::new(Condition::MemberRestarting, detail)
         }),
         peer.is_duplicated.then(|| {

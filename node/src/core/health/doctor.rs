@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::internal::duration::format_rounded;
 use symbolon_protocol::limits;
-use symbolon_protocol::readiness::span;
 use symbolon_protocol::schema::private;
 use symbolon_protocol::state::view::{Check, DoctorView, Level, Spent};
 
@@ -254,7 +254,7 @@ fn state_time(vitals: &Vitals) -> Check {
     let behind_ms = vitals.now_ms.saturating_sub(vitals.state_ms);
     let level = if vitals.started && behind_ms > limits::STATE_BEHIND_MS { Level::Failure } else { Level::Ok };
     let advice = "the leader should commit an entry every minute: check the leader and the clocks";
-    graded("state_time", level, format!("last advanced {} ago", span(behind_ms)), advice)
+    graded("state_time", level, format!("last advanced {} ago", format_rounded(behind_ms)), advice)
 }
 
 fn keys(vitals: &Vitals) -> Check {
@@ -291,7 +291,7 @@ fn store(vitals: &Vitals) -> Option<Check> {
             let detail = format!("the last scrub could not finish: {cause}");
             Check::new("store", Level::Warning, detail, "raise the limit on open files or memory")
         }
-        None => Check::ok("store", format!("read from the disk {} ago", span(age_ms))),
+        None => Check::ok("store", format!("read from the disk {} ago", format_rounded(age_ms))),
     })
 }
 

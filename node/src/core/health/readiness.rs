@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::internal::duration::format_rounded;
 use symbolon_protocol::limits;
-use symbolon_protocol::readiness::span;
 use symbolon_protocol::state::log_key::LOG_KEY;
 
 use super::capacity::{Capacities, Stopped};
@@ -96,7 +96,7 @@ impl<P: Platform> Readiness<P> {
     fn state_behind(&self) -> Result<Option<Problem>, Refusal> {
         let clocks = self.replica.clocks()?;
         let behind_ms = clocks.now_ms.saturating_sub(clocks.state_ms);
-        let detail = format!("replicated state time is {} behind this node's clock", span(behind_ms));
+        let detail = format!("replicated state time is {} behind this node's clock", format_rounded(behind_ms));
         Ok((behind_ms > limits::STATE_BEHIND_MS).then(|| Problem::new(Condition::StateTimeBehind, detail)))
     }
 }

@@ -153,7 +153,7 @@ impl Area for BackupCommand {
                 let each: Vec<_> = custody.custodians.iter().map(|(name, print)| format!("`{name}` {print}")).collect();
                 let threshold = custody.threshold;
                 let each = each.join(", ");
-                let delay = crate::base::date::span(custody.delay_ms);
+                let delay = crate::base::duration::format_in_one_unit(custody.delay_ms);
                 format!(
                     "any {threshold} of these can restore every included key: {each}; changes are delayed by {delay}"
                 )

@@ -4,6 +4,7 @@ use super::certificate::CertificateCore;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Epoch, KeyId, KeyVersion, Name, NodeId, OperationId};
 use crate::base::identity::tagged_hash;
+use crate::base::required_version::RequiredVersion;
 use crate::base::wire::encode;
 use crate::model::lifecycle::KeyState;
 
@@ -193,12 +194,15 @@ impl Outcome {
     pub fn activated(core: &CertificateCore) -> Self {
         Self::Activated { key: core.key, version: core.version, core: core.digest() }
     }
-    /// The outcome without a refusal's message, which is the form that is stored and hashed. Releases can therefore
-    /// word a message differently and still agree on the history. The code and details are fixed by the state version.
+    /// The form of the outcome that is stored and hashed: without a refusal's message, or its advice to raise the state version.
+    /// Releases can therefore word a refusal differently and still agree on the history. The code and the other details are
+    /// fixed by the state version.
     #[must_use]
     pub fn without_words(&self) -> Self {
         match self {
-            Self::Refused(refusal) => Self::Refused(Refusal { message: String::new(), ..refusal.clone() }),
+            Self::Refused(refusal) => {
+                Self::Refused(RequiredVersion::unmark(Refusal { message: String::new(), ..refusal.clone() }))
+            }
             other => other.clone(),
         }
     }

@@ -11,6 +11,7 @@ use super::sessions::{self, SessionTerm};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
+use crate::base::required_version::RequiredVersion;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::Bytes;
 use crate::command::request::{
@@ -65,7 +66,7 @@ pub struct Standing {
     /// Whether the importer of the version asks for the proof of the import, and for nothing else.
     proves_import: bool,
     /// The refusal of a Taproot tweak, if the key or the state version takes none.
-    no_tweaks: Option<&'static str>,
+    no_tweaks: Option<Refusal>,
     /// Set if the request names another version than the current one.
     earlier: Option<EarlierTerms>,
     /// The client's approved signing requests for this key.
@@ -193,9 +194,12 @@ impl Standing {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let no_tweaks = match key.id.suite() {
-            _ if !rules.has_signing_options => Some("a Taproot tweak needs `symbolon cluster upgrade --to 3`"),
+            _ if !rules.has_signing_options => Some(RequiredVersion(3).mark(Refusal::new(
+                ErrorCode::InvalidArgument,
+                "a Taproot tweak needs `symbolon cluster upgrade --to 3`",
+            ))),
             KeySuite::Bip340 => None,
-            _ => Some("a Taproot tweak needs a key of suite bip340"),
+            _ => Some(Refusal::new(ErrorCode::InvalidArgument, "a Taproot tweak needs a key of suite bip340")),
         };
         match version.certificate.take() {
             Some(certificate) => Ok(Ok(Self {
@@ -270,8 +274,8 @@ impl Standing {
         request.check_time(clocks.state_ms.max(body.not_before_ms))?;
         let latest_ms = clocks.state_ms.max(clocks.now_ms);
         self.term.iter().try_for_each(|term| term.check(latest_ms))?;
-        if let Some(why) = TaprootTweak::of_request(&body.context)?.and(self.no_tweaks) {
-            return Err(Refusal::new(ErrorCode::InvalidArgument, why));
+        if let Some(refusal) = TaprootTweak::of_request(&body.context)?.and(self.no_tweaks.as_ref()) {
+            return Err(refusal.clone());
         }
         let needed = self.approvals(clocks.state_ms, request)?;
         if !needed.is_empty() {

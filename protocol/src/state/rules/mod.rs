@@ -15,6 +15,7 @@ use super::access::policy::Dialect;
 use super::records;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
+use crate::base::required_version::RequiredVersion;
 use crate::base::table::{StoreFault, Tables};
 use crate::base::wire::{Tags, Wire, decode, decode_within};
 use crate::command::membership::MembershipRules;
@@ -215,14 +216,14 @@ impl Rules {
         if is_tls13 && !self.has_handshake_keys { Err(self.needs_upgrade()) } else { Ok(()) }
     }
 
-    /// The refusal of a later version's feature. Only its message, which is not hashed, differs from that of malformed
-    /// input.
+    /// The refusal of a later version's feature. It differs from that of malformed input only in its message and its
+    /// [`RequiredVersion`], which are not hashed.
     pub(crate) fn needs_upgrade(&self) -> Refusal {
         let message = format!(
             "the cluster is at state version {}, which lacks this feature: run `symbolon cluster upgrade --to {}`",
             self.version,
             self.version + 1
         );
-        Refusal::new(ErrorCode::InvalidArgument, message)
+        RequiredVersion(self.version + 1).mark(Refusal::new(ErrorCode::InvalidArgument, message))
     }
 }

@@ -113,6 +113,17 @@ fn version_3_is_frozen() {
     assert_eq!((rules.request_bytes, rules.quotas), (28 * 1024, FIRST.quotas));
 }
 
+#[test]
+fn version_4_is_frozen() {
+    let rules = &v4::RULES;
+    assert_eq!(
+        hex::encode(Sha256::digest(format!("{:?}", rules.tags))),
+        "c668bf29c9a53721c00b1166747a441045537dcdc9262956f46268124868a980"
+    );
+    assert!(std::ptr::eq(rules.policies, v3::RULES.policies));
+    assert_eq!((rules.request_bytes, rules.quotas), (28 * 1024, FIRST.quotas));
+}
+
 /// `apply` uses these under every version. To change one, make it a field of [`Rules`].
 #[test]
 fn what_all_versions_share_is_frozen() {
@@ -185,7 +196,9 @@ fn applied(world: &World, entry: &[u8]) -> (Outcome, OrderedWrites) {
 }
 
 fn hints_at_upgrade(refusal: &Refusal) -> bool {
-    refusal.message.contains("symbolon cluster upgrade --to 1")
+    let is_marked = RequiredVersion::of(refusal) == Some(RequiredVersion(1));
+    assert_eq!(is_marked, refusal.message.contains("symbolon cluster upgrade --to 1"), "{refusal:?}");
+    is_marked
 }
 
 #[test]

@@ -5,7 +5,7 @@ use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::Page;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
-use symbolon_protocol::readiness::{Cause, DISK_FULL};
+use symbolon_protocol::readiness::{Cause, DISK_FULL, Impact, ProblemView};
 use symbolon_protocol::state::view::StatusView;
 use symbolon_tests::hostile::{Liar, Lies};
 use symbolon_tests::proxy::{Forward, Line, Switch};
@@ -75,12 +75,14 @@ fn voters_are_found_through_endpoints_when_their_advertised_addresses_fail() {
 
 #[test]
 fn the_search_for_full_nodes_ignores_a_reply_in_another_nodes_name() {
-    fn is_full(status: &mut StatusView) {
-        status.warnings.push(Cause::new(DISK_FULL, "the disk is full", "free some space").to_warning());
+    // Neither has a warning, so only the typed problem can tell.
+    fn is_full(status: &mut StatusView, problems: &mut Vec<ProblemView>) {
+        let cause = Cause::new(DISK_FULL, "the disk is full", "free some space");
+        problems.push(ProblemView::new(cause, Impact::HolderStopped, Some(status.asked)));
     }
-    fn node2_is_full(status: &mut StatusView) {
-        is_full(status);
+    fn node2_is_full(status: &mut StatusView, problems: &mut Vec<ProblemView>) {
         status.asked = NodeId::new(2).unwrap();
+        is_full(status, problems);
     }
     let cluster = Cluster::start(3);
     let runtime = Runtime::new().unwrap();

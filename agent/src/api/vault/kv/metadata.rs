@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use symbolon_client::describe::time::format_as_go;
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::secrets::{Availability, SecretDetails, SecretPath, SecretRules};
 use symbolon_client::{Name, millis};
@@ -36,12 +37,7 @@ fn changed(mut rules: SecretRules, fields: &Fields) -> Result<SecretRules> {
 }
 
 fn settings(rules: SecretRules) -> Value {
-    // As Go prints a duration.
-    let lifetime = match rules.lifetime_ms.unwrap_or(0) / 1_000 {
-        seconds @ 0..60 => format!("{seconds}s"),
-        seconds @ 60..3_600 => format!("{}m{}s", seconds / 60, seconds % 60),
-        seconds => format!("{}h{}m{}s", seconds / 3_600, seconds / 60 % 60, seconds % 60),
-    };
+    let lifetime = format_as_go(rules.lifetime_ms.unwrap_or(0));
     json!({"max_versions": rules.max_versions.unwrap_or(0), "cas_required": rules.requires_check_and_set, "delete_version_after": lifetime})
 }
 

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Subcommand;
+use symbolon_client::describe::time::format_rounded;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, Error, Name, Proposal};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::BACKUP_GROUP;
-use symbolon_protocol::readiness::span;
 use symbolon_protocol::request::{Action, ClientCommand, Command as Request, Grant, LoginCommand, Role};
 use symbolon_protocol::state::records::ClientRecord;
 
@@ -242,7 +242,7 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
     }
     let earlier = match overlap_ms {
         0 => "no longer work".to_owned(),
-        ms => format!("work for at most {}; an overlap is never extended", span(ms)),
+        ms => format!("work for at most {}; an overlap is never extended", format_rounded(ms)),
     };
     let text = format!("has identity {key}; earlier identities {earlier}");
     let change = match client.set_identity(name, key, overlap).await {

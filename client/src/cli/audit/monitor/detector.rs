@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use symbolon_client::describe::time::format_rounded;
 use symbolon_protocol::date::{HOUR_MS, MINUTE_MS};
-use symbolon_protocol::readiness::span;
 
 use crate::cli::common::parse;
 
@@ -192,7 +192,7 @@ impl Detector {
         }
         let idle_ms = time_ms.saturating_sub(key.last_used_ms);
         if u128::from(idle_ms) >= thresholds.dormant.as_millis().max(1) {
-            found.push((Kind::DormantKey, format!("first use of the key in {}", span(idle_ms))));
+            found.push((Kind::DormantKey, format!("first use of the key in {}", format_rounded(idle_ms))));
         }
         key.last_used_ms = key.last_used_ms.max(time_ms);
         found.extend(key.rate.add(time_ms, thresholds).map(|reason| (Kind::RateSpike, reason)));

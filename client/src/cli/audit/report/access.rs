@@ -47,7 +47,7 @@ impl Access {
         let conditional =
             policies.iter().filter(|policy| policy.text.contains("@approval") && policy.text.contains("context"));
         Ok(Self {
-            is_current: client.node_status().await?.causes().is_empty(),
+            is_current: client.not_ready_causes().await?.is_empty(),
             managers: clients.into_iter().filter(manages).map(|one| one.name).collect(),
             conditional: conditional.map(|policy| policy.name.clone()).collect(),
             may_hide_keys: may_hide_keys

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use symbolon_client::describe::time::format_rounded;
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_files::config::read_toml;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::date::HOUR_MS;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::readiness::span;
 use symbolon_protocol::state::log_key::LOG_KEY;
 
 use super::document::Document;
@@ -210,7 +210,7 @@ impl Report {
             self.nodes, usage.key_versions, self.requests_per_month
         ));
         let requests = usage.signatures + usage.other_requests;
-        let time = span(usage.measured_seconds * 1000);
+        let time = format_rounded(usage.measured_seconds * 1000);
         document.text(&format!(
             "Requests in the last {time}: {requests}, and at most {} in one second. A batch is one request.",
             usage.peak_per_second

@@ -5,7 +5,7 @@ use symbolon_protocol::backup::custodian;
 use symbolon_protocol::state::custody::CustodyRecord;
 
 use super::texts;
-use crate::cli::common::parse::{rfc3339, span};
+use crate::cli::common::parse::{format_duration, rfc3339};
 
 /// `custodian new` and `custodian show`.
 #[derive(Debug, Serialize)]
@@ -63,7 +63,7 @@ impl Custodians {
         let next = self.next.iter().zip(&self.next_from).map(|(next, from)| {
             format!("; from {from} {}, unless an administrator runs `symbolon custodian cancel`", next.summary())
         });
-        let delay = span(current.delay_seconds.saturating_mul(1_000));
+        let delay = format_duration(current.delay_seconds.saturating_mul(1_000));
         let next: String = next.collect();
         format!(
             "custodians: {}{next}; time to cancel a later `custodian set` or `backup include`: {delay}",

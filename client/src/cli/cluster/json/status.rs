@@ -165,7 +165,8 @@ pub(crate) struct KeyStatus {
 }
 
 impl Status {
-    pub(crate) fn new(client: &Client, Health { status, lease, problems, .. }: &Health) -> Self {
+    pub(crate) fn new(client: &Client, health: &Health) -> Self {
+        let Health { status, lease, problems, .. } = health;
         let now = status.time_ms.max(now_ms());
         Self {
             cluster_id: status.cluster.to_string(),
@@ -182,7 +183,7 @@ impl Status {
             all_counted: status.all_counted,
             lease: Lease::new(client, lease),
             warnings: status.warnings.clone(),
-            not_ready: status.causes().into_iter().map(|cause| cause.code).collect(),
+            not_ready: health.causes().into_iter().map(|cause| cause.code).collect(),
             problems: problems.iter().map(|problem| Problem::new(client, problem)).collect(),
         }
     }

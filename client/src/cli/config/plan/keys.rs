@@ -20,7 +20,7 @@ use symbolon_protocol::state::secrets::DEFAULT_KEY;
 
 use super::strictness::{self, Direction};
 use super::{Change, NewKey, Step, Work};
-use crate::cli::common::parse::{self, span};
+use crate::cli::common::parse::{self, format_duration};
 use crate::cli::config::cluster::{Cluster, policy_section};
 use crate::cli::config::file::{self, Defaults, File, facts};
 use crate::cli::config::payload::Payload;
@@ -359,7 +359,10 @@ fn deletion(stated: &file::Key, place: &Place, before: DeletionRules) -> Checked
 }
 
 fn deletion_facts(rules: DeletionRules) -> Vec<String> {
-    vec![format!("deletion_lock = {}", rules.locked), format!("min_deletion_wait = {:?}", span(rules.min_wait_ms))]
+    vec![
+        format!("deletion_lock = {}", rules.locked),
+        format!("min_deletion_wait = {:?}", format_duration(rules.min_wait_ms)),
+    ]
 }
 
 fn earlier(

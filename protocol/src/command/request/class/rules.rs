@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::KeyPolicy;
-use crate::base::date::span;
+use crate::base::duration::format_in_one_unit;
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Threshold;
 use crate::format::v1::payload::ContentRule;
@@ -121,7 +121,7 @@ impl fmt::Display for ClassRules {
             write!(f, "{} {value}, ", value.name)?;
         }
         let rounds = if policy.takes_two_rounds() { 2 } else { 1 };
-        write!(f, "rounds {rounds}, warn {}, quorum {quorum}", span(policy.warn_ms))
+        write!(f, "rounds {rounds}, warn {}, quorum {quorum}", format_in_one_unit(policy.warn_ms))
     }
 }
 
@@ -139,7 +139,7 @@ impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.number {
             None => f.write_str("unlimited"),
-            Some(ms) if self.is_time => f.write_str(&span(ms)),
+            Some(ms) if self.is_time => f.write_str(&format_in_one_unit(ms)),
             Some(number) => write!(f, "{number}"),
         }
     }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::base::date::{UNITS, span};
+use crate::base::duration::{UNITS, format_in_one_unit};
 use crate::base::id::Name;
 use crate::base::limits;
 
@@ -66,7 +66,7 @@ fn number(text: &str) -> Option<u64> {
 
 /// Parses the lifetime of a proposal, such as `3d`, into milliseconds. Seconds are not accepted.
 fn parse_lifetime(text: &str) -> Option<u64> {
-    let mut units = UNITS.into_iter().filter(|(name, _)| *name != "s");
+    let mut units = UNITS.into_iter().filter(|(name, _)| ["d", "h", "m"].contains(name));
     let (count, unit) = units.find_map(|(name, unit)| Some((text.strip_suffix(name)?, unit)))?;
     let ms = number(count)?.checked_mul(unit)?;
     (limits::PROPOSAL_MIN_MS..=limits::PROPOSAL_MAX_MS).contains(&ms).then_some(ms)
@@ -80,7 +80,7 @@ impl fmt::Display for Approval {
                 write!(f, ", {words}")?;
             }
         }
-        self.within_ms.map_or(Ok(()), |ms| write!(f, ", {WITHIN}{}", span(ms)))
+        self.within_ms.map_or(Ok(()), |ms| write!(f, ", {WITHIN}{}", format_in_one_unit(ms)))
     }
 }
 
