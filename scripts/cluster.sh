@@ -33,8 +33,8 @@ free_base_port() {
   local nodes=$1 base k port attempt
   for attempt in {1..50}; do
     base=$((20000 + RANDOM % 1000 * 10))
-    # The frozen store of state version 3 can use no other ports than these.
-    ((base + 10 * nodes + 5 < 25950 || base > 25981)) || continue
+    # The frozen stores of state versions 3 and 4 can use no other ports than these.
+    for port in 25950 26950; do ((base + 10 * nodes + 5 < port || base > port + 31)) || continue 2; done
     for ((k = 0; k <= nodes; k++)); do
       for port in $((base + 10 * k)) $((base + 10 * k + 1)) $((base + 10 * k + 2)) $((base + 10 * k + 3)) $((base + 10 * k + 5)); do
         if (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then continue 3; fi

@@ -141,6 +141,62 @@ use_version_3() {
   stop_agent
 }
 
+as_owner() { vault_as owner.bearer "$@"; }
+
+# The client `owner`, and owner.toml for an agent that serves its token.
+add_owner() {
+  symbolon identity new --file owner
+  symbolon client add owner --public-key owner.pub --role delegator,encrypter --key delegated
+  (umask 077 && openssl rand -hex 16 >owner.bearer)
+  printf '[login]\nidentity = "owner"\n[[client]]\nidentity = "owner"\ntoken_file = "owner.bearer"\n' >unmarked.toml
+  { cat unmarked.toml && echo 'delegator = true'; } >owner.toml
+  symbolon key create delegated --purpose encrypt
+}
+
+# For `use_version_4`: an owner, and a mount whose URLs have templates.
+set_up_version_4() {
+  add_owner
+  start_agent --config owner.toml
+  as_owner POST sys/auth/apps '{"type":"approle"}'
+  vault POST sys/mounts/ca '{"type":"pki"}'
+  vault POST ca/roles/web '{"allow_any_name":true,"key_type":"ed25519","ttl":"1h"}'
+  stop_agent
+}
+
+# Each release reads what the other wrote: the cluster's file, policies, roles, tokens, issuers and stored certificates.
+use_version_4() {
+  local file secret_id
+  [[ ! -e cluster.toml ]] || symbolon config apply cluster.toml
+  symbolon config show >cluster.toml
+  printf '[keys.stated%d]\nbackup = false\n' "$round" >>cluster.toml
+
+  start_agent --config owner.toml
+  as_owner POST "sys/policies/acl/app$round" '{"policy":"path \"transit/encrypt/*\" { capabilities = [\"update\"] }"}'
+  as_owner POST "auth/apps/role/app$round" "{\"role_id\":\"id$round\",\"token_policies\":\"app$round\"}"
+  secret_id=$(as_owner POST "auth/apps/role/app$round/secret-id" '{}' | value secret_id)
+  printf '{"role_id":"id%d","secret_id":"%s"}' "$round" "$secret_id" >"$round.login"
+  for file in *.login; do vault POST auth/apps/login "$(<"$file")" | value client_token >"$round-$file.delegated"; done
+  for file in *.delegated; do
+    vault_as "$file" POST transit/encrypt/delegated '{"plaintext":"aGk="}'
+    if vault_as "$file" GET transit/keys/delegated &>refusal; then fail "$file has more than its policy"; fi
+  done
+
+  # The earlier issuers sign only their lists.
+  for ((file = 1; file < round; file++)); do
+    if vault POST "ca/issuer/root$file/issue/web" '{"common_name":"a"}' &>refusal; then fail "root$file still issues"; fi
+    grep -q 'error: 400' refusal || fail "$(<refusal)"
+    vault GET "ca/issuer/root$file/crl"
+  done
+  vault POST ca/config/urls '{"enable_templating":true,"crl_distribution_points":"http://ca.test/{{issuer_id}}"}'
+  vault POST ca/root/rotate/internal "{\"common_name\":\"Root $round\",\"key_type\":\"ed25519\",\"issuer_name\":\"root$round\"}" | pem certificate >ca.crt
+  vault POST "ca/issuer/root$round/issue/web" '{"common_name":"a"}' >issued.json
+  pem certificate <issued.json | openssl verify -CAfile ca.crt
+  value serial_number <issued.json >"$round.serial"
+  for file in *.serial; do vault GET "ca/cert/$(<"$file")" | pem certificate | openssl x509 -noout -text | grep 'URI:http://ca.test/[-0-9a-f]*$'; done
+  vault POST "ca/issuer/root$round" "{\"issuer_name\":\"root$round\",\"usage\":\"crl-signing\"}"
+  stop_agent
+}
+
 # Both nodes of its roster sign, whichever releases they run. A restarted node first needs new set-ups at state version 3.
 use_ecdsa_key() {
   symbolon sign ecdsa "$SYMBOLON_GENESIS" --format raw --out "$round.der"
@@ -178,6 +234,7 @@ exercise() {
       use_agent
     fi
     ((released < 3)) || use_version_3
+    ((released < 4)) || use_version_4
   done >"$WORK/exercise.out"
 }
 
@@ -234,22 +291,16 @@ imported_key() {
 # The released agent would not enforce policies, so it refuses delegated tokens even with their owner's identity and token file.
 delegated_tokens() {
   local file role_id secret_id call=(POST transit/encrypt/delegated '{"plaintext":"aGk="}')
-  "$NEW/symbolon" key create delegated --purpose encrypt
-  "$NEW/symbolon" identity new --file owner
-  "$NEW/symbolon" client add owner --public-key owner.pub --role delegator,encrypter --key delegated
-  (umask 077 && openssl rand -hex 16 >owner.bearer)
-  printf '[login]\nidentity = "owner"\n[[client]]\nidentity = "owner"\ntoken_file = "owner.bearer"\n' >unmarked.toml
-  { cat unmarked.toml && echo 'delegator = true'; } >owner.toml
-
+  BIN=$NEW add_owner
   BIN=$NEW start_agent --config owner.toml
-  vault_as owner.bearer POST sys/policies/acl/app '{"policy":"path \"*\" { capabilities = [\"update\"] }"}'
-  vault_as owner.bearer POST sys/auth/apps '{"type":"approle"}'
-  vault_as owner.bearer POST auth/apps/role/app '{"token_policies":"app"}'
+  as_owner POST sys/policies/acl/app '{"policy":"path \"*\" { capabilities = [\"update\"] }"}'
+  as_owner POST sys/auth/apps '{"type":"approle"}'
+  as_owner POST auth/apps/role/app '{"token_policies":"app"}'
   role_id=$(vault_as owner.bearer GET auth/apps/role/app/role-id | value role_id)
-  secret_id=$(vault_as owner.bearer POST auth/apps/role/app/secret-id '{}' | value secret_id)
+  secret_id=$(as_owner POST auth/apps/role/app/secret-id '{}' | value secret_id)
   vault POST auth/apps/login "{\"role_id\":\"$role_id\",\"secret_id\":\"$secret_id\"}" | value client_token >login.delegated
-  vault_as owner.bearer POST auth/token/create '{"policies":["app"]}' | value client_token >created.delegated
-  vault_as owner.bearer POST auth/token/create '{}' | value client_token >child.bearer
+  as_owner POST auth/token/create '{"policies":["app"]}' | value client_token >created.delegated
+  as_owner POST auth/token/create '{}' | value client_token >child.bearer
   for file in *.bearer *.delegated; do vault_as "$file" "${call[@]}"; done
   stop_agent
 
@@ -295,6 +346,7 @@ rolling_upgrade() (
   ((released != 2)) || seed_primes
   ((released < 2)) || create_ecdsa_key
   ((released < 3)) || set_up_version_3 >/dev/null
+  ((released < 4)) || set_up_version_4 >/dev/null
   exercise "the released nodes"
   for node in 1 2 3; do
     if symbolon cluster upgrade --to $((released + 1)) 2>refusal; then fail "the state version rose while node$node lacks it"; fi

@@ -144,6 +144,8 @@ upgrade() {
   replace node3
   symbolon cluster upgrade --to 3 --wait 1m
   symbolon key rotate data --post-quantum
+  symbolon cluster upgrade --to 4 --wait 1m
+  symbolon key reshare data --threshold 3
   save 04-upgrade
 }
 

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Freezes a cluster that has one of everything, made by the programs in SYMBOLON_BIN. A released fixture is never made again.
-# Needs curl, age, OpenSSH and PostgreSQL.
+# Needs curl, age, OpenSSH, OpenSC and PostgreSQL.
 #
 #   scripts/freeze-store.sh FILE.tar.xz
 set -euo pipefail
 # shellcheck source=scripts/cluster.sh
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-# shellcheck source=tests/fixtures/released/agent.sh
-. "$ROOT/tests/fixtures/released/agent.sh"
+# shellcheck source=tests/fixtures/released/read-state-v4.sh
+. "$ROOT/tests/fixtures/released/read-state-v4.sh"
 fixture=$(realpath "${1:?name the fixture}")
 [[ ! -e $fixture ]] || fail "$fixture exists"
 
-# Genesis names the addresses of the nodes, and a secret that of the database, so every run of the test needs the ports 25955 to 25981.
-BASE_PORT=25950
+# Genesis names the addresses of the nodes, and a secret that of the database, so every run of the test needs the ports 26955 to 26981.
+BASE_PORT=26950
 PATH=$BIN:$PATH
 
 create() { symbolon key create "$@" && printf '%s\n' "$1" >>keys; }
@@ -330,6 +330,127 @@ SELECT format('ALTER ROLE symbolon PASSWORD %L;', rolpassword) FROM pg_authid WH
 END
 }
 
+# The client, and its entry in the agent's configuration.
+add_owner() {
+  symbolon identity new --file platform
+  symbolon client add platform --public-key platform.pub --role delegator,secret-reader,secret-writer --secret 'platform/*'
+  (umask 077 && openssl rand -hex 16 >platform.token)
+  printf '[[client]]\nidentity = "platform"\ntoken_file = "platform.token"\ndelegator = true\n' >>agent.toml
+  printf '[[client.issuer]]\nurl = "https://127.0.0.1:%d"\n' $((BASE_PORT + 6)) >>agent.toml
+}
+
+# Policies in both languages, a mount of each method with a role, and secret ids.
+owner_records() {
+  local name
+  for name in shop billing; do as_owner POST secret/data/platform/$name "{\"data\":{\"for\":\"$name\"}}"; done
+  as_owner POST sys/policies/acl/shop '{"policy":"path \"secret/data/+/shop\" { capabilities = [\"read\"] }"}'
+  as_owner POST sys/policies/acl/json '{"policy":"{\"path\": {\"transit/*\": {\"capabilities\": [\"deny\"]}}}"}'
+  for name in apps=approle ci=jwt pods=kubernetes staff=oidc; do as_owner POST "sys/auth/${name%=*}" "{\"type\":\"${name#*=}\"}"; done
+  local tokens='"token_policies":"shop,json","token_ttl":"24h","token_max_ttl":"48h"'
+  as_owner POST auth/apps/role/shop "{$tokens,\"role_id\":\"shop-id\",\"token_bound_cidrs\":\"127.0.0.0/8\"}"
+  as_owner POST auth/apps/role/once "{$tokens,\"secret_id_num_uses\":2,\"secret_id_ttl\":\"24h\"}"
+  for name in shop destroyed; do as_owner POST auth/apps/role/shop/secret-id '{"metadata":"{\"host\":\"web1\"}"}' | value secret_id >$name.secret-id; done
+  as_owner POST auth/apps/role/shop/secret-id/destroy "{\"secret_id\":\"$(<destroyed.secret-id)\"}"
+  as_owner POST auth/apps/role/once/secret-id | value secret_id >once.secret-id
+  vault POST auth/apps/login "{\"role_id\":\"$(as_owner GET auth/apps/role/once/role-id | value role_id)\",\"secret_id\":\"$(<once.secret-id)\"}"
+
+  symbolon key export-public issuer --out issuer.pem
+  as_owner POST auth/ci/config "{\"jwt_validation_pubkeys\":[\"$(json_text issuer.pem)\"],\"jwt_supported_algs\":\"EdDSA\"}"
+  as_owner POST auth/ci/role/shop "{$tokens,\"role_type\":\"jwt\",\"user_claim\":\"sub\",\"bound_audiences\":\"kms\",\"bound_claims\":{\"sub\":\"job\"}}"
+  as_owner POST auth/pods/config "{\"kubernetes_host\":\"https://127.0.0.1:$((BASE_PORT + 6))\"}"
+  as_owner POST auth/pods/role/shop "{$tokens,\"bound_service_account_names\":\"shop\",\"bound_service_account_namespaces\":\"shop\"}"
+  as_owner POST auth/staff/role/shop "{$tokens,\"user_claim\":\"email\",\"allowed_redirect_uris\":\"http://localhost:8250/oidc/callback\"}"
+}
+
+delegated_tokens() {
+  local token
+  vault POST auth/apps/login "{\"role_id\":\"shop-id\",\"secret_id\":\"$(<shop.secret-id)\"}" | value client_token >approle.delegated
+  vault POST auth/ci/login "{\"role\":\"shop\",\"jwt\":\"$(<job.jwt)\"}" | value client_token >jwt.delegated
+  for token in 'created "display_name":"job","meta":{"team":"shop"}' 'periodic "period":"24h"' 'fixed "renewable":false,"no_parent":true' \
+    'batch "type":"batch"' 'revoked "ttl":"24h"'; do
+    as_owner POST auth/token/create "{\"policies\":[\"shop\"],${token#* }}" | value client_token >"${token%% *}.delegated"
+  done
+  vault_as revoked.delegated POST auth/token/revoke-self
+}
+
+# A root that was replaced and has cross-signed its successor, a revoked intermediate, and stored certificates.
+issuers() {
+  local name root='"key_type":"ed25519","ttl":"8760h"'
+  vault POST sys/mounts/ca '{"type":"pki","config":{"max_lease_ttl":"87600h"}}'
+  vault POST ca/config/cluster '{"path":"http://ca.test/v1/ca"}'
+  vault POST ca/config/urls '{"enable_templating":true,"crl_distribution_points":"{{cluster_path}}/issuer/{{issuer_id}}/crl/der"}'
+  vault POST ca/root/generate/internal "{$root,\"common_name\":\"Old\",\"issuer_name\":\"old\"}" | pem certificate >old-root.crt
+  for name in stored=false unstored=true; do
+    vault POST "ca/roles/${name%=*}" "{\"allow_any_name\":true,\"key_type\":\"ed25519\",\"ttl\":\"72h\",\"no_store\":${name#*=}}"
+  done
+  for name in stored stored-revoked; do
+    vault POST ca/issue/stored "{\"common_name\":\"$name.example.org\"}" >"$WORK/issued"
+    pem certificate <"$WORK/issued" >$name.crt
+    value serial_number <"$WORK/issued" >$name.serial
+  done
+  vault POST ca/revoke "{\"serial_number\":\"$(<stored-revoked.serial)\"}"
+
+  vault POST ca/intermediate/generate/internal '{"key_type":"ed25519","common_name":"Revoked"}' | pem csr >"$WORK/csr"
+  vault POST ca/root/sign-intermediate "{\"csr\":\"$(json_text "$WORK/csr")\",\"ttl\":\"720h\",\"permitted_dns_domains\":\"example.org\"}" |
+    pem certificate >"$WORK/intermediate"
+  name=$(vault POST ca/issuers/import/cert "{\"pem_bundle\":\"$(json_text "$WORK/intermediate")\"}" | sed 's/.*"imported_issuers":\["\([^"]*\).*/\1/')
+  vault POST "ca/issuer/$name" '{"issuer_name":"revoked"}'
+  vault POST ca/issuer/revoked/revoke
+
+  vault POST ca/root/rotate/internal "{$root,\"common_name\":\"New\",\"issuer_name\":\"new\",\"key_name\":\"new\"}" | pem certificate >new-root.crt
+  vault POST ca/intermediate/cross-sign '{"key_ref":"new","common_name":"New"}' | pem csr >"$WORK/csr"
+  vault POST ca/issuer/old/sign-intermediate "{\"csr\":\"$(json_text "$WORK/csr")\",\"ttl\":\"4380h\"}" | pem certificate >cross.crt
+  vault POST ca/intermediate/set-signed "{\"certificate\":\"$(json_text cross.crt)\"}"
+  vault POST ca/root/replace '{"default":"new"}'
+  vault POST ca/issuer/old '{"issuer_name":"old","usage":"read-only,crl-signing","issuing_certificates":"http://ca.test/old"}'
+  vault POST ca/config/auto-tidy '{"enabled":false,"tidy_cert_store":true,"safety_buffer":"48h"}'
+  vault POST ca/tidy '{"tidy_cert_store":true}'
+}
+
+# A key that a program has made through PKCS#11, with its label, id and certificate.
+generated_token_key() {
+  local -a tool=(pkcs11-tool --module "$BIN/libsymbolon_pkcs11.so" --token-label ed25519 --label first --id 01)
+  export SYMBOLON_PKCS11_SOCKET=$WORK/pkcs11.sock
+  "$BIN/symbolon-agent" --pkcs11 "$SYMBOLON_PKCS11_SOCKET" --pkcs11-generate tokens/ >>"$WORK/agent.log" 2>&1 </dev/null &
+  RESTARTED+=($!)
+  wait_for "the module's socket" 30 test -S "$SYMBOLON_PKCS11_SOCKET"
+  "${tool[@]}" --keypairgen --key-type EC:edwards25519
+  symbolon x509 root "tokens/$(symbolon key list -o json | grep -o '"name":"tokens/[0-9a-f]*' | cut -d/ -f2)" --subject CN=first --out token.crt
+  openssl x509 -in token.crt -outform der -out "$WORK/token.der"
+  "${tool[@]}" --write-object "$WORK/token.der" --type cert
+  kill -TERM "${RESTARTED[-1]}"
+}
+
+# What `symbolon connect` saves for a service and for a person. The directory of the fixture moves, so the paths become relative.
+connections() {
+  local -a connect=(env -u SYMBOLON_GENESIS -u SYMBOLON_IDENTITY -u SYMBOLON_ENDPOINTS XDG_CONFIG_HOME="$PWD/config"
+    symbolon connect "${SYMBOLON_ENDPOINTS%%,*}" --cluster "$(symbolon status -o json | value cluster_id)" -o json)
+  symbolon client add connected --role signer --key ed25519 \
+    --public-key "$("${connect[@]}" --name connected --role signer=ed25519 --dir connected | value public_key)"
+  sed -i "s|$PWD/||" connected/connection.env
+  symbolon client add fetched --role secret-reader --secret 'shop/*' \
+    --public-key "$("${connect[@]}" --name fetched --role 'secret-reader=shop/*' --save-as fetched | value public_key)"
+  sed -i "s|$PWD/config/symbolon/||" config/symbolon/profiles.toml
+}
+
+# What state version 4 records of keys and logins, and a mount of KV version 1.
+other_records() {
+  vault POST sys/mounts/flat '{"type":"kv"}'
+  for value in first second; do vault POST flat/db "{\"value\":\"$value\"}"; done
+  symbolon login-role assign-broker admin people
+  create moved --purpose encrypt --post-quantum
+  symbolon key reshare moved --roster node1,node2 --threshold 2
+}
+
+# The cluster's file, with a change of access that is too large for one request, and waits for an approval.
+proposed_configuration() {
+  echo '@approval("1 of custodians") forbid (principal, action == Action::"put policy", resource);' | symbolon policy put dual -
+  symbolon config show --out cluster.toml
+  printf '// %03000d\nforbid (principal == Client::"deriver", action == Action::"rotate key", resource);\n' 0 >long.cedar
+  printf '[policies.long%s]\nfile = "long.cedar"\n' {1..10} >>cluster.toml
+  propose config apply cluster.toml >config.proposal
+}
+
 # A file, and a folder with a full snapshot and a later change. Then a version that waits for the service.
 backups() {
   local name backup
@@ -369,14 +490,22 @@ imported_keys
 key_versions
 ceremony
 tenant_and_login_roles
+add_owner
 start_agent --config agent.toml
 agent_keys
 sessions
 mounts
 authorities
 database
+owner_records
+delegated_tokens
+issuers
+generated_token_key
+connections
+other_records
 for key in ecdsa-p256 ecdsa-secp256k1; do symbolon sign $key message --out $key.sig; done
 backups
+proposed_configuration
 symbolon audit follow --cursor uses.cursor --once >uses
 symbolon monitor --state monitor.state --once
 
@@ -387,9 +516,7 @@ for key in ed25519 bip340 ed25519-mldsa65 ecdsa-p256 ecdsa-secp256k1 rotated deg
   symbolon key export-public $key --out $key.pem
 done
 propose key suspend ed25519 >proposal
-# shellcheck source=tests/fixtures/released/read-state-v3.sh
-. "$ROOT/tests/fixtures/released/read-state-v3.sh"
-read_store >expected
+read_store_v4 >expected
 symbolon audit export --out history
 stop_agent
 stop_nodes

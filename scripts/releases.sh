@@ -3,7 +3,7 @@
 
 # Version and commit, oldest first.
 # shellcheck disable=SC2034
-RELEASES=(0.1.0-7a37567 0.2.0-6b76a7e 0.3.0-32474df1)
+RELEASES=(0.1.0-7a37567 0.2.0-6b76a7e 0.3.0-32474df1 0.4.0-29c0d0db)
 # What was built from a release is kept beside the tools, where every checkout finds it.
 # shellcheck disable=SC2034
 RELEASE_CACHE=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/releases

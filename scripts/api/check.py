@@ -4,6 +4,7 @@ A listing has the path of each item, and indented below it the facts that a prog
 """
 
 import argparse
+import re
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
@@ -14,7 +15,12 @@ from rustdoc import Libraries
 
 RELEASED = Path("tests/fixtures/released")
 EXCEPTIONS = RELEASED / "api-exceptions.txt"
+ADDITIONS = RELEASED / "api-additions.txt"
 INDENT = "  "
+# The library that gains no path without a reason.
+CLOSED = "protocol"
+# A fact that gives its item a path of its own: a method or an associated constant.
+MEMBER = re.compile(r"(?:(?:const|async|unsafe) )*fn (\w+)[(<]|const (\w+):")
 
 
 def format_listing(listing: Facts) -> Iterator[str]:
@@ -47,12 +53,38 @@ def still_holds(fact: str, current: set[str]) -> bool:
     return fact in current
 
 
-def breaks(released: Facts, libraries: Libraries) -> Iterator[str]:
-    # An item that has gained a path keeps the one by which the release knew it.
+def current_facts(released: Facts, libraries: Libraries) -> Facts:
+    """Today's facts. An item that has gained a path keeps the one by which the release knew it."""
     defined = {path for path, facts in released.items() if not all(fact.startswith("same as ") for fact in facts)}
-    current = facts_of(libraries, defined)
+    return facts_of(libraries, defined)
+
+
+def breaks(released: Facts, libraries: Libraries) -> Iterator[str]:
+    current = current_facts(released, libraries)
     for path, facts in released.items():
         yield from (f"{path}: {fact}" for fact in facts if not still_holds(fact, current.get(path, set())))
+
+
+def paths_of(listing: Facts) -> set[str]:
+    members = ((path, MEMBER.match(fact)) for path, facts in listing.items() for fact in facts)
+    return set(listing) | {f"{path}::{member[1] or member[2]}" for path, member in members if member}
+
+
+def is_within(path: str, outer: str) -> bool:
+    return f"{path}::".startswith(f"{outer}::")
+
+
+def unexplained_paths(listings: list[Facts], current: Facts, library: str, reasons: dict[str, str]) -> Iterator[str]:
+    """The library's new paths that have no reason, and the reasons that no path needs."""
+    new = {path for path in paths_of(current).difference(*map(paths_of, listings)) if is_within(path, library)}
+    for path in sorted(new):
+        if not any(reason and is_within(path, outer) for outer, reason in reasons.items()):
+            yield f"a new public path: {path}; move it to {library}::internal, or give its reason in {ADDITIONS}"
+    yield from (f"not new, so remove it from {ADDITIONS}: {path}" for path in sorted(reasons.keys() - new))
+
+
+def entries(file: Path) -> list[str]:
+    return [line for line in file.read_text().splitlines() if line and not line.startswith("#")]
 
 
 def main() -> None:
@@ -68,13 +100,16 @@ def main() -> None:
     listings = {file.name: parse_listing(file.read_text()) for file in sorted(RELEASED.glob("api-[0-9]*.txt"))}
     if not listings or not all(listings.values()):
         sys.exit(f"a listing is missing from {RELEASED}, or is empty")
+    newest = listings[max(listings, key=lambda name: [int(part) for part in re.findall(r"\d+", name)])]
     found = {line for listing in listings.values() for line in breaks(listing, libraries)}
-    accepted = {line for line in EXCEPTIONS.read_text().splitlines() if line and not line.startswith("#")}
+    accepted = set(entries(EXCEPTIONS))
     problems = [f"released, and no longer true: {line}" for line in sorted(found - accepted)]
     problems += [f"true again, so remove it from {EXCEPTIONS}: {line}" for line in sorted(accepted - found)]
+    reasons = {path: reason.strip() for path, _, reason in (line.partition(": ") for line in entries(ADDITIONS))}
+    problems += unexplained_paths(list(listings.values()), current_facts(newest, libraries), CLOSED, reasons)
     if problems:
         sys.exit("\n".join([*problems, "`scripts/api.sh --list` prints today's API"]))
-    print(f"the API of {', '.join(listings)} is kept, with {len(found)} exceptions")
+    print(f"the API of {', '.join(listings)} is kept, with {len(found)} exceptions and {len(reasons)} additions")
 
 
 if __name__ == "__main__":

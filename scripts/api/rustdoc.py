@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-# The format of Rust 1.95. Another one could be misread so that a break goes unnoticed.
+# The format of the compiler that Cargo.toml names. Another one could be misread so that a break goes unnoticed.
 FORMAT_VERSION = 57
 
 Json = Any
@@ -73,7 +73,7 @@ class Libraries:
             if version != FORMAT_VERSION:
                 sys.exit(
                     f"the API is not checked: this compiler's rustdoc writes format {version}, and {__file__} reads "
-                    f"{FORMAT_VERSION}. Use Rust 1.95, or adapt it: the crate rustdoc-types has a changelog."
+                    f"{FORMAT_VERSION}. Adapt it: the crate rustdoc-types has a changelog."
                 )
             for item in crate.document["index"].values():
                 if item["crate_id"] == 0 and str(item["id"]) in crate.document["paths"]:

@@ -12,7 +12,7 @@ pub(crate) mod v3;
 pub(crate) mod words;
 
 /// The highest state version that this release supports.
-pub const STATE_VERSION: u32 = 4;
+pub const STATE_VERSION: u32 = 5;
 
 /// The state version before the start certificate is applied, which may raise it.
 pub const FIRST_STATE_VERSION: u32 = 1;

@@ -3,9 +3,12 @@
 //! The fixtures are never remade; see `tests/fixtures/README.md`.
 
 mod answers;
+mod database;
 mod dated;
 mod state_v2;
 mod state_v3;
+mod state_v4;
+mod whole_release;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

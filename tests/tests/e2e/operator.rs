@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use memchr::memmem;
 use serde_json::Value;
+use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
@@ -123,11 +124,12 @@ fn doctor_names_what_is_wrong() {
 fn an_upgrade_names_who_does_not_know_the_next_rules() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
-    let is_at = |version: u64| assert_eq!(cli.json(&["status"])["state_version"], version);
-    is_at(4);
+    let is_at = |version: u32| assert_eq!(cli.json(&["status"])["state_version"], version);
+    let [newest, next, after_next] = [0, 1, 2].map(|later| (STATE_VERSION + later).to_string());
+    is_at(STATE_VERSION);
     // Asked before every member has said what it knows, it names those that have not, and after that the same ones.
     for wait in [None, Some("1s")] {
-        let command = ["cluster", "upgrade", "--to", "5"];
+        let command = ["cluster", "upgrade", "--to", &next];
         let waiting = wait.map(|time| ["--wait", time]);
         let arguments: Vec<&str> = command.into_iter().chain(waiting.into_iter().flatten()).collect();
         let (exit, code) = if wait.is_some() { (4, "deadline_exceeded") } else { (4, "version_unknown") };
@@ -135,22 +137,27 @@ fn an_upgrade_names_who_does_not_know_the_next_rules() {
         let told = refused.error();
         let message = told["message"].as_str().unwrap();
         for node in ["node1", "node2", "node3"] {
-            assert!(message.contains(node) && message.contains("state version 5"), "{refused}");
+            assert!(message.contains(node) && message.contains(&format!("state version {next}")), "{refused}");
         }
         if wait.is_none() {
             assert_eq!(told["details"]["lacking"], serde_json::json!(["node1", "node2", "node3"]), "{refused}");
             assert!(told["hint"].as_str().unwrap().contains("one node at a time"), "{refused}");
         }
     }
-    cli.refused(5, "wrong_state", &["cluster", "upgrade", "--to", "6"]);
+    cli.refused(5, "wrong_state", &["cluster", "upgrade", "--to", &after_next]);
     cli.refused(2, "invalid_argument", &["cluster", "upgrade", "--to", "0"]);
 
-    let there = cli.json(&["cluster", "upgrade", "--to", "4"]);
-    assert_eq!((&there["state_version"], &there["changed"]), (&Value::from(4), &Value::from(false)), "{there}");
-    for to in ["1", "2", "3", "4"] {
-        assert_eq!(cli.ok(&["cluster", "upgrade", "--to", to]).text(), "the cluster is at state version 4 already");
+    let there = cli.json(&["cluster", "upgrade", "--to", &newest]);
+    assert_eq!(
+        (&there["state_version"], &there["changed"]),
+        (&Value::from(STATE_VERSION), &Value::from(false)),
+        "{there}"
+    );
+    for to in 1..=STATE_VERSION {
+        let said = cli.ok(&["cluster", "upgrade", "--to", &to.to_string()]).text();
+        assert_eq!(said, format!("the cluster is at state version {newest} already"));
     }
-    is_at(4);
+    is_at(STATE_VERSION);
 
     let (manager, _) = cluster.new_client("manager", "key-admin", "*");
     let refused = eventually("every node to know the client", PATIENCE, || {

@@ -9,6 +9,8 @@ mod program;
 mod program_0_2_0;
 #[path = "../../fixtures/released/program-0.3.0.rs"]
 mod program_0_3_0;
+#[path = "../../fixtures/released/program-0.4.0.rs"]
+mod program_0_4_0;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -96,11 +98,19 @@ fn commands_and_flags_only_grow() {
 }
 
 /// Each release, with the script that runs the commands that it added, and the JSON fields that it added.
-const SESSIONS: [(&str, &str, &str); 4] = [
+const SESSIONS: [(&str, &str, &str); 5] = [
     ("0.1.0", "session.sh", "json.txt"),
     ("0.2.0", "session-0.2.0.sh", "json-0.2.0.txt"),
     ("0.3.0", "session-0.3.0.sh", "json-0.3.0.txt"),
+    ("0.4.0", "session-0.4.0.sh", "json-0.4.0.txt"),
     ("next", "session-next.sh", "json-next.txt"),
+];
+
+/// The same for the commands that need a new cluster, to restore into.
+const RESTORE_SESSIONS: [(&str, &str, &str); 3] = [
+    ("0.2.0", "session-restore.sh", "json-0.2.0.txt"),
+    ("0.4.0", "session-restore-0.4.0.sh", "json-0.4.0.txt"),
+    ("next", "session-restore-next.sh", "json-next.txt"),
 ];
 
 /// Fields that are always there, but whose content differs from run to run.
@@ -151,10 +161,9 @@ fn json_fields_and_metrics_only_grow() {
         let connect = ["SYMBOLON_GENESIS", "SYMBOLON_IDENTITY", "SYMBOLON_ENDPOINTS"]
             .map(|name| format!("{name}='{}'", empty.cli().path(name).display()))
             .join(" ");
-        script += &format!("export {connect}\n{}", source("session-restore.sh", "json-0.2.0.txt"));
-        if sessions.len() == SESSIONS.len() {
-            script += &source("session-restore-next.sh", "json-next.txt");
-        }
+        script += &format!("export {connect}\n");
+        let known = RESTORE_SESSIONS.iter().filter(|(release, ..)| sessions.iter().any(|(known, ..)| known == release));
+        script.extend(known.map(|(_, script, snapshot)| source(script, snapshot)));
     }
     let sh = Shell::new(cluster.cli());
     sh.ok(&script);
@@ -191,6 +200,7 @@ fn programs_written_for_the_released_libraries_run() {
     program::run(&genesis, &identity).unwrap();
     program_0_2_0::run(&genesis, &identity).unwrap();
     program_0_3_0::run(&genesis, &identity).unwrap();
+    program_0_4_0::run(&genesis, &identity).unwrap();
 }
 
 #[test]

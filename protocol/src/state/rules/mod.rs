@@ -10,6 +10,7 @@ mod v1;
 mod v2;
 mod v3;
 mod v4;
+mod v5;
 
 use super::access::policy::Dialect;
 use super::records;
@@ -25,7 +26,7 @@ use crate::command::request::{
 use crate::format::STATE_VERSION;
 
 /// The rules of the newest version that this release supports.
-pub(crate) const NEWEST: &Rules = &v4::RULES;
+pub(crate) const NEWEST: &Rules = &v5::RULES;
 /// The rules of version 1.
 #[cfg(test)]
 pub(crate) const FIRST: &Rules = &v1::RULES;
@@ -35,6 +36,7 @@ const ALL: &[&Rules] = &[
     &v2::RULES,
     &v3::RULES,
     &v4::RULES,
+    &v5::RULES,
     #[cfg(test)]
     &tests::EARLIER,
     #[cfg(test)]

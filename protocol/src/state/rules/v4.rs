@@ -1,4 +1,4 @@
-//! State version 4: what differs from version 3. New rules go here until this version is released.
+//! State version 4, introduced by release 0.4.0: what differs from version 3. Frozen.
 
 use super::{Rules, v1, v2, v3};
 use crate::base::wire::Tags;

@@ -26,20 +26,29 @@ fn assert_all_is_there(sh: &Shell, is_upgraded: bool) {
 }
 
 #[test]
-fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
+fn the_store_of_state_version_2_opens() {
     let _ports = lock("state-v2-ports");
     let Some(mut store) = Dated::unpack(FIXTURE) else { return };
-    // A Paillier signature takes seconds of CPU time, and must be done within 40 s.
-    store.thawed.cluster.raise_priority(-17);
-    let cli = store.thawed.cli.clone();
 
     // As it was frozen: without node 3.
     store.start(1..NODES);
     let sh = store.shell(1..NODES);
-    let agent = start_agent(&sh, "");
+    let _agent = start_agent(&sh, "");
     wait_for_signatures(&sh);
     assert_all_is_there(&sh, false);
     sh.ok("symbolon key show degraded").says("no spare holder");
+}
+
+#[test]
+fn the_store_of_state_version_2_survives_an_upgrade() {
+    let _ports = lock("state-v2-ports");
+    let Some(mut store) = Dated::unpack(FIXTURE) else { return };
+    let cli = store.thawed.cli.clone();
+
+    // Until the upgrade, ECDSA signs with the stored Paillier keys of nodes 1 and 2.
+    store.start(1..NODES);
+    let sh = store.shell(1..NODES);
+    wait_for_signatures(&sh);
     for key in ["ecdsa-p256", "ecdsa-secp256k1"] {
         let signed = sh.ok(&format!(
             "symbolon sign {key} message --format raw --out new.der
@@ -47,7 +56,6 @@ fn the_store_of_state_version_2_opens_and_survives_an_upgrade() {
         ));
         assert!(!signed.stderr.contains("Paillier"), "the stored primes and set-up were not used: {signed}");
     }
-    drop(agent);
 
     // Node 3 applies the entries that it missed, and then stands in for node 1.
     store.start([3]);

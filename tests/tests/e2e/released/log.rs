@@ -191,3 +191,11 @@ fn version_4_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
     let found: BTreeSet<_> = replay_all("log-v4").iter().flat_map(tags).collect();
     assert_eq!(&(&found - &each(VERSION_2)) - &each(VERSION_3), each(VERSION_4));
 }
+
+/// Unlike `log-v4`, these also have the earlier commands under the rules of state version 4.
+#[test]
+fn the_logs_of_release_0_4_0_replay_to_their_frozen_roots_and_have_every_command() {
+    let found: BTreeSet<_> = replay_all("log-0.4.0").iter().flat_map(tags).collect();
+    let all = &(&each(VERSION_2) | &each(VERSION_3)) | &each(VERSION_4);
+    assert_eq!(&found ^ &all, BTreeSet::new(), "in the logs or in the tables, but not in both");
+}
