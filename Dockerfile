@@ -6,8 +6,8 @@ FROM ${BUILDER_IMAGE} AS build
 WORKDIR /src
 # What the build needs beside the Rust toolchain, in a layer of its own.
 COPY .cargo/config.toml .cargo/
-COPY scripts/setup.sh scripts/rocksdb.sh scripts/
-COPY Cargo.lock ./
+COPY scripts/compiler.sh scripts/rocksdb.sh scripts/setup.sh scripts/
+COPY Cargo.lock Cargo.toml ./
 # The bundled RocksDB keeps the programs self-contained.
 ENV ROCKSDB_COMPILE=1
 RUN scripts/setup.sh && rm -rf /var/lib/apt/lists/*

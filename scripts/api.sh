@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Checks that the libraries still have all of their released API, which tests/fixtures/released/api-VERSION.txt lists.
+# Checks that the libraries still have all of their released API, which tests/fixtures/released/api-VERSION.txt lists, and that
+# `protocol` has gained only what api-additions.txt gives a reason for.
 #
 #   scripts/api.sh
 #   scripts/api.sh --list   prints today's listing instead
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+scripts/compiler.sh --require 'the API check'
 export CRATES='symbolon_protocol symbolon_client'
 export RUSTDOC=$PWD/scripts/rustdoc-json.sh
 

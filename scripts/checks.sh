@@ -41,12 +41,13 @@ light_client() {
   ! grep -E '^(askama|clap|comfy-table|indicatif)' <<<"$tree" || { printf 'symbolon-client needs these without the feature cli\n'; return 1; }
 }
 
-lint_scripts() { git ls-files -z .ci/run '*.sh' deploy/debian/postinst | xargs -0 shellcheck -x -S warning; }
+lint_scripts() { git ls-files -z '.ci/*' '*.sh' deploy/debian/postinst | xargs -0 shellcheck -x -S warning; }
 
 # These compile nothing, so they run beside the build.
 source_checks() {
   part format cargo fmt --all --check
   part shellcheck lint_scripts
+  part workflows scripts/tool.sh actionlint
   part python scripts/lint-python.sh
   part deny scripts/tool.sh deny --locked check licenses bans sources
   part book scripts/book.sh --check

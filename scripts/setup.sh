@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 shopt -s nullglob
 
-RUST_NEEDED=1.95
+RUST_NEEDED=$(scripts/compiler.sh)
 PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
 
 have() { command -v "$1" >/dev/null 2>&1; }

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Runs a cargo plugin or a tool for the manual at its pinned version, installing it on first use.
+# Runs a cargo plugin, a linter or a tool for the manual at its pinned version, installing it on first use.
 #
-#   scripts/tool.sh deb|deny|mutants|nextest|lychee|mdbook [ARGUMENTS]
+#   scripts/tool.sh actionlint|deb|deny|mutants|nextest|lychee|mdbook [ARGUMENTS]
 set -euo pipefail
 
 name=${1:?usage: scripts/tool.sh TOOL [ARGUMENTS]}
 program=cargo-$name
 prebuilt='' optimisation=0
 case $name in
+  actionlint) version=1.7.12 prebuilt=only program=$name ;;
   deb) version=3.8 ;;
   deny) version=0.19 prebuilt=1 ;;
   mutants) version=27.1 optimisation=2 ;;
@@ -25,8 +26,8 @@ if [[ ! -x $root/bin/$program && -n $prebuilt ]] && conda=$(command -v micromamb
     rm -rf "$root"
 fi
 if [[ ! -x $root/bin/$program ]]; then
-  if [[ $program == "$name" && -n ${CI:-} ]]; then
-    printf 'CI does not compile %s, and could not get it from conda-forge with micromamba or conda\n' "$program" >&2 && exit 1
+  if [[ $prebuilt == only || ($program == "$name" && -n ${CI:-}) ]]; then
+    printf '%s is not compiled here, and could not be installed from conda-forge with micromamba or conda\n' "$program" >&2 && exit 1
   fi
   printf 'compiling %s %s into %s%s\n' "$program" "$version" "$root" "${prebuilt:+; micromamba or conda can supply it prebuilt}" >&2
   # Most are unoptimised, because compiling takes far longer than running; outside the checkout, whose cargo settings do not apply.
