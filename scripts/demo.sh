@@ -2,26 +2,48 @@
 # The main job of Symbolon on real input: five nodes make a key that exists nowhere, and sign and encrypt real files, also when nodes
 # die. Exits non-zero when any step does not hold, and always cleans up.
 #
-#   scripts/demo.sh          runs it; the programs must be built
+#   scripts/demo.sh          runs it with the programs in target/debug
 #   scripts/demo.sh --plan   says what `make demo` will do
+#   symbolon-demo            runs it with the programs that are installed beside it
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+script=$(realpath "${BASH_SOURCE[0]}")
+here=${script%/*}
 
-if [[ ${1:-} == --plan ]]; then
-  printf 'This will\n'
-  scripts/setup.sh --plan | sed 's/^/  - /'
-  printf '  - build the programs into target/debug; docs/install.md says how long the first build takes\n'
-  printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign Cargo.lock and the symbolon program with it,\n'
-  printf '    check the signatures with OpenSSL and OpenSSH, encrypt a file, kill nodes, sign and decrypt again, sign a git commit,\n'
-  printf '    and clean up\n\n'
-  exit 0
+# Nothing of the user's own cluster, profile or repository may take part.
+unset "${!SYMBOLON_@}" "${!GIT_@}"
+if [[ -e $here/cluster.sh ]]; then
+  SYMBOLON_BIN=$here/../target/debug
+  library=$here
+else
+  SYMBOLON_BIN=$here
+  library=$here/../share/symbolon
 fi
 
-SYMBOLON_BIN=$PWD/target/debug
+describe() {
+  printf '  - start five nodes on this machine, make a 3-of-5 key named "release", sign this script and the symbolon program with it,\n'
+  printf '    check the signatures with OpenSSL and OpenSSH, encrypt a file, kill nodes, sign and decrypt again, sign a git commit,\n'
+  printf '    and clean up\n\n'
+}
+
+if [[ ${1:-} == --plan && $library == "$here" ]]; then
+  printf 'This will\n'
+  "$here/setup.sh" --plan | sed 's/^/  - /'
+  printf '  - build the programs into target/debug; docs/install.md says how long the first build takes\n'
+  describe
+  exit 0
+elif (($#)); then
+  printf 'This takes no arguments, and needs no root. It will\n'
+  describe
+  [[ $1 == --help || $1 == -h ]] && exit 0 || exit 2
+fi
+
 # shellcheck source=scripts/cluster.sh
-. scripts/cluster.sh
+. "$library/cluster.sh"
 for program in symbolond symbolon symbolon-agent; do
-  [[ -x $BIN/$program ]] || fail "$BIN/$program is not there: run make demo"
+  [[ -x $BIN/$program ]] || fail "$BIN/$program is not there: in a checkout, run make demo"
+done
+for program in openssl ssh-keygen git; do
+  command -v $program >/dev/null || fail "$program is not installed. On Debian: apt-get install openssl openssh-client git"
 done
 
 started=$SECONDS
@@ -42,6 +64,9 @@ indent() { sed 's/^/    /'; }
 step "Five nodes start, each with its own directory, identity, sealed store and ports"
 printf '    $ symbolond dev --nodes 5 --dir cluster\n'
 start_cluster 5
+cd "$WORK"
+cp "$script" demo.sh
+ln -s "$BIN/symbolon" symbolon
 for k in 1 2 3 4 5; do printf '    node%d  process %-8s %s\n' "$k" "$(node_pid "$k")" "cluster/node$k"; done
 show symbolon cluster settings --recommended >/dev/null
 show symbolon status | indent
@@ -54,34 +79,34 @@ indent <"$WORK/release.pem"
 show symbolon key export-public release --format ssh >"$WORK/release.pub"
 ok "the public key is exported"
 
-# sign_lock NAME : Cargo.lock as a raw Ed25519 signature, checked by OpenSSL.
-sign_lock() {
-  show symbolon sign release Cargo.lock --format raw --out "$WORK/$1"
+# sign_script NAME : demo.sh as a raw Ed25519 signature, checked by OpenSSL.
+sign_script() {
+  show symbolon sign release demo.sh --format raw --out "$WORK/$1"
   [[ $(wc -c <"$WORK/$1") -eq 64 ]] || fail "$1 is no raw Ed25519 signature"
-  show openssl pkeyutl -verify -pubin -inkey "$WORK/release.pem" -rawin -in Cargo.lock -sigfile "$WORK/$1" | indent ||
+  show openssl pkeyutl -verify -pubin -inkey "$WORK/release.pem" -rawin -in demo.sh -sigfile "$WORK/$1" | indent ||
     fail "OpenSSL does not accept $1"
 }
 
-step "Cargo.lock is signed: an ordinary Ed25519 signature, which OpenSSL verifies"
-sign_lock Cargo.lock.sig
-{ cat Cargo.lock && printf 'x'; } >"$WORK/changed"
-if openssl pkeyutl -verify -pubin -inkey "$WORK/release.pem" -rawin -in "$WORK/changed" -sigfile "$WORK/Cargo.lock.sig" >/dev/null 2>&1; then
+step "This script is signed: an ordinary Ed25519 signature, which OpenSSL verifies"
+sign_script demo.sh.sig
+{ cat demo.sh && printf 'x'; } >"$WORK/changed"
+if openssl pkeyutl -verify -pubin -inkey "$WORK/release.pem" -rawin -in "$WORK/changed" -sigfile "$WORK/demo.sh.sig" >/dev/null 2>&1; then
   fail "OpenSSL accepts the signature for another file"
 fi
 ok "OpenSSL accepts the signature, and refuses it for a changed file"
 
 step "The symbolon program is signed in the format of OpenSSH, which ssh-keygen verifies"
 printf 'release %s\n' "$(<"$WORK/release.pub")" >"$WORK/allowed_signers"
-show symbolon sign release target/debug/symbolon --format sshsig --namespace file --out "$WORK/symbolon.sig"
-show ssh-keygen -Y verify -f "$WORK/allowed_signers" -I release -n file -s "$WORK/symbolon.sig" <target/debug/symbolon | indent ||
+show symbolon sign release symbolon --format sshsig --namespace file --out "$WORK/symbolon.sig"
+show ssh-keygen -Y verify -f "$WORK/allowed_signers" -I release -n file -s "$WORK/symbolon.sig" <symbolon | indent ||
   fail "ssh-keygen does not accept the signature"
 ok "OpenSSH accepts the signature"
 
-step "Cargo.lock is encrypted under a second key, and opens only with its context"
+step "This script is encrypted under a second key, and opens only with its context"
 show symbolon key create archive --purpose encrypt --threshold 3
-show symbolon encrypt archive Cargo.lock --context team=build --out "$WORK/Cargo.lock.age"
+show symbolon encrypt archive demo.sh --context team=build --out "$WORK/demo.sh.age"
 status=0
-show symbolon decrypt "$WORK/Cargo.lock.age" --context team=sales --out "$WORK/decrypted" || status=$?
+show symbolon decrypt "$WORK/demo.sh.age" --context team=sales --out "$WORK/decrypted" || status=$?
 ((status == 6)) || fail "the exit code is $status, not 6 (verification failed)"
 [[ ! -e $WORK/decrypted ]] || fail "a file was written"
 ok "another context is refused, and no file is written"
@@ -89,17 +114,17 @@ ok "another context is refused, and no file is written"
 step "Two nodes are killed (SIGKILL), and three of five still sign and decrypt"
 kill_node 4
 kill_node 5
-sign_lock Cargo.lock.sig2
-show symbolon decrypt "$WORK/Cargo.lock.age" --context team=build --out "$WORK/decrypted"
-cmp Cargo.lock "$WORK/decrypted" || fail "the decrypted file differs"
+sign_script demo.sh.sig2
+show symbolon decrypt "$WORK/demo.sh.age" --context team=build --out "$WORK/decrypted"
+cmp demo.sh "$WORK/decrypted" || fail "the decrypted file differs"
 ok "signed and decrypted without node4 and node5"
 
 step "A third is killed: two are fewer than three, and the answer says so within 5 seconds"
 kill_node 3
-printf '    $ symbolon sign release Cargo.lock -o json\n'
+printf '    $ symbolon sign release demo.sh -o json\n'
 begin=${EPOCHREALTIME/[.,]/}
 status=0
-timeout 30 "$BIN/symbolon" sign release Cargo.lock -o json >"$WORK/refused.out" 2>"$WORK/refused.err" </dev/null || status=$?
+timeout 30 "$BIN/symbolon" sign release demo.sh -o json >"$WORK/refused.out" 2>"$WORK/refused.err" </dev/null || status=$?
 took_ms=$(((${EPOCHREALTIME/[.,]/} - begin) / 1000))
 indent <"$WORK/refused.err"
 error=$(tr -d ' \n\t' <"$WORK/refused.err")
@@ -117,7 +142,7 @@ for k in 3 4 5; do
   start_node "$k"
 done
 wait_for "all five nodes to be reachable again" 60 reachable_with_leader 5
-sign_lock Cargo.lock.sig3
+sign_script demo.sh.sig3
 show symbolon status | indent
 ok "signed again, with all five back"
 
@@ -127,7 +152,6 @@ printf '    $ symbolon-agent --ssh agent.sock &\n'
 "$BIN/symbolon-agent" --ssh "$SSH_AUTH_SOCK" 2>"$WORK/agent.log" </dev/null 3>&- &
 RESTARTED+=($!)
 wait_for "the agent to listen" 10 test -S "$SSH_AUTH_SOCK"
-unset GIT_DIR GIT_WORK_TREE GIT_INDEX_FILE
 git init --quiet --initial-branch main "$WORK/repository"
 cd "$WORK/repository"
 git config user.name release

@@ -6,6 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+scripts/compiler.sh --require 'make dist'
 umask 022
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)} ||
   { printf 'outside a git checkout, set SOURCE_DATE_EPOCH to the time of the release in seconds since 1970\n' >&2 && exit 1; }
@@ -52,7 +53,8 @@ try() {
   ls "$1"/lib/systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service >/dev/null
   ls "$1"/share/doc/symbolon/{docs/production.md,monitoring/{alerts.yml,dashboard.json},sbom.cdx.json,THIRD-PARTY-LICENSES} >/dev/null
   grep -q C_GetFunctionList "$1/lib/libsymbolon_pkcs11.so"
-  scripts/smoke.sh "$1/bin"
+  "$1/bin/age-plugin-symbolon" --version
+  (cd / && "$1/bin/symbolon-demo")
 }
 unpacked=$(mktemp -d)
 trap 'rm -rf "$unpacked"' EXIT

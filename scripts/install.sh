@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs built programs with the manual, man pages, completions and systemd files. The result needs nothing from the checkout.
+# Installs built programs with the demo, the manual, man pages, completions and systemd files. The result needs nothing from the checkout.
 #
 #   [DESTDIR=STAGE] scripts/install.sh PROGRAM-DIRECTORY PREFIX
 set -euo pipefail
@@ -15,6 +15,8 @@ for program in "${programs[@]}" "$module"; do
 done
 install -D -m 755 -t "$root/bin" "${programs[@]}"
 install -D -m 644 -t "$root/lib" "$module"
+install -m 755 scripts/demo.sh "$root/bin/symbolon-demo"
+install -D -m 644 -t "$root/share/symbolon" scripts/cluster.sh
 
 # A prebuilt RocksDB lies in the builder's home, which the service can neither read nor trust: give the node its own copy.
 mapfile -t libraries < <(ldd "$bin/symbolond" | sed -n 's|.* => \(.*/symbolon-tools/.*\) (0x.*|\1|p')
