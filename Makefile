@@ -51,20 +51,20 @@ test: ## every test but the long ones; TESTS="--test e2e shares::" selects some
 	@scripts/test.sh $(TESTS)
 
 long: ## the long tests: containers, outside test suites, heavy simulations
-	@SYMBOLON_REQUIRE=$${SYMBOLON_REQUIRE-docker,interop} scripts/test.sh --long
+	@SYMBOLON_REQUIRE=$${SYMBOLON_REQUIRE-docker,disk,clock,interop,memory} scripts/test.sh --long
 
 interop: setup ## the agent with real clients, Vault and Kubernetes; TESTS="-k kubernetes" selects some
 	@cargo build $(DEVELOPMENT) $(PROGRAMS)
 	@scripts/interop.sh --install-long
-	@scripts/interop.sh --all --numprocesses 3 $(TESTS)
+	@scripts/interop.sh --all --numprocesses 2 $(TESTS)
 
 ci: ## what continuous integration runs
 	@.ci/run
 
 soak: setup ## the simulations at full size (3,000 seeds, every crash point), 100 model seeds, then new seeds of each level for MINUTES=60
 	@cargo build $(DEVELOPMENT) $(PROGRAMS)
-	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh --numprocesses 3 --dist load tests/interop/model
-	@SYMBOLON_SOAK=1 cargo test $(DEVELOPMENT) --test level_a --test level_b
+	@SYMBOLON_MODEL_SEEDS=0:100 scripts/interop.sh --all --numprocesses 3 --dist load tests/interop/model
+	@SYMBOLON_SCALE=soak cargo test $(DEVELOPMENT) --test levels
 	@target/debug/sim --minutes $(MINUTES)
 	@target/debug/sim --level b --minutes $(MINUTES)
 
@@ -111,7 +111,7 @@ install: ## programs, the manual, man pages, completions and the systemd units, 
 	@echo "then docs/operating/deploy.md: symbolond init, genesis and join"
 
 uninstall: ## remove what install added; a node's data and the user stay
-	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,age-plugin-symbolon},lib/{symbolon,libsymbolon_pkcs11.so},share/doc/symbolon} \
+	@rm -rf "$(DESTDIR)$(PREFIX)"/{bin/{symbolond,symbolon,symbolon-agent,symbolon-demo,age-plugin-symbolon},lib/{symbolon,libsymbolon_pkcs11.so},share/{,doc/}symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/lib/{systemd/system/{symbolond,symbolon-agent,symbolon-backup}.service,sysusers.d/symbolon.conf} \
 	  "$(DESTDIR)$(PREFIX)"/share/{man/man1/symbolon{,-*}.1,bash-completion/completions/symbolon} \
 	  "$(DESTDIR)$(PREFIX)"/share/{zsh/site-functions/_symbolon,fish/vendor_completions.d/symbolon.fish}

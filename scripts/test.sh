@@ -11,11 +11,14 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset RUSTFLAGS RUSTDOCFLAGS CARGO_ENCODED_RUSTFLAGS CARGO_ENCODED_RUSTDOCFLAGS CARGO_TARGET_DIR CARGO_BUILD_BUILD_DIR
+[[ -z ${SYMBOLON_BUILD_ONCE:-} ]] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2
 ALL=(--locked --workspace)
 # A nextest filter for the tests that .config/long-tests.txt names.
 LONG="test(/^($(grep -v '^#\|^$' .config/long-tests.txt | paste -s -d '|'))\$/)"
 # A container engine is very slow on a busy machine, so this test runs alone.
 DOCKER='test(/^docker::/)'
+# These measure nothing outside valgrind, so only `make constant-time` runs them.
+CONSTANT_TIME='test(/constant_time::/)'
 
 # Lists the test executables too, so that the queues need not wait for cargo's lock.
 build() {
@@ -48,10 +51,15 @@ interop() { part "$1" scripts/interop.sh --all -m "$2" --quiet --numprocesses "$
 
 # run_tests FILTER MARKERS : runs the three queues side by side, and waits for every lane.
 run_tests() {
-  beside interop interop "$2" 3
-  beside idle queue pure pure "$1"
+  beside interop interop "$2" 2
+  beside idle queue pure pure "$1 and not $CONSTANT_TIME"
   queue real-time real-time "$1 and not $DOCKER"
   join_lanes
+}
+
+# Runs the demo as somebody would who has only a package.
+installed_demo() {
+  DESTDIR=$RESULTS/stage scripts/install.sh target/debug /usr >/dev/null && (cd / && "$RESULTS/stage/usr/bin/symbolon-demo")
 }
 
 # after_packages COMMAND : installs the packages that tests and linters need, and then runs the command.
@@ -69,17 +77,18 @@ prepare() {
   join_lanes
   nothing_failed || exit
   part unrun every_test_runs
+  part demo installed_demo
 }
 
 case ${1:-} in
   '')
-    source scripts/parts.sh
+    source scripts/parts.sh test
     prepare
     beside idle doctests
     run_tests "not $LONG" 'not long'
     ;;
   --checks)
-    source scripts/parts.sh
+    source scripts/parts.sh ci
     source scripts/checks.sh
     part tree clean_tree
     prepare source_checks
@@ -88,18 +97,19 @@ case ${1:-} in
     part clean same_tree
     ;;
   --long)
-    source scripts/parts.sh
+    source scripts/parts.sh long
     prepare
     part tools scripts/interop.sh --install-long
     part jemalloc cargo check "${ALL[@]}" --features jemalloc
     queue docker real-time "$DOCKER"
-    run_tests "$LONG" long
+    # Every test of the simulation runs again, with more seeds.
+    SYMBOLON_SCALE=long run_tests "($LONG or package(sim))" long
     ;;
   *)
     scripts/setup.sh
     scripts/setup-tests.sh
     cargo build "${ALL[@]}"
-    # As many threads as the harness has cluster slots.
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} exec cargo test "${ALL[@]}" --no-fail-fast "$@"
+    # As in .config/nextest.toml.
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-2} exec cargo test "${ALL[@]}" --no-fail-fast "$@"
     ;;
 esac

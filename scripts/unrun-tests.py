@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Fails if a Rust test is run by neither `make test` nor `make long`.
+"""Fails if a Rust test is run by no target, or the reviewer's guide names the wrong target for a test.
 
     cargo nextest list --message-format json | scripts/unrun-tests.py
 
@@ -16,6 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 LONG_TESTS = Path(".config/long-tests.txt")
+GUIDE = Path("docs/reviewing.md")
+# A test in the last cell of a row, and the target that the guide names for it, unless that is `make test`.
+CITED_TEST = re.compile(r"`(\w+)`(?: \(make ([-a-z]+)\))?")
+LONG_PYTHON_TEST = re.compile(r"^@pytest\.mark\.long\n(?:[@ )].*\n)*def (\w+)", re.MULTILINE)
 # Also `#[tokio::test]`. The tests in `proptest!` have the plain attribute.
 TEST_FUNCTION = re.compile(r"^[ \t$(]*#\[(?:\w+::)*test\b.*?\bfn\s+(\$?\w+)", re.MULTILINE | re.DOTALL)
 
@@ -64,6 +68,27 @@ def compiled_tests() -> Iterator[CompiledTest]:
             yield CompiledTest(function, path, case["ignored"])
 
 
+def long_patterns() -> list[str]:
+    return [line for line in LONG_TESTS.read_text().splitlines() if line and not line.startswith("#")]
+
+
+def target_of(test: CompiledTest) -> str:
+    if "constant_time" in test.modules:
+        return "constant-time"
+    return "long" if any(re.fullmatch(pattern, test.path) for pattern in long_patterns()) else "test"
+
+
+def wrong_citations(compiled: list[CompiledTest]) -> Iterator[str]:
+    rows = (line for line in GUIDE.read_text().splitlines() if "](threat-model.md#" in line and line.startswith("|"))
+    sources = (file.read_text() for file in Path("tests/interop").rglob("test_*.py"))
+    long_python_tests = {name for source in sources for name in LONG_PYTHON_TEST.findall(source)}
+    for name, stated in (cited for row in rows for cited in CITED_TEST.findall(row.split("|")[-2])):
+        in_python = "long" if name in long_python_tests else "test"
+        targets = {target_of(test) for test in compiled if test.function.name == name} or {in_python}
+        if targets != {stated or "test"}:
+            yield f"{GUIDE}: `{name}` runs in `make {min(targets)}`, not in `make {stated or 'test'}`"
+
+
 def problems(written: dict[Function, list[str]], compiled: list[CompiledTest]) -> Iterator[str]:
     counts = Counter(test.function for test in compiled)
     for function, places in written.items():
@@ -79,18 +104,18 @@ def problems(written: dict[Function, list[str]], compiled: list[CompiledTest]) -
                 "look for `test = false`, a missing `mod` or a `cfg`"
             )
 
-    patterns = [line for line in LONG_TESTS.read_text().splitlines() if line and not line.startswith("#")]
-    for pattern in patterns:
+    for pattern in long_patterns():
         if not any(re.fullmatch(pattern, test.path) for test in compiled):
             yield f"{LONG_TESTS}: `{pattern}` matches no test"
     for test in compiled:
-        if test.is_ignored and not any(re.fullmatch(pattern, test.path) for pattern in patterns):
+        if test.is_ignored and target_of(test) == "test":
             yield f"`{test.path}` has `#[ignore]`, so it runs only if {LONG_TESTS} names it"
 
 
 def main() -> None:
     written = written_tests()
-    found = list(problems(written, list(compiled_tests())))
+    compiled = list(compiled_tests())
+    found = [*problems(written, compiled), *wrong_citations(compiled)]
     if found:
         sys.exit("\n".join(found))
     print(f"all {sum(map(len, written.values()))} test functions run")

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from _pytest import runner
 
 from harness import Agent, Argument, Cluster, Process, run
 
@@ -19,7 +20,7 @@ from harness import Agent, Argument, Cluster, Process, run
 TOOLS = Path(sys.prefix).parent
 TOOL_PARTS = ("venv", "servers", "cosign", "sops", "terraform")
 # These start first, so that no worker ends long after the others.
-SLOWEST_GROUPS = ("suites", "test_sealing", "test_kube_apiserver", "test_hvac_suite", "test_attestation")
+SLOWEST_GROUPS = ("suites", "engines", "test_pki_issuers", "test_sealing", "test_kube_apiserver", "test_hvac_suite")
 # Settings that would send a client elsewhere, or give it the developer's credentials.
 FOREIGN_VARIABLES = re.compile(
     r"(AWS|BOTO|CLOUDSDK|ETCD|GOOGLE|GRPC|KUBE|SOPS|SYMBOLON_(?!BIN|REQUIRE)|TF_|VAULT|XDG).*|.*_(PROXY|CA_BUNDLE)",
@@ -32,17 +33,25 @@ def pytest_configure() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def group_of(item: pytest.Function) -> str:
+    """Tests of a group run together on one worker: those of a directory that share a cluster, and the rest by file."""
+    shares_cluster = "cluster" in item.fixturenames and not hasattr(item.module, "cluster")
+    return item.path.parent.name if shares_cluster else item.path.stem
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    """Groups the tests for pytest-xdist: those of the suites, which share their ECDSA set-ups, and the rest by file."""
-
-    def group(item: pytest.Function) -> str:
-        return "suites" if item.path.parent.name == "suites" else item.path.stem
-
     for item in items:
-        item.add_marker(pytest.mark.xdist_group(group(item)))
+        item.add_marker(pytest.mark.xdist_group(group_of(item)))
     ranks = {name: rank for rank, name in enumerate(SLOWEST_GROUPS)}
-    items.sort(key=lambda item: ranks.get(group(item), len(ranks)))
+    items.sort(key=lambda item: (ranks.get(group_of(item), len(ranks)), group_of(item)))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Function, nextitem: pytest.Function | None) -> None:
+    """Ends the fixtures of the scope `session` with their group, because even an idle cluster costs CPU time."""
+    if nextitem is not None and group_of(nextitem) != group_of(item):
+        runner.pytest_runtest_teardown(item, None)
 
 
 @pytest.hookimpl(wrapper=True)

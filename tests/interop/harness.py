@@ -30,11 +30,14 @@ PORTS = range(20_000 + 1_000 * WORKER, 20_950 + 1_000 * WORKER)
 def wait_for(what: str, condition: Callable[[], T | None], interval: float = 0.05) -> T:
     """Polls until the condition gives something true, and returns that."""
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while not (result := condition()):
+    while True:
+        asked = time.monotonic()
+        if result := condition():
+            return result
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited too long for {what}")
-        time.sleep(interval)
-    return result
+        # A condition that starts a process takes at most a quarter of the wait.
+        time.sleep(max(interval, min(3 * (time.monotonic() - asked), 0.4)))
 
 
 def eventually(call: Callable[[], T], despite: type[Exception]) -> T:
@@ -147,8 +150,6 @@ class Cluster:
     """Three nodes, numbered from 1. Leaving its `with` block kills them."""
 
     NODES = (1, 2, 3)
-    # The command that nodes are started under.
-    launcher: Sequence[str] = ()
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -203,7 +204,7 @@ class Cluster:
         """Starts the nodes. Waits until they are ready if a majority then runs, and linked if all do."""
         for node in nodes:
             config = self.config(node)
-            command: list[Argument] = [*self.launcher, BIN / "symbolond", "run", "--config", config]
+            command: list[Argument] = [BIN / "symbolond", "run", "--config", config]
             self._nodes[node] = Process(command, config.with_name("log"))
         if 2 * len(self._nodes) > len(self.NODES):
             for node in nodes:
@@ -246,11 +247,6 @@ class MeteredCluster(Cluster):
         """In the ten ports that are set aside for the node."""
         host, port = tomllib.loads(self.config(node).read_text())["client_bind"].split(":")
         return f"{host}:{int(port) + 1}"
-
-
-class FavouredCluster(Cluster):
-    # Nodes set up ECDSA at niceness +10, where other tests would starve them. Without root, `nice` just warns.
-    launcher = ("nice", "-n", "-10")
 
 
 class Agent(Process):

@@ -30,7 +30,6 @@ const LOG_LINES: usize = 40;
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Option<Child>>,
-    niceness: Option<i8>,
     cli: Cli,
     genesis: Genesis,
     directory: TempDir,
@@ -123,7 +122,7 @@ impl Cluster {
         let text = fs::read_to_string(cli.path("SYMBOLON_GENESIS")).expect("the genesis file that DIR/env names");
         let genesis = Genesis::parse_file(&text).expect("a genesis file");
         assert_eq!(genesis.members.len(), count, "members in genesis");
-        Self { nodes: (0..count).map(|_| None).collect(), niceness: None, cli, genesis, directory, slot }
+        Self { nodes: (0..count).map(|_| None).collect(), cli, genesis, directory, slot }
     }
 
     /// Number of nodes, running or not.
@@ -213,21 +212,6 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("genesis names no {name}"))
     }
 
-    /// Like [`Cluster::start`], at a [raised priority](Cluster::raise_priority).
-    #[track_caller]
-    pub fn start_for_ecdsa(count: usize) -> Self {
-        let mut cluster = Self::made(count);
-        cluster.raise_priority(-10);
-        cluster.start_all();
-        cluster
-    }
-
-    /// Starts nodes at this niceness from now on. ECDSA set-ups, and signatures below state version 3, run at this niceness plus 10,
-    /// where parallel tests could starve them. Only root can raise a priority; for other users `nice` just warns.
-    pub const fn raise_priority(&mut self, niceness: i8) {
-        self.niceness = Some(niceness);
-    }
-
     /// Starts a node that does not run.
     ///
     /// # Panics
@@ -246,10 +230,6 @@ impl Cluster {
         assert!(!self.runs(node), "{} runs already", name(node));
         let log = File::options().create(true).append(true).open(self.log_path(node)).expect("a log file");
         let mut command = Command::new(binary("symbolond"));
-        if let Some(niceness) = self.niceness {
-            command = Command::new("nice");
-            command.args(["-n", &niceness.to_string()]).arg(binary("symbolond"));
-        }
         command.arg("run").arg("--config").arg(self.config(node)).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a second handle of the log")).stderr(log);
         command.envs(environment.iter().cloned());

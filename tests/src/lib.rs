@@ -101,12 +101,17 @@ pub fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut() -> bo
 pub fn eventually<T>(what: &str, limit: Duration, mut value: impl FnMut() -> Option<T>) -> T {
     let begin = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(value) = value() {
             return value;
         }
         assert!(begin.elapsed() < limit, "waited {limit:?} in vain for: {what}");
-        // Most conditions start a process, so a long wait polls less often.
-        sleep((begin.elapsed() / 10).clamp(Duration::from_millis(50), Duration::from_millis(250)));
+        // Most conditions start a process. Those take at most a quarter of the wait, and a long wait polls less often.
+        sleep(
+            (3 * asked.elapsed())
+                .max(begin.elapsed() / 10)
+                .clamp(Duration::from_millis(50), Duration::from_millis(400)),
+        );
     }
 }
 

@@ -72,7 +72,8 @@ def serve_kubernetes(channel, served):
 
 
 @pytest.mark.parametrize(
-    ("has_tls", "hangs_up"), [(False, True), (True, True), pytest.param(True, False, marks=pytest.mark.long)]
+    ("has_tls", "hangs_up"),
+    [(True, True), *(pytest.param(*case, marks=pytest.mark.long) for case in [(False, True), (True, False)])],
 )
 def test_an_idle_agent_holds_nothing_that_it_served(cluster, tmp_path, has_tls, hangs_up):
     served = Served()

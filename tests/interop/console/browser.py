@@ -81,6 +81,13 @@ class Browser:
         return answer["result"].get("value")
 
     def _load(self, action):
+        """The console gives the cluster three seconds, which a busy machine can miss. A person would reload too."""
+        self._load_once(action)
+        for _ in range(2):
+            if "Not available: " in self.text():
+                self._load_once(lambda: self.call("Page.reload"))
+
+    def _load_once(self, action):
         loads = len(self.reported("Page.loadEventFired"))
         action()
         while len(self.reported("Page.loadEventFired")) == loads:

@@ -110,7 +110,8 @@ def test_the_calls_work_for_a_token_that_may_do_everything(roots, send):
 @pytest.mark.parametrize(
     "sets",
     [
-        pytest.param(["create sudo", "update", "read", "list patch delete"], id="few"),
+        pytest.param(["update"], id="one"),
+        pytest.param(["create sudo", "read", "list patch delete"], id="few", marks=pytest.mark.long),
         pytest.param(
             [*CAPABILITIES, *(EVERYTHING.replace(one, "") for one in CAPABILITIES)], id="all", marks=pytest.mark.long
         ),
@@ -232,11 +233,11 @@ def compare_random_policies(roots, send, seed, areas, tokens_each):
 
 
 def test_random_policies_decide_as_in_vault(roots, send):
-    compare_random_policies(roots, send, seed=0, areas=11, tokens_each=3)
+    compare_random_policies(roots, send, seed=0, areas=11, tokens_each=1)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", range(4))
 def test_many_random_policies_decide_as_in_vault(roots, send, seed):
     compare_random_policies(roots, send, seed, areas=33, tokens_each=4)
 

@@ -114,8 +114,8 @@ class Site:
 
 
 @contextmanager
-def open_site(directories, kind=MeteredCluster):
-    with kind(directories.mktemp("cluster")) as cluster:
+def open_site(directories):
+    with MeteredCluster(directories.mktemp("cluster")) as cluster:
         identity = cluster.identity(BROKER, ("broker", None), *(("signer", pattern) for pattern in ENGINE_RIGHTS))
         token, config = cluster.directory / "admin.token", cluster.directory / "agent.toml"
         token.touch(0o600)

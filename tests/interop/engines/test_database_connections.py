@@ -237,8 +237,17 @@ def test_the_agent_follows_a_promotion(agent, require, name, tmp_path_factory):
 
 @pytest.mark.parametrize("mode", ["session", "transaction"])
 def test_through_pgbouncer(cluster, shop, postgres, start_agent, require, tmp_path, mode):
+    def has_rotated(vault):
+        try:
+            assert vault.write_data(f"db/rotate-root/{shop.name}").status_code == 204
+        except VaultDown as error:
+            # On a busy machine, the rotations ahead of this one can outlast its wait for the lock.
+            assert "another rotation in this database has not finished" in str(error)
+            return False
+        return True
+
     def rotate(vault=shop.vault):
-        assert vault.write_data(f"db/rotate-root/{shop.name}").status_code == 204
+        wait_for("a rotation", lambda: has_rotated(vault))
 
     with PgBouncer(tmp_path, require, postgres, mode) as pooler:
         shop.configure(connection_url=shop.url(port=pooler.port))

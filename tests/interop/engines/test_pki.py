@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from engine_support import BROKER, Api, Issuer, assert_same, guide_blocks, open_site, refusal, shell
-from harness import BIN, Agent, Cluster, FavouredCluster, Process, run, wait_for
+from harness import BIN, Agent, Cluster, Process, run, wait_for
 from pki_support import WEB, crl_of, issue, minutes_left, names_of, new_root, number_of, serials
 from vault_support import DevVault, b64
 from x509_support import WWW, OutsideRoot, extensions_of, key_usage, parse, request
@@ -41,7 +41,7 @@ def own_ca(site, name):
 
 @pytest.fixture
 def ecdsa_site(tmp_path_factory):
-    with open_site(tmp_path_factory, FavouredCluster) as site:
+    with open_site(tmp_path_factory) as site:
         yield site
 
 

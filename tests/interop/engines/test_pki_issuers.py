@@ -440,6 +440,7 @@ def test_a_mount_that_is_enabled_again_is_empty(site, ca, name):
     assert {ca.call("LIST", path).status_code for path in ("issuers", "keys", "certs")} == {404}
 
 
+@pytest.mark.long
 def test_renewals_never_fill_a_mount_and_foreign_issuers_do(ca):
     warnings = [ca.warnings("root/generate/existing", key_ref=ca.key, common_name="Root") for _ in range(40)]
     assert "deleted to make room" in warnings[-1] and read(ca, "issuer/first")
@@ -448,6 +449,7 @@ def test_renewals_never_fill_a_mount_and_foreign_issuers_do(ca):
     assert issue(ca)
 
 
+@pytest.mark.long
 def test_a_full_mount_keeps_the_issuers_that_urls_name_and_can_revoke_them(ca):
     ca.write("config/urls", crl_distribution_points="http://ca.test/{{issuer_id}}", enable_templating=True)
     renew = {"key_ref": ca.key, "common_name": "Root"}
@@ -478,6 +480,7 @@ def test_neither_settings_nor_a_longer_chain_keep_a_full_mount_from_revoking(ca)
     ca.ok("DELETE", f"issuer/{foreign[0]}")
 
 
+@pytest.mark.long
 def test_a_mount_with_many_keys_can_delete_its_default_and_then_revoke(ca):
     rotate(ca)
     ca.write("config/urls", issuing_certificates="http://ca.test")

@@ -4,7 +4,6 @@ Whatever Vault refuses, the agent refuses, and its certificates allow no more th
 engines' guides. SYMBOLON_ROLE_SEEDS=FIRST:END selects seeds.
 """
 
-import os
 import random
 import re
 from functools import partial
@@ -16,12 +15,12 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from engine_support import Api, open_site
-from harness import Cluster, run
+from harness import run
+from sweeps import seeded
 from vault_support import DevVault
 from x509_support import CA_USAGES, KEY, USAGES, WWW, OutsideRoot, extensions_of, key_usage, parse, request
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_ROLE_SEEDS", "0:4").split(":")))
-seeded = pytest.mark.parametrize("seed", [pytest.param(n, marks=[] if n == 0 else pytest.mark.long) for n in SEEDS])
+for_each_seed = seeded("SYMBOLON_ROLE_SEEDS", range(4))
 ROLES = 16
 CALLS_PER_ROLE = 10
 # Each server reads its clock more than once.
@@ -88,7 +87,7 @@ class Pair:
 @pytest.fixture(scope="module")
 def servers(tool, tmp_path_factory):
     directory = tmp_path_factory.mktemp("vault")
-    with DevVault(tool("vault"), directory) as vault, open_site(tmp_path_factory, Cluster) as site:
+    with DevVault(tool("vault"), directory) as vault, open_site(tmp_path_factory) as site:
         yield Api(vault.url, vault.token), site.admin
 
 
@@ -207,7 +206,7 @@ def pki_powers(text, slack=0):
     }
 
 
-@seeded
+@for_each_seed
 def test_a_pki_role_allows_no_more_than_in_vault(servers, seed, tmp_path):
     chance = Chance(seed)
     pair = Pair(servers, "pki", f"kpki{seed}", chance)
@@ -281,7 +280,7 @@ def ssh_powers(text, slack=0):
     }
 
 
-@seeded
+@for_each_seed
 def test_an_ssh_role_allows_no_more_than_in_vault(servers, seed):
     chance = Chance(seed)
     pair = Pair(servers, "ssh", f"kssh{seed}", chance)

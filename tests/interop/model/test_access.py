@@ -3,7 +3,6 @@
 SYMBOLON_MODEL_SEEDS=FIRST:END selects the seeds. Each takes the next route.
 """
 
-import os
 import random
 import tomllib
 from base64 import b64encode
@@ -15,10 +14,10 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from engine_support import Api
 from postgres_server import Postgres, Shop
+from sweeps import seeded
 from vault_support import client_of
 from world import Refused, World
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_MODEL_SEEDS", "0:3").split(":")))
 ROUTES = ("file", "folder", "directories")
 TENANTS = ("acme", "globex")
 MOUNTS = ("apps/prod", "apps/staging")
@@ -159,7 +158,7 @@ def postgres(tmp_path_factory, require):
         yield postgres
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@seeded("SYMBOLON_MODEL_SEEDS", range(3))
 def test_a_restore_keeps_every_rule_and_allows_nothing_new(seed, postgres, name, tmp_path):
     route = ROUTES[seed % len(ROUTES)]
     with BrokerWorld(tmp_path, service=route == "folder") as world:

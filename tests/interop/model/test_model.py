@@ -13,16 +13,16 @@ from fronts import Aws, Cli, Vault
 from harness import eventually
 from model import Loss, Model
 from owner_model import OwnerModel, OwnerWorld
+from sweeps import seeded
 from world import Refused, World
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_MODEL_SEEDS", "0:2").split(":")))
 # Before and after the loss of every node.
 STEPS = 40
 # `make compat` sets this for a release that has the faults below.
 FINDS_LOSS = bool(os.environ.get("SYMBOLON_MODEL_FINDS_LOSS"))
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@seeded("SYMBOLON_MODEL_SEEDS", range(2), quick=1)
 def test_random_operations_lose_nothing(seed, tmp_path):
     with OwnerWorld(tmp_path, service=seed % 2 == 0) as world:
         model = OwnerModel(world, random.Random(seed))

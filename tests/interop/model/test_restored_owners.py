@@ -64,7 +64,9 @@ def steps(report):
     return "\n".join(step["what"] for step in report["steps"])
 
 
-@pytest.mark.parametrize("route", ["file", "folder", pytest.param("directories", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "route", ["file", *(pytest.param(route, marks=pytest.mark.long) for route in ("folder", "directories"))]
+)
 def test_records_come_back_with_their_owner_and_sessions_do_not(route, tmp_path):
     with Issuer() as issuer, World(tmp_path, service=route == "folder") as world:
         create_keys(world)

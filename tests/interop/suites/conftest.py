@@ -5,20 +5,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from harness import Agent, FavouredCluster
 from suite_support import Key, symbolon
-
-
-@pytest.fixture(scope="session")
-def cluster(tmp_path_factory):
-    with FavouredCluster(tmp_path_factory.mktemp("suites")) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="session")
-def agent(cluster, tmp_path_factory):
-    with Agent(cluster, tmp_path_factory.mktemp("agent")) as agent:
-        yield agent
 
 
 @pytest.fixture(scope="session")

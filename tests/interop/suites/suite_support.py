@@ -18,7 +18,7 @@ from harness import BIN, Process, run
 MESSAGE = b"a message"
 DIGEST = hashlib.sha256(MESSAGE).digest()
 CURVES = {"ecdsa-p256": ec.SECP256R1(), "ecdsa-secp256k1": ec.SECP256K1()}
-# Set-ups run at a low priority, so other tests delay them.
+# The first signature waits for the set-ups.
 ECDSA_PATIENCE_SECONDS = 300
 # Exit codes.
 USAGE, DENIED, NOT_VERIFIED = 2, 3, 6

@@ -3,15 +3,14 @@
 The agent never reports success where Vault refuses, and whatever both read is the same.
 """
 
-import os
 import random
 
 import pytest
 
 from harness import Agent, Cluster
+from sweeps import seeded
 from vault_support import DevVault, Server
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_PATH_SEEDS", "0:3").split(":")))
 CALLS = 250
 # Names that are also endpoints of an engine.
 WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
@@ -43,7 +42,7 @@ def content(reply):
     return data.get("data"), [name for name in keys if name != "secrets"] if isinstance(keys, list) else None
 
 
-@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[] if seed == 1 else pytest.mark.long) for seed in SEEDS])
+@seeded("SYMBOLON_PATH_SEEDS", range(3), quick=1)
 def test_the_agent_succeeds_only_where_vault_does(servers, seed):
     (vault, theirs, ours), chance, root = servers, random.Random(seed), f"m{seed}"
 

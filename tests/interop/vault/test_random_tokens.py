@@ -3,16 +3,15 @@
 Whatever Vault refuses or limits, the agent refuses or limits, unless docs/compatibility.md lists it as harmless.
 """
 
-import os
 import random
 from typing import NamedTuple
 
 import pytest
 
 from harness import ROOT
+from sweeps import seeded
 from vault_support import DevVault, Server
 
-SEEDS = range(*map(int, os.environ.get("SYMBOLON_TOKEN_SEEDS", "0:6").split(":")))
 TOKENS = 60
 # Lifetimes differ by minutes, so this much may pass between two calls.
 SLACK_SECONDS = 45
@@ -71,7 +70,7 @@ def test_the_harmless_differences_are_documented():
     assert BATCH in page and NO_SHORTENING in page
 
 
-@pytest.mark.parametrize("seed", [pytest.param(seed, marks=[] if seed == 0 else pytest.mark.long) for seed in SEEDS])
+@seeded("SYMBOLON_TOKEN_SEEDS", range(6))
 def test_a_token_can_do_no_more_than_that_of_vault(vault, agent, seed):
     chance = random.Random(seed)
     roots = Pair(Server(vault.url, vault.token), Server(agent.vault, agent.token))

@@ -27,8 +27,9 @@ pub(crate) fn blocks(page: &Path, language: &str) -> String {
 fn run_page(page: &Path) {
     let script = blocks(page, "sh");
     assert!(!script.is_empty(), "{} has no `sh` block", page.display());
-    // RSA signs at low priority too, so other tests would starve it.
-    let cluster = if page.ends_with("docs/import.md") { Cluster::start_for_ecdsa(3) } else { Cluster::start(5) };
+    // Five nodes cost more than twice as much as three.
+    let needs_five = ["node4", "node5", "--threshold 4", "--threshold 5"].iter().any(|word| script.contains(word));
+    let cluster = Cluster::start(if needs_five { 5 } else { 3 });
     let sh = Shell::new(cluster.cli());
     std::os::unix::fs::symlink(workspace().join("docs"), sh.path("docs")).unwrap();
     if page.ends_with("docs/releasing.md") {

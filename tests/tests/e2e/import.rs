@@ -61,7 +61,7 @@ fn hinted_command(sh: &Shell, file: &str, cause: &str) -> String {
 
 #[test]
 fn every_form_of_a_key_gives_its_public_key() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok(&format!(
         "{P256}; echo ' open sesame ' >pass; out='-passout file:pass'
@@ -128,7 +128,7 @@ fn every_form_of_a_key_gives_its_public_key() {
 
 #[test]
 fn a_secp256k1_key_signs_with_ecdsa_or_bip340() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok("openssl ecparam -name secp256k1 -genkey -out key; openssl pkey -in key -pubout -out key.pub
         symbolon key import wallet key; symbolon sign wallet message --format raw --out signature
@@ -318,7 +318,7 @@ fn times(number: &[u8], factor: u128) -> Vec<u8> {
 
 #[test]
 fn the_whole_key_is_in_no_nodes_memory_disk_or_log() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok(&format!(
         "{P256}; openssl ec -in ec.pem -outform DER -out ec.der; openssl pkey -in ed.pem -outform DER | tail -c 32 >seed

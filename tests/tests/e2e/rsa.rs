@@ -36,7 +36,7 @@ fn wait_until_it_signs(sh: &Shell, key: &str, file: &str) {
 
 #[test]
 fn every_form_of_a_key_gives_its_public_key() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok("echo sesame >pass; out='-passout file:pass'
         openssl pkcs8 -topk8 -nocrypt -in a.pem -outform DER -out a.der; openssl pkey -in a.pem -aes256 $out -out a.pbes2
@@ -85,7 +85,7 @@ fn weak_and_unsupported_keys_are_refused_by_name_and_none_is_generated() {
 
 #[test]
 fn pkcs1_signatures_equal_those_of_openssl_and_it_accepts_pss() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     // One modulus does not fill its first byte.
     sh.ok("openssl genrsa -out b.pem 2050; openssl pkey -in b.pem -pubout -out b.pub
@@ -121,7 +121,7 @@ fn pkcs1_signatures_equal_those_of_openssl_and_it_accepts_pss() {
 
 #[test]
 fn digests_take_their_own_role_and_policies_see_the_scheme() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok("symbolon key import a a.pem; symbolon key import ca a.pem --payload x509 --subject 'CN=*' --max-validity 1d
         sha256sum message >digest
@@ -141,7 +141,7 @@ fn digests_take_their_own_role_and_policies_see_the_scheme() {
 
 #[test]
 fn a_root_issues_certificates_requests_and_crls_under_every_scheme() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok("openssl req -x509 -key a.pem -subj /CN=Root -addext keyUsage=critical,keyCertSign,cRLSign -out root.crt
         symbolon key import ca a.pem --payload x509 --subject 'CN=*' --dns www.example.org --authority --allow-csr --allow-crl --max-validity 7d
@@ -178,7 +178,7 @@ fn a_root_issues_certificates_requests_and_crls_under_every_scheme() {
 
 #[test]
 fn a_key_signs_without_a_holder_and_after_refresh_healing_and_resharing() {
-    let mut cluster = Cluster::start_for_ecdsa(4);
+    let mut cluster = Cluster::start(4);
     let sh = shell(&cluster);
     let signs = signs_like("a", "a.pem");
     sh.ok(&format!("symbolon key import a a.pem --roster node2,node3,node4; symbolon key refresh a; {signs}"));
@@ -193,7 +193,7 @@ fn a_key_signs_without_a_holder_and_after_refresh_healing_and_resharing() {
 
 #[test]
 fn a_key_rotates_only_by_importing_a_new_private_key() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok(
         "openssl genrsa -out b.pem 3072; openssl genrsa -out c.pem 2048; openssl genpkey -algorithm ed25519 -out ed.pem
@@ -229,7 +229,7 @@ fn a_key_rotates_only_by_importing_a_new_private_key() {
 
 #[test]
 fn a_rotation_by_import_waits_for_its_backup_and_leaves_a_deleted_key_alone() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = prepared(&cluster);
     sh.ok(&format!(
         "{PREPARE}; openssl genrsa -out b.pem 2048; openssl genrsa -out c.pem 2048
@@ -249,7 +249,7 @@ fn a_rotation_by_import_waits_for_its_backup_and_leaves_a_deleted_key_alone() {
 
 #[test]
 fn an_approver_of_a_rotation_sees_the_fingerprint() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(&cluster);
     sh.ok(r#"openssl genrsa -out b.pem 2048; symbolon key import a a.pem
         symbolon identity new --file ann; symbolon client add ann --public-key ann.pub --role auditor --key '*'
@@ -276,7 +276,7 @@ END"#;
 /// A share plus the least multiple of the base's order passes every check. Its Lagrange coefficient beside holder 3 is 3/2.
 #[tokio::test(flavor = "multi_thread")]
 async fn dealings_of_a_share_that_was_spoiled_with_the_factors_count_as_no_backup() {
-    let mut cluster = Cluster::start_for_ecdsa(3);
+    let mut cluster = Cluster::start(3);
     let sh = prepared(&cluster);
     sh.ok(&format!("{PREPARE}; symbolon key import a a.pem --backup --roster node1,node2,node3; {ONCE}"));
     let read = |path| (Dealings::from_file(&std::fs::read(&path).unwrap()).unwrap(), path);
@@ -312,7 +312,7 @@ async fn dealings_of_a_share_that_was_spoiled_with_the_factors_count_as_no_backu
 
 #[test]
 fn a_restore_brings_a_rotated_key_back_from_custodians_and_from_disks() {
-    let old = Cluster::start_for_ecdsa(3);
+    let old = Cluster::start(3);
     let sh = prepared(&old);
     sh.ok(&format!(
         "{PREPARE}; openssl genrsa -out b.pem 4096; symbolon key import a a.pem --backup
@@ -338,7 +338,7 @@ fn a_restore_brings_a_rotated_key_back_from_custodians_and_from_disks() {
 #[test]
 fn frozen_shares_and_their_backup_give_the_frozen_signature() {
     for (source, dealers) in [("keys.backup", ["alice", "bob"]), ("old.genesis", ["node1", "node2"])] {
-        let cluster = Cluster::start_for_ecdsa(3);
+        let cluster = Cluster::start(3);
         let sh = Shell::new(cluster.cli());
         let fixture = workspace().join("tests/fixtures/rsa-v1.tar.gz");
         sh.ok(&format!("tar -xf {}; symbolon restore begin --from {source} --out invitation", fixture.display()));

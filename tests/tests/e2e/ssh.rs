@@ -70,7 +70,7 @@ fn logins_and_commits_survive_a_rotation_and_a_dead_node() {
 
 #[test]
 fn an_imported_rsa_key_logs_in_and_issues_certificates_but_never_with_sha1() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = shell(cluster.cli());
     if !with_sshd(&sh) {
         return;

@@ -23,7 +23,7 @@ fn assert_signs(sh: &Shell, key: &str) {
 
 #[test]
 fn keys_sign_without_a_holder_and_after_healing() {
-    let mut cluster = Cluster::start_for_ecdsa(3);
+    let mut cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon audit init");
     create(&sh, "schnorr", "--suite bip340");
@@ -46,7 +46,7 @@ fn keys_sign_without_a_holder_and_after_healing() {
 
 #[test]
 fn limits_roles_and_revocation_bind_every_suite() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon identity new --file app; symbolon client add app --public-key app.pub --role signer --key other");
     for (key, suite) in [("schnorr", "bip340"), ("hybrid", "ed25519-mldsa65"), ("ecdsa", "ecdsa-secp256k1")] {
@@ -93,7 +93,7 @@ fn a_key_that_only_claims_to_be_the_successor_is_not_vouched_for() {
 
 #[test]
 fn the_frozen_signatures_verify_and_their_keys_restore() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     sh.ok(&format!("tar -xzf {}; chmod 600 *.key", workspace().join("tests/fixtures/suites-v1.tar.gz").display()));
     sh.ok("symbolon key verify-migration migration.json --public-key old.pem | cmp - successor.pem
@@ -118,7 +118,7 @@ fn the_frozen_signatures_verify_and_their_keys_restore() {
 
 #[test]
 fn only_the_holders_of_an_ecdsa_key_set_up_and_nobody_searches_for_primes() {
-    let mut cluster = Cluster::start_for_ecdsa(4);
+    let mut cluster = Cluster::start(4);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon key create plain; symbolon key create schnorr --suite bip340");
     create(&sh, "ecdsa", "--suite ecdsa-secp256k1 --roster node1,node2,node3 --threshold 2");
@@ -151,7 +151,7 @@ fn only_the_holders_of_an_ecdsa_key_set_up_and_nobody_searches_for_primes() {
 
 #[test]
 fn every_suite_has_a_benchmark_and_a_ceremony() {
-    let cluster = Cluster::start_for_ecdsa(3);
+    let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
     sh.ok("symbolon identity new --file alice; symbolon client add alice --public-key alice.pub --role auditor --key none");
     for suite in ["bip340", "ed25519-mldsa65", "ecdsa-secp256k1"] {

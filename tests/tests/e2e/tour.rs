@@ -63,6 +63,10 @@ fn compare(step: &Step, said: &[String]) {
     let mut got = shapes(said);
     // What takes longer than a moment shows its progress.
     got.retain(|line| !line.contains(", attempt "));
+    // A busy machine looks like a slow network.
+    got.retain(|line| {
+        !["warning: round trips take", "warning: a majority answers in"].iter().any(|slow| line.starts_with(slow))
+    });
     // Standard output and standard error have no order between them.
     let (mut expected, mut got) = match expected.iter().position(|line| line == "...") {
         Some(cut) => (expected[..cut].to_vec(), got[..cut.min(got.len())].to_vec()),

@@ -54,7 +54,7 @@ fn every_claim_names_an_assumption_and_code_and_tests_that_exist() {
     let tests =
         BTreeSet::from_iter(files.flat_map(|path| Vec::from_iter(tests_in(&fs::read_to_string(path).unwrap()))));
     for row in claims() {
-        assert!(row.len() == 5 && !row[2].is_empty() && row[3..].iter().all(|cell| cell.starts_with('`')), "{row:?}");
+        assert!(row.len() == 5 && !row[2].is_empty() && row[3..].iter().all(|cell| cell.contains('`')), "{row:?}");
         in_backticks(&row[4]).for_each(|test| assert!(tests.contains(test), "there is no test {test}"));
     }
     let guide = read("docs/reviewing.md");

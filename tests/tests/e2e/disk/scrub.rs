@@ -87,9 +87,19 @@ fn settled_tables(cluster: &mut Cluster) -> Vec<PathBuf> {
     })
 }
 
-/// What goes unnoticed stays damaged, so the last restart shows that it was harmless.
 #[test]
 fn damage_to_any_file_is_repaired_or_named_before_a_restart() {
+    damage_each_file(1);
+}
+
+#[test]
+fn damage_to_any_file_is_repaired_or_named_at_full_size() {
+    damage_each_file(Harm::ALL.len());
+}
+
+/// Does so many harms to each kind of file, taking the harms in turn. What goes unnoticed stays damaged, so the last restart shows
+/// that it was harmless.
+fn damage_each_file(harms_each: usize) {
     use Verdict::{Named, Repaired};
     let (mut cluster, _, three) = flushed();
     let mut random = Random::from_environment("damage under a running node");
@@ -110,8 +120,9 @@ fn damage_to_any_file_is_repaired_or_named_before_a_restart() {
         ("store/IDENTITY", None),
         ("store/LOG", None),
     ];
+    let mut harms = Harm::ALL.into_iter().cycle();
     for (kind, on_removal) in kinds {
-        for harm in Harm::ALL {
+        for harm in harms.by_ref().take(harms_each) {
             assert_signs(cluster.cli(), "three", &three, b"before the damage");
             let path = match kind {
                 "table" => {

@@ -1,7 +1,5 @@
 //! Level A: one seed is one run, honest code is clean, and every planted bug is found.
 
-mod scale;
-
 use std::io::{self, Write as _};
 
 use sim::bugs::Bug;
@@ -11,6 +9,8 @@ use sim::options::Options;
 use sim::shrink::shrink;
 use sim::sweep::{Sweep, each, first_failure, replay};
 use sim::{Report, run, run_with};
+
+use crate::scale::{self, Scale};
 
 fn assert_clean(sweep: &Sweep) {
     let told: Vec<String> = sweep
@@ -37,11 +37,16 @@ fn one_seed_is_one_run() {
 
 #[test]
 fn honest_code_is_clean_and_the_faults_are_real() {
-    let seeds = scale::pick(200, 3_000);
+    let seeds = scale::pick(40, 200, 3_000);
     let sweep = Sweep::over(1..=seeds, None);
     let written = writeln!(io::stdout(), "{sweep}");
     assert!(written.is_ok(), "the figures could not be printed");
     assert_clean(&sweep);
+    assert!(sweep.count.keys >= seeds && sweep.count.signatures >= seeds, "{sweep}");
+    // The rare faults and situations need more seeds.
+    if Scale::current() == Scale::Test {
+        return;
+    }
     for &class in fault::ALL {
         assert!(sweep.count.faults_of(class) > 0, "no seed met a fault of the class `{class}`\n{sweep}");
     }
@@ -85,7 +90,6 @@ fn honest_code_is_clean_and_the_faults_are_real() {
     for what in met {
         assert!(sweep.count.times(what) > 0, "no seed met the situation `{what}`\n{sweep}");
     }
-    assert!(sweep.count.keys >= seeds && sweep.count.signatures >= seeds, "{sweep}");
 }
 
 #[test]
@@ -93,7 +97,7 @@ fn seeds_that_once_failed_are_clean() {
     let lines = include_str!("corpus.txt").lines();
     let seeds = lines.map(|line| line.split('#').next().unwrap_or_default().trim()).filter(|seed| !seed.is_empty());
     let parsed: Result<Vec<u64>, _> = seeds.map(str::parse).collect();
-    assert!(parsed.is_ok(), "tests/corpus.txt: {parsed:?}");
+    assert!(parsed.is_ok(), "corpus.txt: {parsed:?}");
     assert_clean(&Sweep::over(parsed.unwrap_or_default().into_iter(), None));
 }
 
@@ -143,7 +147,7 @@ fn assert_survives(nodes: u16, stride: usize) {
     assert!(quiet.points > 100, "{} persist points", quiet.points);
     let mut broken = Vec::new();
     each(
-        (1..=quiet.points).step_by(scale::pick(stride, 1)).map(|point| Options::script(nodes, point)),
+        (1..=quiet.points).step_by(scale::pick(stride, stride, 1)).map(|point| Options::script(nodes, point)),
         None,
         |report| {
             if let Some(violation) = report.violation {

@@ -1,6 +1,4 @@
 //! The RocksDB store on a disk that loses the end of a file or changes a bit: that is noticed, or what is read is what was written.
-#![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -63,6 +61,16 @@ fn close(store: RocksStore) {
 
 #[tokio::test]
 async fn a_log_that_is_cut_anywhere_is_refused_or_has_every_synced_write() {
+    cut_the_log(10).await;
+}
+
+#[tokio::test]
+async fn a_log_that_is_cut_anywhere_is_refused_at_full_size() {
+    cut_the_log(1).await;
+}
+
+/// Within every `stride`th record.
+async fn cut_the_log(stride: usize) {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().join("store");
     let store = RocksStore::open(&at).unwrap();
@@ -76,7 +84,7 @@ async fn a_log_that_is_cut_anywhere_is_refused_or_has_every_synced_write() {
     // From the end on, each at its end, in its middle and right after its beginning.
     let begins = std::iter::once(0).chain(lengths.iter().copied());
     let records: Vec<(u64, u64)> = begins.zip(lengths.iter().copied()).collect();
-    for (left, (begin, end)) in records.into_iter().enumerate().rev() {
+    for (left, (begin, end)) in records.into_iter().enumerate().rev().step_by(stride) {
         for cut in [end - 1, (begin + end) / 2, begin + 1, begin] {
             File::options().write(true).open(&log).unwrap().set_len(cut).unwrap();
             fs::write(at.with_extension("synced"), &marked).unwrap();
@@ -92,6 +100,16 @@ async fn a_log_that_is_cut_anywhere_is_refused_or_has_every_synced_write() {
 
 #[tokio::test]
 async fn a_bit_that_is_flipped_is_noticed_or_changes_nothing() {
+    flip_bits(7).await;
+}
+
+#[tokio::test]
+async fn a_bit_that_is_flipped_is_noticed_at_full_size() {
+    flip_bits(1).await;
+}
+
+/// In every `stride`th of the bytes that the full test takes.
+async fn flip_bits(stride: usize) {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path().join("store");
     // What an earlier start wrote lies in tables.
@@ -109,7 +127,7 @@ async fn a_bit_that_is_flipped_is_noticed_or_changes_nothing() {
         assert!(!found.is_empty(), "no {kind}");
         for path in found {
             let good = fs::read(&path).unwrap();
-            for byte in (0..good.len()).step_by(step) {
+            for byte in (0..good.len()).step_by(step * stride) {
                 let mut hurt = good.clone();
                 hurt[byte] ^= 1 << (byte % 8);
                 fs::write(&path, hurt).unwrap();

@@ -1,6 +1,4 @@
 //! The RocksDB store: what was synced is there after a crash, and damage is refused, not skipped.
-#![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,4 @@
 //! The blames that a node keeps: counted for ever, kept as long as they are among the newest of their node.
-#![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used, reason = "tests")]
 
 use symbolon_node::core::blames::Blames;
 use symbolon_node::store::rocks::RocksStore;

@@ -7,8 +7,6 @@
 //! - That a snapshot can be built at any index and carries its own data. Ours exist only at the indexes that genesis fixes,
 //!   because a majority must sign the same one, and their chunks are transferred before Raft sees them. So the whole suite
 //!   runs with [`EmptySnapshots`], and the cases that build a snapshot run again with the real ones.
-#![cfg(feature = "rocksdb")]
-#![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeMap;
 use std::io;

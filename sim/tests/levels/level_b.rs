@@ -2,12 +2,12 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
-mod scale;
-
 use std::process::{Child, Command, Stdio};
 
 use sim::level_b::replay;
 use sim::level_b::scenario::{SCENARIOS, Scenario};
+
+use crate::scale::{self, Scale};
 
 /// A seed in a process of its own.
 struct Played {
@@ -48,9 +48,19 @@ impl Played {
     }
 }
 
-/// Plays some seeds of a scenario, two at a time; the first of them twice, which must give one history.
+/// Plays the first seed of a scenario, and outside `make test` all that [`succeeds_repeatably`] does.
 #[track_caller]
 fn succeeds(scenario: Scenario, seeds: u64) {
+    if Scale::current() == Scale::Test {
+        play(scenario.seed(0)).hash();
+    } else {
+        succeeds_repeatably(scenario, seeds);
+    }
+}
+
+/// Plays the first seed of a scenario twice, which must give one history, and then so many more, two at a time.
+#[track_caller]
+fn succeeds_repeatably(scenario: Scenario, seeds: u64) {
     let one = play(scenario.seed(0));
     let other = play(scenario.seed(0));
     let one = one.hash();
@@ -90,7 +100,7 @@ fn seeds_of_level_b_that_once_failed_succeed() {
 
 #[test]
 fn a_key_signs_with_a_link_cut_and_a_node_down() {
-    succeeds(Scenario::Story, 6);
+    succeeds_repeatably(Scenario::Story, scale::pick(2, 6, 6));
 }
 
 #[test]
@@ -292,7 +302,7 @@ fn bugs_around_reply_keys_and_prf_keys_are_found() {
 /// Runs several seeds in one process.
 #[track_caller]
 fn all_succeed(arguments: &[&str]) {
-    let seeds = scale::pick("3", "20");
+    let seeds = scale::pick("1", "3", "20");
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(["--level", "b", "--seeds", seeds])
         .args(arguments)
@@ -335,7 +345,7 @@ fn is_caught(scenario: Scenario, seeds: u64) {
 /// A barrier waits for as long as clocks may differ, and no longer: with slower ones the simulation must see a signature.
 #[test]
 fn clocks_that_are_too_slow_are_found() {
-    is_caught(Scenario::SlowClocks, 3);
+    is_caught(Scenario::SlowClocks, scale::pick(1, 3, 3));
 }
 
 /// Of two seeds, one signs in one round and the other in two.

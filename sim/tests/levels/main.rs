@@ -1,0 +1,5 @@
+//! Both levels of the simulation.
+
+mod level_a;
+mod level_b;
+mod scale;
