@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::outcome::Outcome;
 
 use crate::core::consensus::raft_state::RequestName;
 
@@ -27,12 +28,16 @@ impl RefusalMessages {
         }
     }
 
-    /// Adds this node's message to a stored refusal, or a generic one if it has none with the same code and details.
+    /// Adds this node's message to a stored refusal, or a generic one if it has none that was stored like this.
     pub(crate) fn restore(&self, request: &RequestName, refusal: &Refusal) -> Refusal {
-        let same = |known: &Refusal| known.code == refusal.code && known.details == refusal.details;
-        let own = self.0.iter().rev().find(|(name, known)| name == request && same(known)).map(|(_, known)| known);
-        own.unwrap_or(refusal).clone().in_words()
+        let own = self.0.iter().rev().find(|(name, known)| name == request && stored(known) == stored(refusal));
+        own.map_or(refusal, |(_, known)| known).clone().in_words()
     }
+}
+
+/// A refusal as the tables have it.
+fn stored(refusal: &Refusal) -> Outcome {
+    Outcome::Refused(refusal.clone()).without_words()
 }
 
 #[cfg(test)]
@@ -41,6 +46,16 @@ mod tests {
     use symbolon_protocol::error::{Detail, ErrorCode};
     use symbolon_protocol::id::RequestId;
     use symbolon_protocol::identity::Identity;
+    use symbolon_protocol::internal::RequiredVersion;
+
+    #[test]
+    fn the_advice_to_upgrade_comes_back_with_the_message() {
+        let request = (Identity::from_seed(&[1; 32]).public(), RequestId::from_bytes([1; 16]));
+        let marked = RequiredVersion(3).mark(Refusal::new(ErrorCode::InvalidArgument, "upgrade first"));
+        let mut messages = RefusalMessages::default();
+        messages.remember(request, &marked);
+        assert_eq!(messages.restore(&request, &Refusal::new(ErrorCode::InvalidArgument, "")), marked);
+    }
 
     #[test]
     fn message_is_restored_only_for_the_same_request_and_refusal() {

@@ -196,10 +196,11 @@ fn a_taproot_tweak_asks_for_an_upgrade_before_state_version_3() {
     body.version = VersionSelector::Active;
     body.context.insert("symbolon.taproot".to_owned(), "bip86".to_owned());
     let request = VerifiedRequest::for_test(body);
-    for (state_version, needed) in [(2, "`symbolon cluster upgrade --to 3`"), (3, "a key of suite bip340")] {
+    let needs = |needed| Refusal::new(InvalidArgument, format!("a Taproot tweak needs {needed}"));
+    let upgrade = crate::base::required_version::RequiredVersion(3).mark(needs("`symbolon cluster upgrade --to 3`"));
+    for (state_version, expected) in [(2, upgrade), (3, needs("a key of suite bip340"))] {
         cluster.set_state_version(state_version);
         let standing = signing::Standing::of(&cluster.world.tables, &request).unwrap().unwrap();
-        let expected = Refusal::new(InvalidArgument, format!("a Taproot tweak needs {needed}"));
         assert_eq!(standing.allows(clocks(&cluster), &request).unwrap_err(), expected);
     }
 }
