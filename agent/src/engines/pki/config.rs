@@ -32,15 +32,10 @@ pub(crate) trait Config: Settings {
         None
     }
 
-    /// The stored JSON, if there is any. Fails if it has a critical setting of a later release.
-    fn stored_json(labels: &Labels) -> Result<Option<&str>> {
-        let json = labels.get(Self::LABEL).map(|text| text.trim_start_matches(SETTINGS_MARK));
-        json.map_or(Ok(()), critical::check_known).map(|()| json)
-    }
-
     /// What the labels say, or else the defaults.
     fn stored(labels: &Labels) -> Result<Self> {
-        Self::stored_json(labels)?.map_or_else(|| Ok(Self::default()), |json| Self::parse(json.as_bytes()))
+        let parse = |stored: &String| Self::parse(stored.trim_start_matches(SETTINGS_MARK).as_bytes());
+        labels.get(Self::LABEL).map_or_else(|| Ok(Self::default()), parse)
     }
 }
 
@@ -226,12 +221,13 @@ impl Settings for Defaults {
     }
 }
 
-/// The labels of the mount's entry, for a caller that may see them.
+/// The labels of the mount's entry, for a caller that may see them. Fails if they have a critical setting of a later release.
 pub(super) async fn labels(mounted: &Mounted<'_>) -> Result<Labels> {
     let entry = entry_name(&mounted.mount)?;
     mounted.caller.authorise("show key", entry.as_str()).await?;
     let found = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
-    Ok(found.map(|entry| entry.labels).unwrap_or_default())
+    let labels = found.map(|entry| entry.labels).unwrap_or_default();
+    critical::check_known(&labels).map(|()| labels)
 }
 
 pub(crate) async fn show<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
@@ -247,8 +243,6 @@ fn encode<C: Config>(settings: &C) -> Result<String> {
 
 /// `labels` are those that the mount's entry has now.
 pub(super) async fn store<C: Config>(mounted: &Mounted<'_>, mut labels: Labels, settings: &C) -> Result<()> {
-    // Damaged settings may be replaced, but not a restriction that this release does not know.
-    C::stored_json(&labels)?;
     let text = encode(settings)?;
     let has_grown = labels.insert(C::LABEL.to_owned(), text.clone()).is_none_or(|before| before.len() < text.len());
     if has_grown && let Ok(issuers) = Issuers::parse(mounted.mount.clone(), labels, BTreeSet::new()) {
@@ -279,16 +273,9 @@ mod tests {
         let text = encode(&Urls { enable_templating: true, ..Urls::default() }).unwrap();
         let json: Value = serde_json::from_str(text.strip_prefix("critical ").unwrap()).unwrap();
         assert_eq!(json.get("critical").unwrap(), &json!(["templated_urls"]));
-        assert!(stored_urls(&text).unwrap().enable_templating);
-        assert!(!encode(&Urls::default()).unwrap().contains("critical"));
-    }
-
-    #[test]
-    fn a_critical_setting_of_a_later_release_is_refused() {
         let as_of_0_4_0 = r#"critical {"enable_templating": true}"#;
-        assert!(stored_urls(as_of_0_4_0).unwrap().enable_templating);
-        let later = stored_urls(r#"{"critical": ["templated_urls", "later"], "later": 1}"#).err().unwrap();
-        assert!(later.message.contains(r#""later", which this agent cannot apply"#), "{}", later.message);
+        assert!([&text, as_of_0_4_0].iter().all(|text| stored_urls(text).unwrap().enable_templating));
+        assert!(!encode(&Urls::default()).unwrap().contains("critical"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use symbolon_files::escape::excerpt;
 use tokio::sync::OnceCell;
 
 use super::config::{Config as _, Defaults};
-use super::critical::CHAIN_MARK;
+use super::critical::{self, CHAIN_MARK};
 use super::documents::{Document, certificates};
 use super::issuer::Issuer;
 use super::lists::Revocation;
@@ -103,11 +103,12 @@ impl Issuers {
     }
 
     pub(super) fn parse(mount: Mount, labels: Labels, further_keys: BTreeSet<Name>) -> Result<Self> {
+        critical::check_known(&labels)?;
         let mut entries = BTreeMap::new();
         let mut keys = BTreeMap::new();
         for (label, text) in &labels {
             if label.starts_with(ISSUER) {
-                let record = IssuerRecord::decode(text)?;
+                let record = IssuerRecord::parse(text.as_bytes())?;
                 for certificate in certificates(&record.certificate)?.into_iter().take(1) {
                     let entry = Entry::new(Document::new(certificate)?, record.clone());
                     entries.insert(entry.id.clone(), entry);

@@ -66,11 +66,6 @@ impl IssuerRecord {
     pub(super) fn encode(&self) -> String {
         critical::with_list(json!(self), &self.settings.critical()).to_string()
     }
-
-    pub(super) fn decode(text: &str) -> Result<Self> {
-        critical::check_known(text)?;
-        Self::parse(text.as_bytes())
-    }
 }
 
 impl Settings for IssuerRecord {
@@ -199,14 +194,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_issuer_lists_its_critical_settings_and_is_refused_with_unknown_ones() {
+    fn an_issuer_lists_its_critical_settings() {
         let mut record = IssuerRecord::default();
         assert!(!record.encode().contains("critical"));
         record.settings.usage = format!("{CRL_SIGNING},{READ_ONLY}");
         record.settings.crl_distribution_points.push("http://ca.test/crl".to_owned());
         let text = record.encode();
         assert!(text.contains(r#""critical":["restricted_usage","issuer_urls"]"#), "{text}");
-        assert!(IssuerRecord::decode(&text).unwrap() == record);
-        assert!(IssuerRecord::decode(&text.replace("issuer_urls", "later")).is_err());
+        assert!(IssuerRecord::parse(text.as_bytes()).unwrap() == record);
     }
 }
