@@ -9,7 +9,7 @@ set -euo pipefail
 
 CORE=(
   protocol/src/{sharing,schemes,holder,state/access}/'**'
-  agent/src/auth/{'acl/**',credentials.rs,delegator.rs,sessions.rs,login/jwt.rs}
+  agent/src/auth/{'acl/**',credentials.rs,delegator.rs,sessions.rs,login/jwt.rs,'login/jwt/**'}
   agent/src/api/vault/{guard.rs,'token/**'}
   agent/src/backend/authorisation.rs
 )

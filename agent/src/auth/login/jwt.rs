@@ -34,6 +34,7 @@ struct Header {
     alg: String,
     kid: Option<String>,
     crit: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "registered::even_if_null")]
     b64: Option<Value>,
 }
 

@@ -30,11 +30,11 @@ struct Registered {
     exp: Option<Value>,
     #[serde(default, deserialize_with = "even_if_null")]
     nbf: Option<Value>,
-    #[serde(rename = "sub")]
-    _sub: Option<Value>,
+    sub: Option<Value>,
 }
 
-fn even_if_null<'de, D: serde::Deserializer<'de>>(claim: D) -> Result<Option<Value>, D::Error> {
+/// For a member in which `null` is a wrong value, and does not mean that it is absent.
+pub(super) fn even_if_null<'de, D: serde::Deserializer<'de>>(claim: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(claim).map(Some)
 }
 
@@ -46,6 +46,9 @@ impl Expected<'_> {
         else {
             return refused("the token's claims are no JSON object, or repeat a name");
         };
+        if registered.sub.as_ref().is_some_and(|sub| sub.is_array() || sub.is_object()) {
+            return Err(invalid_claim("sub"));
+        }
         self.check_validity(&registered, now_s)?;
         self.check_issuer(&registered)?;
         self.check_audience(&registered)?;

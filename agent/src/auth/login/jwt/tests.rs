@@ -66,6 +66,7 @@ async fn a_refusal_names_the_registered_claim_that_is_wrong() {
         (json!({"aud": "other"}), "another audience", false),
         (json!({"aud": []}), "another audience", false),
         (json!({"aud": ["kms", 7]}), "no valid claim `aud`", false),
+        (json!({"sub": ["job"]}), "no valid claim `sub`", false),
         (json!({"iss": 7}), "no valid claim `iss`", false),
         (json!({"exp": "4102444800"}), "no valid claim `exp`", false),
         (json!({"exp": -1}), "no valid claim `exp`", false),
@@ -111,6 +112,7 @@ async fn a_header_may_ask_for_no_extension() {
     for (header, is_valid) in [
         (json!({"alg": "EdDSA", "b64": true, "crit": ["b64"]}), true),
         (json!({"alg": "EdDSA", "b64": false}), false),
+        (json!({"alg": "EdDSA", "b64": null}), false),
         (json!({"alg": "EdDSA", "crit": ["b64"]}), false),
         (json!({"alg": "EdDSA", "crit": []}), false),
         (json!({"alg": "EdDSA", "b64": true, "x": 1, "crit": ["b64", "x"]}), false),
