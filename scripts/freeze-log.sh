@@ -488,6 +488,23 @@ issuers() {
   save 17-issuers
 }
 
+# The restore of a backup file of the first format.
+first_format() {
+  (
+    start_cluster 3
+    for name in alice bob; do symbolon custodian new "$name"; done
+    symbolon custodian set --threshold 2 ./*.custodian
+    symbolon key create saved --backup
+    symbolon backup create --old-format --out keys.backup
+  )
+  start_cluster 3
+  deal keys.backup
+  symbolon restore apply ./*.handover
+  symbolon restore confirm --all
+  symbolon audit init
+  save 18-first-format
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -495,7 +512,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -196,6 +196,8 @@ fn version_4_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
 #[test]
 fn the_logs_of_release_0_4_0_replay_to_their_frozen_roots_and_have_every_command() {
     let found: BTreeSet<_> = replay_all("log-0.4.0").iter().flat_map(tags).collect();
-    let all = &(&each(VERSION_2) | &each(VERSION_3)) | &each(VERSION_4);
+    let mut all = &(&each(VERSION_2) | &each(VERSION_3)) | &each(VERSION_4);
+    // The client of 0.4.0 always loads a snapshot with a supplement, which has the steps of the restore.
+    all.remove(&("RestoreCommand", 5));
     assert_eq!(&found ^ &all, BTreeSet::new(), "in the logs or in the tables, but not in both");
 }
