@@ -246,10 +246,14 @@ impl<P: Platform> PairSetups<P> {
         let timeout = SETUP_TIMEOUT;
         let quota = SETUP_QUOTA;
         let terms = Terms { id, signers, priority: Priority::Low, timeout, round_timeout: timeout, quota };
-        let invitation = async { if invites { self.invite(partner).await } else { Ok(()) } };
-        let session =
-            async { self.sessions.run(&terms, &no_release, move |seat, _| set_up_pair(seat, curve)).await.result };
-        let setup = futures::future::try_join(session, invitation).await.map(|(setup, ())| Arc::new(setup));
+        let attempt = async {
+            // First, because the peer would take the messages of an attempt that ended halfway for those of the next one.
+            if invites {
+                self.invite(partner).await?;
+            }
+            self.sessions.run(&terms, &no_release, move |seat, _| set_up_pair(seat, curve)).await.result
+        };
+        let setup = attempt.await.map(Arc::new);
         match &setup {
             Ok(_) => tracing::info!(%peer, %suite, "finished a pairwise set-up"),
             Err(refusal) => tracing::info!(%peer, %suite, %refusal, "a pairwise set-up failed"),
