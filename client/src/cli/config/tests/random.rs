@@ -14,7 +14,6 @@ use crate::cli::config::access::from_file;
 use crate::cli::config::file::{self, File};
 use crate::cli::config::plan::Work;
 
-const SEEDS: u64 = 12;
 const FILES_PER_SEED: usize = 6;
 const GROUPS: [&str; 2] = ["red", "blue"];
 const TENANTS: [&str; 2] = ["acme", "shop"];
@@ -192,9 +191,20 @@ fn apply(machine: &mut Machine, dice: &mut Dice, file: &File) -> Result<BTreeSet
 
 #[test]
 fn any_file_is_reached_without_a_right_that_neither_it_nor_the_cluster_gives() {
+    assert!(!apply_random_files(2).is_empty());
+}
+
+#[test]
+fn any_file_is_reached_at_full_size() {
+    let met = apply_random_files(12);
+    assert_eq!(met.len(), 8, "only these cases arose: {met:?}");
+}
+
+/// Returns the cases that arose.
+fn apply_random_files(seeds: u64) -> BTreeSet<&'static str> {
     let mut met = BTreeSet::new();
     let mut failures = Vec::new();
-    for seed in 0..SEEDS {
+    for seed in 0..seeds {
         let mut dice = Dice(ChaCha20Rng::seed_from_u64(seed));
         let mut machine = Machine::new();
         for round in 0..FILES_PER_SEED {
@@ -208,5 +218,5 @@ fn any_file_is_reached_without_a_right_that_neither_it_nor_the_cluster_gives() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
-    assert_eq!(met.len(), 8, "only these cases arose: {met:?}");
+    met
 }

@@ -12,7 +12,6 @@ use crate::state::access::policy::{Asker, Circumstances, Decision, KeyFacts, Pol
 use crate::state::records::ClientRecord;
 use crate::state::{login_roles, policies, principals, sessions, view};
 
-const SEEDS: u64 = 16;
 const STEPS: usize = 40;
 
 const CLIENTS: [&str; 4] = ["ann", "bob", "cat", "dan"];
@@ -214,9 +213,31 @@ fn openness(decision: &Decision) -> u8 {
 
 #[test]
 fn whoever_gains_a_right_by_a_removal_or_replacement_is_named() {
+    let met = remove_at_random(3);
+    assert!(!met.widening_commands.is_empty() && met.silent_commands > 0);
+}
+
+#[test]
+fn whoever_gains_a_right_is_named_at_full_size() {
+    let Met { widening_commands, silent_commands } = remove_at_random(16);
+    let expected = ["put login role", "put policy", "remove from group", "remove policy", "remove roles"];
+    assert_eq!(widening_commands, expected.into(), "each of these has widened something");
+    assert!(silent_commands > 50, "only {silent_commands} commands named nobody");
+}
+
+/// The cases that a sweep has met.
+struct Met {
+    /// The kinds of command that gave somebody a right.
+    widening_commands: BTreeSet<&'static str>,
+    /// How many commands named nobody.
+    silent_commands: usize,
+}
+
+/// Checks that each removal or replacement names all clients that gain by it.
+fn remove_at_random(seeds: u64) -> Met {
     let mut widening_commands = BTreeSet::new();
     let mut silent_commands = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..seeds {
         let mut dice = Dice(ChaCha20Rng::seed_from_u64(seed));
         let mut cluster = Cluster::new(3);
         cluster.add_broker();
@@ -241,9 +262,7 @@ fn whoever_gains_a_right_by_a_removal_or_replacement_is_named() {
             }
         }
     }
-    let expected = ["put login role", "put policy", "remove from group", "remove policy", "remove roles"];
-    assert_eq!(widening_commands, expected.into(), "each of these has widened something");
-    assert!(silent_commands > 50, "only {silent_commands} commands named nobody");
+    Met { widening_commands, silent_commands }
 }
 
 #[test]

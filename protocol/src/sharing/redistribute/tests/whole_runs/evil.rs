@@ -2,10 +2,19 @@
 
 use super::*;
 
-/// An evil node of a 3-of-5 key does something else in each attempt. Attempts may fail; no wrong share ever comes of it, and after
-/// four attempts at most all honest nodes have new shares.
 #[test]
 fn one_evil_node_stops_nothing_for_long_and_pushes_nobody_out() {
+    refresh_with_an_evil_node(15);
+}
+
+#[test]
+fn one_evil_node_stops_nothing_at_full_size() {
+    refresh_with_an_evil_node(60);
+}
+
+/// An evil node of a 3-of-5 key does something else in each attempt. Attempts may fail; no wrong share ever comes of it, and after
+/// four attempts at most all honest nodes have new shares.
+fn refresh_with_an_evil_node(seeds: u64) {
     let tricks = [
         Evil::NoDealing,
         Evil::Withholds(1),
@@ -19,7 +28,7 @@ fn one_evil_node_stops_nothing_for_long_and_pushes_nobody_out() {
         Evil::NoReady,
     ];
     let mut failed = BTreeMap::new();
-    for seed in 0..60 {
+    for seed in 0..seeds {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let mut key = Key::new(&[1, 2, 3, 4, 5], 3, seed);
         let mut ceremony = key.refresh();
