@@ -187,6 +187,8 @@ class PgBouncer:
             *("listen_addr = 127.0.0.1", f"listen_port = {self.port}", "unix_socket_dir =", "admin_users = postgres"),
             *("auth_type = scram-sha-256", f"auth_file = {self._home}/users", "auth_user = postgres"),
             *(f"pool_mode = {self._mode}", "server_round_robin = 1", f"default_pool_size = {self._pool_size}"),
+            # A connection that it opens during a rotation can fail, and by default it then opens none for 15 seconds.
+            "server_login_retry = 0",
         ]
         (self._home / "ini").write_text("\n".join(lines) + "\n")
 
