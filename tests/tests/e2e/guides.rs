@@ -27,9 +27,10 @@ pub(crate) fn blocks(page: &Path, language: &str) -> String {
 fn run_page(page: &Path) {
     let script = blocks(page, "sh");
     assert!(!script.is_empty(), "{} has no `sh` block", page.display());
-    // Five nodes cost more than twice as much as three.
+    // Five nodes cost more than twice as much as three, so only `make long` runs every page on them.
+    let is_long_run = std::env::var_os("SYMBOLON_SCALE").is_some();
     let needs_five = ["node4", "node5", "--threshold 4", "--threshold 5"].iter().any(|word| script.contains(word));
-    let cluster = Cluster::start(if needs_five { 5 } else { 3 });
+    let cluster = Cluster::start(if is_long_run || needs_five { 5 } else { 3 });
     let sh = Shell::new(cluster.cli());
     std::os::unix::fs::symlink(workspace().join("docs"), sh.path("docs")).unwrap();
     if page.ends_with("docs/releasing.md") {
@@ -59,6 +60,7 @@ page_tests! {
     connecting: "docs/connecting.md",
     derivation: "docs/derivation.md",
     encryption: "docs/encryption.md",
+    engines: "docs/engines.md",
     import: "docs/import.md",
     logins: "docs/logins.md",
     payloads: "docs/payloads.md",
