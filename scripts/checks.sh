@@ -11,6 +11,14 @@ same_tree() {
   [[ $now == "$status_before" ]] || { printf 'this run left traces in the tree:\n%s\n' "$now"; return 1; }
 }
 
+# Before the build, so that a run with another compiler does not fail only at its end. The image and the manual repeat the version.
+one_compiler() {
+  local version
+  scripts/compiler.sh --require .ci/run && version=$(scripts/compiler.sh) || return
+  grep -qF "rust:${version%.*}-" Dockerfile && grep -qF "Rust ${version%.*} or newer" docs/install.md ||
+    { printf 'Dockerfile and docs/install.md must name Rust %s, as Cargo.toml does\n' "${version%.*}"; return 1; }
+}
+
 # The flag is added on the command line, so that only the documentation itself is made anew.
 # The pages stay in the shared build directory, so that a checkout without target/ documents only the crates that changed.
 documentation() {

@@ -188,9 +188,10 @@ all_gone() {
 clean_up() {
   local status=$? pid log file end
   trap - EXIT
-  trap '' INT TERM
+  trap '' HUP INT PIPE TERM
   set +e
-  if ((status != 0)) && [[ -d $WORK ]]; then
+  # A higher status is that of a signal, which the logs do not explain.
+  if ((status != 0 && status <= 128)) && [[ -d $WORK ]]; then
     for log in "$WORK"/{dev.err,agent.log} "$CLUSTER"/node*/log; do
       [[ -s $log ]] && printf '\n--- the end of %s\n' "${log#"$WORK"/}" >&2 && tail -n 15 "$log" >&2
     done

@@ -32,9 +32,10 @@ if [[ ${1:-} == --plan && $library == "$here" ]]; then
   describe
   exit 0
 elif (($#)); then
+  [[ $1 == --help || $1 == -h ]] || { printf 'unexpected argument %q: the demo takes none, see --help\n' "$1" >&2 && exit 2; }
   printf 'This takes no arguments, and needs no root. It will\n'
   describe
-  [[ $1 == --help || $1 == -h ]] && exit 0 || exit 2
+  exit 0
 fi
 
 # shellcheck source=scripts/cluster.sh

@@ -57,10 +57,13 @@ run_tests() {
   join_lanes
 }
 
-# Runs the demo as somebody would who has only a package.
-installed_demo() {
-  DESTDIR=$RESULTS/stage scripts/install.sh target/debug /usr >/dev/null && (cd / && "$RESULTS/stage/usr/bin/symbolon-demo")
-}
+# Runs the demo as somebody would who has only a package. It must also clean up if its output is closed halfway.
+installed_demo() (
+  local demo=$RESULTS/stage/usr/bin/symbolon-demo
+  DESTDIR=$RESULTS/stage scripts/install.sh target/debug /usr >/dev/null && cd / && "$demo" && mkdir "$RESULTS/cut" || return
+  TMPDIR=$RESULTS/cut "$demo" 2>&1 | grep --quiet 'key create'
+  rmdir "$RESULTS/cut"
+)
 
 # after_packages COMMAND : installs the packages that tests and linters need, and then runs the command.
 after_packages() {
@@ -91,6 +94,7 @@ case ${1:-} in
     source scripts/parts.sh ci
     source scripts/checks.sh
     part tree clean_tree
+    part compiler one_compiler
     prepare source_checks
     beside idle cargo_checks
     run_tests "not $LONG" 'not long'
@@ -102,8 +106,8 @@ case ${1:-} in
     part tools scripts/interop.sh --install-long
     part jemalloc cargo check "${ALL[@]}" --features jemalloc
     queue docker real-time "$DOCKER"
-    # Every test of the simulation runs again, with more seeds.
-    SYMBOLON_SCALE=long run_tests "($LONG or package(sim))" long
+    # Every test of the simulation runs again, with more seeds, and every page of the manual on five nodes.
+    SYMBOLON_SCALE=long run_tests "($LONG or package(sim) or test(/^guides::/))" long
     ;;
   *)
     scripts/setup.sh
