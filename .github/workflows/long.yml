@@ -22,3 +22,7 @@ jobs:
       path: |
         target/test-times
         target/constant-time/*.log
+        target/fuzz/*.log
+        target/fuzz/*-crash-*
+        target/fuzz/*-timeout-*
+        target/fuzz/*-oom-*
