@@ -13,6 +13,7 @@ mod clock_jump;
 mod config;
 mod connect;
 mod connections;
+mod critical_settings;
 mod degraded;
 mod deletion;
 mod disk;

@@ -22,6 +22,7 @@ use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
+use crate::engines::pki::config::check_understood;
 use crate::engines::pki::management::forget_mount;
 
 const DESCRIPTION: &str = "description";
@@ -506,6 +507,9 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
         return bad("this mount is not recorded, and only a prefix of names: delete its keys or secrets");
     };
     let pki = if mount.engine == Engine::Pki { call.in_mount(&place.path).await.ok() } else { None };
+    if let Some(pki) = &pki {
+        check_understood(pki).await?;
+    }
     call.backend.remove_mount(mount).await?;
     if let Some(pki) = pki
         && let Err(error) = Box::pin(forget_mount(&pki)).await

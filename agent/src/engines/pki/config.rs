@@ -19,7 +19,7 @@ use super::records::entry_name;
 use crate::base::fields::{Fields, extend};
 use crate::engines::authority::label_text;
 use crate::engines::catalog::Labels;
-use crate::engines::error::{Error, Result, bad};
+use crate::engines::error::{Error, ErrorKind, Result, bad};
 use crate::engines::mounted::Mounted;
 use crate::engines::settings::Settings;
 
@@ -228,6 +228,15 @@ pub(super) async fn labels(mounted: &Mounted<'_>) -> Result<Labels> {
     let found = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
     let labels = found.map(|entry| entry.labels).unwrap_or_default();
     critical::check_known(&labels).map(|()| labels)
+}
+
+/// Refuses a mount that has a critical setting of a later release, unless the caller may not see its settings. For the calls that
+/// do not need them, but remove something.
+pub(crate) async fn check_understood(mounted: &Mounted<'_>) -> Result<()> {
+    match labels(mounted).await {
+        Err(error) if error.kind != ErrorKind::Denied => Err(error),
+        _ => Ok(()),
+    }
 }
 
 pub(crate) async fn show<C: Config>(mounted: &Mounted<'_>) -> Result<Value> {
