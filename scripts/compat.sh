@@ -373,7 +373,7 @@ rolling_upgrade() (
 released_client() {
   local mixed=$ROOT/target/compat/mixed
   mkdir -p "$mixed"
-  ln -sf "$OLD/symbolon" "$NEW/symbolond" "$mixed"
+  ln -sf "$OLD/symbolon" "$NEW"/{symbolond,symbolon-agent} "$mixed"
   SYMBOLON_RELEASED_CLIENT=$1 SYMBOLON_BIN=$mixed cargo test --locked --workspace --test e2e -- released::json
 }
 
