@@ -336,22 +336,11 @@ fn a_network_and_a_log_that_lose_much_only_delay() {
     }
 }
 
+/// Nodes lose their RAM in the middle: dealers deal no more, holders come to the same share, and t dealers are left.
 #[test]
 fn restarts_in_the_middle() {
-    assert!(restart_in_the_middle(8).len() > 1);
-}
-
-#[test]
-fn restarts_in_the_middle_at_full_size() {
-    let ended = restart_in_the_middle(40);
-    assert_eq!(ended.len(), 4, "{ended:?}");
-}
-
-/// Nodes lose their RAM in the middle: dealers deal no more, holders come to the same share, and t dealers are left.
-/// Returns the cases that arose: whether dealers were chosen before the restart, and whether the refresh finished.
-fn restart_in_the_middle(seeds: u64) -> BTreeSet<(bool, bool)> {
     let mut ended = BTreeSet::new();
-    for seed in 0..seeds {
+    for seed in 0..40 {
         let key = Key::new(&[1, 2, 3, 4, 5], 3, seed);
         let ceremony = key.refresh();
         let mut net = Net::new(key, ceremony, Dealings::default(), &[], seed);
@@ -383,7 +372,7 @@ fn restart_in_the_middle(seeds: u64) -> BTreeSet<(bool, bool)> {
             assert!(!lost.is_empty() && net.lost == lost, "seed {seed}: {:?}", net.lost);
         }
     }
-    ended
+    assert_eq!(ended.len(), 4, "{ended:?}");
 }
 
 /// What the replicated state makes of an attempt that ended: leaves out whom it can spare.
