@@ -62,6 +62,7 @@ installed_demo() (
   local demo=$RESULTS/stage/usr/bin/symbolon-demo
   DESTDIR=$RESULTS/stage scripts/install.sh target/debug /usr >/dev/null && cd / && "$demo" && mkdir "$RESULTS/cut" || return
   TMPDIR=$RESULTS/cut "$demo" 2>&1 | grep --quiet 'key create'
+  ((PIPESTATUS[0] != 0 && PIPESTATUS[1] == 0)) || return
   rmdir "$RESULTS/cut"
 )
 

@@ -506,9 +506,10 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
     let Some(mount) = place.recorded().filter(|mount| mount.path.as_str() == place.path) else {
         return bad("this mount is not recorded, and only a prefix of names: delete its keys or secrets");
     };
-    let pki = if mount.engine == Engine::Pki { call.in_mount(&place.path).await.ok() } else { None };
-    if let Some(pki) = &pki {
-        check_understood(pki).await?;
+    let mut pki = None;
+    if mount.engine == Engine::Pki {
+        check_understood(call.backend, mount).await?;
+        pki = call.in_mount(&place.path).await.ok();
     }
     call.backend.remove_mount(mount).await?;
     if let Some(pki) = pki

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use symbolon_client::mounts::Mount;
 use symbolon_client::x509::{crl_location, names};
 use x509_cert::der::asn1::Ia5String;
 use x509_cert::der::oid::db::rfc5280::ID_AD_CA_ISSUERS;
@@ -16,6 +17,7 @@ use super::critical::{self, Critical, SETTINGS_MARK};
 use super::documents::unencodable;
 use super::issuers::Issuers;
 use super::records::entry_name;
+use crate::backend::Backend;
 use crate::base::fields::{Fields, extend};
 use crate::engines::authority::label_text;
 use crate::engines::catalog::Labels;
@@ -223,17 +225,21 @@ impl Settings for Defaults {
 
 /// The labels of the mount's entry, for a caller that may see them. Fails if they have a critical setting of a later release.
 pub(super) async fn labels(mounted: &Mounted<'_>) -> Result<Labels> {
-    let entry = entry_name(&mounted.mount)?;
-    mounted.caller.authorise("show key", entry.as_str()).await?;
-    let found = mounted.caller.client().by_majority().catalog_entry(&entry).await?;
+    labels_of(mounted.caller, &mounted.mount).await
+}
+
+async fn labels_of(caller: &Backend, mount: &Mount) -> Result<Labels> {
+    let entry = entry_name(mount)?;
+    caller.authorise("show key", entry.as_str()).await?;
+    let found = caller.client().by_majority().catalog_entry(&entry).await?;
     let labels = found.map(|entry| entry.labels).unwrap_or_default();
     critical::check_known(&labels).map(|()| labels)
 }
 
 /// Refuses a mount that has a critical setting of a later release, unless the caller may not see its settings. For the calls that
 /// do not need them, but remove something.
-pub(crate) async fn check_understood(mounted: &Mounted<'_>) -> Result<()> {
-    match labels(mounted).await {
+pub(crate) async fn check_understood(caller: &Backend, mount: &Mount) -> Result<()> {
+    match labels_of(caller, mount).await {
         Err(error) if error.kind != ErrorKind::Denied => Err(error),
         _ => Ok(()),
     }

@@ -146,7 +146,7 @@ pub(crate) async fn run(mounted: &Mounted<'_>) -> Result<Outcome> {
     let buffer_s = mounted.seconds("safety_buffer")?.unwrap_or(SAFETY_BUFFER_S);
     let issuer_buffer_s = mounted.seconds("issuer_safety_buffer")?.unwrap_or(ISSUER_SAFETY_BUFFER_S);
     revocation::authorise(mounted).await?;
-    config::check_understood(mounted).await?;
+    config::check_understood(mounted.caller, &mounted.mount).await?;
     let time_started = Some(rfc3339(now_ms()));
     let before_s = now_s().saturating_sub(buffer_s);
     let revoked = if revocations { forget_revocations(mounted, before_s).await? } else { 0 };
