@@ -1,6 +1,7 @@
 //! The client of a Symbolon cluster: signs, encrypts, keeps secrets and manages keys.
 //!
-//! It verifies signatures, public keys and the membership. A key's state, lists and the status are one node's unverified answer.
+//! It verifies signatures, public keys, the membership and every change. A majority of the voters confirms reads and refusals; only long
+//! lists and diagnostics are one node's answer.
 //!
 //! # What an application calls
 //!
@@ -147,6 +148,8 @@ pub use self::base::clock::millis;
 pub use self::base::names;
 #[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
+#[doc(hidden)]
+pub use self::transport::client::UNCONFIRMED;
 #[doc(hidden)]
 pub use self::transport::connect::bootstrap;
 

@@ -59,6 +59,11 @@ pub(crate) const ATTEMPT_ENDS: [&str; 3] = ["committed", "repeated", "failed"];
 const SIGN_SESSIONS: &[u64] = &[1, 2, 3, 5, 9];
 
 impl Counters {
+    /// The nodes that this one has blamed for a protocol violation. Each raises a critical alert.
+    pub fn blamed(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.blame.counts([]).into_keys()
+    }
+
     /// Nothing counted yet.
     #[must_use]
     pub fn new(started_ms: u64) -> Self {

@@ -2,6 +2,7 @@
 
 pub use crate::base::collect::CollectMap;
 pub use crate::base::required_version::RequiredVersion;
+pub use crate::command::request::confirmation::Confirmation;
 pub use crate::crypto::rsa::RsaError;
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};

@@ -1,12 +1,9 @@
 //! Members of a cluster that break the rules, with a valid identity and programs of their own.
 //!
-//! - [`Liar`] stands where clients expect a node, asks an honest one for everything and changes what it passes on.
 //! - [`Hostile`] speaks the peer protocol and sends whatever it is told to.
 //! - [`certify`] and [`sign_raw`] make what such a member can make: votes and signatures of the identities that it has.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ed25519_dalek::{Signer as _, SigningKey};
@@ -17,256 +14,23 @@ use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::{Head, Leaf};
 use symbolon_protocol::id::{BootId, ClusterId, Digest, NodeId};
 use symbolon_protocol::identity::{Domain, Identity};
-use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::pop::Pop;
-use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::records::STATE_VERSION;
-use symbolon_protocol::state::view::{KeyView, StatusView};
-use symbolon_protocol::wire::{Wire, decode, encode};
-use symbolon_rpc::stream::{self, Replies};
+use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::v1::peer_client::PeerClient;
-use symbolon_rpc::v1::symbolon_client::SymbolonClient;
-use symbolon_rpc::v1::symbolon_server::{Symbolon, SymbolonServer};
-use symbolon_rpc::v1::{
-    AuditReply, BlameReply, Call, DoctorReply, EventsReply, ExplainReply, Frame, GenesisReply, GenesisRequest,
-    HelloReply, HelloRequest, Item, KeyReply, ListClientsReply, ListKeysReply, ListMembersReply, ListOperationsReply,
-    NumberedCall, OrderReply, PeerHello, PoliciesReply, SignCall, SignReply, StatusReply,
-};
+use symbolon_rpc::v1::{Frame, Item, PeerHello};
 use symbolon_rpc::{PROTOCOL_VERSION_NEWEST, PROTOCOL_VERSION_OLDEST, convert, serve, tls};
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
 /// How long a connection may take.
-const CONNECT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT: Duration = Duration::from_secs(5);
 /// How long a peer may take for an answer.
 const ANSWER: Duration = Duration::from_secs(20);
-/// Longest reply that is passed on, bytes.
-const REPLY_BYTES: usize = 32 << 20;
-
-/// What is shown in place of a key.
-pub type KeyLie = Box<dyn Fn(KeyView) -> KeyView + Send>;
-/// What is answered to a call in place of signatures or contributions.
-pub type SignLie = Box<dyn Fn(&SignCall, SignReply) -> SignReply + Send>;
-
-/// What a [`Liar`] changes; without any it passes everything on as it is.
-#[derive(Default)]
-pub struct Lies {
-    /// In every key that it shows: alone, in a list, or as the answer to a request that makes one.
-    pub key: Option<KeyLie>,
-    /// In every answer to a request for signatures or contributions.
-    pub sign: Option<SignLie>,
-    /// In its status, and in its list of problems.
-    pub status: Option<fn(&mut StatusView, &mut Vec<ProblemView>)>,
-    /// In the cluster's configuration.
-    pub configuration: Option<fn(&mut Configuration)>,
-    /// In each page of the keys' rules.
-    pub key_rules: Option<fn(&mut Vec<KeyConfiguration>)>,
-    /// In the uploaded edits of a proposal.
-    pub pieces: Option<fn(&mut Vec<Piece>)>,
-    /// Refuses to list the members.
-    pub withholds_members: bool,
-    /// Its answer to whoever asks for the genesis file.
-    pub genesis: Option<Result<Genesis, Status>>,
-}
-
-struct Telling {
-    lies: Mutex<Lies>,
-    told: AtomicUsize,
-}
-
-/// The answer with the lie in it, if it is of the kind that the lie is about.
-fn falsified<T: Wire>(answer: &[u8], lie: Option<fn(&mut T)>) -> Option<Vec<u8>> {
-    let mut value = decode(answer).ok()?;
-    lie?(&mut value);
-    Some(encode(&value))
-}
-
-/// A node that lies to its clients.
-pub struct Liar {
-    telling: Arc<Telling>,
-    // Ends the server when it is dropped.
-    _runtime: Runtime,
-}
-
-impl Liar {
-    /// Listens where genesis says that clients reach the member with this identity, whose node must not run.
-    ///
-    /// # Panics
-    /// When it cannot listen there.
-    #[must_use]
-    pub fn start(genesis: &Genesis, identity: &Identity, honest: &str) -> Self {
-        let member = genesis.members.values().find(|member| member.key == identity.public()).expect("a member");
-        Self::start_at(&member.client_address, genesis, identity, honest)
-    }
-
-    /// As [`Liar::start`], at any address.
-    ///
-    /// # Panics
-    /// When it cannot listen there.
-    #[must_use]
-    pub fn start_at(address: &str, genesis: &Genesis, identity: &Identity, honest: &str) -> Self {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-        let members = tls::only(genesis.members.values().map(|member| member.key));
-        let outward = tls::client_config(members).expect("a TLS configuration");
-        let inward = tls::client_server_config(identity).expect("a TLS configuration");
-        let telling = Arc::new(Telling { lies: Mutex::default(), told: AtomicUsize::new(0) });
-
-        let inside = runtime.enter();
-        let honest = SymbolonClient::new(serve::channel(honest.to_owned(), outward, CONNECT));
-        let proxy = Proxy { honest: honest.max_decoding_message_size(REPLY_BYTES), telling: Arc::clone(&telling) };
-        let listener = runtime.block_on(TcpListener::bind(address)).expect("a free port");
-        let limits = serve::AcceptLimits { max_connections: 64, max_per_ip: 64, handshake_timeout: CONNECT };
-        let connections = serve::incoming(listener, TlsAcceptor::from(inward), limits);
-        let server = serve::server().add_service(SymbolonServer::new(proxy)).serve_with_incoming(connections);
-        drop(runtime.spawn(server));
-        drop(inside);
-        Self { telling, _runtime: runtime }
-    }
-
-    /// Changes what it lies about.
-    ///
-    /// # Panics
-    /// When a lie failed before.
-    pub fn tell(&self, lies: Lies) {
-        *self.telling.lies.lock().expect("a sound lie") = lies;
-    }
-    /// How many lies it has told so far.
-    #[must_use]
-    pub fn told(&self) -> usize {
-        self.telling.told.load(Ordering::SeqCst)
-    }
-}
-
-#[derive(Clone)]
-struct Proxy {
-    honest: SymbolonClient<Channel>,
-    telling: Arc<Telling>,
-}
-
-impl Proxy {
-    fn honest(&self) -> SymbolonClient<Channel> {
-        self.honest.clone()
-    }
-    /// A key as it is to be shown.
-    fn show(&self, canonical: &[u8]) -> Vec<u8> {
-        let lies = self.telling.lies.lock().expect("a sound lie");
-        let Some(lie) = &lies.key else { return canonical.to_vec() };
-        self.telling.told.fetch_add(1, Ordering::SeqCst);
-        encode(&lie(decode(canonical).expect("a key of an honest node")))
-    }
-    fn sign(&self, call: &SignCall, reply: SignReply) -> SignReply {
-        let lies = self.telling.lies.lock().expect("a sound lie");
-        let Some(lie) = &lies.sign else { return reply };
-        self.telling.told.fetch_add(1, Ordering::SeqCst);
-        lie(call, reply)
-    }
-}
-
-type Answer<T> = Result<Response<T>, Status>;
-
-#[tonic::async_trait]
-impl Symbolon for Proxy {
-    async fn hello(&self, request: Request<HelloRequest>) -> Answer<HelloReply> {
-        Ok(Response::new(self.honest().hello(request.into_inner()).await?.into_inner()))
-    }
-    async fn show_genesis(&self, request: Request<GenesisRequest>) -> Answer<GenesisReply> {
-        let lie = self.telling.lies.lock().expect("a sound lie").genesis.clone();
-        match lie {
-            Some(genesis) => Ok(Response::new(GenesisReply { genesis: encode(&genesis?).into() })),
-            None => Ok(Response::new(self.honest().show_genesis(request.into_inner()).await?.into_inner())),
-        }
-    }
-    async fn order(&self, request: Request<Call>) -> Answer<OrderReply> {
-        let mut reply = self.honest().order(request.into_inner()).await?.into_inner();
-        if let Some(shown) = &mut reply.key {
-            shown.key = self.show(&shown.key).into();
-        }
-        Ok(Response::new(reply))
-    }
-    async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {
-        let call = request.into_inner();
-        let reply = self.honest().sign(call.clone()).await?.into_inner();
-        Ok(Response::new(Self::sign(self, &call, reply)))
-    }
-    type SignStreamStream = Replies;
-    async fn sign_stream(&self, request: Request<tonic::Streaming<NumberedCall>>) -> Answer<Replies> {
-        let node = self.clone();
-        stream::answer(request, move |call| {
-            let node = node.clone();
-            async move { Symbolon::sign(&node, Request::new(call)).await.map(Response::into_inner) }
-        })
-    }
-    async fn show_key(&self, request: Request<Call>) -> Answer<KeyReply> {
-        let mut reply = self.honest().show_key(request.into_inner()).await?.into_inner();
-        reply.key = self.show(&reply.key).into();
-        Ok(Response::new(reply))
-    }
-    async fn list_keys(&self, request: Request<Call>) -> Answer<ListKeysReply> {
-        let mut reply = self.honest().list_keys(request.into_inner()).await?.into_inner();
-        for key in &mut reply.keys {
-            *key = self.show(key).into();
-        }
-        Ok(Response::new(reply))
-    }
-    async fn list_clients(&self, request: Request<Call>) -> Answer<ListClientsReply> {
-        Ok(Response::new(self.honest().list_clients(request.into_inner()).await?.into_inner()))
-    }
-    async fn list_members(&self, request: Request<Call>) -> Answer<ListMembersReply> {
-        if self.telling.lies.lock().expect("a sound lie").withholds_members {
-            return Err(Status::unavailable("the members are withheld"));
-        }
-        Ok(Response::new(self.honest().list_members(request.into_inner()).await?.into_inner()))
-    }
-    async fn list_operations(&self, request: Request<Call>) -> Answer<ListOperationsReply> {
-        Ok(Response::new(self.honest().list_operations(request.into_inner()).await?.into_inner()))
-    }
-    async fn status(&self, request: Request<Call>) -> Answer<StatusReply> {
-        let mut reply = self.honest().status(request.into_inner()).await?.into_inner();
-        if let Some(lie) = self.telling.lies.lock().expect("a sound lie").status {
-            let mut status = decode(&reply.status).expect("the status of an honest node");
-            let mut problems = decode(&reply.problems).expect("the problems of an honest node");
-            lie(&mut status, &mut problems);
-            reply.problems = encode(&problems).into();
-            reply.status = encode(&status).into();
-        }
-        Ok(Response::new(reply))
-    }
-    async fn explain(&self, request: Request<Call>) -> Answer<ExplainReply> {
-        Ok(Response::new(self.honest().explain(request.into_inner()).await?.into_inner()))
-    }
-    async fn doctor(&self, request: Request<Call>) -> Answer<DoctorReply> {
-        Ok(Response::new(self.honest().doctor(request.into_inner()).await?.into_inner()))
-    }
-    async fn read_policies(&self, request: Request<Call>) -> Answer<PoliciesReply> {
-        Ok(Response::new(self.honest().read_policies(request.into_inner()).await?.into_inner()))
-    }
-    async fn audit(&self, request: Request<Call>) -> Answer<AuditReply> {
-        Ok(Response::new(self.honest().audit(request.into_inner()).await?.into_inner()))
-    }
-    async fn show_blame(&self, request: Request<Call>) -> Answer<BlameReply> {
-        Ok(Response::new(self.honest().show_blame(request.into_inner()).await?.into_inner()))
-    }
-    async fn query(&self, request: Request<symbolon_rpc::v1::QueryCall>) -> Answer<symbolon_rpc::v1::QueryReply> {
-        let mut reply = self.honest().query(request.into_inner()).await?.into_inner();
-        let Lies { configuration, key_rules, pieces, .. } = *self.telling.lies.lock().expect("a sound lie");
-        let answer = &reply.answer;
-        let lied = falsified(answer, configuration).or(falsified(answer, key_rules)).or(falsified(answer, pieces));
-        if let Some(answer) = lied {
-            reply.answer = answer.into();
-            self.telling.told.fetch_add(1, Ordering::SeqCst);
-        }
-        Ok(Response::new(reply))
-    }
-    async fn read_events(&self, request: Request<Call>) -> Answer<EventsReply> {
-        Ok(Response::new(self.honest().read_events(request.into_inner()).await?.into_inner()))
-    }
-}
 
 /// Which of the two streams between nodes.
 #[derive(Debug, Clone, Copy)]

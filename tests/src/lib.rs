@@ -10,7 +10,7 @@
 //! - [`load`] signs while something else happens.
 //! - [`metrics`] reads what a node counts.
 //! - [`agent`] is an SSH agent with a security key that is software.
-//! - [`hostile`] has members that break the rules: a node that lies to clients, one that attacks its peers.
+//! - [`liar`] is a node that lies to its clients, and [`hostile`] one that attacks its peers.
 //!
 //! Tests wait for conditions and never for time alone. Clusters run side by side, each in a [`Slot`] with its own ports.
 //!
@@ -29,6 +29,7 @@ mod cluster;
 pub mod hostile;
 pub mod hurt;
 pub mod impostor;
+pub mod liar;
 pub mod load;
 pub mod memory;
 pub mod metrics;

@@ -150,6 +150,7 @@ fn call(request: &SignedRequest) -> v1::Call {
         signing_only: false,
         all_commands: false,
         state_version: 0,
+        current: None,
     }
 }
 

@@ -66,10 +66,13 @@ impl Backend {
         config.deadline = settings.timeout();
         config.report = Some(Arc::new(|refusal| match refusal.details.get(symbolon_protocol::multiparty::PROGRESS) {
             Some(progress) => tracing::info!("preparing for ECDSA: {}", escape::line(&progress.to_string())),
+            None if refusal.details.contains_key(symbolon_client::UNCONFIRMED) => {
+                tracing::warn!("{}", escape::line(&refusal.message));
+            }
             None => tracing::warn!("trying another node: {}", escape::line(&refusal.message)),
         }));
         let token_secret = token_secret(&config.identity);
-        Ok(Self::new(Client::connect(config).await?, settings.new_keys, token_secret, Known::default()))
+        Ok(Self::new(connection.connect(config).await?, settings.new_keys, token_secret, Known::default()))
     }
 
     /// The access of a session, over the same connections.
@@ -145,7 +148,7 @@ impl Backend {
         self.aliases.get(name, age, || self.client.resolve_alias(name)).await
     }
 
-    /// The same for a name that is rarely an alias. One node's word that it is none saves asking the voters.
+    /// The same for a name that is rarely an alias. That it is none is cached too, and known where only one node is reached.
     pub(crate) async fn successor(&self, name: &Name, age: Age) -> Result<Option<Name>, Error> {
         let ask =
             || async { Ok(Some(self.client.catalog_entry(name).await?.is_some_and(|entry| entry.target.is_some()))) };

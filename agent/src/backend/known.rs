@@ -22,7 +22,7 @@ pub(super) struct Known {
     pub(super) caller: Cache<(), Arc<Caller>>,
     /// The tenant that a majority of the voters last confirmed.
     pub(super) tenant: Mutex<Option<Option<Tenant>>>,
-    /// Their answer, by the tenant that one node has named.
+    /// Their answer, by the tenant that `caller` names, which may rest on fewer.
     pub(super) tenant_check: Cache<Option<Name>, Option<Tenant>>,
     /// Whom a delegated session acts for, which never changes.
     pub(super) delegate: OnceCell<Arc<Delegate>>,

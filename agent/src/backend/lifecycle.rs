@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use symbolon_client::barrier::Enforcement;
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::secrets::{Availability, PutOptions, SecretPath};
 use symbolon_client::{Client, Error, Name, Planned};
@@ -48,7 +49,7 @@ impl Lifecycle {
 
     pub(crate) async fn set_min_version(&self, key: &Key, version: KeyVersion) -> Result<(), Error> {
         self.check_unused(key, |number| number < version).await?;
-        changing(self.client.set_min_version(key.name(), version)).await.map(drop)
+        enforced(changing(self.client.set_min_version(key.name(), version)).await?.enforcement.as_ref())
     }
 
     /// Suspends or resumes the whole key, unless it is so already.
@@ -61,7 +62,7 @@ impl Lifecycle {
             (true, false) if key.is_enabled() => Ok(()),
             (true, _) => changing(self.client.resume_key(key.name(), None)).await.map(drop),
             (false, true) => Ok(()),
-            (false, false) => changing(self.client.suspend_key(key.name(), None)).await.map(drop),
+            (false, false) => enforced(changing(self.client.suspend_key(key.name(), None)).await?.enforcement.as_ref()),
         }
     }
 
@@ -83,7 +84,8 @@ impl Lifecycle {
     }
 
     pub(crate) async fn revoke(&self, key: &Key, version: KeyVersion) -> Result<(), Error> {
-        changing(self.client.revoke_key(key.name(), Some(version), SCHEDULED_DELETION_REASON)).await.map(drop)
+        let revoked = changing(self.client.revoke_key(key.name(), Some(version), SCHEDULED_DELETION_REASON)).await?;
+        enforced(revoked.enforcement.as_ref())
     }
 
     /// Asks for the approval that a revoked version needs to decrypt again.
@@ -97,16 +99,13 @@ impl Lifecycle {
         versions: &[u32],
         to: Availability,
     ) -> Result<(), Error> {
-        self.client.set_secret_availability(path, versions.iter().copied().collect(), to).await.map(drop)
+        let changed = self.client.set_secret_availability(path, versions.iter().copied().collect(), to).await?;
+        enforced(changed.enforcement.as_ref())
     }
 
     /// Revokes this identity's session. Its children may be cached under other identities.
     pub(crate) async fn end_session(&self) -> Result<(), Error> {
-        let ended = logging_out(self.client.end_session()).await?;
-        match ended.enforcement.is_some_and(|enforcement| enforcement.is_open()) {
-            true => Err(Error::new(ErrorCode::Unreachable, "the session is revoked, but a node may not know that yet")),
-            false => Ok(()),
-        }
+        enforced(logging_out(self.client.end_session()).await?.enforcement.as_ref())
     }
 
     pub(crate) async fn put_secret(&self, path: &SecretPath, value: &[u8], options: &PutOptions) -> Result<u32, Error> {
@@ -114,6 +113,14 @@ impl Lifecycle {
     }
 
     pub(crate) async fn delete_secret(&self, path: &SecretPath, version: Option<u32>) -> Result<(), Error> {
-        self.client.delete_secret(path, version).await.map(drop)
+        enforced(self.client.delete_secret(path, version).await?.enforcement.as_ref())
+    }
+}
+
+/// Fails if a holder may not know of a withdrawal yet.
+pub(crate) fn enforced(enforcement: Option<&Enforcement>) -> Result<(), Error> {
+    match enforcement.is_some_and(Enforcement::is_open) {
+        true => Err(Error::new(ErrorCode::Unreachable, "the change is made, but a node may not know that yet")),
+        false => Ok(()),
     }
 }

@@ -27,6 +27,7 @@ pub(crate) use self::failure::{Failure, describe};
 pub(crate) use self::generation::Template;
 pub(crate) use self::handle::Backend;
 pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};
+pub(crate) use self::lifecycle::enforced;
 pub(crate) use self::names::{Scope, fit};
 pub(crate) use self::signing_keys::{MAX_KEYS, SigningKeys, log_refusal};
 pub(crate) use self::writes::Writes;

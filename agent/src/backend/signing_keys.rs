@@ -54,7 +54,7 @@ impl SigningKeys {
         let mut offered = Vec::new();
         let mut next = Some(String::new());
         while let Some(after) = next {
-            let page = self.client.list_signing_keys(&after, PAGE).await?;
+            let page = self.client.with_confirmed_lists().list_signing_keys(&after, PAGE).await?;
             offered.extend(page.keys.iter().filter_map(|key| offer(key, describe).ok()));
             next = page.next;
             if offered.len() > MAX_KEYS {
@@ -72,7 +72,7 @@ impl SigningKeys {
         before.pop();
         let mut next = Some(before);
         while let Some(after) = next.filter(|after| after.as_str() < name.as_str()) {
-            let page = self.client.list_signing_keys(&after, PAGE).await?;
+            let page = self.client.with_confirmed_lists().list_signing_keys(&after, PAGE).await?;
             if let Some(key) = page.keys.into_iter().find(|key| key.view.name == *name) {
                 return Ok(Some(key));
             }

@@ -7,16 +7,14 @@ use symbolon_protocol::request::{
     Action, AsCommand, Command, MessageDigest, RequestBody, ServiceCommand, VersionSelector,
 };
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
-use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
-use crate::transport::link::rpc::ReadPolicies;
-use crate::trust::{Trust, bad, read};
+use crate::trust::{Trust, bad};
 
-/// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; the rest is the word of
-/// the asked node.
+/// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; a majority of the
+/// voters has confirmed the rest.
 #[derive(Debug, Clone)]
 pub struct Proposal<A = Action> {
     /// What an approver signs: the digest of the request.
@@ -99,8 +97,7 @@ impl Client {
     pub async fn all_proposals(&self) -> Result<Vec<Proposal<Command>>, Error> {
         let mut prepared = self.prepare(Action::ListProposals)?;
         prepared.call.all_commands = true;
-        let check = |reply: v1::PoliciesReply| read("list of proposals", &reply.answer);
-        let views: Vec<ProposalView> = self.query(ReadPolicies, prepared, check).await?;
+        let views: Vec<ProposalView> = self.confirm_policies("list of proposals", prepared).await?;
         let proposals = views.into_iter().map(|view| Proposal::new(self.trust(), view));
         Ok(proposals.collect::<Result<_, _>>()?)
     }
@@ -189,7 +186,11 @@ impl Client {
     }
 
     async fn speak(&self, proposal: &Proposal<impl AsCommand>, action: Action) -> Result<(RequestId, Said), Error> {
-        let prepared = self.prepare(action)?;
+        let is_approval = matches!(action, Action::Approve { .. });
+        let mut prepared = self.prepare(action)?;
+        if let Some(change) = prepared.change.as_mut().filter(|_| is_approval) {
+            change.approves(&proposal.body.action.as_command());
+        }
         let request_id = prepared.id;
         let key = match &*proposal.body.action.as_command() {
             // Its request has only the key's name.

@@ -56,12 +56,10 @@ impl Client {
     pub async fn list_clients(&self, after: &str, limit: u32) -> Result<ClientPage, Error> {
         let action = Action::ListClients { after: after.to_owned(), limit };
         let prepared = self.prepare(action)?;
-        let check = |reply: v1::ListClientsReply| {
-            let clients =
-                reply.clients.iter().map(|bytes| read::<ClientRecord>("client", bytes)).collect::<Result<_, _>>()?;
-            Ok(ClientPage { clients, next: page_end(after, reply.next)?, index: reply.index })
-        };
-        self.query(ListClients, prepared, check).await
+        let essence = |reply: &v1::ListClientsReply| Ok((reply.clients.clone(), reply.next.clone()));
+        let reply = self.read_majority("list of clients", ListClients, prepared, essence).await?;
+        let clients = reply.clients.iter().map(|bytes| read("client", bytes)).collect::<Result<_, _>>()?;
+        Ok(ClientPage { clients, next: page_end(after, reply.next)?, index: reply.index })
     }
 
     /// Every page of [`Client::list_clients`].
@@ -94,11 +92,9 @@ impl Client {
     /// # Errors
     /// `no_quorum`, and what the table has for reads.
     pub async fn overlaps_end_within(&self, name: &Name, time: Duration) -> Result<bool, Error> {
-        let ask = |client: Self, node: Name| async move {
-            let request = client.prepare(ClientCommand::ShowOverlap(name.clone()))?;
-            Ok(Duration::from_millis(client.query_node(&node, "overlap", request, Vec::new()).await?) <= time)
-        };
-        self.ask_majority("the overlap", ask).await
+        let request = self.prepare(ClientCommand::ShowOverlap(name.clone()))?;
+        let is_within = |left_ms| Duration::from_millis(left_ms) <= time;
+        self.without_fallback().query_majority_on("overlap", request, is_within).await.map(is_within)
     }
 
     /// Takes all of these roles from a client, or none. Needs state version 3.
@@ -119,7 +115,7 @@ impl Client {
     /// # Errors
     /// `not_found`, and what the table has for reads.
     pub async fn key_users(&self, key: &Name) -> Result<KeyUsers, Error> {
-        self.query_any("list of users", self.prepare(ClientCommand::ListUsers(key.clone()))?).await
+        self.query_majority("list of users", self.prepare(ClientCommand::ListUsers(key.clone()))?).await
     }
 
     /// Gives a client a second credential.

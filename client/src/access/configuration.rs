@@ -19,7 +19,7 @@ impl Client {
     /// The cluster's rules, according to a majority of the voters.
     #[doc(hidden)]
     pub async fn configuration(&self) -> Result<Configuration, Error> {
-        self.by_majority().query_any("configuration", self.prepare(ConfigCommand::Show)?).await
+        self.without_fallback().query_majority("configuration", self.prepare(ConfigCommand::Show)?).await
     }
 
     /// Every key with its rules, by name, according to a majority of the voters.
@@ -29,7 +29,8 @@ impl Client {
         loop {
             let after: Option<Name> = keys.last().map(|key| key.name.clone());
             let request = self.prepare(ConfigCommand::ShowKeys { after: after.clone() })?;
-            let page: Vec<KeyConfiguration> = self.by_majority().query_any("rules of the keys", request).await?;
+            let page: Vec<KeyConfiguration> =
+                self.without_fallback().query_majority("rules of the keys", request).await?;
             match page.last() {
                 None => return Ok(keys),
                 Some(last) if Some(&last.name) > after.as_ref() => keys.extend(page),
@@ -60,9 +61,9 @@ impl Client {
             let is_genuine = pieces.iter().map(Piece::digest).eq(uploaded.iter().copied());
             if is_genuine { Ok(pieces) } else { Err(bad("shows other edits than those that were proposed")) }
         };
-        match self.query(Query::of, self.prepare(ConfigCommand::ShowPieces(proposal.digest))?, check).await {
+        match self.read_one(Query::of, self.prepare(ConfigCommand::ShowPieces(proposal.digest))?, check).await {
             Ok(pieces) => {
-                change.last.edits.splice(..0, pieces.into_iter().flat_map(|piece| piece.edits));
+                change.last.edits.splice(..0, pieces.for_display().into_iter().flat_map(|piece| piece.edits));
                 change.uploaded.clear();
             }
             // Pieces are not kept for a proposal that has ended.

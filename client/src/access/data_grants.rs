@@ -45,7 +45,7 @@ impl Client {
         let mut all = BTreeMap::new();
         let mut after = String::new();
         loop {
-            let page: GrantPage = self.query_any("list of grants", self.prepare(command(after.clone()))?).await?;
+            let page: GrantPage = self.query_majority("list of grants", self.prepare(command(after.clone()))?).await?;
             let next = page_end(&after, page.last().map(|(name, _)| name.to_string()).unwrap_or_default())?;
             all.extend(page);
             let Some(next) = next else { return Ok(all) };

@@ -27,7 +27,7 @@ use crate::transport::client::Client;
 /// The text of the ACL policy `default`, until an owner writes another.
 pub const DEFAULT_POLICY: &str = include_str!("default-policy.hcl");
 
-/// What one owner has delegated. Reads are one node's word, unless the client [asks a majority](Client::by_majority).
+/// What one owner has delegated.
 ///
 /// Every method fails with `permission_denied` unless the owner has the role `delegator`, and otherwise as the table has it.
 pub struct Delegations {
@@ -69,7 +69,7 @@ impl Delegations {
     }
 
     async fn ask<A: Wire>(&self, what: &str, operation: Delegation) -> Result<A, Error> {
-        self.client.query_any(what, self.client.prepare(self.command(operation))?).await
+        self.client.query_majority(what, self.client.prepare(self.command(operation))?).await
     }
 
     async fn order(&self, operation: Delegation) -> Result<(), Error> {
@@ -181,7 +181,12 @@ impl Delegations {
 
     /// The owner's sessions after an identity. It stops once it has more than `limit`.
     pub async fn tokens(&self, after: Option<PublicKey>, limit: usize) -> Result<Vec<Session>, Error> {
-        session_pages(after, limit, |after| self.ask("list of sessions", Delegation::ListTokens(after))).await
+        let page = |after| async move {
+            self.client
+                .query_list("list of sessions", self.client.prepare(self.command(Delegation::ListTokens(after)))?)
+                .await
+        };
+        session_pages(after, limit, page).await
     }
 
     /// Extends one of them to `ttl` from now, or as far as its limits allow.

@@ -27,7 +27,7 @@ impl Client {
     /// # Errors
     /// `no_quorum`, and what the table has for reads.
     pub async fn leases(&self, mount: &Name, ids: BTreeSet<LeaseId>) -> Result<Vec<Lease>, Error> {
-        self.by_majority().query_any("leases", self.prepare(LeaseCommand::Show(mount.clone(), ids))?).await
+        self.without_fallback().query_majority("leases", self.prepare(LeaseCommand::Show(mount.clone(), ids))?).await
     }
 
     /// A page of a mount's leases, or of those that have ended, according to one node.
@@ -41,7 +41,7 @@ impl Client {
         only_ended: bool,
     ) -> Result<LeasePage, Error> {
         let command = LeaseCommand::List { mount: mount.clone(), after, only_ended };
-        let page: LeasePage = self.query_any("list of leases", self.prepare(command)?).await?;
+        let page: LeasePage = self.query_list("list of leases", self.prepare(command)?).await?;
         if page.next.is_some() && page.next <= after {
             return Err(bad("shows a list of leases that does not advance").into());
         }

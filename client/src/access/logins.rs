@@ -46,15 +46,10 @@ impl Client {
     /// # Errors
     /// `permission_denied` unless this client brokers it or may list clients; `not_found`; and what the table has for reads.
     pub async fn login_role(&self, name: &Name) -> Result<LoginRoleRecord, Error> {
-        let ask = |client: Self, node: Name| async move {
-            client
-                .query_node(&node, "login role", client.prepare(LoginCommand::ShowRole(name.clone()))?, Vec::new())
-                .await
-        };
-        self.ask_majority(&format!("login role `{name}`"), ask).await
+        self.without_fallback().query_majority("login role", self.prepare(LoginCommand::ShowRole(name.clone()))?).await
     }
 
-    /// The login roles that this client brokers, or all if it may list clients, according to one node.
+    /// The login roles that this client brokers, or all if it may list clients.
     ///
     /// # Errors
     /// What the table has for reads.
@@ -68,7 +63,7 @@ impl Client {
         let mut all = Vec::new();
         loop {
             let request = self.prepare(LoginCommand::ListRoles { after: after.clone() })?;
-            let page: Vec<LoginRoleRecord> = self.query_any("list of login roles", request).await?;
+            let page: Vec<LoginRoleRecord> = self.query_majority("list of login roles", request).await?;
             let next = page_end(&after, page.last().map(|last| last.role.name.to_string()).unwrap_or_default())?;
             all.extend(page);
             let Some(next) = next.filter(|_| all.len() <= limit) else { return Ok(all) };
@@ -118,12 +113,12 @@ impl Client {
         self.change_access(client, LoginCommand::SetSubjects { client: client.clone(), subjects }).await
     }
 
-    /// The subjects that a client logs in as, according to one node.
+    /// The subjects that a client logs in as.
     ///
     /// # Errors
     /// `not_found`, and what the table has for reads.
     pub async fn subjects(&self, client: &Name) -> Result<BTreeSet<String>, Error> {
-        self.query_any("list of subjects", self.prepare(LoginCommand::ShowSubjects(client.clone()))?).await
+        self.query_majority("list of subjects", self.prepare(LoginCommand::ShowSubjects(client.clone()))?).await
     }
 
     /// As a broker, opens sessions for up to 16 subjects whose credentials meet the requirements in `checked`: all of them, or none.
@@ -197,7 +192,7 @@ impl Client {
         limit: usize,
     ) -> Result<Vec<Session>, Error> {
         let list =
-            |command: SessionCommand| async move { self.query_any("list of sessions", self.prepare(command)?).await };
+            |command: SessionCommand| async move { self.query_list("list of sessions", self.prepare(command)?).await };
         if role.is_none() {
             match session_pages(after, limit, |after| list(SessionCommand::ListAll(after))).await {
                 // Below state version 4.
@@ -208,12 +203,12 @@ impl Client {
         session_pages(after, limit, |after| list(SessionCommand::List { role: role.cloned(), after })).await
     }
 
-    /// Who this client or session is, according to one node.
+    /// Who this client or session is.
     ///
     /// # Errors
     /// `unknown_client` for a session that has ended, and what the table has for reads.
     pub async fn caller(&self) -> Result<Caller, Error> {
-        self.query_any("own identity", self.prepare(SessionCommand::ShowOwn)?).await
+        self.query_majority("own identity", self.prepare(SessionCommand::ShowOwn)?).await
     }
 
     /// The tenant of this client or session, according to a majority of the voters: one node alone could send names elsewhere.
@@ -221,32 +216,25 @@ impl Client {
     /// # Errors
     /// `no_quorum` without such a majority; otherwise as [`Client::caller`].
     pub async fn tenant(&self) -> Result<Option<Tenant>, Error> {
-        let ask = |client: Self, node: Name| async move {
-            let request = client.prepare(SessionCommand::ShowOwn)?;
-            Ok(client.query_node::<Caller>(&node, "own identity", request, Vec::new()).await?.tenant)
-        };
-        self.ask_majority("this client's tenant", ask).await
+        Ok(self.without_fallback().caller().await?.tenant)
     }
 
     /// Whom this session acts for, according to a majority of the voters. `None` for a client.
     #[doc(hidden)]
     pub async fn session_owner(&self) -> Result<Option<Owner>, Error> {
-        let ask = |client: Self, node: Name| async move {
-            let request = client.prepare(SessionCommand::ShowOwn)?;
-            let caller = client.query_node::<Caller>(&node, "own identity", request, Vec::new()).await?;
-            Ok(caller.session.map(|session| session.owner))
-        };
-        self.ask_majority("whom this session acts for", ask).await
+        Ok(self.without_fallback().caller().await?.session.map(|session| session.owner))
     }
 
-    /// Those of some actions that this client or session may take on a key or secret, at once or with approvals. The answer is one
-    /// node's, and advisory.
+    /// Those of some actions that this client or session may take on a key or secret, at once or with approvals.
     ///
     /// # Errors
     /// What the table has for reads.
     pub async fn permitted(&self, actions: BTreeSet<String>, target: &str) -> Result<BTreeSet<String>, Error> {
-        self.query_any("permissions", self.prepare(SessionCommand::CheckOwn { actions, target: target.to_owned() })?)
-            .await
+        self.query_majority(
+            "permissions",
+            self.prepare(SessionCommand::CheckOwn { actions, target: target.to_owned() })?,
+        )
+        .await
     }
 
     /// Whom this identity acts for, if a majority of the voters agree that it may take an action on a key or a secret
@@ -256,7 +244,7 @@ impl Client {
     /// `permission_denied` or `second_factor_needed` if it may not; `no_quorum`; and what the table has for reads.
     pub async fn authorise(&self, action: &str, target: &str) -> Result<Owner, Error> {
         let command = SessionCommand::Authorise { action: action.to_owned(), target: target.to_owned() };
-        self.by_majority().query_any("permission", self.prepare(command)?).await
+        self.without_fallback().query_majority("permission", self.prepare(command)?).await
     }
 }
 

@@ -20,7 +20,7 @@ impl Client {
         let mut after = String::new();
         loop {
             let command = MountCommand::List { prefix: prefix.to_owned(), after: after.clone() };
-            let mut page: MountPage = self.query_any("list of mounts", self.prepare(command)?).await?;
+            let mut page: MountPage = self.query_majority("list of mounts", self.prepare(command)?).await?;
             let last = page.mounts.last().filter(|_| page.has_more).map(|mount| mount.path.to_string());
             earlier.append(&mut page.mounts);
             let Some(next) = page_end(&after, last.unwrap_or_default())? else {

@@ -23,7 +23,7 @@ fn is_too_new(error: &Error) -> bool {
     matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidArgument)
 }
 
-/// A PKI mount. Reads are one node's word, unless the client [asks a majority](Client::by_majority).
+/// A PKI mount. Its list of certificates is one node's word, unless the client [confirms lists](Client::with_confirmed_lists).
 ///
 /// Below state version 4, reads find nothing, and changes fail.
 pub struct PkiMount<'a> {
@@ -42,28 +42,20 @@ impl<'a> PkiMount<'a> {
         Box::pin(self.client.order_command(PkiCommand { mount: self.path.clone(), operation })).await.map(drop)
     }
 
-    async fn query<A: Wire>(&self, what: &str, operation: PkiOperation) -> Result<A, Error> {
-        let request = self.client.prepare(PkiCommand { mount: self.path.clone(), operation })?;
-        Box::pin(self.client.query_any(what, request)).await
-    }
-
     async fn ask<A: Wire + Default>(&self, what: &str, operation: PkiOperation) -> Result<A, Error> {
-        self.query(what, operation)
-            .await
-            .or_else(|error| if is_too_new(&error) { Ok(A::default()) } else { Err(error) })
+        let is_list = matches!(operation, PkiOperation::List { .. });
+        let request = self.client.prepare(PkiCommand { mount: self.path.clone(), operation })?;
+        let answer = if is_list {
+            Box::pin(self.client.query_list(what, request)).await
+        } else {
+            Box::pin(self.client.query_majority(what, request)).await
+        };
+        answer.or_else(|error| if is_too_new(&error) { Ok(A::default()) } else { Err(error) })
     }
 
     /// Whether the cluster is at state version 4 or later.
     pub async fn is_supported(&self) -> Result<bool, Error> {
-        match self.client.node_status().await {
-            Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-            status => return Ok(status?.state_version >= STATE_VERSION),
-        }
-        // A policy forbids `status`, and none can forbid this.
-        match self.query::<BTreeSet<Name>>("keys of a mount", PkiOperation::ShowKeys).await {
-            Err(error) if is_too_new(&error) => Ok(false),
-            answer => answer.map(|_| true),
-        }
+        Ok(self.client.state_version().await? >= STATE_VERSION)
     }
 
     /// The keys that it has beside its `authority`, which may be among them.

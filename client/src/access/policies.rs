@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -10,10 +10,10 @@ use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::{Action, Command};
 use symbolon_protocol::state::policies::PolicyRecord;
 use symbolon_protocol::wire::Wire;
-use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
+use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ReadPolicies;
 use crate::trust::{bad, read};
@@ -136,8 +136,12 @@ impl Client {
     }
 
     pub(crate) async fn read_policies<A: Wire>(&self, what: &str, action: Action) -> Result<A, Error> {
-        let prepared = self.prepare(action)?;
-        let check = |reply: v1::PoliciesReply| -> Result<A, Refusal> { read(what, &reply.answer) };
-        self.query(ReadPolicies, prepared, check).await
+        self.confirm_policies(what, self.prepare(action)?).await
+    }
+
+    /// The answer on which a majority agrees, to a request that goes over the `ReadPolicies` call.
+    pub(crate) async fn confirm_policies<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
+        let reply = self.read_majority(what, ReadPolicies, request, |reply| Ok(reply.answer.clone())).await?;
+        Ok(read(what, &reply.answer)?)
     }
 }

@@ -34,7 +34,7 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn tenants(&self) -> Result<BTreeMap<Tenant, u64>, Error> {
-        self.query_any("list of tenants", self.prepare(TenantCommand::List)?).await
+        self.query_majority("list of tenants", self.prepare(TenantCommand::List)?).await
     }
 
     /// Confines a client to a tenant, and registers it without roles if it is new.

@@ -41,7 +41,7 @@ impl Client {
         let action = Action::ReadEvents { after, limit, filter: filter.clone() };
         let prepared = self.prepare(action)?;
         let checked = |reply: symbolon_rpc::v1::EventsReply| read("page of events", &reply.page);
-        self.query(ReadEvents, prepared, checked).await
+        Ok(self.read_one(ReadEvents, prepared, checked).await?.for_display())
     }
 
     /// The cluster's own word for an event of the history: the signature of the log key over its document, which was checked.

@@ -94,14 +94,14 @@ impl Client {
     ) -> Result<T, Error> {
         let prepared = self.prepare(Action::Audit(question))?;
         let checked = |reply: v1::AuditReply| check(read("answer about the audit log", &reply.answer)?);
-        self.query(Audit, prepared, checked).await
+        Ok(self.read_one(Audit, prepared, checked).await?.for_display())
     }
 
     /// Asks one node about its own part of the audit log.
     pub(crate) async fn ask_audit_at<A: Wire>(&self, link: &Link, question: Question) -> Result<A, Error> {
         let prepared = self.prepare(Action::Audit(question))?;
-        let reply = self.attempt(link, &Audit(prepared.call), self.deadline()).await;
-        let answer = reply.and_then(|reply| read("answer about the audit log", &reply.answer));
+        let reply = self.ask_at(link, Audit, &prepared, self.deadline()).await;
+        let answer = reply.and_then(|reply| read("answer about the audit log", &reply.for_check().answer));
         answer.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
     }
 

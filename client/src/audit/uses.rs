@@ -78,7 +78,8 @@ impl Client {
     }
 
     async fn summary_at(&self, node: &Name, key: KeyId) -> Result<UsageSummary, Error> {
-        self.query_node(node, "summary of uses", self.prepare(UsageCommand::Summarise(key))?, Vec::new()).await
+        let request = self.prepare(UsageCommand::Summarise(key))?;
+        Ok(self.query_node(node, "summary of uses", request, Vec::new()).await?.for_display())
     }
 
     /// With the time of the first record that was not read.

@@ -17,6 +17,7 @@ use symbolon_protocol::state::backups::view::SnapshotPage;
 use symbolon_protocol::wire::Wire;
 
 use crate::base::error::Error;
+use crate::transport::call::unconfirmed::Unconfirmed;
 use crate::transport::client::Client;
 use crate::trust::{bad, read};
 
@@ -87,7 +88,7 @@ impl Client {
         let hold = |node: NodeId, at_least| async move {
             let name = self.member_name(node)?;
             let request = self.prepare(BackupCommand::Hold { backup, at_least })?;
-            Ok::<_, Error>((node, quick.query_node::<u64>(&name, "index", request, Vec::new()).await?))
+            Ok::<_, Error>((node, quick.query_node::<u64>(&name, "index", request, Vec::new()).await?.for_check()))
         };
         let mut asked: Vec<NodeId> = self.trust().membership().voters().into_keys().collect();
         asked.retain(|node| attempt > 0 || !down.contains(node));
@@ -102,10 +103,13 @@ impl Client {
         let mut encoded = Vec::new();
         for page in (0..).take(SNAPSHOT_BYTES / PAGE_BYTES + 1) {
             let answer = self.query_node(&name, "snapshot", self.prepare(kind.page(page))?, Vec::new()).await;
-            let SnapshotPage { origin, membership, bytes } = answer.map_err(|error| match error.code() {
-                ErrorCode::TooLarge => error.with_hint("delete secrets, remove clients, or exclude keys from backups"),
-                _ => error,
-            })?;
+            let SnapshotPage { origin, membership, bytes } =
+                answer.map(Unconfirmed::for_check).map_err(|error| match error.code() {
+                    ErrorCode::TooLarge => {
+                        error.with_hint("delete secrets, remove clients, or exclude keys from backups")
+                    }
+                    _ => error,
+                })?;
             encoded.extend_from_slice(&bytes.0);
             if bytes.0.len() < PAGE_BYTES {
                 return Ok((read("snapshot", &encoded)?, origin, membership));
@@ -125,7 +129,8 @@ impl Client {
         let ask = |(node, key)| async move {
             let signed = async {
                 let request = self.prepare(kind.attest(manifest))?;
-                let signature = self.query_node(&self.member_name(node)?, "signature", request, Vec::new()).await?;
+                let signature =
+                    self.query_node(&self.member_name(node)?, "signature", request, Vec::new()).await?.for_check();
                 let invalid = || Error::from(Refusal::new(ErrorCode::BadSignature, "its signature is invalid"));
                 A::is_signed(manifest, &key, &signature).then_some(signature).ok_or_else(invalid)
             };

@@ -14,6 +14,7 @@ use symbolon_protocol::request::BackupCommand;
 
 use super::Progress;
 use crate::base::error::Error;
+use crate::transport::call::unconfirmed::Unconfirmed;
 use crate::transport::client::Client;
 use crate::trust::bad;
 
@@ -140,7 +141,7 @@ impl Client {
                 )
                 .await
             };
-            match ask.await {
+            match ask.await.map(Unconfirmed::for_check) {
                 Ok(mut answer) if answer.len() == batch.len() => dealings.append(&mut answer),
                 Ok(_) => return (dealings, Some(bad("answers for other versions than it was asked for").into())),
                 Err(error) => return (dealings, Some(error)),

@@ -227,7 +227,7 @@ impl Client {
         let mut after = None;
         loop {
             let request = self.prepare(BackupCommand::Certificates { backup: collection.backup, after })?;
-            let (page, next): CertificatePage = self.query_any("page of certificates", request).await?;
+            let (page, next): CertificatePage = self.query_one("page of certificates", request).await?.for_check();
             page.into_iter().for_each(|(id, certificate)| collection.offer(id, certificate, &followed));
             match next {
                 None => return Ok(()),

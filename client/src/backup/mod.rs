@@ -29,9 +29,8 @@ mod import;
 use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{Digest, KeyId, Name};
+use symbolon_protocol::id::{KeyId, Name};
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
-use symbolon_protocol::request::ServiceCommand;
 pub use symbolon_protocol::request::{LostSchedule, RestoreStep, RevertedFor};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
 pub use symbolon_protocol::state::restore::RestoreSteps;
@@ -68,20 +67,9 @@ impl Client {
 
     /// Whether the cluster has state version 4, and so backups with their additions, according to one node.
     async fn has_backup_additions(&self) -> Result<bool, Error> {
-        match self.node_status().await {
-            Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-            status => return Ok(status?.state_version >= 4),
-        }
-        // A policy forbids `status`. A node checks the state version before it looks for the session.
-        let probe = ServiceCommand::ExtendedIncrement { session: Digest::from_bytes([0; 32]), since: None, page: 0 };
-        match self.query_any::<()>("snapshot", self.prepare(probe)?).await {
-            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(false),
-            Err(error) if error.code() != ErrorCode::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(true),
-        }
+        Ok(self.state_version().await? >= 4)
     }
 
-    /// The name of a member, for [`Client::query_node`].
     fn member_name(&self, node: symbolon_protocol::id::NodeId) -> Result<Name, Error> {
         let name = self.trust().membership().members.get(&node).map(|member| member.name.clone());
         name.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("{} is no longer a member", self.node_name(node))))

@@ -13,6 +13,7 @@ use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::wire::Wire;
 
 use crate::base::error::Error;
+use crate::transport::call::unconfirmed::Unconfirmed;
 use crate::transport::client::Client;
 
 /// Batches of keys that are confirmed at once.
@@ -48,7 +49,7 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn restore_steps(&self) -> Result<Option<RestoreSteps>, Error> {
-        match self.query_any("steps of the restore", self.prepare(RestoreCommand::ShowSteps)?).await {
+        match self.query_majority("steps of the restore", self.prepare(RestoreCommand::ShowSteps)?).await {
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(None),
             steps => steps.map(Some),
         }
@@ -153,7 +154,7 @@ impl Client {
     }
 
     async fn show_restore(&self) -> Result<Option<RestoreView>, Error> {
-        self.query_any("restore", self.prepare(RestoreCommand::Show)?).await
+        self.query_majority("restore", self.prepare(RestoreCommand::Show)?).await
     }
 
     pub(super) async fn ask_holder<A: Wire>(
@@ -164,7 +165,7 @@ impl Client {
     ) -> Result<A, Error> {
         let name = self.member_name(node)?;
         let answer = self.query_node(&name, "answer to a restore", self.prepare(command)?, attachment).await;
-        answer.map_err(|error| {
+        answer.map(Unconfirmed::for_check).map_err(|error| {
             Error::new(error.code(), error.message())
                 .at_node(&name)
                 .with_hint("a restore needs every node of its roster; repeat the command when they all run")

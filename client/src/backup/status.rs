@@ -48,12 +48,12 @@ impl Client {
     }
 
     async fn show_backups(&self, key: Option<Name>, after: Option<Name>) -> Result<Overview, Error> {
-        self.query_any("overview of backups", self.prepare(BackupCommand::Show { key, after })?).await
+        self.query_majority("overview of backups", self.prepare(BackupCommand::Show { key, after })?).await
     }
 
     async fn show_backup_status(&self, key: Option<Name>, after: Option<Name>) -> Result<BackupStatus, Error> {
         let request = self.prepare(ServiceCommand::Show { key: key.clone(), after: after.clone() })?;
-        match self.query_any("status of backups", request).await {
+        match self.query_majority("status of backups", request).await {
             // The cluster is below state version 3.
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(self.show_backups(key, after).await?.into()),
             status => status,

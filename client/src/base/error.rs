@@ -12,7 +12,7 @@ use symbolon_protocol::id::{Digest, Name, RequestId};
 use symbolon_protocol::internal::RequiredVersion;
 
 /// The detail of an error that names what waits for approvals.
-const PROPOSAL: &str = "proposal";
+pub(crate) const PROPOSAL: &str = "proposal";
 
 const UNKNOWN_HINT: &str =
     "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";

@@ -43,7 +43,10 @@ fn run() -> io::Result<()> {
     secret::check_arguments().map_err(io::Error::other)?;
     let parsed = Args::command().try_get_matches().and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
     let (args, matches) = parsed.unwrap_or_else(|error| usage::safe_error(error, &Args::command()).exit());
-    plugin::serve(&args.age_plugin, args.connection.resolve(&matches).and_then(|connection| load(&connection)))
+    plugin::serve_with(&args.age_plugin, async {
+        let connection = args.connection.resolve(&matches)?;
+        connection.connect(load(&connection)?).await
+    })
 }
 
 /// age starts plugins in the temporary directory, where anybody could have put a file of a relative name.

@@ -6,6 +6,7 @@ use symbolon_protocol::id::NodeId;
 use symbolon_protocol::request::Action;
 
 use crate::base::error::Error;
+use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ShowBlame;
@@ -30,18 +31,17 @@ impl Client {
     pub async fn show_blame(&self, accused: NodeId, number: Option<u64>) -> Result<Vec<Accusation>, Error> {
         let action = Action::ShowBlame { accused, number };
         let prepared = self.prepare(action)?;
-        let rpc = ShowBlame(prepared.call);
         let links = self.links();
         let asked = links.iter().map(|link| async {
-            let result = self.proofs_at(link, &rpc, accused).await;
+            let result = self.proofs_at(link, &prepared, accused).await;
             let result = result.map_err(|refusal| Error::from(refusal).of_request(prepared.id));
             Accusation { node: link.name(self.trust()), result }
         });
         Ok(futures::future::join_all(asked).await)
     }
 
-    async fn proofs_at(&self, link: &Link, rpc: &ShowBlame, accused: NodeId) -> Result<Proofs, Refusal> {
-        let reply = self.attempt(link, rpc, self.deadline()).await?;
+    async fn proofs_at(&self, link: &Link, request: &Prepared, accused: NodeId) -> Result<Proofs, Refusal> {
+        let reply = self.ask_at(link, ShowBlame, request, self.deadline()).await?.for_check();
         let proofs: Proofs = read("proof", &reply.proofs)?;
         if proofs.accused == accused && self.holds(&proofs) {
             return Ok(proofs);

@@ -8,6 +8,7 @@ use symbolon_rpc::convert::bounded;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
+use crate::transport::call::request::Prepared;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::{Doctor, Explain};
@@ -55,9 +56,8 @@ impl Client {
     /// `invalid_argument` when the question cannot be signed for; what a node answers is in the list.
     pub async fn explain(&self, request: RequestId) -> Result<Vec<NodeExplanation>, Error> {
         let prepared = self.prepare(Action::Explain { request })?;
-        let rpc = Explain(prepared.call);
         let links = self.links();
-        let asked = links.iter().map(|link| self.explain_at(link, &rpc, request, prepared.id));
+        let asked = links.iter().map(|link| self.explain_at(link, &prepared, request));
         Ok(futures::future::join_all(asked).await)
     }
 
@@ -72,8 +72,8 @@ impl Client {
         for link in self.links().iter() {
             // Signed anew for each: a long list of silent nodes would outlive one request.
             let prepared = self.prepare(Action::Doctor)?;
-            let rpc = Doctor(prepared.call);
-            let result = self.attempt(link, &rpc, self.deadline()).await.and_then(|reply| self.own_view(link, &reply));
+            let reply = self.ask_at(link, Doctor, &prepared, self.deadline()).await;
+            let result = reply.and_then(|reply| self.own_view(link, &reply.for_display()));
             let result = result.map_err(|refusal| Error::from(bounded(refusal)).of_request(prepared.id));
             examined.push(Examination { node: link.name(self.trust()), result });
         }
@@ -93,10 +93,10 @@ impl Client {
         Ok(view)
     }
 
-    async fn explain_at(&self, link: &Link, rpc: &Explain, request: RequestId, id: RequestId) -> NodeExplanation {
-        let result = self.attempt(link, rpc, self.deadline()).await.and_then(|reply| {
+    async fn explain_at(&self, link: &Link, prepared: &Prepared, request: RequestId) -> NodeExplanation {
+        let result = self.ask_at(link, Explain, prepared, self.deadline()).await.and_then(|reply| {
             let mut records = Vec::new();
-            for bytes in &reply.records {
+            for bytes in &reply.for_display().records {
                 let record: ExplainView = read("usage record", bytes)?;
                 if record.request != request {
                     return Err(bad("answers with a record of another request"));
@@ -105,7 +105,7 @@ impl Client {
             }
             Ok(records)
         });
-        let result = result.map_err(|refusal| Error::from(refusal).of_request(id));
+        let result = result.map_err(|refusal| Error::from(refusal).of_request(prepared.id));
         NodeExplanation { node: link.name(self.trust()), result }
     }
 }

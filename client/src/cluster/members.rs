@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
-use symbolon_protocol::id::{Name, NodeId, RequestId};
+use symbolon_protocol::id::{NodeId, RequestId};
 use symbolon_protocol::membership::{JoinTicket, Membership, SEAT_ONLY};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
@@ -99,11 +99,8 @@ impl Client {
         self.list_members().await?;
         while let Some(action) = next_seat_change(&self.members(), client) {
             // Below state version 3 the attribute means nothing, and the client would be removed or appointed.
-            self.ask_majority("the state version", |client: Self, node: Name| async move {
-                let request = client.prepare(SettingsCommand::Show)?;
-                client.query_node::<BTreeSet<String>>(&node, "settings", request, Vec::new()).await.map(drop)
-            })
-            .await?;
+            let request = self.prepare(SettingsCommand::Show)?;
+            self.without_fallback().query_majority_on("state version", request, drop::<BTreeSet<String>>).await?;
             let next_version = self.members().version.saturating_add(1);
             let change = self.twin_with(context.clone()).change_membership(action).await?;
             self.ticket(change.version.max(next_version)).await?;

@@ -15,6 +15,8 @@ use symbolon_rpc::v1;
 
 use super::status::{NodeReport, causes_among};
 use crate::base::error::Error;
+use crate::transport::call::request::Prepared;
+use crate::transport::call::unconfirmed::Unconfirmed;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::ShowStatus;
@@ -54,12 +56,13 @@ impl Client {
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer counts as not ready.
     pub async fn ready_node(&self) -> Result<Option<NodeId>, Error> {
-        let rpc = self.status_probe()?;
+        let request = self.status_probe()?;
         let links = self.links();
         let budget = TIMEOUT.min(self.deadline());
-        let mut replies: FuturesUnordered<_> = links.iter().map(|link| self.attempt(link, &rpc, budget)).collect();
+        let mut replies: FuturesUnordered<_> =
+            links.iter().map(|link| self.ask_at(link, ShowStatus, &request, budget)).collect();
         while let Some(reply) = replies.next().await {
-            let report = reply.and_then(|reply| NodeReport::read(&reply));
+            let report = reply.and_then(|reply| NodeReport::read(&reply.for_display()));
             // A node of release 0.1.0 reports no causes, but it does report a lost leader.
             if let Some(ready) =
                 report.ok().filter(|report| report.status.leader.is_some() && report.causes().is_empty())
@@ -123,15 +126,16 @@ impl Client {
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer is left out.
     pub async fn full_nodes(&self, status: &StatusView) -> Result<Vec<(NodeId, Cause)>, Error> {
-        let rpc = self.status_probe()?;
+        let request = self.status_probe()?;
         let links = self.links();
         let budget = PEER_TIMEOUT.min(self.deadline());
         let is_skipped = |id| id == status.asked || status.nodes.iter().any(|node| node.id == id && !node.reachable);
         let is_asked = |link: &Link| !link.node(self.trust()).is_some_and(is_skipped);
         let asked = Vec::from_iter(links.iter().filter(|link| is_asked(link)));
-        let replies = futures::future::join_all(asked.iter().map(|link| self.attempt(link, &rpc, budget))).await;
-        let own_report = |(link, reply): (&Arc<Link>, Result<v1::StatusReply, _>)| {
-            let report = NodeReport::read(&reply.ok()?).ok()?;
+        let replies =
+            futures::future::join_all(asked.iter().map(|link| self.ask_at(link, ShowStatus, &request, budget))).await;
+        let own_report = |(link, reply): (&Arc<Link>, Result<Unconfirmed<v1::StatusReply>, _>)| {
+            let report = NodeReport::read(&reply.ok()?.for_display()).ok()?;
             (link.node(self.trust()) == Some(report.status.asked)).then_some(report)
         };
         let others = asked.into_iter().zip(replies).filter_map(own_report);
@@ -143,10 +147,10 @@ impl Client {
     }
 
     /// A request for the status without keys, which any node can be sent.
-    fn status_probe(&self) -> Result<ShowStatus, Error> {
+    fn status_probe(&self) -> Result<Prepared, Error> {
         let mut prepared = self.prepare(Action::Status)?;
         prepared.call.without_keys = true;
-        Ok(ShowStatus(prepared.call))
+        Ok(prepared)
     }
 }
 

@@ -15,7 +15,7 @@ impl Client {
     /// # Errors
     /// `invalid_argument` below state version 3, and what the table has for reads.
     pub async fn settings(&self) -> Result<BTreeSet<Setting>, Error> {
-        let names: BTreeSet<String> = self.query_any("settings", self.prepare(SettingsCommand::Show)?).await?;
+        let names: BTreeSet<String> = self.query_majority("settings", self.prepare(SettingsCommand::Show)?).await?;
         Ok(Setting::ALL.iter().copied().filter(|setting| names.contains(setting.name())).collect())
     }
 

@@ -88,6 +88,6 @@ impl Client {
             }
             Err(bad(format!("shows the status of cluster {}", report.status.cluster)))
         };
-        self.query(ShowStatus, prepared, check).await
+        Ok(self.read_one(ShowStatus, prepared, check).await?.for_display())
     }
 }

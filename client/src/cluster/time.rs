@@ -15,7 +15,7 @@ impl Client {
     /// # Errors
     /// Those of any read; `invalid_argument` under state version 1.
     pub async fn time(&self) -> Result<TimeView, Error> {
-        self.query_any("time", self.prepare(Command::Time(TimeCommand::Show))?).await
+        Ok(self.query_one("time", self.prepare(Command::Time(TimeCommand::Show))?).await?.for_display())
     }
 
     /// Declares this machine's clock to be right. That confirms a jump of the nodes' clocks and gaps in state time, and

@@ -34,7 +34,7 @@ impl Client {
             Outcome::Upgraded { to } => Ok(Upgrade { state_version: to, changed: true, request_id }),
             Outcome::Noted => {
                 // The cluster may be beyond `to`.
-                let state_version = self.node_status().await.map_or(to, |status| status.state_version.max(to));
+                let state_version = self.state_version().await.map_or(to, |version| version.max(to));
                 Ok(Upgrade { state_version, changed: false, request_id })
             }
             other => {

@@ -17,7 +17,7 @@ use std::fmt;
 use std::time::Duration;
 
 use rand_core::OsRng;
-use symbolon_protocol::error::{ErrorCode, Fault};
+use symbolon_protocol::error::{ErrorCode, Fault, Refusal};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
 use symbolon_protocol::id::{KeyId, Name, RequestId};
 use symbolon_protocol::internal::SHORTEST_GAP;
@@ -49,6 +49,8 @@ use crate::trust::{Trust, VerifiedKey, bad, page_end, read};
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(3600);
 /// How often an operation starts over because the secret was changed meanwhile.
 const CONFLICT_RETRIES: u32 = 16;
+
+const NEXT: &str = "next version of the secret";
 
 /// How a secret is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,12 +137,27 @@ impl Client {
                 Error::new(ErrorCode::TooLarge, message).with_hint("encrypt larger data with `symbolon encrypt`")
             );
         }
+        // The cluster checks the write, so one node may prepare it. Only a majority is believed that it cannot be made.
+        let prepare = SecretCommand::Prepare { path: path.clone(), key: options.key.clone() };
+        let check = |reply: v1::QueryReply| self.check_next(path, options.key.as_ref(), read(NEXT, &reply.answer)?);
+        let mut next = self.read_one(Query::of, self.prepare(prepare)?, check).await?.for_check();
         let mut retries = Retries::default();
+        let mut is_confirmed = false;
         loop {
-            match self.try_put(path, value, options).await {
-                Err(error) => retries.after(error).await?,
+            let error = match self.try_put(&next, value, options).await {
+                Err(error) if may_be_false(&error) && !error.may_take_effect() => error,
                 done => return done,
+            };
+            let has_conflict = is_conflict(&error);
+            if is_confirmed || has_conflict {
+                retries.after(error.clone()).await?;
             }
+            let confirmed = Box::pin(self.next_secret(path, options.key.as_ref())).await?;
+            if !has_conflict && (&confirmed.0, &confirmed.1.view) == (&next.0, &next.1.view) {
+                return Err(error);
+            }
+            next = confirmed;
+            is_confirmed = true;
         }
     }
 
@@ -150,16 +167,18 @@ impl Client {
         if latest.saturating_sub(version) < SHORTEST_GAP {
             return Ok(false);
         }
-        let ask = |client: Self, node: Name| async move {
-            let request = client.prepare(SecretCommand::Show(path.clone()))?;
-            let SecretView { record, .. } = client.query_node(&node, "secret", request, Vec::new()).await?;
-            Ok(record.latest == latest && record.is_latest(version))
-        };
-        self.ask_majority(&format!("the versions of secret `{path}`"), ask).await
+        let SecretView { record, .. } = self.without_fallback().show_secret(path).await?;
+        Ok(record.latest == latest && record.is_latest(version))
     }
 
-    async fn try_put(&self, path: &SecretPath, value: &[u8], options: &PutOptions) -> Result<SecretChange, Error> {
-        let (secret, key) = self.next_secret(path, options.key.as_ref()).await?;
+    async fn try_put(
+        &self,
+        (secret, key): &(SecretId, VerifiedKey),
+        value: &[u8],
+        options: &PutOptions,
+    ) -> Result<SecretChange, Error> {
+        Operation::Encrypt.check_key(&key.view.id, &key.view.name)?;
+        let path = &secret.path;
         let latest = secret.version.saturating_sub(1);
         if let Some(expected) = options.if_latest.filter(|expected| *expected != latest)
             && !Box::pin(self.precedes_gap(path, expected, latest)).await?
@@ -169,11 +188,11 @@ impl Client {
                 format!("the highest version of secret `{path}` is {latest}"),
             ));
         }
-        let key = Trust::certified_id(&key)?;
+        let key = Trust::certified_id(key)?;
         let version = secret.version;
-        let ciphertext = self.seal(key, &secret, &Seed::generate(&mut OsRng).encrypt(value)?).await?;
+        let ciphertext = self.seal(key, secret, &Seed::generate(&mut OsRng).encrypt(value)?).await?;
         let command = SecretCommand::Put {
-            secret,
+            secret: secret.clone(),
             ciphertext,
             grace_ms: millis(options.grace),
             chose_key: options.key.is_some(),
@@ -200,12 +219,12 @@ impl Client {
         Name::new(&named).ok().filter(|_| named == DEFAULT_KEY || Some(&named) == own.as_ref())
     }
 
-    /// The secret at a path, if any, with its labels and rules, according to one node. It needs state version 3.
+    /// The secret at a path, if any, with its labels and rules. It needs state version 3.
     ///
     /// # Errors
     /// What the table has for reads.
     pub async fn secret_details(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
-        self.query_any("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await
+        self.query_majority("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await
     }
 
     /// Sets or removes labels at a path, and replaces its rules if any are given. It needs state version 3.
@@ -251,31 +270,40 @@ impl Client {
         Ok(Secret { value: body.plaintext()?, version: id.version })
     }
 
-    /// [`Client::get_secret`] for the current version and [`Client::secret_details`], with one request fewer. It needs state version 3.
+    /// [`Client::get_secret`] for the current version and [`Client::secret_details`], with one request fewer. The details
+    /// are one node's word. It needs state version 3.
     ///
     /// # Errors
     /// Those of both.
     pub async fn get_secret_with_details(&self, path: &SecretPath) -> Result<(Secret, SecretDetails), Error> {
-        let (id, body, details) = self.open_secret(path, None, SecretCommand::FetchWithDetails(path.clone())).await?;
+        let (id, body, mut details): (_, _, SecretDetails) =
+            self.open_secret(path, None, SecretCommand::FetchWithDetails(path.clone())).await?;
+        // The holders have just confirmed that this version is current.
+        let is_shown = |record: &SecretRecord| {
+            record.current == id.version && record.latest >= id.version && record.versions.contains_key(&id.version)
+        };
+        if !details.record.as_ref().is_some_and(is_shown) {
+            details = Box::pin(self.secret_details(path)).await?;
+        }
         Ok((Secret { value: body.plaintext()?, version: id.version }, details))
     }
 
-    /// A secret's versions and shares, by one node's word.
+    /// A secret's versions and shares.
     ///
     /// # Errors
     /// `not_found`, and what the table has for reads.
     pub async fn show_secret(&self, path: &SecretPath) -> Result<SecretView, Error> {
-        self.query_any("secret", self.prepare(SecretCommand::Show(path.clone()))?).await
+        self.query_majority("secret", self.prepare(SecretCommand::Show(path.clone()))?).await
     }
 
-    /// A page of the secrets that this client may see and whose paths start with `prefix`.
+    /// A page of the secrets that this client may see and whose paths start with `prefix`, according to one node.
     ///
     /// # Errors
     /// What the table has for reads.
     pub async fn list_secrets(&self, prefix: &str, after: Option<&SecretPath>) -> Result<SecretPage, Error> {
         let after = after.map(SecretPath::to_string).unwrap_or_default();
         let command = SecretCommand::List { prefix: prefix.to_owned(), after: after.clone() };
-        let page: SecretPage = self.query_any("list of secrets", self.prepare(command)?).await?;
+        let page: SecretPage = self.query_list("list of secrets", self.prepare(command)?).await?;
         page_end(&after, page.next.as_ref().map(SecretPath::to_string).unwrap_or_default())?;
         Ok(page)
     }
@@ -370,18 +398,25 @@ impl Client {
 
     async fn next_secret(&self, path: &SecretPath, key: Option<&Name>) -> Result<(SecretId, VerifiedKey), Error> {
         let request = self.prepare(SecretCommand::Prepare { path: path.clone(), key: key.cloned() })?;
-        let check = |reply: v1::QueryReply| {
-            let next: NextSecret = read("key for a secret", &reply.answer)?;
-            if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
-                return Err(bad("answers for another secret or key"));
-            }
-            let key = self.trust().check_key(next.key, 0, 0)?;
-            key.view.current.map_or(Ok(()), |version| key.demand(version))?;
-            Ok((next.id, key))
-        };
-        let (id, key) = self.query(Query::of, request, check).await?;
+        let check = |answer: &[u8]| self.check_next(path, key, read(NEXT, answer)?);
+        let essence = |reply: &v1::QueryReply| check(&reply.answer).map(|_| reply.answer.clone());
+        let (id, key) = check(&self.read_majority(NEXT, Query::of, request, essence).await?.answer)?;
         Operation::Encrypt.check_key(&key.view.id, &key.view.name)?;
         Ok((id, key))
+    }
+
+    fn check_next(
+        &self,
+        path: &SecretPath,
+        key: Option<&Name>,
+        next: NextSecret,
+    ) -> Result<(SecretId, VerifiedKey), Refusal> {
+        if next.id.path != *path || key.is_some_and(|key| *key != next.key.name) {
+            return Err(bad("answers for another secret or key"));
+        }
+        let key = self.trust().check_key(next.key, 0, 0)?;
+        key.view.current.map_or(Ok(()), |version| key.demand(version))?;
+        Ok((next.id, key))
     }
 
     async fn seal(&self, key: KeyId, secret: &SecretId, body: &Unwrapped) -> Result<Ciphertext, Error> {
@@ -390,7 +425,7 @@ impl Client {
         Ok(body.wrap_seed(evaluated.key_version(), 0, evaluated.only()?))
     }
 
-    /// The ciphertext is one node's word. If the holders or its commitment contradict that, the next node is asked. `M` is what
+    /// The ciphertext is one node's word. If the holders or its commitment contradict that, a majority is asked. `M` is what
     /// follows the ciphertext in the answer to `fetch`.
     async fn open_secret<M: Wire>(
         &self,
@@ -398,39 +433,37 @@ impl Client {
         version: Option<u32>,
         fetch: SecretCommand,
     ) -> Result<(SecretId, Unwrapped, M), Error> {
-        let mut retries = Retries::default();
-        let mut asked = self.twin();
-        let mut others = self.link_order().into_iter().skip(1);
         let question = (encode(&Command::from(fetch.clone())), self.context().clone());
         let parse = |answer: &[u8]| {
             let (sealed, more): (SealedSecret, M) = read("secret", answer)?;
             let is_asked = sealed.id.path == *path && version.is_none_or(|version| version == sealed.id.version);
             if is_asked { Ok((sealed, more)) } else { Err(bad("answers with another secret")) }
         };
-        let mut is_retry = false;
+        let check = |reply: v1::QueryReply| parse(&reply.answer).map(|_| reply);
+        let query =
+            Box::pin(async { Ok(self.read_one(Query::of, self.prepare(fetch.clone())?, check).await?.for_check()) });
+        let (Fetched::New(v1::QueryReply { mut answer, .. }) | Fetched::Reused(mut answer)) =
+            self.shared_queries().get(&question, self.deadline() / 10, query).await?;
+        let mut retries = Retries::default();
+        let mut is_confirmed = false;
         loop {
-            let check = |reply: v1::QueryReply| parse(&reply.answer).map(|_| reply);
-            let query = Box::pin(async { asked.query(Query::of, asked.prepare(fetch.clone())?, check).await });
-            let fetched = match std::mem::replace(&mut is_retry, true) {
-                true => Fetched::New(query.await?),
-                false => self.shared_queries().get(&question, self.deadline() / 10, query).await?,
-            };
-            let (Fetched::New(v1::QueryReply { answer, .. }) | Fetched::Reused(answer)) = &fetched;
-            let (sealed, more) = parse(answer)?;
+            let (sealed, more) = parse(&answer)?;
             let error = match self.unwrap_secret(sealed, version.is_none()).await {
                 Ok((id, body)) => return Ok((id, body, more)),
                 Err(error) => error,
             };
             self.shared_queries().forget(&question);
-            let may_be_false = error.code().row().fault == Fault::Caller && error.proposal().is_none();
-            // A reused answer may be from any node, so the first one has not been asked yet.
-            if may_be_false && matches!(fetched, Fetched::Reused(_)) {
-                continue;
+            let has_conflict = is_conflict(&error);
+            if is_confirmed || !may_be_false(&error) {
+                retries.after(error.clone()).await?;
             }
-            match others.next().filter(|_| may_be_false) {
-                Some(next) => asked = self.starting_at(next),
-                None => retries.after(error).await?,
+            let request = self.prepare(fetch.clone())?;
+            let confirmed = self.read_majority("secret", Query::of, request, |reply| Ok(reply.answer.clone())).await?;
+            if !has_conflict && confirmed.answer == answer {
+                return Err(error);
             }
+            answer = confirmed.answer;
+            is_confirmed = true;
         }
     }
 
@@ -446,6 +479,11 @@ impl Client {
         let request_id = prepared.id;
         Ok(SecretChange { version, request_id, enforcement: self.order(prepared, None, None).await?.enforcement })
     }
+}
+
+/// Whether an error may be due to one node's false answer.
+fn may_be_false(error: &Error) -> bool {
+    error.code().row().fault == Fault::Caller && error.proposal().is_none()
 }
 
 fn is_conflict(error: &Error) -> bool {

@@ -135,6 +135,7 @@ async fn lost_delegations(client: &Client, owner: &Name) -> Result<Vec<String>, 
 /// The keys, secrets and mounts that lie in a tenant before it exists. Only the first page of each is read.
 async fn taken_over(client: &Client, tenant: &Tenant) -> Result<Vec<String>, Error> {
     let prefix = format!("{tenant}/");
+    let client = client.with_confirmed_lists();
     let keys = client.list_keys(&prefix, PAGE_ITEMS, &BTreeMap::new()).await?.keys;
     let keys = keys.into_iter().map(|key| key.view.name.to_string()).filter(|name| tenant.contains(name));
     let mut secrets = Vec::new();

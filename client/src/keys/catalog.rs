@@ -14,12 +14,12 @@ const ENTRY: &str = "catalog entry";
 
 /// # Labels and aliases
 impl Client {
-    /// An entry, by one node's word; none if there is none that this client may see.
+    /// An entry; none if there is none that this client may see.
     ///
     /// # Errors
     /// What the table has for reads; `invalid_argument` at state version 1.
     pub async fn catalog_entry(&self, name: &Name) -> Result<Option<Entry>, Error> {
-        self.query_any(ENTRY, self.prepare(CatalogCommand::Show(name.clone()))?).await
+        self.query_majority(ENTRY, self.prepare(CatalogCommand::Show(name.clone()))?).await
     }
 
     /// The key that an alias points to, according to a majority of the voters: one node alone could point it at any key.
@@ -27,12 +27,7 @@ impl Client {
     /// # Errors
     /// `no_quorum` without such a majority; otherwise as [`Client::catalog_entry`].
     pub async fn resolve_alias(&self, alias: &Name) -> Result<Option<Name>, Error> {
-        let ask = |client: Self, node: Name| async move {
-            let request = client.prepare(CatalogCommand::Show(alias.clone()))?;
-            let entry: Option<Entry> = client.query_node(&node, ENTRY, request, Vec::new()).await?;
-            Ok(entry.and_then(|entry| entry.target))
-        };
-        self.ask_majority(&format!("alias `{alias}`"), ask).await
+        Ok(self.without_fallback().catalog_entry(alias).await?.and_then(|entry| entry.target))
     }
 
     /// A page of the entries that this client may see and whose names start with `prefix`, by one node's word.
@@ -41,7 +36,7 @@ impl Client {
     /// As [`Client::catalog_entry`].
     pub async fn list_catalog(&self, prefix: &str, after: &str) -> Result<Page, Error> {
         let command = CatalogCommand::List { prefix: prefix.to_owned(), after: after.to_owned() };
-        let page: Page = self.query_any("page of the catalog", self.prepare(command)?).await?;
+        let page: Page = self.query_list("page of the catalog", self.prepare(command)?).await?;
         page_end(after, page.next.as_ref().map(Name::to_string).unwrap_or_default())?;
         Ok(page)
     }

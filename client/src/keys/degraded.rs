@@ -123,7 +123,7 @@ impl Client {
 
     /// A handle whose requests declare these nodes absent.
     async fn declaring(&self, absent: &BTreeSet<NodeId>) -> Result<Self, Error> {
-        degraded::check_supported(self.node_status().await?.state_version)?;
+        degraded::check_supported(self.state_version().await?)?;
         let mut context = self.context().clone();
         context.insert(degraded::ABSENT.to_owned(), degraded::attribute(absent));
         Ok(self.with_context(context))

@@ -11,11 +11,11 @@ use symbolon_protocol::limits;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::connect::config::DEADLINE;
-use crate::trust::key_cache::{Changes, Cursor, Need};
+use crate::trust::key_cache::{Changes, Cursor, Miss, Need};
 use crate::trust::{Trust, VerifiedKey};
 
 impl Client {
-    /// The key with a name, as a node showed it in the last ten seconds.
+    /// The key with a name, as a majority showed it in the last ten seconds.
     pub(crate) async fn look_up(&self, name: &Name) -> Result<Arc<VerifiedKey>, Error> {
         self.look_up_for(name, Need::View).await
     }
@@ -32,10 +32,19 @@ impl Client {
             Err(miss) => miss,
         };
         // Boxed, so that the future of every signature does not have its size.
-        let key = Arc::new(Box::pin(self.show_key(name)).await?);
+        Box::pin(self.fetch_key(name, need, miss)).await
+    }
+
+    async fn fetch_key(&self, name: &Name, need: Need, miss: Miss) -> Result<Arc<VerifiedKey>, Error> {
+        let unconfirmed = if need == Need::Use { Some(self.show_key_for_use(name).await?) } else { None };
+        // That a key cannot be used at all is not taken from one node.
+        let (key, serves) = match unconfirmed.filter(|key| key.any_current().is_some()) {
+            Some(key) => (Arc::new(key), Need::Use),
+            None => (Arc::new(self.show_key(name).await?), Need::View),
+        };
         // A key that is still being generated is about to change.
         if Trust::certified_id(&key).is_ok() {
-            cache.insert(name, &key, miss, self.context());
+            self.key_cache().insert(name, (&key, serves), miss, self.context());
         }
         Ok(key)
     }

@@ -7,13 +7,13 @@ use symbolon_protocol::id::{KeyVersion, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::Action;
-use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::state::view::{KeyView, OperationPhase};
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::{ListKeys, ShowKey};
-use crate::trust::{VerifiedKey, bad, check_reply, page_end, read};
+use crate::trust::{VerifiedKey, check_reply, is_incomplete, page_end, read};
 
 /// How long a node waits for a key's share operations to end. It is shorter than any client timeout.
 const PATIENCE_MS: u32 = 500;
@@ -31,13 +31,13 @@ pub struct KeyPage {
 
 /// # Reading keys
 impl Client {
-    /// One key, its certificates checked. The current version is certified; a key without one (it is being made, or was
-    /// never made) has nothing to certify.
+    /// One key as a majority of the voters shows it, its certificates checked. The current version is certified; a key without
+    /// one (it is being made, or was never made) has nothing to certify.
     ///
     /// # Errors
-    /// `not_found`, `bad_certificate` when every node shows something false, and what else the table has for reads.
+    /// `not_found`, `bad_certificate` when the nodes show something false, and what else the table has for reads.
     pub async fn show_key(&self, name: &Name) -> Result<VerifiedKey, Error> {
-        self.show(name, |key| key.view.current.map_or(Ok(()), |version| key.demand(version))).await
+        self.show(name, demand_current).await
     }
 
     /// One key, with the certificate of one version.
@@ -53,7 +53,7 @@ impl Client {
         .await
     }
 
-    /// One key as a node shows it now, even when certificates are not complete yet.
+    /// One key as it is now, even when certificates are not complete yet.
     ///
     /// # Errors
     /// As [`Client::show_key`].
@@ -83,14 +83,27 @@ impl Client {
         let action = Action::ShowKey { name: name.clone() };
         let mut prepared = self.prepare(action)?;
         prepared.call.patience_ms = patience_ms;
-        let check = |reply| {
-            let key = check_reply(self.trust(), name, reply)?;
-            demand(&key).map(|()| key)
+        let essence = |reply: &v1::KeyReply| {
+            let key = check_reply(self.trust(), name, reply.clone())?;
+            match demand(&key) {
+                // Votes may still arrive.
+                Err(refusal) if is_incomplete(&refusal) => Err(refusal),
+                _ => Ok(replicated(key.view)),
+            }
         };
-        self.query(ShowKey, prepared, check).await
+        let id = prepared.id;
+        let reply = self.read_majority(&format!("state of key `{name}`"), ShowKey, prepared, essence).await?;
+        let key = check_reply(self.trust(), name, reply)?;
+        demand(&key).map(|()| key).map_err(|refusal| Error::from(refusal).of_request(id))
     }
 
-    /// A page of the keys that this client may see and that have all of these tags.
+    /// A key as one node shows it, also one that is cut off. Its id and public keys are certified, and holders decide the rest.
+    pub(crate) async fn show_key_for_use(&self, name: &Name) -> Result<VerifiedKey, Error> {
+        let check = |reply| check_reply(self.trust(), name, reply).and_then(|key| demand_current(&key).map(|()| key));
+        Ok(self.read_one(ShowKey, self.prepare(Action::ShowKey { name: name.clone() })?, check).await?.for_check())
+    }
+
+    /// A page of the keys that this client may see and that have all of these tags, according to one node.
     ///
     /// # Errors
     /// What the table has for reads.
@@ -119,45 +132,36 @@ impl Client {
             let next = page_end(after, reply.next)?;
             Ok(KeyPage { keys, next, index: reply.index })
         };
-        self.query(ListKeys, prepared, check).await
+        if !self.confirms_lists() {
+            return Ok(self.read_one(ListKeys, prepared, check).await?.for_display());
+        }
+        let essence = |reply: &v1::ListKeysReply| {
+            let KeyPage { keys, next, .. } = check(reply.clone())?;
+            Ok((Vec::from_iter(keys.into_iter().map(|key| replicated(key.view))), next))
+        };
+        Ok(check(self.read_majority("list of keys", ListKeys, prepared, essence).await?)?)
     }
 
-    /// Like [`Client::show_key`], for exporting a public key. No holder takes part in encrypting to an `agree` key, so its
-    /// active version is the one that a majority of the voters name.
+    /// Like [`Client::show_key`], for exporting a public key. No holder takes part in encrypting to an `agree` key, so the client
+    /// never [falls back](Client::without_fallback) for one.
     ///
     /// # Errors
-    /// As [`Client::show_key`], and `no_quorum` if the voters do not agree.
+    /// As [`Client::show_key`].
     pub async fn show_recipient_key(&self, name: &Name) -> Result<VerifiedKey, Error> {
         let key = self.show_key(name).await?;
-        if key.purpose() != KeyPurpose::Agree {
-            return Ok(key);
-        }
-        let active = self.agreed_active_version(&key).await?;
-        if active_version(&key.view) == active {
-            return Ok(key);
-        }
-        let agrees = |key: &VerifiedKey| match active_version(&key.view) == active {
-            true => key.view.current.map_or(Ok(()), |version| key.demand(version)),
-            false => Err(bad(format!("shows another active version of key `{name}` than the other voters"))),
-        };
-        self.show(name, agrees).await
-    }
-
-    /// The version that a majority of the voters call active. One node alone could name a destroyed one.
-    pub(crate) async fn agreed_active_version(&self, key: &VerifiedKey) -> Result<Option<KeyVersion>, Error> {
-        let name = &key.view.name;
-        let id = key.view.id;
-        let ask = |client: Self, node: Name| async move {
-            let link = client.link_to(&node).await?;
-            let request = client.prepare(Action::ShowKey { name: name.clone() })?;
-            let reply = client.attempt(&link, &ShowKey(request.call), client.deadline()).await?;
-            let view: KeyView = read("key", &reply.key)?;
-            Ok(active_version(&view).filter(|_| view.id == id))
-        };
-        self.ask_majority(&format!("the active version of key `{name}`"), ask).await
+        if key.purpose() == KeyPurpose::Agree { self.without_fallback().show_key(name).await } else { Ok(key) }
     }
 }
 
-fn active_version(key: &KeyView) -> Option<KeyVersion> {
-    key.current.filter(|number| key.version(*number).is_some_and(|version| version.state == KeyState::Active))
+fn demand_current(key: &VerifiedKey) -> Result<(), Refusal> {
+    key.view.current.map_or(Ok(()), |version| key.demand(version))
+}
+
+/// A key without the progress of its running operations, which each participant knows for itself.
+fn replicated(mut key: KeyView) -> KeyView {
+    for operation in key.versions.iter_mut().filter_map(|version| version.running.as_mut()) {
+        operation.phase = OperationPhase::Committing;
+        operation.waiting.clear();
+    }
+    key
 }

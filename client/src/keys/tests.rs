@@ -1,5 +1,6 @@
 //! Replies about keys: which are taken, and what is told of them.
 
+use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{Digest, Epoch, KeyId, KeyVersion, NodeId};
@@ -11,7 +12,7 @@ use symbolon_rpc::v1;
 
 use crate::base::error::Error;
 use crate::keys::create::generation::is_certified;
-use crate::transport::call::order::check_outcome;
+use crate::transport::call::order::{check_outcome, own_proposal};
 use crate::transport::call::request::Proposed;
 use crate::trust::tests::{genesis, name, verified};
 use crate::trust::{Trust, check_reply, page_end};
@@ -42,7 +43,10 @@ fn an_outcome_must_be_of_the_request() {
     let client = Outcome::ClientChanged { name: name("bob") };
     assert!(check_outcome(client.clone(), None, None).is_ok() && check_outcome(client, Some(key), None).is_err());
     let refusal = Refusal::new(ErrorCode::WrongState, "why");
-    assert_eq!(check_outcome(Outcome::Refused(refusal.clone()), Some(key), None), Err(refusal));
+    assert_eq!(
+        check_outcome(Outcome::Refused(refusal.clone()), Some(key), None),
+        Err(Certainty::Recorded.mark(refusal))
+    );
 }
 
 /// A node that ordered nothing could say it of everything.
@@ -61,8 +65,9 @@ fn what_is_said_of_approvals_is_no_success() {
                 assert_eq!(check(outcome, proposed).unwrap_err().code, ErrorCode::BadCertificate);
             }
         }
-        let waits = check(&waiting, Proposed::Itself(proposal)).unwrap_err();
-        assert_eq!(Error::from(waits).proposal(), Some(proposal));
+        let waits =
+            own_proposal(&check(&waiting, Proposed::Itself(proposal)).unwrap(), Some(Proposed::Itself(proposal)));
+        assert_eq!(Error::from(waits.unwrap()).proposal(), Some(proposal));
         assert_eq!(check(&dropped, Proposed::Itself(proposal)).unwrap_err().code, ErrorCode::BadCertificate);
     }
 }

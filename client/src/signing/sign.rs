@@ -136,9 +136,7 @@ impl Client {
         let messages: Vec<Bytes> = messages.into_iter().map(Bytes::from).collect();
         let view = self.look_up_for(key, Need::Use).await?;
         match self.sign_with(wanted, &view, &messages).await {
-            Err(error)
-                if matches!(error.code(), ErrorCode::NotFound | ErrorCode::WrongState | ErrorCode::PayloadRefused) =>
-            {
+            Err(error) if may_be_another_key(&error) => {
                 self.key_cache().remove(key);
                 let now = Box::pin(self.look_up(key)).await?;
                 // Only another key of the same name (the first one was never made) gives another answer, or one that signs
@@ -311,6 +309,12 @@ fn are_valid(
         !verify_batch(messages.iter().zip(&signatures).map(|(message, signature)| (&key, message, signature)))
             .contains(&false)
     })
+}
+
+/// Whether an error may be due to an outdated or false view of the key.
+fn may_be_another_key(error: &Error) -> bool {
+    use ErrorCode::{InvalidArgument, NotFound, PayloadRefused, Unsupported, WrongState};
+    matches!(error.code(), NotFound | WrongState | PayloadRefused | InvalidArgument | Unsupported)
 }
 
 pub(crate) fn node_id(number: u32) -> Option<NodeId> {

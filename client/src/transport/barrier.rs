@@ -1,10 +1,12 @@
-//! Whether a right that was taken away is gone: what a node reports of it, checked (`docs/spec/fresh.md`).
+//! What a node reports of a change, checked: that a majority has applied it, and whether a withdrawn right is gone
+//! (`docs/spec/fresh.md`).
 
 use symbolon_protocol::certificate::KeyCertificate;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Claim, Enforced, Expected, Report};
 use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::{Followed, majority};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest};
 
@@ -35,20 +37,40 @@ impl Enforcement {
     }
 }
 
-/// A request that takes a right away, as it was signed.
+/// A request that changes state, as it was signed.
 #[derive(Debug, Clone)]
-pub(crate) struct Withdrawal {
+pub(crate) struct SignedChange {
     request: SignedRequest,
     action: Command,
+    /// Whether executing it withdraws a right. For an approval, its proposal decides that.
+    withdraws: bool,
     /// Index of the last change of the membership that was known when it was signed: what comes of it comes later.
     after: Option<u64>,
 }
 
-impl Withdrawal {
-    /// None for a request that takes nothing away.
-    pub(crate) fn of(action: &Command, request: &SignedRequest, trust: &Trust) -> Option<Self> {
-        let after = || trust.followed().links().last().map(|link| link.place.head.index);
-        action.takes_away().then(|| Self { request: request.clone(), action: action.clone(), after: after() })
+/// What a node's report has shown.
+#[derive(Debug, Default)]
+pub(crate) struct Shown {
+    /// Whether a majority of the voters has applied the request with this outcome.
+    pub(crate) is_proved: bool,
+    /// If a barrier was due.
+    pub(crate) enforcement: Option<Enforcement>,
+}
+
+fn rotates(command: &Command) -> bool {
+    matches!(command.as_action(), Some(Action::RotateKey { .. }))
+}
+
+impl SignedChange {
+    pub(crate) fn new(action: &Command, request: &SignedRequest, trust: &Trust) -> Self {
+        let after = trust.followed().links().last().map(|link| link.place.head.index);
+        let withdraws = action.takes_away() && action.proposal().is_none();
+        Self { request: request.clone(), action: action.clone(), withdraws, after }
+    }
+
+    /// Notes the command that this approval may execute. An approver does not wait for a rotation's new version.
+    pub(crate) fn approves(&mut self, proposed: &Command) {
+        self.withdraws = proposed.takes_away() && !rotates(proposed);
     }
 
     /// The request.
@@ -56,9 +78,10 @@ impl Withdrawal {
         &self.request
     }
 
-    /// Whether the answer comes with a report where this became of the request.
-    pub(crate) fn is_due(&self, outcome: &Outcome) -> bool {
-        outcome.needs_barrier(&self.action)
+    /// Whether the reply must report a barrier. No outcome exempts a withdrawal, unless it says that nothing was executed.
+    fn needs_barrier(&self, outcome: &Outcome) -> bool {
+        let is_executed = !matches!(outcome, Outcome::Waiting { .. } | Outcome::Dropped { .. });
+        (self.withdraws && is_executed) || outcome.needs_barrier(&self.action)
     }
 
     /// Checks the report beside an outcome; `key` is the key in the reply, its certificates checked.
@@ -68,13 +91,17 @@ impl Withdrawal {
         (index, report): (u64, &[u8]),
         outcome: &Outcome,
         key: Option<&VerifiedKey>,
-    ) -> Result<Enforcement, Refusal> {
-        let report: Report = read("report of a barrier", report)?;
+    ) -> Result<Shown, Refusal> {
+        let needs_barrier = self.needs_barrier(outcome);
+        if report.is_empty() && !needs_barrier {
+            return Ok(Shown::default());
+        }
+        let report: Report = read("report of a change", report)?;
         // Voters that left since could make up that it was ordered in their time.
         if self.after.is_some_and(|after| report.index <= after) {
-            return Err(bad("answers with a report of a barrier for an entry that was there before the request"));
+            return Err(bad("answers with a report for an entry that was there before the request"));
         }
-        let rotates = matches!(self.action.as_action(), Some(Action::RotateKey { .. }));
+        let rotates = needs_barrier && rotates(&self.action);
         let claim = if rotates {
             Claim::Leaf(activation(outcome, key)?)
         } else {
@@ -88,10 +115,35 @@ impl Withdrawal {
         let expected = Expected { cluster: trust.cluster(), followed: &followed, claim };
         let began = || if rotates { report.check_began(&self.request, outcome, index) } else { Ok(()) };
         let checked = report.check(&expected).and_then(|checked| began().map(|()| checked));
-        let checked = checked.map_err(|what| bad(format!("answers with a report of a barrier {what}")))?;
+        let checked = checked.map_err(|what| bad(format!("answers with a report {what}")))?;
+        let proved = report.place.as_ref().filter(|_| has_majority(&followed, &report));
+        // Those who signed a later membership change count for the barrier, whatever came before that change.
+        let is_link = matches!(outcome, Outcome::MembershipChanged { .. })
+            && followed.links().iter().any(|link| link.place.head.index == report.index);
+        if proved.is_none() && checked.enforced > Enforced::No && !is_link {
+            return Err(unproved());
+        }
+        proved.inspect(|place| trust.note_proved(&claim.leaf(place)));
+        let is_proved = proved.is_some();
         let missing = checked.missing.into_iter().collect();
-        Ok(Enforcement { enforced: checked.enforced, missing, index: checked.index, report })
+        let enforcement = Enforcement { enforced: checked.enforced, missing, index: checked.index, report };
+        Ok(Shown { is_proved, enforcement: needs_barrier.then_some(enforcement) })
     }
+}
+
+/// The failure of an attempt whose report is genuine, but lacks voters.
+pub(crate) fn unproved() -> Refusal {
+    Refusal::new(ErrorCode::NoQuorum, "no majority of the voters has confirmed the change")
+}
+
+/// Whether a verified report has the positions of a majority of the voters: those right before its entry, or later ones.
+fn has_majority(followed: &Followed, report: &Report) -> bool {
+    let before = followed.links().iter().take_while(|link| link.place.head.index < report.index).count();
+    (before as u64..=followed.version()).filter_map(|version| followed.at(version)).any(|membership| {
+        let voters = membership.voters();
+        let confirmed = report.positions.iter().filter(|signed| voters.contains_key(&signed.position.node));
+        confirmed.count() >= majority(voters.len())
+    })
 }
 
 /// The entry from which on the version before does not sign, by the certificate of the new one.
@@ -114,18 +166,17 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use symbolon_protocol::entry::{Entry, LogEntry, Payload};
-    use symbolon_protocol::error::ErrorCode;
     use symbolon_protocol::fresh::{Place, Position, SignedPosition};
     use symbolon_protocol::history::{Head, node_hash};
-    use symbolon_protocol::id::{BootId, Digest, KeyId, KeyVersion, Threshold};
+    use symbolon_protocol::id::{BootId, Digest, KeyId, KeyVersion, RequestId, Threshold};
     use symbolon_protocol::identity::Identity;
     use symbolon_protocol::lifecycle::KeyState;
-    use symbolon_protocol::request::RosterPlan;
+    use symbolon_protocol::request::{Purpose, RequestBody, RosterPlan, VersionSelector};
     use symbolon_protocol::wire::encode;
 
     use super::*;
     use crate::trust::is_incomplete;
-    use crate::trust::tests::{genesis, verified};
+    use crate::trust::tests::{first_link, genesis, verified};
 
     /// Of the first entry in a history, whose second one is a request with its outcome, confirmed by these of the three voters.
     fn report(
@@ -160,11 +211,12 @@ mod tests {
         }
     }
 
-    fn no_request(rotates: bool) -> Withdrawal {
+    fn no_request(rotates: bool) -> SignedChange {
         let plan = RosterPlan { roster: Vec::new(), spares: Vec::new(), threshold: Threshold::new(2, 3).unwrap() };
         let rotate = Action::RotateKey { plan, expires_ms: None };
         let action = if rotates { rotate } else { Action::SuspendKey }.into();
-        Withdrawal { request: SignedRequest { body: Vec::new().into(), signatures: Vec::new() }, action, after: None }
+        let request = SignedRequest { body: Vec::new().into(), signatures: Vec::new() };
+        SignedChange { request, action, withdraws: true, after: None }
     }
 
     #[test]
@@ -179,9 +231,9 @@ mod tests {
         let report = |head: &Head, enforced, nodes: &[u16]| report(&trust, head, asked, enforced, nodes);
 
         let good = report(&head, Enforced::Byzantine, &[1, 2, 3]);
-        let enforcement = check(&good, Some(&key)).unwrap();
+        let enforcement = check(&good, Some(&key)).unwrap().enforcement.unwrap();
         assert_eq!((enforcement.enforced, enforcement.is_open()), (Enforced::Byzantine, false));
-        let crash = check(&report(&head, Enforced::Crash, &[1, 3]), Some(&key)).unwrap();
+        let crash = check(&report(&head, Enforced::Crash, &[1, 3]), Some(&key)).unwrap().enforcement.unwrap();
         assert_eq!(crash.missing, [NodeId::new(2).unwrap()]);
         let elsewhere = Head { root: Digest::from_bytes([9; 32]), ..head };
         for (what, lie) in [
@@ -195,13 +247,71 @@ mod tests {
             assert_eq!(check(&lie, Some(&key)).unwrap_err().code, ErrorCode::BadCertificate, "{what}");
         }
         assert!(check(&good, None).is_err());
-        let later = Withdrawal { after: Some(head.index), ..no_request(true) };
+        let later = SignedChange { after: Some(head.index), ..no_request(true) };
         let refusal = later.check(&trust, (1, &encode(&good)), &outcome, Some(&key)).unwrap_err();
         assert!(refusal.message.contains("before the request"), "{}", refusal.message);
         let mut view = key.view.clone();
         view.versions.iter_mut().for_each(|version| version.certificate = None);
         let uncertified = trust.check_key(view, 1, 1).unwrap();
         assert!(is_incomplete(&check(&good, Some(&uncertified)).unwrap_err()), "votes may still come");
+    }
+
+    #[test]
+    fn no_outcome_exempts_a_withdrawal_from_its_report() {
+        let trust = Trust::new(genesis(), None);
+        let proposal = Digest::from_bytes([1; 32]);
+        let mut approval = SignedChange::new(&Action::Approve { proposal }.into(), &no_request(false).request, &trust);
+        let check = |change: &SignedChange, outcome| change.check(&trust, (1, b""), &outcome, None).is_ok();
+        assert!(check(&approval, Outcome::Noted), "a node of release 0.4.0 proves no other change");
+        approval.approves(&Action::SuspendKey.into());
+        for change in [no_request(false), approval] {
+            assert!(!check(&change, Outcome::Noted));
+            assert!(!check(&change, Outcome::Scheduled { key: KeyId::from_bytes([1; 32]), number: 1 }));
+            assert!(check(&change, Outcome::Waiting { proposal }));
+        }
+    }
+
+    #[test]
+    fn a_change_is_proved_by_a_majority_and_named_in_later_reads() {
+        let trust = Trust::new(genesis(), None);
+        let first = Head { index: 1, root: Digest::from_bytes([9; 32]), membership: 0, state: None };
+        let change = SignedChange::new(&Action::ResumeKey.into(), &no_request(false).request, &trust);
+        let is_proved = |nodes: &[u16]| {
+            let report = report(&trust, &first, (&change.request, &Outcome::Noted), Enforced::No, nodes);
+            let report = Report { place: report.began.clone(), ..report };
+            change.check(&trust, (1, &encode(&report)), &Outcome::Noted, None).unwrap().is_proved
+        };
+        assert!(!is_proved(&[]) && !is_proved(&[2]));
+        assert_eq!(trust.newest_proved(), None);
+        assert!(is_proved(&[2, 3]));
+        assert_eq!(trust.newest_proved().map(|(index, _)| index), Some(1));
+    }
+
+    #[test]
+    fn the_signers_of_a_membership_change_confirm_no_other_request() {
+        let trust = Trust::new(genesis(), None);
+        let withdrawal = no_request(false);
+        let [peer_address, client_address] = ["node1:1", "node1:2"].map(str::to_owned);
+        let moved = Action::MoveMember { id: NodeId::new(1).unwrap(), peer_address, client_address };
+        let administrator = Identity::from_seed(&[99; 32]);
+        let body = RequestBody {
+            cluster: trust.cluster(),
+            client: administrator.public(),
+            request_id: RequestId::from_bytes([1; 16]),
+            not_before_ms: 0,
+            expires_ms: 1,
+            action: moved,
+            key: None,
+            version: VersionSelector::All,
+            purpose: Purpose::Sign,
+            payload_type: "raw".to_owned(),
+            context: BTreeMap::new(),
+            messages: Vec::new(),
+        };
+        trust.follow(vec![first_link(SignedRequest::sign(&body, &administrator))]).unwrap();
+        let forged = encode(&Report { enforced: Enforced::Byzantine, ..Report::unenforced(0) });
+        let outcome = Outcome::KeyChanged { key: KeyId::from_bytes([1; 32]), versions: Vec::new() };
+        assert_eq!(withdrawal.check(&trust, (0, &forged), &outcome, None).unwrap_err(), unproved());
     }
 
     #[test]

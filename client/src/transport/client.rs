@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
@@ -30,6 +30,27 @@ use crate::trust::key_cache::KeyCache;
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
 
+/// The detail that marks the report of an answer which no majority has confirmed.
+#[doc(hidden)]
+pub const UNCONFIRMED: &str = "unconfirmed";
+/// The shortest time between two such reports.
+const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
+
+/// What a client does when it cannot connect to a majority of the voters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fallback {
+    /// It takes the answer of those that it reaches, and reports that.
+    Reported,
+    Forbidden,
+}
+
+/// Who answers the lists that change often.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lists {
+    OneNode,
+    Majority,
+}
+
 fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
     members.values().map(|member| member.client_address.clone()).collect()
 }
@@ -41,7 +62,11 @@ struct Network {
     links: Mutex<Arc<Vec<Arc<Link>>>>,
     /// How many endpoints were given.
     given: usize,
+    /// Links to voters that are not among the endpoints, by address.
+    spare_links: Mutex<BTreeMap<String, Arc<Link>>>,
     report: Option<Report>,
+    /// When an unconfirmed answer was last reported.
+    fallback_reported: Mutex<Option<Instant>>,
     /// Limits concurrent requests that use shares.
     signing: Admission,
 }
@@ -75,7 +100,7 @@ impl Shared {
 /// them. The later groups administer the cluster.
 ///
 /// - **Setting up:** [Connecting](#connecting) · [Handles with other settings](#handles-with-other-settings) ·
-///   [What a client knows](#what-a-client-knows) · [Known members](#known-members)
+///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) · [Known members](#known-members)
 /// - **Signing:** [Signing](#signing) · [Signing many messages](#signing-many-messages) ·
 ///   [Signing with approvals](#signing-with-approvals)
 /// - **Protecting data:** [Encrypting and decrypting](#encrypting-and-decrypting) · [Data keys](#data-keys) ·
@@ -120,8 +145,8 @@ pub struct Client {
     proposes: bool,
     /// The version with which it signs.
     signing_version: VersionSelector,
-    /// Whether its queries need the same answer from a majority of the voters.
-    asks_majority: bool,
+    fallback: Fallback,
+    lists: Lists,
 }
 
 impl fmt::Debug for Client {
@@ -153,7 +178,9 @@ impl Client {
         let links = endpoints.into_iter().map(|address| Link::new(address, &trust).map(Arc::new));
         let links = Mutex::new(Arc::new(links.collect::<Result<Vec<_>, Error>>()?));
         let Config { identity, second_factor, report, .. } = config;
-        let shared = Shared::new(Arc::new(Network { trust, links, given, report, signing }), identity, second_factor);
+        let (spare_links, fallback_reported) = Default::default();
+        let network = Network { trust, links, given, spare_links, report, fallback_reported, signing };
+        let shared = Shared::new(Arc::new(network), identity, second_factor);
         let preferred = Arc::new(AtomicUsize::new(first));
         let client = Self {
             shared,
@@ -162,7 +189,8 @@ impl Client {
             context: Arc::new(config.context),
             proposes: true,
             signing_version: VersionSelector::Active,
-            asks_majority: false,
+            fallback: Fallback::Reported,
+            lists: Lists::OneNode,
         };
         client.update_links();
         Ok(client)
@@ -175,6 +203,7 @@ impl Client {
             return;
         }
         let mut current = default_endpoints(&membership.members);
+        lock(&self.shared.network.spare_links).clear();
         let mut links = lock(&self.shared.network.links);
         let is_kept = |(at, link): &(usize, &Arc<Link>)| {
             *at < self.shared.network.given || current.iter().any(|address| address == link.address())
@@ -218,15 +247,46 @@ impl Client {
         Self { proposes: false, ..self.twin() }
     }
 
-    /// A handle on the same connections that takes mounts, catalog entries and credential leases only from a majority of
-    /// the voters. Those reads fail with `no_quorum` while none agrees.
+    /// A handle on the same connections that never takes the word of fewer than a majority of the voters for an answer or a
+    /// refusal. Otherwise a client that cannot connect to a majority falls back to the nodes that it reaches, and tells
+    /// [`Config::report`]. Whoever controls the network can force that.
     #[must_use]
-    pub fn by_majority(&self) -> Self {
-        Self { asks_majority: true, ..self.twin() }
+    pub fn without_fallback(&self) -> Self {
+        Self { fallback: Fallback::Forbidden, ..self.twin() }
     }
 
-    pub(crate) const fn asks_majority(&self) -> bool {
-        self.asks_majority
+    /// A handle on the same connections whose lists of keys, secrets, catalog entries, sessions and leases are confirmed by a
+    /// majority of the voters, as other reads are. Use it where an omission would do harm. A page that changes all the time can
+    /// fail with `no_quorum`.
+    #[must_use]
+    pub fn with_confirmed_lists(&self) -> Self {
+        Self { lists: Lists::Majority, ..self.twin() }
+    }
+
+    /// Both [`Client::with_confirmed_lists`] and [`Client::without_fallback`].
+    #[must_use]
+    pub fn by_majority(&self) -> Self {
+        Self { fallback: Fallback::Forbidden, lists: Lists::Majority, ..self.twin() }
+    }
+
+    pub(crate) fn confirms_lists(&self) -> bool {
+        self.lists == Lists::Majority
+    }
+
+    /// Whether this handle takes the word of these nodes, the only ones that it can connect to. If so, it reports that.
+    pub(crate) fn falls_back_to<'a>(&self, labels: impl Iterator<Item = &'a str>) -> bool {
+        if self.fallback == Fallback::Forbidden {
+            return false;
+        }
+        let mut reported = lock(&self.shared.network.fallback_reported);
+        if reported.is_none_or(|at| at.elapsed() >= FALLBACK_REPORTS) {
+            *reported = Some(Instant::now());
+            drop(reported);
+            let labels = Vec::from_iter(labels.map(str::to_owned));
+            let message = format!("no majority of the voters can be reached: taking the word of {}", labels.join(", "));
+            self.report(&Refusal::new(ErrorCode::NoQuorum, message).with(UNCONFIRMED, Detail::List(labels)));
+        }
+        true
     }
 
     /// A handle on the same connections that signs with this version of a key, and no other. An earlier version signs
@@ -286,7 +346,8 @@ impl Client {
             context: Arc::clone(&self.context),
             proposes: self.proposes,
             signing_version: self.signing_version,
-            asks_majority: self.asks_majority,
+            fallback: self.fallback,
+            lists: self.lists,
         }
     }
 }
@@ -340,6 +401,14 @@ impl Client {
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
         Arc::clone(&lock(&self.shared.network.links))
     }
+    /// A link to a voter's own address; `None` if that is no endpoint.
+    pub(crate) fn spare_link(&self, address: &str) -> Option<Arc<Link>> {
+        let mut spare = lock(&self.shared.network.spare_links);
+        if !spare.contains_key(address) {
+            spare.insert(address.to_owned(), Arc::new(Link::new(address.to_owned(), self.trust()).ok()?));
+        }
+        spare.get(address).cloned()
+    }
     pub(crate) fn report(&self, refusal: &Refusal) {
         if let Some(report) = &self.shared.network.report {
             report(refusal);
@@ -355,11 +424,11 @@ impl Client {
     pub(crate) fn prefer(&self, node: usize) {
         self.preferred.store(node, Ordering::Relaxed);
     }
-    /// The name of the node that answered well last.
-    pub(crate) fn answered_by(&self) -> String {
+    /// Prefers the next endpoint that has not failed or dissented in its last poll.
+    pub(crate) fn avoid_sidelined(&self) {
         let links = self.links();
-        let preferred = self.preferred.load(Ordering::Relaxed);
-        links.get(preferred).map(|link| link.name(self.trust())).unwrap_or_default()
+        let is_sound = |index: &usize| links.get(*index).is_some_and(|link| !link.is_sidelined());
+        self.link_order().into_iter().find(is_sound).into_iter().for_each(|index| self.prefer(index));
     }
 
     /// Admits a request that uses shares, or sheds it.
@@ -435,7 +504,7 @@ mod tests {
         order.sort_unstable();
         assert_eq!(order, [0, 1, 2]);
         let first = client.links().first().cloned().unwrap();
-        assert_eq!(first.label(client.trust()), "node1 (127.0.0.1:7201)");
+        assert_eq!(first.label(client.trust()), "node1 (127.0.0.1:1)");
     }
 
     #[tokio::test]
@@ -444,7 +513,7 @@ mod tests {
         let client = client(&[&silent.local_addr().unwrap().to_string()]).await.unwrap();
         let client = client.with_deadline(crate::transport::link::load::SLOW);
         let node = "node1".parse().unwrap();
-        assert_eq!(client.link_to(&node).await.unwrap().address(), "127.0.0.1:7201");
+        assert_eq!(client.link_to(&node).await.unwrap().address(), "127.0.0.1:1");
         assert!(futures::FutureExt::now_or_never(client.link_to(&node)).is_some());
         let (_, member) = client.find_member(&node).await.unwrap();
         assert_eq!(client.no_endpoint(&member).code(), ErrorCode::Unreachable);

@@ -4,7 +4,7 @@
 //! - `link`: the connection to one node.
 //! - `call`: one signed request, sent to node after node until a reply verifies.
 //! - `batching`: concurrent calls that share a request. `admission`: load shedding.
-//! - `barrier`: whether a withdrawn right is gone.
+//! - `barrier`: the proof of a change, and whether a withdrawn right is gone.
 
 pub(crate) mod admission;
 pub mod barrier;

@@ -43,7 +43,7 @@ pub(crate) fn not_ed25519(name: &Name, suite: KeySuite, instead: &str) -> Refusa
     )
 }
 
-/// A key as a node showed it, with the versions whose certificate was checked. States, tags and dates are the node's word.
+/// A key with the versions whose certificate was checked. States, tags and dates are a majority's word, or in a list one node's.
 ///
 /// [`VerifiedKey::certified`], `public_key`, `current` and `active` know only Ed25519 keys. Their `any_` forms, and
 /// [`VerifiedKey::verifying_key`], work for every suite.

@@ -30,7 +30,7 @@ const CAPACITY: usize = 16_384;
 /// What a key is looked up for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Its versions or their states. Not every change of those is an event.
+    /// Its versions or their states, which a majority must confirm. Not every change of those is an event.
     View,
     /// A request to the holders: its id, current version and payload rule.
     Use,
@@ -62,6 +62,8 @@ pub(crate) struct Changes {
 
 struct Entry {
     key: Arc<VerifiedKey>,
+    /// What it was looked up for. One for a view serves a use too.
+    serves: Need,
     asked: Instant,
     /// Whether every event since its lookup has been read, or lies after the cursor.
     is_followed: bool,
@@ -103,7 +105,8 @@ impl KeyCache {
         let keys = lock(&self.keys);
         let is_confirmed = need == Need::Use && keys.feed.as_ref().is_some_and(|feed| now - feed.confirmed < TTL);
         let ttl = |entry: &Entry| if entry.is_followed && is_confirmed { LOOKUP_INTERVAL } else { TTL };
-        let entry = keys.by_name.get(name).filter(|entry| now - entry.asked < ttl(entry));
+        let entry = keys.by_name.get(name).filter(|entry| need == Need::Use || entry.serves == Need::View);
+        let entry = entry.filter(|entry| now - entry.asked < ttl(entry));
         let cursor = keys.feed.as_ref().map(|feed| feed.cursor);
         entry.map(|entry| Arc::clone(&entry.key)).ok_or(Miss { at: now, cursor })
     }
@@ -113,7 +116,13 @@ impl KeyCache {
         lock(&self.keys).by_name.get(name).map(|entry| entry.key.suite())
     }
 
-    pub(crate) fn insert(&self, name: &Name, key: &Arc<VerifiedKey>, miss: Miss, attributes: &Attributes) {
+    pub(crate) fn insert(
+        &self,
+        name: &Name,
+        (key, serves): (&Arc<VerifiedKey>, Need),
+        miss: Miss,
+        attributes: &Attributes,
+    ) {
         let mut keys = lock(&self.keys);
         if keys.by_name.len() >= CAPACITY {
             keys.by_name.extract_if(|_, _| true).next();
@@ -125,7 +134,7 @@ impl KeyCache {
         // A staged version shows as pending, and its promotion is no event.
         let is_settled = key.view.versions.iter().all(|version| version.state != KeyState::Pending);
         let is_followed = is_settled && keys.feed.as_ref().is_some_and(covers);
-        keys.by_name.insert(name.clone(), Entry { key: Arc::clone(key), asked: miss.at, is_followed });
+        keys.by_name.insert(name.clone(), Entry { key: Arc::clone(key), serves, asked: miss.at, is_followed });
         if keys.feed.is_none() && keys.by_name.len() > FEW_KEYS {
             let attributes = attributes.clone();
             let cursor = Cursor { place: Place::of_entry(key.index), began: miss.at };

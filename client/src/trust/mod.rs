@@ -17,7 +17,7 @@ mod replies;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use symbolon_files::input::read_lines;
@@ -25,6 +25,7 @@ use symbolon_files::output::Output;
 use symbolon_protocol::certificate::{CertificateCore, CertificateError, KeyCertificate};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::genesis::Genesis;
+use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::backup::staged_refusal;
@@ -49,6 +50,10 @@ const PUBLIC_KEYS: usize = 65_536;
 const LINKS_FILE: &str = "links";
 /// Where the highest version of the membership is kept.
 const VERSION_FILE: &str = "membership";
+/// Exists once a majority has confirmed [`PROVES_CHANGES`].
+const PROOFS_FILE: &str = "proofs";
+/// From this state version on, every node proves the changes that it reports.
+pub(crate) const PROVES_CHANGES: u32 = 5;
 
 /// Why a certificate was not taken.
 enum Flaw {
@@ -72,6 +77,10 @@ pub struct Trust {
     proven: Mutex<HashSet<Digest>>,
     /// What was proved of each key.
     public_keys: Mutex<HashMap<KeyId, ProvenKey>>,
+    /// Whether a change is believed only with its proof.
+    demands_proofs: AtomicBool,
+    /// The newest entry that was proved to this process: its index, and the hash of its leaf.
+    newest_proved: Mutex<Option<(u64, Digest)>>,
 }
 
 #[derive(Debug, Default)]
@@ -100,7 +109,9 @@ impl Trust {
         let membership = AtomicU64::new(seen);
         let proven = Mutex::default();
         let public_keys = Mutex::default();
-        Self { cluster, genesis, followed, membership, memory, proven, public_keys }
+        let demands_proofs = AtomicBool::new(read(PROOFS_FILE).is_some());
+        let newest_proved = Mutex::default();
+        Self { cluster, genesis, followed, membership, memory, proven, public_keys, demands_proofs, newest_proved }
     }
 
     /// The cluster.
@@ -142,6 +153,29 @@ impl Trust {
     pub(crate) fn behind(&self) -> Option<u64> {
         let seen = self.membership.load(Ordering::Relaxed);
         (seen > lock(&self.followed).version()).then_some(seen)
+    }
+
+    pub(crate) fn demands_proofs(&self) -> bool {
+        self.demands_proofs.load(Ordering::Relaxed)
+    }
+
+    /// Remembers for good that a majority has confirmed [`PROVES_CHANGES`].
+    pub(crate) fn demand_proofs(&self) {
+        if !self.demands_proofs() && !self.demands_proofs.swap(true, Ordering::Relaxed) {
+            self.write(PROOFS_FILE, "required\n");
+        }
+    }
+
+    pub(crate) fn newest_proved(&self) -> Option<(u64, Digest)> {
+        *lock(&self.newest_proved)
+    }
+
+    /// Notes an entry that a majority has applied.
+    pub(crate) fn note_proved(&self, leaf: &Leaf) {
+        let mut newest = lock(&self.newest_proved);
+        if newest.is_none_or(|(index, _)| index < leaf.index) {
+            *newest = Some((leaf.index, leaf.hash()));
+        }
     }
 
     /// Follows links that a node showed; those that are known already are passed over. Gives how many were new.

@@ -108,11 +108,10 @@ impl<P: Platform> Components<P> {
     }
 
     async fn on_event(&self, event: Event) -> Result<(), StoreFault> {
-        let Consensus { replica, reconfiguration, lease, barriers, snapshots, .. } = &self.consensus;
+        let Consensus { replica, reconfiguration, lease, snapshots, .. } = &self.consensus;
         match event {
-            Event::Applied { index, outcome, placed, recorded, .. } => {
-                // These come first: whoever waits for the index looks for them.
-                placed.into_iter().for_each(|placed| barriers.on_applied(placed));
+            Event::Applied { index, outcome, recorded, .. } => {
+                // This comes first: whoever waits for the index looks for it.
                 if let (Outcome::Refused(refusal), Some(request)) = (&outcome, recorded) {
                     self.api.orders.on_refused(request, refusal);
                 }

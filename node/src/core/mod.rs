@@ -66,6 +66,7 @@ use symbolon_protocol::state::view::{DoctorView, ExplainView, KeyView, MembersVi
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::Bytes;
 
+pub use self::api::admission::{Freshness, Read};
 use self::api::reads::{OperationPage, Page};
 use self::components::Components;
 use self::consensus::barrier::Ordered;
@@ -305,8 +306,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// The applied index and a key. Waits up to `timeout` for a running DKG or resharing.
-    pub async fn show_key(&self, request: &SignedRequest, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
-        self.0.api.reads.show_key(request, timeout).await
+    pub async fn show_key(&self, read: impl Into<Read<'_>>, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
+        self.0.api.reads.show_key(read.into(), timeout).await
     }
 
     /// A page of keys.
@@ -315,13 +316,17 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// A page of keys, optionally only those that the client may sign with.
-    pub(crate) async fn key_page(&self, request: &SignedRequest, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
-        self.0.api.reads.key_page(request, signing_only).await
+    pub(crate) async fn key_page(
+        &self,
+        read: impl Into<Read<'_>>,
+        signing_only: bool,
+    ) -> Result<Page<KeyView>, Refusal> {
+        self.0.api.reads.key_page(read.into(), signing_only).await
     }
 
     /// A page of clients.
-    pub async fn list_clients(&self, request: &SignedRequest) -> Result<Page<ClientRecord>, Refusal> {
-        self.0.api.reads.list_clients(request).await
+    pub async fn list_clients(&self, read: impl Into<Read<'_>>) -> Result<Page<ClientRecord>, Refusal> {
+        self.0.api.reads.list_clients(read.into()).await
     }
 
     /// The members, and the complete links after a membership version.
@@ -330,8 +335,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// A page of running share operations.
-    pub async fn list_operations(&self, request: &SignedRequest) -> Result<OperationPage, Refusal> {
-        self.0.api.reads.list_operations(request).await
+    pub async fn list_operations(&self, read: impl Into<Read<'_>>) -> Result<OperationPage, Refusal> {
+        self.0.api.reads.list_operations(read.into()).await
     }
 
     /// The applied index, and the encoded answer to a query about policies, groups, classes, approvals or ceremonies.
@@ -342,10 +347,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// The same, with the proposals that a client of this state version can decode.
     pub(crate) async fn policies_answer(
         &self,
-        request: &SignedRequest,
+        read: impl Into<Read<'_>>,
         known_version: u32,
     ) -> Result<(u64, Vec<u8>), Refusal> {
-        self.0.api.reads.read_policies(request, known_version).await
+        self.0.api.reads.read_policies(read.into(), known_version).await
     }
 
     /// The encoded answer to a command that this node answers itself and that has no method of its own.
@@ -356,10 +361,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     /// Like [`Core::query`], and also returns the index to which this node caught up, if it could.
     pub async fn indexed_query(
         &self,
-        request: &SignedRequest,
+        read: impl Into<Read<'_>>,
         attachment: &[u8],
     ) -> Result<(Option<u64>, Vec<u8>), Refusal> {
-        self.0.api.reads.query(request, attachment).await
+        self.0.api.reads.query(read.into(), attachment).await
     }
 
     /// This node's usage records for a request. Auditors see every client's, others their own.

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq as _;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::KeyId;
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Digest, KeyId, NodeId};
 use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::Protocol;
 use symbolon_protocol::internal::envelope::needs_envelope;
@@ -39,7 +38,7 @@ use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::core::types::{NodeTypes, Surroundings, Transport};
-use crate::core::{Core, Evaluated, Signatures};
+use crate::core::{Core, Evaluated, Freshness, Read, Signatures};
 use crate::metrics::Entered;
 use crate::store::Store;
 
@@ -254,6 +253,16 @@ fn take_request(call: Call) -> Result<SignedRequest, Status> {
     Ok(request)
 }
 
+fn freshness_of(call: &Call) -> Result<Freshness, Status> {
+    let Some(current) = &call.current else { return Ok(Freshness::Any) };
+    let proved = match current.proved_leaf.as_ref().try_into() {
+        Ok(leaf) => Some((current.proved_index, Digest::from_bytes(leaf))),
+        Err(_) if current.proved_leaf.is_empty() => None,
+        Err(_) => return Err(to_status(&Refusal::new(ErrorCode::InvalidArgument, "the hash of a leaf has 32 bytes"))),
+    };
+    Ok(Freshness::Current { proved })
+}
+
 fn bytes_of(value: &impl Wire) -> prost::bytes::Bytes {
     encode(value).into()
 }
@@ -353,8 +362,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let patience = if has_room { request.get_ref().patience_ms.min(limits::KEY_PATIENCE_MS) } else { 0 };
         let patience = Duration::from_millis(patience.into());
         let suites = known_suites(request.get_ref());
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
-        let (index, key) = self.note(&place, "show key", &request, self.core.show_key(&request, patience).await)?;
+        let read = Read { request: &request, freshness };
+        let (index, key) = self.note(&place, "show key", &request, self.core.show_key(read, patience).await)?;
         Ok(Response::new(KeyReply { index, key: key_bytes(key, suites), time_ms: self.core.clock_ms() }))
     }
 
@@ -362,8 +373,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         let signing_only = request.get_ref().signing_only;
         let suites = known_suites(request.get_ref());
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
-        let page = self.core.key_page(&request, signing_only).await;
+        let read = Read { request: &request, freshness };
+        let page = self.core.key_page(read, signing_only).await;
         let (index, keys, next) = self.note(&place, "list keys", &request, page)?;
         Ok(Response::new(ListKeysReply {
             index,
@@ -375,9 +388,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
 
     async fn list_clients(&self, request: Request<Call>) -> Result<Response<ListClientsReply>, Status> {
         let place = self.enter()?;
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
-        let (index, clients, next) =
-            self.note(&place, "list clients", &request, self.core.list_clients(&request).await)?;
+        let read = Read { request: &request, freshness };
+        let (index, clients, next) = self.note(&place, "list clients", &request, self.core.list_clients(read).await)?;
         let clients = clients.iter().map(bytes_of).collect();
         Ok(Response::new(ListClientsReply { index, clients, next: next.unwrap_or_default() }))
     }
@@ -385,17 +399,21 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     async fn query(&self, request: Request<QueryCall>) -> Result<Response<QueryReply>, Status> {
         let place = self.enter()?;
         let attachment = request.get_ref().attachment.clone();
-        let (request, _share) = self.take(request.map(|query| query.call.unwrap_or_default()))?;
-        let (index, answer) =
-            self.note(&place, "query", &request, self.core.indexed_query(&request, &attachment).await)?;
+        let request = request.map(|query| query.call.unwrap_or_default());
+        let freshness = freshness_of(request.get_ref())?;
+        let (request, _share) = self.take(request)?;
+        let read = Read { request: &request, freshness };
+        let (index, answer) = self.note(&place, "query", &request, self.core.indexed_query(read, &attachment).await)?;
         Ok(Response::new(QueryReply { answer: answer.into(), index }))
     }
 
     async fn list_operations(&self, request: Request<Call>) -> Result<Response<ListOperationsReply>, Status> {
         let place = self.enter()?;
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
+        let read = Read { request: &request, freshness };
         let (index, operations, next) =
-            self.note(&place, "list operations", &request, self.core.list_operations(&request).await)?;
+            self.note(&place, "list operations", &request, self.core.list_operations(read).await)?;
         let operations = operations.iter().map(bytes_of).collect();
         Ok(Response::new(ListOperationsReply { index, operations, next: next.into() }))
     }
@@ -435,9 +453,11 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let place = self.enter()?;
         let call = request.get_ref();
         let known_version = if call.all_commands { call.state_version.max(2) } else { 1 };
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
+        let read = Read { request: &request, freshness };
         let (index, answer) =
-            self.note(&place, "read policies", &request, self.core.policies_answer(&request, known_version).await)?;
+            self.note(&place, "read policies", &request, self.core.policies_answer(read, known_version).await)?;
         Ok(Response::new(PoliciesReply { index, answer: answer.into() }))
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {

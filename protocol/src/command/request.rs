@@ -12,6 +12,7 @@ mod class;
 mod client;
 mod command;
 pub(crate) mod config;
+pub(crate) mod confirmation;
 mod data_grant;
 pub(crate) mod delegation;
 mod deletion;

@@ -94,6 +94,8 @@ struct Wires {
     way_us: (u64, u64),
     /// Who is evil, and how.
     deceits: BTreeMap<NodeId, Arc<dyn Deceit>>,
+    /// Who has ever been evil.
+    culprits: BTreeSet<NodeId>,
 }
 
 /// The network; clones are handles to the same one.
@@ -175,7 +177,17 @@ impl SimNetwork {
 
     /// A node is evil from now on, in this way.
     pub(crate) fn deceive(&self, me: NodeId, deceit: Arc<dyn Deceit>) {
+        self.corrupt(me);
         lock(&self.wires).deceits.insert(me, deceit);
+    }
+
+    /// A node's identity is in evil hands, so that it may be blamed.
+    pub(crate) fn corrupt(&self, me: NodeId) {
+        lock(&self.wires).culprits.insert(me);
+    }
+
+    pub(crate) fn is_honest(&self, me: NodeId) -> bool {
+        !lock(&self.wires).culprits.contains(&me)
     }
 
     /// A node says what its program says.

@@ -4,7 +4,6 @@ The control plane and the test share one network namespace, which routes between
 Machine N has the address 10.1.N.2 and the pods 10.2.N.0/24.
 """
 
-import ctypes
 import json
 import os
 import sys
@@ -15,6 +14,7 @@ from chart import Kubernetes
 from control_plane import ApiServer, Etcd
 from docker_pods import PREFIX, docker
 from harness import Process, eventually, run
+from namespaces import inside, ip, network_namespace
 
 # scripts/interop.sh --install-long puts these beside the virtual environment.
 POD_NETWORK = Path(sys.prefix).parent / "pod_network"
@@ -23,7 +23,6 @@ PROGRAMS = ("containerd", "ctr", "runc", "ip", "iptables", "nsenter", "unshare",
 HUB, PODS, SERVICES = "10.1.0.1", "10.2.0.0/16", "10.0.0.0/24"
 MACHINES = (1, 2, 3)
 PAUSE = f"{PREFIX}:pause"
-CLONE_NEWNET = 0x40000000
 
 CONTAINERD = """\
 version = 2
@@ -90,37 +89,6 @@ def cgroups(name):
                 if (child / setting).exists():
                     (child / setting).write_text((child.parent / setting).read_text())
         yield children
-
-
-@contextmanager
-def network_namespace(name):
-    run("ip", "netns", "add", name)
-    try:
-        run("ip", "-netns", name, "link", "set", "lo", "up")
-        run("ip", "netns", "exec", name, "tee", "/proc/sys/net/ipv4/ip_forward", input="1")
-        yield name
-    finally:
-        run("ip", "netns", "delete", name)
-
-
-@contextmanager
-def inside(namespace):
-    """Moves this thread into a network namespace, and with it the threads and processes that it starts."""
-
-    def enter(file):
-        if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), f"cannot enter {file.name}")
-
-    with open("/proc/thread-self/ns/net") as before, open(f"/run/netns/{namespace}") as after:
-        enter(after)
-        try:
-            yield
-        finally:
-            enter(before)
-
-
-def ip(namespace, *commands):
-    run("ip", "-netns", namespace, "-batch", "-", input="\n".join(commands) + "\n")
 
 
 def write_kubeconfig(file, server):

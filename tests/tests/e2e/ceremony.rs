@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::PublicKey;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cli, Cluster, binary, public_key, run, signature_of};
 
 /// Nobody named a class, so it is a master key.

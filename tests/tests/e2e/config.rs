@@ -3,7 +3,7 @@
 use std::fs;
 
 use symbolon_protocol::id::Name;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until, workspace};
 
 const APPLY: &str = "symbolon config apply cluster.toml";

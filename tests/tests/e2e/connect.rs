@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use serde_json::{Value, json};
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 use tonic::Status;
 

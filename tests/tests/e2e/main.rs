@@ -36,6 +36,7 @@ mod membership;
 mod mistakes;
 mod monitor;
 mod network;
+mod one_node;
 mod operator;
 mod outcomes;
 mod outputs;

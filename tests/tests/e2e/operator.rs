@@ -410,7 +410,7 @@ fn what_is_worked_on(cluster: &mut Cluster, address: &str) {
     cluster.kill(2);
     let cli = cluster.cli_at(1);
     scope(|scope| {
-        let waiting = scope.spawn(|| cli.call(&["key", "suspend", "a", "--timeout", "10"]));
+        let waiting = scope.spawn(|| cli.call(&["client", "remove", "nobody", "--timeout", "10"]));
         wait_until("the request to be seen", PATIENCE, || value(&scrape(address), OPEN) == 1.0);
         assert_eq!(waiting.join().unwrap().code, 4);
     });

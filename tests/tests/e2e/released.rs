@@ -2,7 +2,7 @@
 //!
 //! `tests/fixtures/README.md` describes the fixtures.
 
-mod log;
+pub(crate) mod log;
 #[path = "../../fixtures/released/program.rs"]
 mod program;
 #[path = "../../fixtures/released/program-0.2.0.rs"]

@@ -136,7 +136,10 @@ fn a_node_that_cannot_catch_up_names_no_index() {
 #[tokio::test]
 async fn a_client_with_many_keys_looks_up_only_those_that_change() {
     let (cluster, client, metrics) = start().await;
-    let admin = connect(&cluster, 2).await;
+    // A majority without node 1, whose lookups are counted.
+    let config = Config::new(cluster.genesis().clone(), cluster.administrator());
+    let endpoints = vec![cluster.endpoint(2), cluster.endpoint(3)];
+    let admin = Client::connect(Config { endpoints, deadline: PATIENCE, ..config }).await.unwrap();
     let names = (0..103).map(|number| Name::new(&format!("key{number}")).unwrap());
     let names: Vec<_> = names.collect();
     let plan = admin.plan(&names[0], &PlanOptions::default()).await.unwrap();

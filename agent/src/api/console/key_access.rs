@@ -3,6 +3,7 @@
 use symbolon_client::{Client, VerifiedKey, now_ms};
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::{ClientUses, UsageSummary, UseCounts};
 use symbolon_protocol::state::KeyUser;
@@ -54,8 +55,9 @@ pub(super) async fn usage(client: &Client, key: &VerifiedKey, has_counts: bool) 
         return recent_usage(client, key).await;
     }
     let threshold = key.view.latest().map_or(1, |version| version.threshold.get()) as u64;
-    // A threshold of holders counts each granted request, and a client has a second node confirm a refusal.
-    let requests = |counts: &UseCounts| (counts.granted.div_ceil(threshold), counts.refused.div_ceil(2));
+    // A threshold of holders counts each granted request, and a client has a majority of the voters confirm a refusal.
+    let majority = majority(client.members().voters().len()) as u64;
+    let requests = |counts: &UseCounts| (counts.granted.div_ceil(threshold), counts.refused.div_ceil(majority));
     Section::of("Usage", client.usage_summary(key.view.id).await, |heading, (summary, unread)| {
         let cell = |counts| match requests(counts) {
             (granted, 0) => text(granted),

@@ -6,11 +6,10 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::audit::question::{PlaceAnswer, Question};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name, NodeId};
 use symbolon_protocol::request::{UsageCommand, UsageRecords};
 use symbolon_protocol::usage::UsageRecord;
-use symbolon_rpc::v1;
 
 pub use self::file::UsageArchive;
 use self::file::{ArchiveWriter, failed};
@@ -110,9 +109,8 @@ impl Client {
     async fn usage_records(&self, link: &Link, from: u64, wanted: u64) -> Result<UsageRecords, Error> {
         let limit = u32::try_from(wanted).unwrap_or(u32::MAX).min(UsageCommand::MAX_RECORDS);
         let prepared = self.prepare(UsageCommand::Read { from, limit })?;
-        let call = Query(v1::QueryCall { call: Some(prepared.call), ..v1::QueryCall::default() });
-        let reply: Result<v1::QueryReply, Refusal> = self.attempt(link, &call, self.deadline()).await;
-        let page = reply.and_then(|reply| read("page of usage records", &reply.answer));
+        let reply = self.ask_at(link, Query::of, &prepared, self.deadline()).await;
+        let page = reply.and_then(|reply| read("page of usage records", &reply.for_check().answer));
         page.map_err(|refusal| Error::from(refusal).of_request(prepared.id))
     }
 }

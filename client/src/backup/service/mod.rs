@@ -253,7 +253,7 @@ impl<'a> Service<'a> {
         for batch in best.chunks(BATCH) {
             let request =
                 self.client.prepare(ServiceCommand::ShowDealings(batch.iter().map(|set| set.version).collect()))?;
-            let recorded: Vec<Vec<DealingsRecord>> = self.client.query_any("list of dealings", request).await?;
+            let recorded: Vec<Vec<DealingsRecord>> = self.client.query_majority("list of dealings", request).await?;
             if recorded.len() != batch.len() {
                 return Err(bad("answers for other versions than it was asked for").into());
             }

@@ -12,6 +12,7 @@ use symbolon_protocol::wire::Wire;
 
 use super::Service;
 use crate::base::error::Error;
+use crate::transport::call::unconfirmed::Unconfirmed;
 
 /// How long one node may take to answer a small question.
 const NODE_DEADLINE: Duration = Duration::from_secs(3);
@@ -32,7 +33,7 @@ impl Service<'_> {
         let command = ServiceCommand::Poll { session, since, root, reported: self.reported_index.unwrap_or(since) };
         match self.ask_in_turn("changes", command.clone()).await? {
             // That voter may lag. The node that the client prefers has applied the report.
-            Changes::Unreported => self.client.query_any("changes", self.client.prepare(command)?).await,
+            Changes::Unreported => self.ask_preferred("changes", command).await,
             changes => Ok(changes),
         }
     }
@@ -46,7 +47,11 @@ impl Service<'_> {
         {
             return Ok(answer);
         }
-        self.client.query_any(what, self.client.prepare(command)?).await
+        self.ask_preferred(what, command).await
+    }
+
+    async fn ask_preferred<A: Wire>(&self, what: &str, command: ServiceCommand) -> Result<A, Error> {
+        Ok(self.client.query_one(what, self.client.prepare(command)?).await?.for_check())
     }
 
     /// The members that do not answer this service.
@@ -70,7 +75,7 @@ impl Service<'_> {
         } else if !is_silent && asked.elapsed() > SILENT_DEADLINE {
             self.silent_since.borrow_mut().insert(node, asked);
         }
-        answer
+        answer.map(Unconfirmed::for_check)
     }
 }
 

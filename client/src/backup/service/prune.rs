@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::backup::{BATCH, VersionId};
-use symbolon_protocol::id::{Digest, Name};
+use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::backup::{Chain, DealingsRecord, StateFile};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::ServiceCommand;
@@ -17,7 +17,6 @@ use super::dealings::StoredSet;
 use crate::backup::folder::{self, remove};
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
-use crate::transport::client::Client;
 
 impl Service<'_> {
     /// Prunes old state, and then the sets that a verified one has superseded.
@@ -27,11 +26,10 @@ impl Service<'_> {
         let several: Vec<VersionId> =
             self.stored.iter().filter(|(_, sets)| sets.len() > 1).map(|(id, _)| *id).collect();
         for batch in several.chunks(BATCH) {
-            let ask = |client: Client, node: Name| async move {
-                let request = client.prepare(ServiceCommand::ShowDealings(batch.to_vec()))?;
-                client.query_node::<Vec<Vec<DealingsRecord>>>(&node, "list of dealings", request, Vec::new()).await
-            };
-            for (id, recorded) in batch.iter().zip(self.client.ask_majority("the verified dealings", ask).await?) {
+            let request = self.client.prepare(ServiceCommand::ShowDealings(batch.to_vec()))?;
+            let recorded: Vec<Vec<DealingsRecord>> =
+                self.client.without_fallback().query_majority("list of dealings", request).await?;
+            for (id, recorded) in batch.iter().zip(recorded) {
                 let superseded = self.superseded(id, &recorded, custody.digest());
                 removed += self.remove_sets(id, |set| superseded.contains(&set.report.digest))?;
             }

@@ -85,9 +85,10 @@ impl Context {
         config.report = Some(Arc::new(move |refusal: &Refusal| match refusal.details.get(PROGRESS) {
             Some(progress) if is_new(progress.to_string()) => out.note(&format!("preparing for ECDSA: {progress}")),
             Some(_) => {}
+            None if refusal.details.contains_key(symbolon_client::UNCONFIRMED) => out.warn(&refusal.message),
             None => out.warn(&format!("{}: {}; trying another node", refusal.code, refusal.message)),
         }));
-        let client = Client::connect(config).await?;
+        let client = self.connection()?.connect(config).await?;
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.with_deadline(client.deadline()));
         Ok(client)
     }

@@ -71,7 +71,7 @@ pub(crate) async fn warn_of_exposed(context: &Context, client: &Client) {
 
 async fn exposed_keys(client: &Client) -> Done<Vec<Name>> {
     let mut names = Vec::new();
-    for key in keys::all(client, &BTreeMap::new(), None).await? {
+    for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
         let is_in_use = |number| key.view.version(number).is_some_and(|version| key.purpose().maintains(version.state));
         if client.exposed_versions(&key).await?.into_keys().any(is_in_use) {
             names.push(key.view.name);

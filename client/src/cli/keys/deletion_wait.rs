@@ -54,7 +54,7 @@ pub(super) async fn raise_all(context: &Context, wait_ms: u64, is_dry_run: bool)
     if !client.supports_deletion().await? {
         return usage("waiting times need state version 3", "raise it with `symbolon cluster upgrade` first");
     }
-    let keys = keys::all(&client, &BTreeMap::new(), None).await?;
+    let keys = keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await?;
     let mut steps = plan(&client, &keys, wait_ms).await?;
     let mut proposed = proposed(&client).await;
     for (key, step) in keys.iter().zip(&mut steps).filter(|(_, step)| **step == Step::Pending) {

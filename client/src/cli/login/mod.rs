@@ -22,7 +22,7 @@ use symbolon_client::connection::Connection;
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::{DEFAULT_SCOPE, Discovery, SignIn, Web, nonce_for};
 use symbolon_client::profiles::Profiles;
-use symbolon_client::{Client, Error, Name, keyfile, load_genesis};
+use symbolon_client::{Error, Name, keyfile, load_genesis};
 use symbolon_files::escape::excerpt;
 use symbolon_files::output::Output;
 use symbolon_files::secret::SecretFile;
@@ -110,7 +110,7 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         return Err(Error::new(ErrorCode::WrongCluster, message).with_hint(hint).into());
     }
     let profiles = save(&profile, &connection, (&identity, &genesis))?;
-    session::show(context, &Client::connect(connection.load()?).await?).await?;
+    session::show(context, &connection.connect(connection.load()?).await?).await?;
     if profiles.default.as_ref() != Some(&profile) || context.names_genesis() {
         context.out.note(&format!("add `--profile {profile}` to commands to use this session"));
     }

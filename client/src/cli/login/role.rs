@@ -239,7 +239,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done {
     let client = context.client(DEADLINE).await?;
     // Nodes of an earlier release would call the request malformed.
-    if client.node_status().await.is_ok_and(|status| status.state_version < 4) {
+    if client.state_version().await.is_ok_and(|version| version < 4) {
         let hint = "run `symbolon cluster upgrade`, or define each role anew with `symbolon login-role add --replace`";
         return usage("assigning a broker needs state version 4", hint);
     }

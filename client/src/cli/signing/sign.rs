@@ -226,7 +226,7 @@ fn target(args: &Args) -> Done<(Option<Name>, &[PathBuf])> {
 /// The one active signing key with all of these tags, of this class.
 async fn meant(client: &Client, tags: Vec<(String, String)>, class: Option<KeyClass>) -> Done<Name> {
     let tags = parse::tag_map(tags)?;
-    let mut found = keys::all(client, &tags, class).await?;
+    let mut found = keys::all(&client.with_confirmed_lists(), &tags, class).await?;
     found.retain(|key| !key.purpose().protects_data());
     let state = |key: &KeyView| key.current.and_then(|number| key.version(number)).map(|version| version.state);
     Ok(only(found.into_iter().filter_map(|key| Some((state(&key.view)?, key.view.name))).collect())?)

@@ -147,8 +147,16 @@ pub fn identity(key: Option<&VerifiedKey>, context: &EncryptionContext) -> Resul
 /// # Errors
 /// When the state machine is unknown or age breaks the protocol.
 pub fn serve(state_machine: &str, config: Result<Config, Error>) -> io::Result<()> {
+    serve_with(state_machine, async { Client::connect(config?).await })
+}
+
+/// Like [`serve`], with a client that the caller makes.
+///
+/// # Errors
+/// As [`serve`].
+pub fn serve_with(state_machine: &str, client: impl Future<Output = Result<Client, Error>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let client = config.and_then(|config| runtime.block_on(Client::connect(config)));
+    let client = runtime.block_on(client);
     let plugin = Plugin { client, runtime };
     match state_machine {
         RECIPIENT_V1 => plugin.encrypt(&mut Connection::accept()),

@@ -163,11 +163,8 @@ impl Client {
     /// The active version and public key of an `agree` key. No holder takes part in encrypting to it, so none would
     /// refuse a version that a single node names wrongly.
     async fn agreed_x25519(&self, key: &VerifiedKey) -> Result<(KeyVersion, [u8; 32]), Error> {
-        let active = self.agreed_active_version(key).await?;
-        match active.filter(|version| key.x25519_public_key(*version).is_none()) {
-            Some(newer) => x25519_of(&self.show_version(&key.view.name, newer).await?, active),
-            None => x25519_of(key, active),
-        }
+        let key = self.without_fallback().show_key(&key.view.name).await?;
+        x25519_of(&key, key.any_active().map(|active| active.core.version))
     }
 
     /// Opens the first stanza that is as expected and that the cluster allows.

@@ -297,7 +297,13 @@ impl Client {
         request: RequestId,
         started: Instant,
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
-        self.generated(name, Ordered { index: 0, outcome, key: None, enforcement: None }, request, started).await
+        self.generated(
+            name,
+            Ordered { index: 0, outcome, key: None, enforcement: None, is_proved: true },
+            request,
+            started,
+        )
+        .await
     }
 
     /// Waits until the version that an ordered request asked for is certified.
@@ -312,7 +318,9 @@ impl Client {
             let message = format!("a new version was asked for, the outcome is {:?}", ordered.outcome);
             return Err(Error::new(ErrorCode::Internal, message).of_request(request).after_commit(request));
         };
-        Ok((self.await_certified(name, (key, version), ordered.key, (Some(request), started)).await?, version))
+        // One node can show a certificate. That the generation failed takes a majority.
+        let shown = ordered.key.filter(|shown| is_certified(shown, version, self.trust()) == Ok(true));
+        Ok((self.await_certified(name, (key, version), shown, (Some(request), started)).await?, version))
     }
 
     /// Waits until a version is certified. Errors name the request that asked for it, if that is known.

@@ -41,6 +41,7 @@ use crate::base::error::{Error, waits};
 pub use crate::format::private_key::{Passphrase, PrivateKey};
 use crate::keys::create::generation::{CreateOptions, NewKey, RotateOptions};
 use crate::keys::shares::failures::suggest_degraded;
+use crate::transport::call::unconfirmed::Unconfirmed;
 use crate::transport::client::Client;
 use crate::trust::{Trust, VerifiedKey, bad};
 
@@ -250,7 +251,8 @@ impl Client {
             state => matches!(state, KeyState::Pending | KeyState::Active),
         };
         let request = self.prepare_for(ImportCommand::Show(version.number), view.id, VersionSelector::All)?;
-        let is_same = can_resume && self.query_any::<Option<Digest>>("import", request).await? == Some(terms.token);
+        let is_same =
+            can_resume && self.query_majority::<Option<Digest>>("import", request).await? == Some(terms.token);
         Ok(is_same.then_some(((view.id, version.number), is_waiting)))
     }
 
@@ -326,7 +328,7 @@ impl Client {
         let offer_of = async |holder: NodeId| {
             let member = self.find_member_by_id(holder).await?;
             let offer = client.query_node(&member.name, "offer", request(ImportCommand::Offer(version))?, Vec::new());
-            let offer: Offer = offer.await.map_err(|error| error.at_node(&member.name))?;
+            let offer: Offer = offer.await.map_err(|error| error.at_node(&member.name))?.for_check();
             let is_genuine = offer.ceremony.cluster == self.trust().cluster() && offer.is_signed_by(&member.key);
             if !is_genuine || !terms.accepts(&offer.ceremony, &offer.record, (name, (id, version))) {
                 return Err(Error::from(bad(format!("{} offers to hold another import than this one", member.name))));
@@ -347,6 +349,7 @@ impl Client {
             client
                 .query_node::<()>(&node, "receipt", request(command)?, bytes)
                 .await
+                .map(Unconfirmed::for_check)
                 .map_err(|error| error.at_node(&node))
         };
         join_all(offers.into_iter().zip(deliveries).map(deliver)).await.into_iter().collect()

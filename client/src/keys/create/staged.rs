@@ -100,7 +100,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn awaited_approval(&self, key: KeyId) -> Option<AwaitedApproval> {
         let request = self.prepare_for(ServiceCommand::ShowApproval, key, VersionSelector::All).ok()?;
-        self.with_deadline(LOOKUP_DEADLINE).query_any("approval of a backup", request).await.ok()?
+        self.with_deadline(LOOKUP_DEADLINE).query_majority("approval of a backup", request).await.ok()?
     }
 
     async fn staged_version(&self, key: KeyId) -> Result<Option<KeyVersion>, Error> {
@@ -109,7 +109,8 @@ impl Client {
 
     /// The backups of a key, according to one node. It needs state version 3.
     pub(crate) async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
-        self.query_any("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?).await
+        self.query_majority("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?)
+            .await
     }
 }
 

@@ -77,17 +77,7 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn supports_deletion(&self) -> Result<bool, Error> {
-        match self.node_status().await {
-            Err(error) if error.code() == ErrorCode::PermissionDenied => {}
-            status => return Ok(status?.state_version >= STATE_VERSION),
-        }
-        // A policy forbids `status`. A node checks the state version, and then that the key exists, before any policy.
-        let probe = self.prepare_for(DeletionCommand::Show, KeyId::from_bytes([0; 32]), VersionSelector::All)?;
-        match self.query_any::<DeletionStatus>("deletion status", probe).await {
-            Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(false),
-            Err(error) if error.code() != ErrorCode::NotFound => Err(error),
-            Ok(_) | Err(_) => Ok(true),
-        }
+        Ok(self.state_version().await? >= STATE_VERSION)
     }
 
     /// Stops every use of a key, or of one version, and erases its shares after a waiting time. The key's minimum
@@ -154,7 +144,7 @@ impl Client {
             .await
     }
 
-    /// A key's deletion rules, by one node's word. Below state version 3 there are none.
+    /// A key's deletion rules. Below state version 3 there are none.
     ///
     /// # Errors
     /// What the table has for reads.
@@ -163,7 +153,7 @@ impl Client {
             return Ok(DeletionStatus::default());
         }
         let request = self.prepare_for(DeletionCommand::Show, key.view.id, VersionSelector::All)?;
-        self.query_any("deletion status", request).await
+        self.query_majority("deletion status", request).await
     }
 
     /// The companion of a key, if it has one that this client may see and that is not destroyed.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::request::{Action, ClassRules, KeyClass};
 
@@ -13,34 +13,10 @@ use crate::transport::client::Client;
 impl Client {
     /// The classes for which the cluster has rules; the others have their built-in values ([`ClassRules::built_in`]).
     ///
-    /// This is what two nodes say. The cluster refuses a key that is laxer than its rules, but where it has none, one node alone
-    /// could make up some that are laxer than the built-in values.
-    ///
     /// # Errors
-    /// `not_fresh` when no two nodes say the same, and what the table has for reads.
+    /// What the table has for reads.
     pub async fn classes(&self) -> Result<BTreeMap<KeyClass, ClassRules>, Error> {
-        let mut told: BTreeMap<String, BTreeMap<KeyClass, ClassRules>> = BTreeMap::new();
-        for node in self.link_order() {
-            let asked = self.starting_at(node);
-            let classes = asked.read_policies("list of classes", Action::ListClasses).await?;
-            // Where a node does not answer, the next one does in its place, which may have answered already.
-            let by = asked.answered_by();
-            if told.contains_key(&by) {
-                continue;
-            }
-            if told.values().any(|others| *others == classes) {
-                return Ok(classes);
-            }
-            told.insert(by, classes);
-        }
-        match told.pop_first() {
-            Some((_, only)) if told.is_empty() => Ok(only),
-            _ => {
-                let message = "no two nodes show the same rules for classes of keys";
-                let hint = "one of them may be behind: try again, and look at `symbolon status`";
-                Err(Error::new(ErrorCode::NotFresh, message).with_hint(hint))
-            }
-        }
+        self.read_policies("rules of the classes", Action::ListClasses).await
     }
 
     /// Sets the rules that the cluster has for a class; without any it goes back to its built-in values. Keys that exist stay as they

@@ -30,25 +30,26 @@ impl Client {
             quick.query_node::<ControlsView>(node, "view of a key's controls", request()?, Vec::new()).await
         };
         for other in join_all(nodes.iter().map(ask)).await.into_iter().flatten() {
-            for (version, time_ms) in other.last_used {
+            for (version, time_ms) in other.for_display().last_used {
                 view.last_used.entry(version).and_modify(|known| *known = time_ms.max(*known)).or_insert(time_ms);
             }
         }
         Ok(view)
     }
 
-    /// The same from one node, which knows only of its own uses.
+    /// The same, with the last uses that one node knows of.
     ///
     /// # Errors
     /// As [`Client::show_key`].
     pub async fn peek_key_controls(&self, name: &Name) -> Result<ControlsView, Error> {
         let id = Trust::certified_id(&*self.look_up(name).await?)?;
         let request = self.prepare_for(KeyCommand::ShowControls, id, VersionSelector::All)?;
-        self.query_any("view of a key's controls", request).await
+        let replicated = |view: ControlsView| (view.controls, view.secrets);
+        self.query_majority_on("view of a key's controls", request, replicated).await
     }
 
     /// The post-quantum versions of a key that no longer resist a quantum computer, each with the former members that may know
-    /// its PRF key, according to one node.
+    /// its PRF key.
     ///
     /// # Errors
     /// What the table has for reads.
@@ -58,7 +59,7 @@ impl Client {
             return Ok(BTreeMap::new());
         }
         let request = self.prepare_for(KeyCommand::ShowExposed, key.view.id, VersionSelector::All)?;
-        match self.query_any("list of exposed versions", request).await {
+        match self.query_majority("list of exposed versions", request).await {
             // State version 3 knows only of the nodes that left without proving an erasure.
             Err(error) if error.code() == ErrorCode::InvalidArgument => Ok(post_quantum()
                 .filter_map(|version| Some((version.number, version.shares.as_ref()?.leaked_holders())))

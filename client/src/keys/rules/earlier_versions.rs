@@ -34,7 +34,7 @@ impl Client {
             return Ok(EarlierVersions::default());
         }
         let request = self.prepare_for(SigningCommand::ShowEarlier, key.view.id, VersionSelector::All)?;
-        match self.query_any("rule for earlier versions", request).await {
+        match self.query_majority("rule for earlier versions", request).await {
             // Below state version 3 no key has a rule.
             Err(error) if matches!(error.code(), ErrorCode::InvalidArgument | ErrorCode::VersionUnknown) => {
                 Ok(EarlierVersions::default())

@@ -54,7 +54,7 @@ impl Client {
         let command = KeyCommand::Attest { version: core.version, challenge: challenge.to_owned() };
         let ask = async |member: &Member| {
             let request = self.prepare_for(command.clone(), core.key, VersionSelector::All)?;
-            let quote: HolderQuote = self.query_node(&member.name, "quote", request, Vec::new()).await?;
+            let quote: HolderQuote = self.query_node(&member.name, "quote", request, Vec::new()).await?.for_check();
             check_quote(&quote, &core, member, challenge).map(|()| quote)
         };
         let holders: Vec<_> = core.holders.iter().filter_map(|node| Some((*node, followed.member(*node)?))).collect();

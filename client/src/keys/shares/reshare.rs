@@ -237,7 +237,7 @@ impl Client {
                 reply.operations.iter().map(|bytes| read("operation", bytes)).collect();
             Ok(OperationPage { operations: operations?, next: page_end(after, &reply.next)?, index: reply.index })
         };
-        self.query(ListOperations, prepared, check).await
+        Ok(self.read_one(ListOperations, prepared, check).await?.for_display())
     }
 
     /// The key with the version that is meant.

@@ -19,7 +19,7 @@ use crate::transport::link::rpc::ListMembers;
 use crate::trust::read;
 
 /// Timeout for an endpoint that may no longer be a member.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// # Known members
 impl Client {
@@ -71,6 +71,15 @@ impl Client {
         self.members().version != known
     }
 
+    /// Asks for membership changes where that takes no wait: at the endpoints that answer, or that presented an unknown identity.
+    pub(super) async fn find_new_members(&self) {
+        let links = self.poll_order();
+        let working = links.iter().filter(|link| link.is_working());
+        let asking =
+            futures::future::join_all(working.map(|link| self.follow_at(link, PROBE_TIMEOUT.min(self.deadline() / 4))));
+        futures::join!(asking, self.follow_at_unknown_nodes());
+    }
+
     /// Asks the endpoints that presented an unknown identity for membership changes: they may be new members.
     pub(crate) async fn follow_at_unknown_nodes(&self) {
         let links = self.links();
@@ -114,7 +123,7 @@ impl Client {
             let known = self.trust().membership().version;
             let prepared = self.prepare(Action::ListMembers { after_version: known })?;
             let check = |reply: v1::ListMembersReply| self.take_members(&reply);
-            let (view, taken) = self.query(ListMembers, prepared, check).await?;
+            let (view, taken) = self.read_one(ListMembers, prepared, check).await?.for_display();
             // A page that is full has another one behind it.
             if taken < limits::LINKS {
                 return Ok(view);

@@ -1,5 +1,6 @@
 //! Failover: sending one signed request to node after node until a reply verifies. [`crate::transport::call::retry`] decides when to stop.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand_core::{OsRng, RngCore as _};
@@ -8,20 +9,18 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::multiparty::PROGRESS;
 use symbolon_protocol::readiness::CAUSE;
-use symbolon_rpc::{convert, v1};
+use symbolon_rpc::convert;
 
-use crate::base::error::Error;
-use crate::transport::call::request::Prepared;
-use crate::transport::call::retry::{Attempts, Round, leaves_outcome_open};
+use crate::transport::call::retry::{Attempts, Round, Source, leaves_outcome_open};
 use crate::transport::client::Client;
-use crate::transport::link::Link;
 use crate::transport::link::load::SLOW;
 use crate::transport::link::rpc::Rpc;
+use crate::transport::link::{Link, Responder};
 use crate::trust::{is_incomplete, is_newer};
 
 impl Client {
     /// Sends the same call to one node after another, until `check` accepts a reply or the deadline passes.
-    pub(crate) async fn call<R: Rpc, T>(
+    pub(super) async fn call<R: Rpc, T>(
         &self,
         rpc: R,
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
@@ -61,18 +60,8 @@ impl Client {
         }
     }
 
-    /// [`Client::call`] for a read. Its error names the request.
-    pub(crate) async fn query<R: Rpc, T>(
-        &self,
-        method: fn(v1::Call) -> R,
-        request: Prepared,
-        check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
-    ) -> Result<T, Error> {
-        self.call(method(request.call), check).await.map_err(|refusal| Error::from(refusal).of_request(request.id))
-    }
-
     /// Sends a call to one node, once. Marks a failure after which a change may take effect.
-    pub(crate) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
+    pub(super) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
         let open = link.begin();
         let responder = link.responder();
         let mut sent = false;
@@ -104,11 +93,38 @@ impl Client {
     }
 }
 
+/// Whose word the end of an attempt is. `before` is the link's responder from before the attempt.
+pub(super) fn source_of(
+    client: &Client,
+    (link, before): (&Link, Responder),
+    failure: Option<&Refusal>,
+    budget: Duration,
+) -> Source {
+    match failure.map(|refusal| refusal.code).filter(|_| !link.is_greeted()) {
+        // A node that answers late must not make the others look unreachable.
+        Some(ErrorCode::DeadlineExceeded) if budget < SLOW => Source::Unknown,
+        Some(ErrorCode::Unreachable | ErrorCode::DeadlineExceeded | ErrorCode::WrongCluster) => Source::Disconnected,
+        _ => link.member_since(before, client.trust()).map_or(Source::Unknown, Source::Member),
+    }
+}
+
+/// The failure of an endpoint that is not asked, because connecting to it has just timed out.
+pub(super) fn still_silent() -> Refusal {
+    Refusal::new(ErrorCode::Unreachable, "connecting to it has just timed out")
+}
+
+pub(super) async fn sleep_with_jitter(pause: Duration) {
+    let jitter = f64::from(OsRng.next_u32()) / f64::from(u32::MAX);
+    tokio::time::sleep(pause.mul_f64(0.5 + jitter)).await;
+}
+
 /// The progress of one call through the nodes.
 pub(crate) struct Failover<'a> {
     client: &'a Client,
     /// Indexes of the client's links, in the order in which they are tried.
     pub(crate) order: Vec<usize>,
+    /// The voters that are not among the endpoints, once a refusal or a false reply has made them necessary.
+    other_voters: Option<Vec<Arc<Link>>>,
     attempts: Attempts,
     /// The timeout of one attempt, if it is shorter than the deadline allows.
     longest_attempt: Duration,
@@ -119,14 +135,15 @@ pub(crate) struct Failover<'a> {
 impl<'a> Failover<'a> {
     fn new(client: &'a Client) -> Self {
         let order = client.link_order();
-        let attempts = Attempts::new(Instant::now(), client.deadline(), order.len());
-        Self { client, attempts, order, longest_attempt: Duration::MAX, progress: None }
+        let attempts = Attempts::new(Instant::now(), client.deadline(), order.len(), client.members());
+        Self { client, attempts, order, other_voters: None, longest_attempt: Duration::MAX, progress: None }
     }
 
     /// Starts again, with the endpoints that the client knows now.
     fn restart(&mut self) {
         self.order = self.client.link_order();
-        self.attempts.restart(Instant::now(), self.order.len());
+        self.other_voters = None;
+        self.attempts.restart(Instant::now(), self.order.len(), self.client.members());
     }
 
     /// Keeps a node that hangs from using up a long deadline.
@@ -162,45 +179,102 @@ impl<'a> Failover<'a> {
     ) -> Option<Result<T, Refusal>> {
         let client = self.client;
         let links = client.links();
+        // Members may have left meanwhile.
+        self.order.retain(|index| *index < links.len());
         // The sort is stable, so the preferred order holds among the nodes that are ready.
         self.order.sort_by_cached_key(|index| links.get(*index).map(|link| link.rank()));
-        for &index in &self.order {
-            let Some(link) = links.get(index).cloned() else { continue };
+        for turn in 0.. {
+            let index = self.order.get(turn).copied();
+            let other = || self.other_voters.as_ref()?.get(turn - self.order.len());
+            let Some(link) = index.map_or_else(other, |index| links.get(index)).cloned() else { break };
             let Some(budget) = self.attempts.budget(Instant::now()) else { return Some(Err(self.attempts.give_up())) };
+            let budget = budget.min(self.longest_attempt);
+            if self.other_voters.is_some() && link.is_silent() {
+                self.attempts.add_failure((&link.label(client.trust()), Source::Disconnected), still_silent());
+                continue;
+            }
             let asked = Instant::now();
-            let refusal = match self.try_node(&link, rpc, budget.min(self.longest_attempt), &check).await {
+            let before = link.responder();
+            match self.try_node(&link, rpc, budget, &check).await {
                 Ok(value) => {
-                    client.prefer(index);
+                    index.into_iter().for_each(|index| client.prefer(index));
+                    self.report_overruled(None);
                     return Some(Ok(value));
                 }
-                Err(refusal) => self.annotate(&link, refusal),
-            };
-            if let Some(progress) = refusal.details.get(PROGRESS).filter(|now| self.progress.as_ref() != Some(*now)) {
-                self.progress = Some(progress.clone());
-                client.report(&refusal);
+                Err(refusal) => {
+                    let source = source_of(client, (&link, before), Some(&refusal), budget);
+                    if let Some(refusal) = self.note(&link, source, refusal, asked) {
+                        self.report_overruled(Some(refusal.code));
+                        return Some(Err(refusal));
+                    }
+                }
             }
-            let label = link.label(client.trust());
-            let lies = refusal.code == ErrorCode::BadCertificate && !is_incomplete(&refusal);
-            let hangs = matches!(refusal.code, ErrorCode::Unreachable | ErrorCode::DeadlineExceeded)
-                && asked.elapsed() >= SLOW
-                && self.order.len() > 1;
-            if self.attempts.is_first_round() && (lies || hangs) {
-                // The message of a bad reply is a predicate, with the node as its subject.
-                let colon = if hangs { ":" } else { "" };
-                let message = format!("node {label}{colon} {}", refusal.message);
-                client.report(&Refusal { message, ..refusal.clone() });
+        }
+        Box::pin(self.end_round()).await.map(Err)
+    }
+
+    /// Takes the failure of an attempt that began at `asked`; gives a refusal back when it is final.
+    fn note(&mut self, link: &Link, source: Source, refusal: Refusal, asked: Instant) -> Option<Refusal> {
+        let client = self.client;
+        let refusal = annotate(client, link, refusal);
+        if let Some(progress) = refusal.details.get(PROGRESS).filter(|now| self.progress.as_ref() != Some(*now)) {
+            self.progress = Some(progress.clone());
+            client.report(&refusal);
+        }
+        let label = link.label(client.trust());
+        let lies = refusal.code == ErrorCode::BadCertificate && !is_incomplete(&refusal);
+        let hangs = matches!(refusal.code, ErrorCode::Unreachable | ErrorCode::DeadlineExceeded)
+            && asked.elapsed() >= SLOW
+            && self.order.len() > 1;
+        if self.attempts.is_first_round() && (lies || hangs) {
+            // The message of a bad reply is a predicate, with the node as its subject.
+            let colon = if hangs { ":" } else { "" };
+            let message = format!("node {label}{colon} {}", refusal.message);
+            client.report(&Refusal { message, ..refusal.clone() });
+        }
+        let is_faulty = lies || refusal.code == ErrorCode::PeerMisbehaved;
+        let last = self.attempts.note(Instant::now(), (&label, source), refusal);
+        let needs_voters = is_faulty || self.attempts.decisions().next().is_some();
+        if last.is_none() && needs_voters && self.other_voters.is_none() {
+            let others = client.other_voters();
+            // All at once, or voters behind a firewall would use up the deadline one after another.
+            others.iter().skip(1).for_each(|other| client.greet_soon(other));
+            self.attempts.add_nodes(others.len());
+            self.other_voters = Some(others);
+        }
+        last
+    }
+
+    /// Names the nodes whose refusal was overruled, by a reply or by a refusal with this code. A concurrent change can cause
+    /// that too, and a rate limit passes by itself.
+    fn report_overruled(&self, by: Option<ErrorCode>) {
+        for (label, Refusal { code, message, .. }) in self.attempts.decisions() {
+            if Some(*code) != by && !code.row().retryable {
+                self.client.report(&Refusal::new(*code, format!("node {label} is alone in refusing: {message}")));
             }
-            if let Some(refusal) = self.attempts.note(&label, refusal) {
-                return Some(Err(refusal));
+        }
+    }
+
+    /// The refusal that ends the call; `None`, after a backoff, if another round is due.
+    async fn end_round(&mut self) -> Option<Refusal> {
+        // The voters that would confirm a refusal may have been replaced.
+        if self.attempts.is_first_round() && self.attempts.decisions().next().is_some() {
+            self.client.find_new_members().await;
+            if self.client.members().version > self.attempts.membership.version {
+                self.restart();
+                return None;
             }
         }
         match self.attempts.round_over(Instant::now()) {
             Round::Again(pause) => {
-                let jitter = f64::from(OsRng.next_u32()) / f64::from(u32::MAX);
-                tokio::time::sleep(pause.mul_f64(0.5 + jitter)).await;
+                sleep_with_jitter(pause).await;
                 None
             }
-            Round::Over(refusal) => Some(Err(refusal)),
+            Round::Unconfirmed(refusal) => {
+                let labels = self.attempts.decisions().map(|(label, _)| label.as_str());
+                Some(if self.client.falls_back_to(labels) { refusal } else { self.attempts.give_up() })
+            }
+            Round::Over(refusal) => Some(refusal),
         }
     }
 
@@ -225,24 +299,24 @@ impl<'a> Failover<'a> {
             if is_open { Certainty::Unknown.mark(refusal) } else { refusal }
         })
     }
+}
 
-    /// Truncates a refusal and adds what only the client knows: who sent it, and the clock offset.
-    fn annotate(&self, link: &Link, refusal: Refusal) -> Refusal {
-        // Truncation can drop the details, and the certainty with them.
-        let refusal = match (Certainty::of(&refusal), convert::bounded(refusal)) {
-            (Some(certainty), refusal) => certainty.mark(refusal),
-            (None, refusal) => refusal,
-        };
-        match refusal.code {
-            ErrorCode::BadCertificate => refusal.with("node", Detail::Text(link.name(self.client.trust()))),
-            ErrorCode::RequestExpired | ErrorCode::RequestNotYetValid => match link.ahead_ms() {
-                // The node has named another cause, and the clocks agree.
-                Some(-999..=999) if refusal.details.contains_key(CAUSE) => refusal,
-                Some(ahead_ms) => with_clocks(refusal, &link.label(self.client.trust()), ahead_ms),
-                None => refusal,
-            },
-            _ => refusal,
-        }
+/// Truncates a refusal and adds what only the client knows: who sent it, and the clock offset.
+pub(super) fn annotate(client: &Client, link: &Link, refusal: Refusal) -> Refusal {
+    // Truncation can drop the details, and the certainty with them.
+    let refusal = match (Certainty::of(&refusal), convert::bounded(refusal)) {
+        (Some(certainty), refusal) => certainty.mark(refusal),
+        (None, refusal) => refusal,
+    };
+    match refusal.code {
+        ErrorCode::BadCertificate => refusal.with("node", Detail::Text(link.name(client.trust()))),
+        ErrorCode::RequestExpired | ErrorCode::RequestNotYetValid => match link.ahead_ms() {
+            // The node has named another cause, and the clocks agree.
+            Some(-999..=999) if refusal.details.contains_key(CAUSE) => refusal,
+            Some(ahead_ms) => with_clocks(refusal, &link.label(client.trust()), ahead_ms),
+            None => refusal,
+        },
+        _ => refusal,
     }
 }
 

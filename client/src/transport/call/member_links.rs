@@ -1,4 +1,4 @@
-//! Links on which only one member's replies count, so that no node can vote or report for another.
+//! Links to particular members. On a pinned one only that member's replies count, so that no node can report for another.
 
 use std::sync::Arc;
 
@@ -6,15 +6,44 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::genesis::Member;
+use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::{Name, NodeId};
 
 use crate::base::error::Error;
-use crate::transport::call::discovery::no_member;
+use crate::transport::call::discovery::{PROBE_TIMEOUT, no_member};
 use crate::transport::client::Client;
 use crate::transport::link::Link;
+use crate::transport::link::load::Rank;
 
 impl Client {
+    /// The endpoints from the preferred one on, and then the other voters. Those that hang come last.
+    pub(super) fn poll_order(&self) -> Vec<Arc<Link>> {
+        let links = self.links();
+        let endpoints = self.link_order().into_iter().filter_map(|index| links.get(index).cloned());
+        let mut all = Vec::from_iter(endpoints.chain(self.other_voters()));
+        all.sort_by_cached_key(|link| link.rank() == Rank::Hangs);
+        all
+    }
+
+    /// Links to the own addresses of the voters that no endpoint is known to reach. They stay open between calls.
+    pub(super) fn other_voters(&self) -> Vec<Arc<Link>> {
+        let links = self.links();
+        let membership = self.members();
+        let is_at = |link: &Link, id: &NodeId, member: &Member| {
+            link.address() == member.client_address || (link.is_working() && link.node(self.trust()) == Some(*id))
+        };
+        let voters = membership.members.iter().filter(|(_, member)| member.role == MemberRole::Voter);
+        let others = voters.filter(|(id, member)| !links.iter().any(|link| is_at(link, id, member)));
+        others.filter_map(|(_, member)| self.spare_link(&member.client_address)).collect()
+    }
+
+    /// Begins to connect in the background.
+    pub(super) fn greet_soon(&self, link: &Arc<Link>) {
+        let link = Arc::clone(link);
+        let cluster = self.trust().cluster();
+        tokio::spawn(async move { link.identify(&cluster, PROBE_TIMEOUT).await });
+    }
+
     /// A link to one member: the endpoint at which it answers, or else its address in the membership.
     pub(crate) async fn link_to(&self, node: &Name) -> Result<Link, Error> {
         let (id, member) = self.find_member(node).await?;

@@ -1,12 +1,15 @@
 //! The course of one call.
 //!
 //! `request` signs it, `failover` sends it to one node after another, and `retry` decides when to stop. A change goes through
-//! `order`, and a read through `query`. `discovery` follows the membership, and `member_links` reaches one particular member.
+//! `order`. A read goes through `confirm`, which asks a majority, or through `unconfirmed`. `tally` counts what the voters say.
+//! `discovery` follows the membership, and `member_links` reaches particular members.
 
+pub(crate) mod confirm;
 pub(crate) mod discovery;
 pub(crate) mod failover;
 pub(crate) mod member_links;
 pub(crate) mod order;
-pub(crate) mod query;
 pub(crate) mod request;
 pub(crate) mod retry;
+mod tally;
+pub(crate) mod unconfirmed;

@@ -1,20 +1,20 @@
-//! Sending a change through the log, and checking that the reply is its outcome.
+//! Sending a change through the log, and checking that a majority has applied it (`docs/spec/answers.md`).
 
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::Refusal;
 use symbolon_protocol::id::{Digest, KeyId, Name};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::Command;
 use symbolon_rpc::v1;
 
 use crate::base::error::{Error, waits};
-use crate::transport::barrier::{Enforcement, Withdrawal};
+use crate::transport::barrier::{Enforcement, Shown, unproved};
 use crate::transport::call::request::{Prepared, Proposed};
 use crate::transport::client::Client;
 use crate::transport::link::rpc::Order;
-use crate::trust::{VerifiedKey, bad, check_reply, read};
+use crate::trust::{PROVES_CHANGES, VerifiedKey, bad, check_reply, read};
 
 /// Pause before a request is sent again because a right is not gone yet.
 const ENFORCE_AGAIN: Duration = Duration::from_secs(2);
@@ -26,13 +26,23 @@ pub(crate) struct Ordered {
     pub(crate) key: Option<VerifiedKey>,
     /// For a request that takes a right away.
     pub(crate) enforcement: Option<Enforcement>,
+    /// Whether a majority has proved it. Below state version 5 a node need not show that.
+    pub(crate) is_proved: bool,
+}
+
+/// What a reply must show to be accepted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    Required,
+    /// The cluster may still have nodes that prove only withdrawals.
+    Optional,
 }
 
 impl Client {
     /// Sends an ordered request. `key` is the one that it is about; `name` is given when it makes a version.
     ///
-    /// What the cluster refused is asked for again at another node, which finds the same outcome in the log: one node alone
-    /// cannot refuse. What takes a right away is sent again, as long as there is time, while the right is not gone yet.
+    /// What the cluster refused is asked for again at other nodes, which find the same outcome in the log: only a majority can
+    /// refuse. What takes a right away is sent again, as long as there is time, while the right is not gone yet.
     ///
     /// # Errors
     /// `approval_needed` when the cluster keeps the request until others have approved it: [`Error::proposal`].
@@ -43,36 +53,67 @@ impl Client {
         name: Option<&Name>,
     ) -> Result<Ordered, Error> {
         let started = Instant::now();
-        let check = |reply: v1::OrderReply| {
-            let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal).map_err(recorded)?;
-            let key = match (name, reply.key) {
-                (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
-                _ => None,
-            };
-            let report: (u64, &[u8]) = (reply.index, &reply.barrier);
-            let check = |withdrawal: &Withdrawal| withdrawal.check(self.trust(), report, &outcome, key.as_ref());
-            let withdrawal = prepared.withdrawal.as_ref().filter(|withdrawal| withdrawal.is_due(&outcome));
-            let enforcement = withdrawal.map(check).transpose()?;
-            Ok(Ordered { index: reply.index, outcome, key, enforcement })
+        let send = async |client: &Self, proof| {
+            let check = |reply| self.check_ordered(&prepared, (key, name), proof, reply);
+            client
+                .call(Order(prepared.call.clone()), check)
+                .await
+                .map_err(|refusal| Error::from(refusal).of_request(prepared.id))
         };
-        let first = self.call(Order(prepared.call.clone()), check).await;
-        let mut ordered = first.map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
+        let mut proof = if self.trust().demands_proofs() { Proof::Required } else { Proof::Optional };
+        let mut ordered = send(self, proof).await?;
+        if !ordered.is_proved {
+            let in_doubt = |error: Error| error.of_repetition().of_request(prepared.id);
+            if self.state_version_at_least_2().await.map_err(in_doubt)? >= PROVES_CHANGES {
+                proof = Proof::Required;
+                ordered = send(self, proof).await.map_err(in_doubt)?;
+            }
+        }
+        if let Some(waits) = own_proposal(&ordered.outcome, prepared.proposal) {
+            return Err(Error::from(waits).of_request(prepared.id));
+        }
         if !prepared.is_upload {
             self.note_committed(prepared.id);
         }
-        while ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
+        // Each time at the next node, in case one only claims that.
+        for next in self.link_order().into_iter().cycle().skip(1) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
-            if left < ENFORCE_AGAIN {
+            if left < ENFORCE_AGAIN || !ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
                 break;
             }
             tokio::time::sleep(ENFORCE_AGAIN).await;
-            match self.with_deadline(left).call(Order(prepared.call.clone()), check).await {
+            match send(&self.starting_at(next).with_deadline(left), proof).await {
                 Ok(again) => ordered = again,
                 // That it is ordered is not hidden by what goes wrong afterwards.
                 Err(_) => break,
             }
         }
         Ok(ordered)
+    }
+
+    fn check_ordered(
+        &self,
+        prepared: &Prepared,
+        (key, name): (Option<KeyId>, Option<&Name>),
+        proof: Proof,
+        reply: v1::OrderReply,
+    ) -> Result<Ordered, Refusal> {
+        let change = prepared.change.as_ref().ok_or_else(|| bad("answers a read as if it were a change"))?;
+        let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
+        let key = match (name, reply.key) {
+            (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
+            _ => None,
+        };
+        let Shown { is_proved, enforcement } =
+            change.check(self.trust(), (reply.index, &reply.barrier), &outcome, key.as_ref())?;
+        match proof {
+            _ if is_proved => {}
+            Proof::Required if reply.barrier.is_empty() => return Err(bad("reports a change without its proof")),
+            Proof::Required => return Err(unproved()),
+            // Unproved, it is a refusal like any other.
+            Proof::Optional => own_proposal(&outcome, prepared.proposal).map_or(Ok(()), Err)?,
+        }
+        Ok(Ordered { index: reply.index, outcome, key, enforcement, is_proved })
     }
 
     /// Orders a command that is about no key, and returns the digest of its request.
@@ -83,21 +124,25 @@ impl Client {
     }
 }
 
-/// Marks a refusal that a reply gave as the outcome of the request.
-fn recorded(refusal: Refusal) -> Refusal {
-    if refusal.code == ErrorCode::BadCertificate { refusal } else { Certainty::Recorded.mark(refusal) }
+/// The refusal that tells a caller that its request has become a proposal.
+pub(crate) fn own_proposal(outcome: &Outcome, proposed: Option<Proposed>) -> Option<Refusal> {
+    match outcome {
+        Outcome::Waiting { proposal } if proposed == Some(Proposed::Itself(*proposal)) => {
+            Some(Certainty::Recorded.mark(waits(*proposal)))
+        }
+        _ => None,
+    }
 }
 
-/// An outcome of the request that was sent, and not a refusal. That it waits for approvals is one: a second node must say so too, for
-/// nothing proves it.
+/// An outcome that the request which was sent can have, and not a refusal.
 pub(crate) fn check_outcome(
     outcome: Outcome,
     key: Option<KeyId>,
     proposal: Option<Proposed>,
 ) -> Result<Outcome, Refusal> {
     let found = match &outcome {
-        Outcome::Refused(refusal) => return Err(refusal.clone()),
-        Outcome::Waiting { proposal: one } if proposal == Some(Proposed::Itself(*one)) => return Err(waits(*one)),
+        Outcome::Refused(refusal) => return Err(Certainty::Recorded.mark(refusal.clone())),
+        Outcome::Waiting { proposal: one } if proposal == Some(Proposed::Itself(*one)) => key,
         Outcome::Waiting { proposal: one } | Outcome::Dropped { proposal: one }
             if proposal == Some(Proposed::Other(*one)) =>
         {

@@ -15,7 +15,7 @@ use symbolon_rpc::v1;
 
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
-use crate::transport::barrier::Withdrawal;
+use crate::transport::barrier::SignedChange;
 use crate::transport::client::Client;
 
 /// A request is valid this long before it is made: the node's clock may be behind.
@@ -39,12 +39,14 @@ pub(crate) enum Proposed {
 pub(crate) struct Prepared {
     pub(crate) call: v1::Call,
     pub(crate) id: RequestId,
+    /// The name of its command.
+    pub(crate) name: &'static str,
     /// The id that the key gets when this is a create request.
     pub(crate) new_key: Option<KeyId>,
     /// The only proposal that the reply may name.
     pub(crate) proposal: Option<Proposed>,
-    /// Verifies the barrier report, if the request withdraws a permission.
-    pub(crate) withdrawal: Option<Withdrawal>,
+    /// Verifies the report in the reply, if the request changes state.
+    pub(crate) change: Option<SignedChange>,
     /// Whether it only uploads data for a later request, so that its commit is not worth reporting.
     pub(crate) is_upload: bool,
 }
@@ -146,26 +148,29 @@ impl Client {
     ) -> Result<Prepared, Error> {
         let (body, signed) = self.sign_request(payload_type, action.into(), (key, version), messages)?;
         let id = body.request_id;
+        let name = body.action.name();
         if body.action.path() == Path::Direct {
             return Ok(Prepared {
                 call: to_call(signed),
                 id,
+                name,
                 new_key: None,
                 proposal: None,
-                withdrawal: None,
+                change: None,
                 is_upload: false,
             });
         }
         // What every node would refuse is refused here. Uses of keys are spared the work: their callers have checked the sizes.
         let verified = signed.verify_command(&body.cluster)?;
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
-        let withdrawal = Withdrawal::of(&body.action, &signed, self.trust());
+        let change =
+            (body.action.path() == Path::Ordered).then(|| SignedChange::new(&body.action, &signed, self.trust()));
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
         let is_upload = matches!(
             body.action,
             Command::Backup(BackupCommand::Register(_)) | Command::Config(ConfigCommand::Upload(_))
         );
-        Ok(Prepared { call: to_call(signed), id, new_key, proposal: Some(proposal), withdrawal, is_upload })
+        Ok(Prepared { call: to_call(signed), id, name, new_key, proposal: Some(proposal), change, is_upload })
     }
 }
 

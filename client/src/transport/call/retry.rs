@@ -1,6 +1,8 @@
 //! When to ask another node, when to wait and when to give up. Decides from what happened and the time; does nothing itself.
 //!
-//! - A node alone cannot refuse: its word counts once another node refuses too, or nobody else answers. It may lie, or be behind.
+//! - A refusal is final once a majority of the voters gives the same one. Fewer count only if the client cannot connect to the
+//!   others.
+//! - That the cluster cannot serve a request now decides nothing, so other nodes get only a short time to do better.
 //! - What passes by itself (an election, a node that starts) is waited for until the deadline.
 //! - When nobody can be reached at all, or a certificate lacks votes, only for a short while.
 //! - Once an attempt of a change may have been committed, only its recorded outcome is final. Any other refusal concerns one
@@ -9,18 +11,22 @@
 //! Ordered requests and reads stay the same however often they are sent. A request for signatures goes to each node once, and
 //! the next round has another one: for one request holders give a node as many sessions as it may need to answer it once.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Fault, Refusal};
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::Membership;
 use symbolon_protocol::state::LACKING;
 
+use crate::transport::call::tally::{Tally, Verdict};
 use crate::trust::is_incomplete;
 
-/// How long unreachable nodes and missing votes are waited for.
+/// How long unreachable nodes, missing votes and voters that disagree are waited for.
 const SHORT_WAIT: Duration = Duration::from_secs(3);
-/// How long after the start a second opinion is asked for. A refusal is to arrive within five seconds.
-const SECOND_OPINION: Duration = Duration::from_secs(2);
+/// How long other nodes are asked after one could not serve a request. That error is to arrive within five seconds.
+const SECOND_OPINION: Duration = Duration::from_millis(1_500);
 /// How long a change in doubt is repeated while nodes refuse to admit it. A node stops proposing a request sooner.
 const SETTLE: Duration = Duration::from_secs(6);
 /// Shortest time for one attempt, while there is any left.
@@ -38,7 +44,7 @@ enum Class {
     Brief,
     /// May pass until the deadline.
     Wait,
-    /// A decision, which counts when a second node agrees.
+    /// An answer, which counts when a majority gives it.
     Opinion,
 }
 
@@ -84,6 +90,24 @@ fn class(refusal: &Refusal) -> Class {
     }
 }
 
+/// Whether a refusal is about the request or the state, so that a caller draws conclusions from it.
+pub(super) fn is_decision(refusal: &Refusal) -> bool {
+    let is_about_state = matches!(refusal.code, ErrorCode::OperationRunning | ErrorCode::VersionUnknown);
+    class(refusal) == Class::Opinion
+        && (refusal.code.row().fault == Fault::Caller || is_about_state || is_recorded(refusal))
+}
+
+/// Whose word a failure is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A member that proved its identity.
+    Member(NodeId),
+    /// Nobody's: the client could not connect.
+    Disconnected,
+    /// The endpoint changed its identity meanwhile, or the client gave it too little time.
+    Unknown,
+}
+
 /// Of several failures, the one that comes first here is reported.
 const PRECEDENCE: [ErrorCode; 11] = [
     ErrorCode::BadCertificate,
@@ -113,6 +137,8 @@ fn is_late((_, refusal): &(String, Refusal)) -> bool {
 pub(crate) enum Round {
     /// Ask them all again after a pause.
     Again(Duration),
+    /// Every node that the client can connect to gives this refusal, and they are no majority.
+    Unconfirmed(Refusal),
     /// Give up.
     Over(Refusal),
 }
@@ -123,13 +149,19 @@ pub(crate) struct Attempts {
     started: Instant,
     deadline: Duration,
     nodes: usize,
+    /// Whose votes count.
+    pub(crate) membership: Arc<Membership>,
     rounds: u32,
     /// Failures of this round, or of the last one when this one has none yet.
     failures: Vec<(String, Refusal)>,
     /// The most telling one of the rounds before: an answer that did not come in time says less.
     before: Option<(String, Refusal)>,
     stale: bool,
-    opinion: Option<(String, Refusal)>,
+    /// Whether a failure of this round had another cause than the client's own connection.
+    has_connected_failure: bool,
+    opinions: Tally<Verdict, (String, Refusal)>,
+    /// When the first opinion arrived.
+    refused_at: Option<Instant>,
     pub(crate) changes_state: bool,
     /// An attempt may have been committed.
     in_doubt: bool,
@@ -138,16 +170,19 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    pub(crate) fn new(started: Instant, deadline: Duration, nodes: usize) -> Self {
+    pub(crate) fn new(started: Instant, deadline: Duration, nodes: usize, membership: Arc<Membership>) -> Self {
         Self {
             started,
             deadline,
             nodes,
+            membership,
             rounds: 0,
             failures: Vec::new(),
             before: None,
             stale: false,
-            opinion: None,
+            has_connected_failure: false,
+            opinions: Tally::default(),
+            refused_at: None,
             changes_state: false,
             in_doubt: false,
             settle_by: None,
@@ -155,9 +190,14 @@ impl Attempts {
     }
 
     /// Starts over with other nodes. What earlier attempts may have done is not forgotten.
-    pub(crate) fn restart(&mut self, now: Instant, nodes: usize) {
+    pub(crate) fn restart(&mut self, now: Instant, nodes: usize, membership: Arc<Membership>) {
         let Self { changes_state, in_doubt, deadline, .. } = *self;
-        *self = Self { changes_state, in_doubt, ..Self::new(now, deadline, nodes) };
+        *self = Self { changes_state, in_doubt, ..Self::new(now, deadline, nodes, membership) };
+    }
+
+    /// Notes that more nodes are asked from now on.
+    pub(crate) fn add_nodes(&mut self, count: usize) {
+        self.nodes += count;
     }
 
     /// Whether every node is asked for the first time.
@@ -167,79 +207,101 @@ impl Attempts {
 
     /// Whether every node was unreachable or timed out in the last round.
     pub(crate) fn no_node_answered(&self) -> bool {
-        self.failures.iter().all(|failure| failure.1.code == ErrorCode::Unreachable || is_late(failure))
+        self.refused_at.is_none()
+            && self.failures.iter().all(|failure| failure.1.code == ErrorCode::Unreachable || is_late(failure))
+    }
+
+    /// The decisions that no majority has confirmed, each with the label of its node.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = &(String, Refusal)> {
+        self.opinions.answers().filter(|(_, refusal)| is_decision(refusal))
     }
 
     /// Time for the next attempt; none when it is over.
     pub(crate) fn budget(&self, now: Instant) -> Option<Duration> {
         let passed = now.saturating_duration_since(self.started);
         let left = self.deadline.checked_sub(passed).filter(|left| !left.is_zero())?;
-        if let Some((_, opinion)) = &self.opinion {
-            // What the first node said is good enough when the second does not answer soon.
-            if passed >= SECOND_OPINION {
-                return None;
-            }
-            // But cutting off a change that the second node may yet commit would put its outcome in doubt.
-            if !self.changes_state || is_recorded(opinion) {
-                return Some(left.min(SECOND_OPINION));
-            }
-        }
         // A node that hangs must leave time for the others.
-        Some(if self.nodes > 1 { (left / 2).max(ATTEMPT).min(left) } else { left })
+        let share = if self.nodes > 1 { (left / 2).max(ATTEMPT).min(left) } else { left };
+        let Some(refused_at) = self.refused_at.filter(|_| self.decisions().next().is_none()) else {
+            return Some(share);
+        };
+        let patience = (refused_at + SECOND_OPINION).checked_duration_since(now).filter(|left| !left.is_zero())?;
+        // Cutting off a change that the next node may yet commit would put its outcome in doubt.
+        Some(if self.changes_state { share } else { share.min(patience) })
     }
 
-    /// Takes a failure; gives it back when it is final.
-    pub(crate) fn note(&mut self, label: &str, refusal: Refusal) -> Option<Refusal> {
+    /// Takes a failure; gives a refusal back when it is final.
+    pub(crate) fn note(&mut self, now: Instant, (label, source): (&str, Source), refusal: Refusal) -> Option<Refusal> {
         if self.changes_state && Certainty::of(&refusal) == Some(Certainty::Unknown) {
             self.in_doubt = true;
-            if let Some((label, opinion)) = self.opinion.take_if(|(_, opinion)| !is_recorded(opinion)) {
-                self.add_failure(label, opinion);
+            for (label, opinion) in self.opinions.remove_if(|(_, opinion)| !is_recorded(opinion)) {
+                self.add_failure((&label, Source::Unknown), opinion);
             }
+            self.refused_at = self.refused_at.filter(|_| self.opinions.answers().next().is_some());
         }
-        if class(&refusal) != Class::Opinion || (self.in_doubt && !is_recorded(&refusal)) {
-            self.add_failure(label.to_owned(), refusal);
+        let counts = class(&refusal) == Class::Opinion && (!self.in_doubt || is_recorded(&refusal));
+        let (Source::Member(node), true) = (source, counts) else {
+            self.add_failure((label, source), refusal);
             return None;
-        }
-        match self.opinion.take() {
-            Some((_, first)) if is_recorded(&refusal) && !is_recorded(&first) => Some(refusal),
-            Some((_, first)) => Some(first),
-            None => {
-                self.opinion = Some((label.to_owned(), refusal));
-                None
-            }
-        }
+        };
+        self.refused_at.get_or_insert(now);
+        self.opinions.add(node, Verdict::of(&refusal), (label.to_owned(), refusal));
+        self.first_with(self.opinions.majority(&self.membership)?)
     }
 
-    fn add_failure(&mut self, label: String, refusal: Refusal) {
+    fn first_with(&self, verdict: &Verdict) -> Option<Refusal> {
+        self.opinions.votes().find(|(vote, _)| *vote == verdict).map(|(_, (_, refusal))| refusal.clone())
+    }
+
+    /// Takes a failure that is no vote.
+    pub(crate) fn add_failure(&mut self, (label, source): (&str, Source), refusal: Refusal) {
         if std::mem::take(&mut self.stale) {
             let earlier = self.failures.drain(..).chain(self.before.take()).filter(|failure| !is_late(failure));
             self.before = most_relevant(&earlier.collect::<Vec<_>>()).cloned();
         }
-        self.failures.push((label, refusal));
+        self.has_connected_failure |= source != Source::Disconnected;
+        self.failures.push((label.to_owned(), refusal));
+    }
+
+    /// Whether every failure of this round is one of the client's own connections.
+    pub(crate) fn only_connections_failed(&self) -> bool {
+        !self.has_connected_failure
     }
 
     /// All nodes were asked.
     pub(crate) fn round_over(&mut self, now: Instant) -> Round {
         let passed = now.saturating_duration_since(self.started);
-        let timeout = match self.failures.iter().map(|(_, refusal)| class(refusal)).max() {
-            Some(Class::Opinion) => self.deadline.min(*self.settle_by.get_or_insert(passed + SETTLE)),
+        let mut timeout = match self.failures.iter().map(|(_, refusal)| class(refusal)).max() {
+            Some(Class::Opinion) => *self.settle_by.get_or_insert(passed + SETTLE),
             Some(Class::Wait) => self.deadline,
-            Some(Class::Brief) => self.deadline.min(SHORT_WAIT),
+            Some(Class::Brief) => SHORT_WAIT,
             _ => Duration::ZERO,
         };
+        if let Some(refused_at) = self.refused_at {
+            if self.decisions().next().is_none() {
+                return Round::Over(self.give_up());
+            }
+            let unanimous = self.opinions.unanimous().filter(|_| self.only_connections_failed());
+            if let Some(refusal) = unanimous.and_then(|verdict| self.first_with(verdict)) {
+                return Round::Unconfirmed(refusal);
+            }
+            timeout = timeout.max(refused_at.saturating_duration_since(self.started) + SHORT_WAIT);
+        }
         let pause = LONGEST_PAUSE.min(PAUSE * 2u32.saturating_pow(self.rounds));
-        if self.opinion.is_some() || passed + pause >= timeout {
+        if passed + pause >= timeout.min(self.deadline) {
             return Round::Over(self.give_up());
         }
         self.rounds = self.rounds.saturating_add(1);
         self.stale = true;
+        self.has_connected_failure = false;
         Round::Again(pause)
     }
 
     /// What is told when nothing more can be tried.
     pub(crate) fn give_up(&mut self) -> Refusal {
-        if let Some((_, opinion)) = self.opinion.take() {
-            return opinion;
+        let has_decision = self.decisions().next().is_some();
+        if let Some((_, opinion)) = self.opinions.answers().next().filter(|_| !has_decision) {
+            return opinion.clone();
         }
         if self.failures.iter().all(is_late)
             && let Some(before) = self.before.take()
@@ -247,10 +309,13 @@ impl Attempts {
             self.failures.insert(0, before);
         }
         let told = most_relevant(&self.failures);
-        let all: Vec<String> =
-            self.failures.iter().map(|(label, refusal)| format!("{label}: {}", refusal.message)).collect();
+        let all = self.opinions.answers().chain(&self.failures);
+        let all: Vec<String> = all.map(|(label, refusal)| format!("{label}: {}", refusal.message)).collect();
         let text = all.join("; ");
         let refusal = match told.or(self.failures.first()) {
+            _ if has_decision => {
+                Refusal::new(ErrorCode::NoQuorum, format!("no majority of the voters gives the same answer: {text}"))
+            }
             // The code of a refusal would tell scripts that the change was not made.
             _ if self.failures.iter().any(|(_, refusal)| class(refusal) == Class::Opinion) => {
                 Refusal::new(ErrorCode::DeadlineExceeded, text)
@@ -262,7 +327,8 @@ impl Attempts {
             Some((_, first)) => Refusal { message: text, ..first.clone() },
         };
         let refusal = refusal.with("nodes", Detail::List(all));
-        if !self.in_doubt {
+        // A node that refuses alone may have committed the change all the same.
+        if !(self.in_doubt || (self.changes_state && has_decision)) {
             return refusal;
         }
         let message = format!("the outcome of the request is unknown: {}", refusal.message);
@@ -272,139 +338,4 @@ impl Attempts {
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
-mod tests {
-    use super::*;
-
-    const DEADLINE: Duration = Duration::from_secs(10);
-
-    fn refusal(code: ErrorCode) -> Refusal {
-        Refusal::new(code, "why")
-    }
-
-    fn over(round: Round) -> Refusal {
-        match round {
-            Round::Over(refusal) => refusal,
-            Round::Again(_) => refusal(ErrorCode::Internal),
-        }
-    }
-
-    #[test]
-    fn one_node_alone_cannot_refuse() {
-        let start = Instant::now();
-        let mut attempts = Attempts::new(start, DEADLINE, 3);
-        assert_eq!(attempts.note("a", refusal(ErrorCode::PermissionDenied)), None);
-        assert_eq!(attempts.note("b", refusal(ErrorCode::Unreachable)), None);
-        let second = attempts.note("c", refusal(ErrorCode::NotFound));
-        assert_eq!(second, Some(refusal(ErrorCode::PermissionDenied)), "the first one is told");
-        // Nobody else answers: then it counts.
-        let mut attempts = Attempts::new(start, DEADLINE, 2);
-        attempts.note("a", refusal(ErrorCode::BelowThreshold));
-        attempts.note("b", refusal(ErrorCode::NoQuorum));
-        assert_eq!(over(attempts.round_over(start)).code, ErrorCode::BelowThreshold);
-    }
-
-    #[test]
-    fn a_second_opinion_is_not_waited_for() {
-        let start = Instant::now();
-        let mut attempts = Attempts::new(start, DEADLINE, 5);
-        assert_eq!(attempts.budget(start), Some(Duration::from_secs(5)));
-        attempts.note("a", refusal(ErrorCode::BelowThreshold));
-        assert!(attempts.budget(start + Duration::from_secs(1)).unwrap() <= SECOND_OPINION);
-        assert_eq!(attempts.budget(start + Duration::from_secs(3)), None);
-        assert_eq!(attempts.give_up().code, ErrorCode::BelowThreshold);
-    }
-
-    #[test]
-    fn an_election_is_waited_for_and_dead_nodes_are_not() {
-        let start = Instant::now();
-        let late = start + Duration::from_secs(5);
-        let mut attempts = Attempts::new(start, DEADLINE, 2);
-        attempts.note("a", refusal(ErrorCode::Unreachable));
-        attempts.note("b", refusal(ErrorCode::NoQuorum));
-        assert!(matches!(attempts.round_over(late), Round::Again(_)));
-        attempts.note("a", refusal(ErrorCode::Unreachable));
-        assert_eq!(attempts.failures.len(), 1, "failures of the round before are replaced");
-        assert_eq!(over(attempts.round_over(late)).code, ErrorCode::Unreachable);
-        let mut attempts = Attempts::new(start, DEADLINE, 2);
-        attempts.note("a", refusal(ErrorCode::Unreachable));
-        assert!(matches!(attempts.round_over(start), Round::Again(_)));
-    }
-
-    #[test]
-    fn a_timeout_is_no_answer_but_a_refusal_is() {
-        for (code, expected) in [(ErrorCode::DeadlineExceeded, true), (ErrorCode::NoQuorum, false)] {
-            let mut attempts = Attempts::new(Instant::now(), DEADLINE, 2);
-            attempts.note("a", refusal(ErrorCode::Unreachable));
-            attempts.note("b", refusal(code));
-            assert_eq!(attempts.no_node_answered(), expected, "{code:?}");
-        }
-    }
-
-    #[test]
-    fn a_false_certificate_is_told_before_everything_else() {
-        let start = Instant::now();
-        let mut attempts = Attempts::new(start, DEADLINE, 3);
-        attempts.note("a", refusal(ErrorCode::WrongCluster));
-        attempts.note("b", refusal(ErrorCode::BadCertificate));
-        let told = over(attempts.round_over(start));
-        assert_eq!(told.code, ErrorCode::BadCertificate);
-        assert!(told.message.contains("a: why") && told.message.contains("b: why"), "{}", told.message);
-        assert_eq!(told.details.get("nodes").map(|_| ()), Some(()));
-    }
-
-    #[test]
-    fn a_late_answer_hides_no_reason() {
-        let start = Instant::now();
-        let mut attempts = Attempts::new(start, DEADLINE, 2);
-        attempts.note("a", refusal(ErrorCode::NoQuorum));
-        attempts.note("b", refusal(ErrorCode::Unreachable));
-        assert!(matches!(attempts.round_over(start), Round::Again(_)));
-        attempts.note("a", refusal(ErrorCode::DeadlineExceeded));
-        assert_eq!(attempts.give_up().code, ErrorCode::NoQuorum);
-    }
-
-    fn change(start: Instant) -> Attempts {
-        Attempts { changes_state: true, ..Attempts::new(start, 6 * DEADLINE, 3) }
-    }
-
-    #[test]
-    fn a_change_in_doubt_is_not_refused_by_admission() {
-        let lost = Certainty::Unknown.mark(refusal(ErrorCode::Unreachable));
-        let refused = refusal(ErrorCode::RosterUnreachable);
-        for failures in [[&lost, &refused, &refused], [&refused, &lost, &refused]] {
-            let start = Instant::now();
-            let mut attempts = change(start);
-            for failure in failures {
-                assert_eq!(attempts.note("a", failure.clone()), None);
-            }
-            assert!(matches!(attempts.round_over(start), Round::Again(_)));
-            attempts.restart(start, 3);
-            for _ in 0..3 {
-                assert_eq!(attempts.note("a", refused.clone()), None);
-            }
-            assert!(matches!(attempts.round_over(start), Round::Again(_)));
-            let told = over(attempts.round_over(start + SETTLE));
-            assert_eq!((told.code, Certainty::of(&told)), (ErrorCode::DeadlineExceeded, Some(Certainty::Unknown)));
-        }
-    }
-
-    #[test]
-    fn the_recorded_outcome_ends_the_doubt() {
-        let mut attempts = change(Instant::now());
-        let recorded = Certainty::Recorded.mark(refusal(ErrorCode::AlreadyExists));
-        assert_eq!(attempts.note("a", Certainty::Unknown.mark(refusal(ErrorCode::NoQuorum))), None);
-        assert_eq!(attempts.note("b", recorded.clone()), None);
-        assert_eq!(attempts.note("c", recorded.clone()), Some(recorded));
-    }
-
-    #[test]
-    fn the_time_is_shared() {
-        let start = Instant::now();
-        let only = Attempts::new(start, DEADLINE, 1);
-        assert_eq!(only.budget(start), Some(DEADLINE));
-        assert_eq!(only.budget(start + DEADLINE), None);
-        let many = Attempts::new(start, DEADLINE, 5);
-        let near = start + DEADLINE.saturating_sub(Duration::from_millis(300));
-        assert_eq!(many.budget(near), Some(Duration::from_millis(300)));
-    }
-}
+mod tests;

@@ -19,7 +19,7 @@ use crate::transport::connect::factor::SecondFactor;
 /// Deadline of a call, unless another is set.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Called for each node that answered with something that does not verify, when the client goes on elsewhere.
+/// Called for each node whose answer does not verify or is overruled, and when the client takes an answer without a majority.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
 
 /// What a client is made from.
@@ -38,7 +38,7 @@ pub struct Config {
     pub state: Option<PathBuf>,
     /// Attributes of every request, which policies may go by. To encrypt and decrypt, the encryption context takes their place.
     pub context: BTreeMap<String, String>,
-    /// Who is told of nodes whose answers do not verify, and of nodes that hang.
+    /// Who is told of nodes that lie or hang, and of answers that no majority has confirmed.
     pub report: Option<Report>,
 }
 

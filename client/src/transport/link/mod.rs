@@ -8,7 +8,7 @@ pub(crate) mod pipeline;
 pub(crate) mod rpc;
 pub(crate) mod stub;
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -81,6 +81,8 @@ struct Connection {
     /// Lets concurrent calls share one handshake.
     greeting: tokio::sync::Mutex<()>,
     load: Arc<Load>,
+    /// Whether it failed or dissented in its last poll, so that the next one does not count on it.
+    is_sidelined: AtomicBool,
 }
 
 impl Link {
@@ -139,6 +141,7 @@ impl Link {
             state_version: AtomicU32::new(0),
             greeting: tokio::sync::Mutex::default(),
             load: Arc::default(),
+            is_sidelined: AtomicBool::new(false),
         };
         Ok(Self { connection: Arc::new(connection), pinned: None })
     }
@@ -179,6 +182,30 @@ impl Link {
         self.failed_at().is_some_and(|at| at.elapsed() < HUNG_BACKOFF) && self.rank() == Rank::Hangs
     }
 
+    /// Whether connecting has just timed out.
+    pub(crate) fn is_silent(&self) -> bool {
+        !self.is_greeted() && self.hung_recently()
+    }
+
+    /// Whether the version handshake is done, and the connection has not broken since.
+    pub(crate) fn is_greeted(&self) -> bool {
+        self.ahead_ms().is_some()
+    }
+
+    /// Marks a node that failed or dissented in a poll. Returns whether it was marked already.
+    pub(crate) fn sideline(&self) -> bool {
+        self.connection.is_sidelined.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_sidelined(&self) -> bool {
+        self.connection.is_sidelined.load(Ordering::Relaxed)
+    }
+
+    /// Removes the mark of [`Link::sideline`].
+    pub(crate) fn reinstate(&self) {
+        self.connection.is_sidelined.store(false, Ordering::Relaxed);
+    }
+
     fn probe(&self) {
         let mut stub = self.stub();
         self.connection.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
@@ -206,6 +233,13 @@ impl Link {
             return Err(Refusal::new(ErrorCode::Unreachable, message));
         }
         Ok(())
+    }
+
+    /// The only member that can have answered here since `earlier` was taken.
+    pub(crate) fn member_since(&self, earlier: Responder, trust: &Trust) -> Option<NodeId> {
+        let now = self.responder();
+        let key = now.key.filter(|key| !now.may_differ(*key, earlier))?;
+        trust.membership().members.iter().find(|(_, member)| member.key == key).map(|(node, _)| *node)
     }
 
     /// The member that answers here, as far as that is known.
@@ -265,7 +299,7 @@ impl Link {
             ));
         }
         let ahead_ms = i64::try_from(here).unwrap_or(i64::MAX).saturating_sub_unsigned(reply.time_ms);
-        self.connection.state_version.store(reply.state_version, Ordering::Relaxed);
+        self.set_state_version(reply.state_version);
         *lock(&self.connection.ahead_ms) = Some(ahead_ms);
         Ok(())
     }
@@ -304,6 +338,10 @@ impl Link {
     /// The node's unverified word on the state version, or 0.
     pub(crate) fn state_version(&self) -> u32 {
         self.connection.state_version.load(Ordering::Relaxed)
+    }
+
+    fn set_state_version(&self, version: u32) {
+        self.connection.state_version.store(version, Ordering::Relaxed);
     }
 
     /// Requires a new handshake, after the connection broke.

@@ -2,22 +2,36 @@
 
 use std::time::Duration;
 
-use symbolon_rpc::v1;
+use symbolon_protocol::error::{ErrorCode, Fault, Refusal, STALE};
+use symbolon_rpc::{convert, v1};
 use tonic::{Code, Request, Response, Status};
 
-use crate::transport::link::Link;
+use crate::base::clock::now_ms;
 use crate::transport::link::stub::catch_panic;
+use crate::transport::link::{HELLO, Link};
 
 /// A call of the client service with its message.
 pub(crate) trait Rpc: Send + Sync {
-    type Reply: Clone + Send;
+    type Reply: Clone + Send + Sync;
     /// Whether an attempt that gets no answer may have an effect all the same.
     const CHANGES_STATE: bool = false;
     fn send(&self, link: &Link, budget: Duration) -> impl Future<Output = Result<Self::Reply, Status>> + Send;
+
+    /// How far a reply's time is from this machine's, in milliseconds. Of replies that agree, the nearest one is taken.
+    fn clock_error(_: &Self::Reply) -> u64 {
+        0
+    }
+}
+
+/// The node stops working for a client that has stopped waiting.
+fn timed<T>(message: T, budget: Duration) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(budget);
+    request
 }
 
 macro_rules! rpcs {
-    ($($(#[$doc:meta])* $name:ident($message:ident) => $method:ident -> $reply:ident $(, changes_state = $changes:literal)?;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident($message:ident) => $method:ident -> $reply:ident $(, changes_state = $changes:literal)? $(, time = $time:ident)?;)*) => {$(
         $(#[$doc])*
         pub(crate) struct $name(pub(crate) v1::$message);
 
@@ -25,11 +39,11 @@ macro_rules! rpcs {
             type Reply = v1::$reply;
             $(const CHANGES_STATE: bool = $changes;)?
             async fn send(&self, link: &Link, budget: Duration) -> Result<v1::$reply, Status> {
-                let mut request = Request::new(self.0.clone());
-                // The node stops working for a client that has stopped waiting.
-                request.set_timeout(budget);
-                catch_panic(link.stub().$method(request)).await.map(Response::into_inner)
+                catch_panic(link.stub().$method(timed(self.0.clone(), budget))).await.map(Response::into_inner)
             }
+            $(fn clock_error(reply: &v1::$reply) -> u64 {
+                reply.$time.abs_diff(now_ms())
+            })?
         }
     )*};
 }
@@ -39,9 +53,9 @@ rpcs! {
     /// Threshold signatures, in a call of their own.
     SignAlone(SignCall) => sign -> SignReply;
     /// One key.
-    ShowKey(Call) => show_key -> KeyReply;
+    ShowKey(Call) => show_key -> KeyReply, time = time_ms;
     /// A page of keys.
-    ListKeys(Call) => list_keys -> ListKeysReply;
+    ListKeys(Call) => list_keys -> ListKeysReply, time = time_ms;
     /// A page of clients.
     ListClients(Call) => list_clients -> ListClientsReply;
     /// A page of share operations.
@@ -62,8 +76,43 @@ rpcs! {
     ShowBlame(Call) => show_blame -> BlameReply;
     /// Events.
     ReadEvents(Call) => read_events -> EventsReply;
-    /// A command that the asked node answers itself.
-    Query(QueryCall) => query -> QueryReply;
+}
+
+/// The versions that the node has now.
+pub(crate) struct Hello;
+
+impl Rpc for Hello {
+    type Reply = v1::HelloReply;
+    async fn send(&self, link: &Link, budget: Duration) -> Result<v1::HelloReply, Status> {
+        let reply = catch_panic(link.stub().hello(timed(HELLO, budget))).await?.into_inner();
+        link.set_state_version(reply.state_version);
+        Ok(reply)
+    }
+}
+
+/// A command that the asked node answers itself.
+pub(crate) struct Query(pub(crate) v1::QueryCall);
+
+impl Rpc for Query {
+    type Reply = v1::QueryReply;
+    async fn send(&self, link: &Link, budget: Duration) -> Result<v1::QueryReply, Status> {
+        let reply = catch_panic(link.stub().query(timed(self.0.clone(), budget))).await.map(Response::into_inner);
+        // Releases 0.3.0 and 0.4.0 answer even if they could not catch up, but say so. Earlier ones do not say.
+        let is_stale = || match &reply {
+            Ok(reply) => reply.index.is_none() && link.state_version() > 0,
+            Err(status) => {
+                let refusal = convert::from_status(status);
+                refusal.details.contains_key(STALE) && refusal.code.row().fault == Fault::Caller
+            }
+        };
+        if self.0.call.as_ref().is_some_and(|call| call.current.is_some()) && is_stale() {
+            return Err(convert::to_status(&Refusal::new(
+                ErrorCode::NotFresh,
+                "it could not catch up with the leader",
+            )));
+        }
+        reply
+    }
 }
 
 impl Query {

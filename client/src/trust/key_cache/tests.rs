@@ -14,7 +14,12 @@ impl Fixture {
         let fixture = Self { cache: KeyCache::default(), start: Instant::now() };
         let key = Arc::new(verified(50, KeyState::Active));
         for own in (0..count).map(|number| name(&format!("key{number}"))) {
-            fixture.cache.insert(&own, &key, fixture.get(&own, Need::Use, 0).unwrap_err(), &Attributes::new());
+            fixture.cache.insert(
+                &own,
+                (&key, Need::View),
+                fixture.get(&own, Need::Use, 0).unwrap_err(),
+                &Attributes::new(),
+            );
         }
         fixture
     }
@@ -69,7 +74,7 @@ fn a_key_whose_events_may_be_missed_is_not_confirmed() {
         let mut key = verified(50, KeyState::Active);
         key.index = index;
         key.view.versions[0].state = state;
-        many.cache.insert(&name(own), &Arc::new(key), miss, attributes);
+        many.cache.insert(&name(own), (&Arc::new(key), Need::View), miss, attributes);
     };
     let early = miss(4);
     many.poll(5, &[name("overtaken")]);
@@ -125,7 +130,10 @@ fn a_feed_outlasts_the_lookups_that_began_before_it_and_ignores_the_polls_of_ano
     let names = Vec::from_iter((0..200).map(|number| name(&format!("key{number}"))));
     let look_up_together = |second| {
         let misses = Vec::from_iter(names.iter().map(|own| fixture.get(own, Need::Use, second).unwrap_err()));
-        names.iter().zip(misses).for_each(|(own, miss)| fixture.cache.insert(own, &key, miss, &Attributes::new()));
+        names
+            .iter()
+            .zip(misses)
+            .for_each(|(own, miss)| fixture.cache.insert(own, (&key, Need::View), miss, &Attributes::new()));
     };
     look_up_together(0);
     let (first, _) = fixture.cache.begin_poll(fixture.at(5)).unwrap();

@@ -45,7 +45,8 @@ pub(crate) fn genesis() -> Genesis {
         name: name(&format!("node{number}")),
         key: identity(number).public(),
         peer_address: format!("127.0.0.1:{}", 7100 + u16::from(number)),
-        client_address: format!("127.0.0.1:{}", 7200 + u16::from(number)),
+        // Clients dial it, and nothing listens on these ports.
+        client_address: format!("127.0.0.1:{number}"),
         zone: String::new(),
         role: MemberRole::Voter,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal, STALE};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -26,6 +26,35 @@ use crate::core::types::Platform;
 
 /// How long admission waits for this node to catch up with the leader.
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How current the state must be from which a read is answered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// The node tries to catch up, and answers even if it cannot.
+    #[default]
+    Any,
+    /// The node answers only once it has caught up with the leader.
+    Current {
+        /// The newest entry that the client has seen proved: its index, and the hash of its leaf. The node must have it too,
+        /// whatever the leader says.
+        proved: Option<(u64, Digest)>,
+    },
+}
+
+/// A request that only reads.
+#[derive(Debug, Clone, Copy)]
+pub struct Read<'a> {
+    /// The request.
+    pub request: &'a SignedRequest,
+    /// How current its answer must be.
+    pub freshness: Freshness,
+}
+
+impl<'a> From<&'a SignedRequest> for Read<'a> {
+    fn from(request: &'a SignedRequest) -> Self {
+        Self { request, freshness: Freshness::Any }
+    }
+}
 
 /// A verified request from a registered client.
 pub(super) struct Admitted {
@@ -61,7 +90,12 @@ impl<P: Platform> Admission<P> {
 
     /// Checks a request's encoding, signature, path, validity period and client. Reads are also authorised here; other
     /// requests are authorised when they are applied.
-    pub(super) async fn admit(&self, request: &SignedRequest, path: Path) -> Result<Admitted, Refusal> {
+    pub(super) async fn admit(
+        &self,
+        request: &SignedRequest,
+        path: Path,
+        freshness: Freshness,
+    ) -> Result<Admitted, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
         if verified.body().action.path() != path {
             let message = format!("`{}` does not go this way", verified.body().action.name());
@@ -77,6 +111,9 @@ impl<P: Platform> Admission<P> {
             Some(_) => path == Path::Read && !self.replica.catch_up_for_read(CATCH_UP_TIMEOUT).await,
             None => !self.replica.catch_up_for_unknown_client(CATCH_UP_TIMEOUT).await,
         };
+        if let Freshness::Current { proved } = freshness {
+            self.check_current(stale, proved).map_err(marked_stale)?;
+        }
         let index = self.replica.applied_index().filter(|_| path == Path::Read && !stale);
         let Some(client) = self.cx.client(&verified)? else {
             let refusal = unknown_client(&verified);
@@ -93,6 +130,22 @@ impl<P: Platform> Admission<P> {
             return Err(refusal);
         }
         Ok(Admitted { request: verified, client, index })
+    }
+
+    fn check_current(&self, stale: bool, proved: Option<(u64, Digest)>) -> Result<(), Refusal> {
+        let not_fresh = |message: String| Err(Refusal::new(ErrorCode::NotFresh, message));
+        match proved {
+            _ if stale && self.replica.live_leader().is_none() => Err(self.replica.no_quorum()),
+            _ if stale => not_fresh("this node could not catch up with the leader".to_owned()),
+            Some((index, leaf))
+                if read(&self.cx.tables(), &schema::tree(0, index)).or_stop(&self.cx)? != Some(leaf) =>
+            {
+                not_fresh(format!(
+                    "this node's history lacks entry {index}, which a majority has proved to this client"
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Keeps unauthorised requests out of the permanent log, and records their refusal in the usage log instead. `from`

@@ -1,6 +1,6 @@
 //! The entry points for clients and peers: admission, rate limits, and routing to the other components.
 
-mod admission;
+pub(crate) mod admission;
 mod backups;
 mod orders;
 mod peers;

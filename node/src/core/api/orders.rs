@@ -7,6 +7,7 @@ use std::time::Duration;
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
+use symbolon_protocol::fresh::{Placed, Report};
 use symbolon_protocol::generate::FaultKind;
 use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
@@ -17,10 +18,11 @@ use symbolon_protocol::state::degraded;
 use symbolon_protocol::state::view::{self, KeyView, VersionView};
 use symbolon_protocol::table::read;
 
-use super::admission::{Admission, CATCH_UP_TIMEOUT};
+use super::admission::{Admission, CATCH_UP_TIMEOUT, Freshness};
 use super::refusals::RefusalMessages;
 use crate::core::consensus::barrier::Ordered;
 use crate::core::consensus::raft_state::RequestName;
+use crate::core::consensus::records::Records;
 use crate::core::consensus::{Barriers, Consensus, Members, Peers, Reconfiguration, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::holder::Holder;
@@ -67,12 +69,12 @@ impl<P: Platform> Orders<P> {
     pub(crate) async fn submit(&self, request: SignedRequest) -> Result<Ordered, Refusal> {
         let verified = request.verify_command(&self.cx.cluster)?;
         // What admission checks may have changed since the first attempt, even through the request itself.
-        let (index, outcome) = match self.admission.recorded_outcome(&verified)? {
-            Some(outcome) => (self.repeat(request, &verified).await?, outcome),
+        let outcome = match self.admission.recorded_outcome(&verified)? {
+            Some(outcome) => self.repeat(&request, &verified, &outcome).await.map(|()| outcome)?,
             None => match self.admit(&request, &verified).await {
-                Ok(()) => self.commit(request, &verified).await.map_err(|refusal| Certainty::Unknown.mark(refusal))?,
+                Ok(()) => self.commit(&request, &verified).await.map_err(|refusal| Certainty::Unknown.mark(refusal))?,
                 // Catching up may have applied an earlier attempt.
-                Err(refusal) => (self.applied_index(), self.admission.recorded_outcome(&verified)?.ok_or(refusal)?),
+                Err(refusal) => self.admission.recorded_outcome(&verified)?.ok_or(refusal)?,
             },
         };
         if let Outcome::Refused(refusal) = &outcome {
@@ -80,14 +82,14 @@ impl<P: Platform> Orders<P> {
             let is_recorded = self.admission.recorded_outcome(&verified)?.is_some();
             return Err(if is_recorded { Certainty::Recorded.mark(refusal) } else { refusal });
         }
-        self.complete(&verified, index, outcome).await.map_err(|refusal| match refusal.code {
+        self.complete(&request, verified.body(), outcome).await.map_err(|refusal| match refusal.code {
             ErrorCode::GenerationFailed => Certainty::Recorded.mark(refusal),
             _ => Certainty::Committed.mark(refusal),
         })
     }
 
     async fn admit(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<(), Refusal> {
-        self.admission.admit(request, Path::Ordered).await?;
+        self.admission.admit(request, Path::Ordered, Freshness::Any).await?;
         self.admission.admit_proposal(self.cx.me, request, verified).await?;
         if let Err(refusal) = self.check_roster_reachable(verified.body()) {
             // The node that just went down may have proposed this request.
@@ -100,41 +102,43 @@ impl<P: Platform> Orders<P> {
         Ok(())
     }
 
-    async fn commit(
-        &self,
-        request: SignedRequest,
-        verified: &VerifiedRequest<Command>,
-    ) -> Result<(u64, Outcome), Refusal> {
+    async fn commit(&self, request: &SignedRequest, verified: &VerifiedRequest<Command>) -> Result<Outcome, Refusal> {
         if verified.body().action.takes_away() {
-            self.barriers.announce(&request);
+            self.barriers.announce(request);
         }
-        let (index, reported) = self.replica.propose(&Payload::Request(request), COMMIT_TIMEOUT).await?;
-        Ok((index, self.local_outcome(verified, reported).await?))
+        let (_, reported) = self.replica.propose(&Payload::Request(request.clone()), COMMIT_TIMEOUT).await?;
+        self.local_outcome(request, verified, reported).await
     }
 
-    /// An index for the reply to a repeated request. Records hold none, and a barrier needs an entry that this process
-    /// has applied, so the request is logged again if its client may still do that.
-    async fn repeat(&self, request: SignedRequest, verified: &VerifiedRequest<Command>) -> Result<u64, Refusal> {
-        if self.admission.admit_repeat(&request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?
-            && let Ok((index, _)) = self.replica.propose(&Payload::Request(request), COMMIT_TIMEOUT).await
-        {
-            return Ok(index);
+    /// Admits a request that has its outcome. A proof needs the request's entry, so it is logged again if a snapshot has
+    /// skipped that, and its client may still make it.
+    async fn repeat(
+        &self,
+        request: &SignedRequest,
+        verified: &VerifiedRequest<Command>,
+        outcome: &Outcome,
+    ) -> Result<(), Refusal> {
+        let may_log =
+            self.admission.admit_repeat(request, verified).map_err(|refusal| Certainty::Unknown.mark(refusal))?;
+        if may_log && !matches!(outcome, Outcome::Refused(_)) && self.placed(request, outcome)?.is_none() {
+            let _ = self.replica.propose(&Payload::Request(request.clone()), COMMIT_TIMEOUT).await;
         }
-        Ok(self.applied_index())
+        Ok(())
     }
 
-    fn applied_index(&self) -> u64 {
-        self.replica.applied_index().unwrap_or(0)
+    /// Where this node's own log has a request with this outcome.
+    fn placed(&self, request: &SignedRequest, outcome: &Outcome) -> Result<Option<Placed>, Refusal> {
+        Records::of(self.cx.store.clone()).placed(request, outcome).or_stop(&self.cx)
     }
 
-    /// Waits for what follows a commit: the certificate, the membership proof and the barrier.
+    /// Waits for what follows a commit: the certificate, the membership proof and the voters' confirmations.
     async fn complete(
         &self,
-        verified: &VerifiedRequest<Command>,
-        index: u64,
+        request: &SignedRequest,
+        body: &RequestBody<Command>,
         outcome: Outcome,
     ) -> Result<Ordered, Refusal> {
-        let action = &verified.body().action;
+        let action = &body.action;
         let key = match &outcome {
             // An approver did not request the key, and does not wait for it. An importer has yet to deal its shares.
             Outcome::Generating { key, version }
@@ -145,9 +149,18 @@ impl<P: Platform> Orders<P> {
             _ => None,
         };
         self.reconfiguration.await_proof(&outcome).await?;
-        let takes_away = outcome.needs_barrier(action);
+        let entry = self.placed(request, &outcome)?;
+        let index = entry.map(|entry| entry.index).or(self.replica.applied_index()).unwrap_or(0);
         let ordered = Ordered { index, outcome, key, barrier: None };
-        if takes_away { self.barriers.enforce(verified, ordered).await } else { Ok(ordered) }
+        let report = match entry {
+            Some(entry) => self.barriers.confirm(action, entry, &ordered).await.or_stop(&self.cx)?,
+            None => Report::unenforced(index),
+        };
+        if ordered.outcome.needs_barrier(action) {
+            let enforced = report.enforced.name();
+            tracing::info!(request = %body.request_id, index = report.index, enforced, "permission withdrawn");
+        }
+        Ok(Ordered { barrier: Some(report), ..ordered })
     }
 
     /// Keeps the message of a refusal that was just applied, for its client.
@@ -155,20 +168,22 @@ impl<P: Platform> Orders<P> {
         lock(&self.messages).remember(request, refusal);
     }
 
-    /// The outcome according to this node's own state, since the leader's report is not trusted. Only a refusal is
-    /// passed on without a record: the leader can deny service anyway.
+    /// The outcome according to this node's own state or log, since the leader's report is not trusted. Otherwise a leader
+    /// could have every voter give the same false refusal.
     pub(super) async fn local_outcome(
         &self,
-        request: &VerifiedRequest<Command>,
+        request: &SignedRequest,
+        verified: &VerifiedRequest<Command>,
         reported: Outcome,
     ) -> Result<Outcome, Refusal> {
         let wait = async {
             let mut applied = self.replica.watch_applied();
             loop {
-                if let Some(outcome) = self.admission.recorded_outcome(request)? {
+                if let Some(outcome) = self.admission.recorded_outcome(verified)? {
                     return Ok(outcome);
                 }
-                if matches!(reported, Outcome::Refused(_)) {
+                // The state does not record every refusal.
+                if matches!(reported, Outcome::Refused(_)) && self.placed(request, &reported)?.is_some() {
                     return Ok(reported.clone());
                 }
                 applied.changed().await.map_err(|_| self.replica.no_quorum())?;

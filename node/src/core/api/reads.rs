@@ -26,7 +26,7 @@ use symbolon_protocol::state::{
 };
 use symbolon_protocol::wire::encode;
 
-use super::admission::{Admission, Admitted, marked_stale};
+use super::admission::{Admission, Admitted, Read, marked_stale};
 use super::backups::BackupQueries;
 use crate::core::audit::{Audit, AuditQueries, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
@@ -93,8 +93,8 @@ impl<P: Platform> Reads<P> {
         }
     }
 
-    pub(crate) async fn show_key(&self, request: &SignedRequest, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn show_key(&self, read: Read<'_>, timeout: Duration) -> Result<(u64, KeyView), Refusal> {
+        let query = self.admit(read).await?;
         let Some(Action::ShowKey { name }) = query.action() else { return Err(wrong_call()) };
         let unknown = || Refusal::new(ErrorCode::NotFound, format!("there is no key named `{name}`"));
         let view = || -> Result<KeyView, Refusal> {
@@ -113,8 +113,8 @@ impl<P: Platform> Reads<P> {
         Ok((self.applied(), self.attempts.refine_key(key)?))
     }
 
-    pub(crate) async fn key_page(&self, request: &SignedRequest, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn key_page(&self, read: Read<'_>, signing_only: bool) -> Result<Page<KeyView>, Refusal> {
+        let query = self.admit(read).await?;
         let Some(Action::ListKeys { after, limit, tags }) = query.action() else { return Err(wrong_call()) };
         let tables = self.cx.tables();
         let viewer = self.viewer(&query)?;
@@ -129,8 +129,8 @@ impl<P: Platform> Reads<P> {
         Ok((self.applied(), keys, next))
     }
 
-    pub(crate) async fn list_clients(&self, request: &SignedRequest) -> Result<Page<ClientRecord>, Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn list_clients(&self, read: Read<'_>) -> Result<Page<ClientRecord>, Refusal> {
+        let query = self.admit(read).await?;
         let Some(Action::ListClients { after, limit }) = query.action() else { return Err(wrong_call()) };
         let (clients, next) = view::client_page(&self.cx.tables(), after, page_size(*limit)).or_stop(&self.cx)?;
         Ok((self.applied(), clients, next))
@@ -142,8 +142,8 @@ impl<P: Platform> Reads<P> {
         self.status.members(*after_version)
     }
 
-    pub(crate) async fn list_operations(&self, request: &SignedRequest) -> Result<OperationPage, Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn list_operations(&self, read: Read<'_>) -> Result<OperationPage, Refusal> {
+        let query = self.admit(read).await?;
         let Some(Action::ListOperations { after, limit }) = query.action() else { return Err(wrong_call()) };
         let tables = self.cx.tables();
         let viewer = self.viewer(&query)?;
@@ -154,12 +154,8 @@ impl<P: Platform> Reads<P> {
         Ok((self.applied(), page, next))
     }
 
-    pub(crate) async fn read_policies(
-        &self,
-        request: &SignedRequest,
-        known_version: u32,
-    ) -> Result<(u64, Vec<u8>), Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn read_policies(&self, read: Read<'_>, known_version: u32) -> Result<(u64, Vec<u8>), Refusal> {
+        let query = self.admit(read).await?;
         let tables = self.cx.tables();
         let answer = match query.action().ok_or_else(wrong_call)? {
             Action::ListPolicies => encode(&policies::shown(&tables).or_stop(&self.cx)?),
@@ -231,13 +227,9 @@ impl<P: Platform> Reads<P> {
         self.queries.answer(question).await
     }
 
-    pub(crate) async fn query(
-        &self,
-        request: &SignedRequest,
-        attachment: &[u8],
-    ) -> Result<(Option<u64>, Vec<u8>), Refusal> {
-        let query = self.admit(request).await?;
-        match (query.index, self.answer(request, query, attachment).await) {
+    pub(crate) async fn query(&self, read: Read<'_>, attachment: &[u8]) -> Result<(Option<u64>, Vec<u8>), Refusal> {
+        let query = self.admit(read).await?;
+        match (query.index, self.answer(read.request, query, attachment).await) {
             (None, Err(refusal)) => Err(marked_stale(refusal)),
             (index, answer) => Ok((index, answer?)),
         }
@@ -327,8 +319,9 @@ impl<P: Platform> Reads<P> {
         })
     }
 
-    async fn admit(&self, request: &SignedRequest) -> Result<Admitted, Refusal> {
-        self.admission.admit(request, Path::Read).await
+    async fn admit(&self, read: impl Into<Read<'_>>) -> Result<Admitted, Refusal> {
+        let Read { request, freshness } = read.into();
+        self.admission.admit(request, Path::Read, freshness).await
     }
 
     fn viewer<'a>(&self, query: &'a Admitted) -> Result<Viewer<'a>, Refusal> {

@@ -3,23 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use symbolon_protocol::audit::Record;
+use symbolon_protocol::entry::{Entry, LogEntry, Payload};
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{KeyId, KeyVersion, Name, Threshold};
+use symbolon_protocol::id::{Digest, KeyId, KeyVersion, Name, Threshold};
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
-    Action, Command, Credentials, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, SignedRequest, Suite,
-    VerifiedRequest,
+    Action, Credentials, Grant, KeyPolicy, MessageDigest, Purpose, RequestBody, Role, SignedRequest, Suite,
 };
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::records::{
     ClientRecord, ClusterRecord, KeyRecord, RequestRecord, Schedules, VersionRecord,
 };
-use symbolon_protocol::wire::Wire;
+use symbolon_protocol::wire::{Wire, encode};
 
 use super::Admission;
-use crate::core::testing::{NOW_MS, Voter, identity, node, request_body, voter};
-use crate::store::{Column, Store as _};
+use crate::core::consensus::records::Records;
+use crate::core::testing::{MemoryStore, NOW_MS, Voter, identity, node, request_body, voter};
+use crate::store::{Batch, Column, Store as _};
 
 /// The administrator of the test genesis.
 const ADMIN: u16 = 100;
@@ -27,16 +30,20 @@ const ADMIN: u16 = 100;
 const FORGED: Outcome = Outcome::Upgraded { to: 99 };
 
 /// `to` distinguishes bodies with the same client and id.
-fn request(voter: &Voter, client: u16, id: u8, to: u32) -> VerifiedRequest<Command> {
-    let body = request_body(voter.cluster(), client, id, Action::UpgradeCluster { to });
-    SignedRequest::sign(&body, &identity(client)).verify_command(&voter.cluster()).unwrap()
+fn request(voter: &Voter, client: u16, id: u8, to: u32) -> SignedRequest {
+    SignedRequest::sign(&request_body(voter.cluster(), client, id, Action::UpgradeCluster { to }), &identity(client))
+}
+
+async fn local_outcome(voter: &Voter, request: &SignedRequest, reported: Outcome) -> Result<Outcome, Refusal> {
+    voter.0.api.orders.local_outcome(request, &request.verify_command(&voter.cluster()).unwrap(), reported).await
 }
 
 fn put(voter: &Voter, key: Vec<u8>, value: &impl Wire) {
     voter.0.cx.store.put(Column::State, &key, value).unwrap();
 }
 
-fn record_outcome(voter: &Voter, request: &VerifiedRequest<Command>, outcome: &Outcome) {
+fn record_outcome(voter: &Voter, request: &SignedRequest, outcome: &Outcome) {
+    let request = request.verify_command(&voter.cluster()).unwrap();
     let body = request.body();
     let record = RequestRecord { digest: request.digest(), expires_ms: body.expires_ms, outcome: outcome.clone() };
     put(voter, schema::request(&body.client, &body.request_id), &record);
@@ -53,7 +60,7 @@ async fn recorded_outcome_overrides_the_leaders_report() {
     for recorded in [Outcome::Upgraded { to: 2 }, refused("by the cluster")] {
         record_outcome(&voter, &request, &recorded);
         for reported in [FORGED, refused("by the leader")] {
-            assert_eq!(voter.0.api.orders.local_outcome(&request, reported).await, Ok(recorded.clone()));
+            assert_eq!(local_outcome(&voter, &request, reported).await, Ok(recorded.clone()));
         }
     }
 }
@@ -66,12 +73,29 @@ async fn outcome_of_another_request_is_never_returned() {
     for (client, id, to) in [(1, 1, 3), (2, 1, 2), (1, 2, 2)] {
         record_outcome(&voter, &request(&voter, client, id, to), &Outcome::Upgraded { to: 50 });
     }
-    // A refusal needs no record: it only denies service.
-    let reported = refused("by the leader");
-    assert_eq!(voter.0.api.orders.local_outcome(&asked, reported.clone()).await, Ok(reported));
-    let waiting =
-        tokio::time::timeout(Duration::from_millis(300), voter.0.api.orders.local_outcome(&asked, FORGED)).await;
+    let waiting = tokio::time::timeout(Duration::from_millis(300), local_outcome(&voter, &asked, FORGED)).await;
     assert!(waiting.is_err(), "{waiting:?}");
+}
+
+#[tokio::test]
+async fn a_leaders_refusal_counts_only_once_the_own_log_has_it() {
+    let voter = voter(2).await;
+    let request = request(&voter, 1, 1, 2);
+    let reported = refused("by the leader");
+    let outcome = || Box::pin(local_outcome(&voter, &request, reported.clone())).now_or_never();
+    let log = |index, request: SignedRequest, outcome: &Outcome| {
+        let entry = encode(&Entry { time_ms: NOW_MS, payload: Payload::Request(request) });
+        let record = Record::new(index, LogEntry::Normal(&entry), outcome, Digest::from_bytes([0; 32]));
+        let mut batch = Batch::default();
+        Records::<MemoryStore>::add(&mut batch, &record);
+        voter.0.cx.store.write(batch).unwrap();
+    };
+    assert_eq!(outcome(), None);
+    log(7, SignedRequest { signatures: Vec::new(), ..request.clone() }, &reported);
+    log(8, request.clone(), &Outcome::Refused(Refusal::new(ErrorCode::RequestExpired, "")));
+    assert_eq!(outcome(), None, "other signatures, or another refusal");
+    log(9, request.clone(), &reported);
+    assert_eq!(outcome(), Some(Ok(reported.clone())));
 }
 
 #[tokio::test]
@@ -89,7 +113,7 @@ async fn lagging_node_waits_for_its_own_record() {
             voter.0.consensus.replica.set_applied(index);
         }
     };
-    let (outcome, ()) = tokio::join!(voter.0.api.orders.local_outcome(&request, FORGED), apply);
+    let (outcome, ()) = tokio::join!(local_outcome(&voter, &request, FORGED), apply);
     assert_eq!(outcome, Ok(recorded.clone()));
 }
 
@@ -97,7 +121,7 @@ async fn lagging_node_waits_for_its_own_record() {
 async fn unrecorded_success_is_never_returned() {
     let voter = voter(2).await;
     let request = request(&voter, 1, 1, 2);
-    let outcome = voter.0.api.orders.local_outcome(&request, FORGED).await;
+    let outcome = local_outcome(&voter, &request, FORGED).await;
     assert_eq!(outcome.unwrap_err().code, ErrorCode::NoQuorum);
 }
 

@@ -1,6 +1,6 @@
-//! Revocation barriers: announcing a withdrawal at once, and replying when it is enforced (`docs/spec/fresh.md`).
+//! Confirms committed changes: a majority proves each, and a withdrawal is answered once it is enforced (`docs/spec/fresh.md`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,40 +8,33 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use symbolon_protocol::backup::snapshot::Origin;
-use symbolon_protocol::error::Refusal;
 use symbolon_protocol::fresh::{
-    Barrier, Enforced, Holders, Placed, Progress, Question, Report, SignedPosition, holders_of_change,
-    holders_of_rotation,
+    Barrier, Enforced, Holders, Placed, Progress, Report, SignedPosition, holders_of_change, holders_of_rotation,
 };
-use symbolon_protocol::id::{Digest, KeyId, NodeId};
-use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::id::NodeId;
 use symbolon_protocol::internal::backup::Backlog;
-use symbolon_protocol::internal::enabled_settings;
+use symbolon_protocol::internal::{Confirmation, enabled_settings};
+use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::peer::{WorkAnswer, WorkCall};
-use symbolon_protocol::request::{Action, AsCommand as _, Command, Setting, SignedRequest, VerifiedRequest};
+use symbolon_protocol::peer::WorkCall;
+use symbolon_protocol::request::{Action, AsCommand as _, Command, Setting, SignedRequest};
 use symbolon_protocol::schema::replicated;
 use symbolon_protocol::state::links;
-use symbolon_protocol::state::members::DepartedRecord;
 use symbolon_protocol::state::proposals::ProposalRecord;
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::table::{StoreFault, read};
-use symbolon_protocol::{history, limits};
 
 use super::lease::LeaseKeeper;
 use super::members::Members;
 use super::peers::Peers;
+use super::positions::{Positions, has_majority};
 use super::replica::Replica;
-use crate::core::context::{NodeContext, OrStop as _};
+use crate::core::context::NodeContext;
 use crate::core::lock;
 use crate::core::types::Platform;
 use crate::store::Store;
 
-/// How long a node may take to report its position, including its wait for the index.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long this node may take to apply a committed entry.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
 struct Scope {
@@ -62,7 +55,7 @@ pub struct Ordered {
     pub outcome: Outcome,
     /// For a new key version: the key as it is now.
     pub key: Option<KeyView>,
-    /// For a withdrawal: how far it is enforced.
+    /// The proof that voters have applied it and, for a withdrawal, how far it is enforced.
     pub barrier: Option<Report>,
 }
 
@@ -71,12 +64,10 @@ pub(crate) struct Barriers<P: Platform> {
     cx: Arc<NodeContext<P>>,
     members: Arc<Members<P>>,
     peers: Arc<Peers<P>>,
-    replica: Arc<Replica<P>>,
     lease: Arc<LeaseKeeper<P>>,
+    positions: Arc<Positions<P>>,
     /// By log index; the oldest is evicted first.
     open: Mutex<BTreeMap<u64, Arc<Mutex<Barrier>>>>,
-    /// Where recent withdrawals were applied.
-    placed: Mutex<VecDeque<Placed>>,
     /// Held by the one thread that scans all keys, even after its caller has gone.
     scan: Arc<tokio::sync::Mutex<()>>,
 }
@@ -87,10 +78,9 @@ impl<P: Platform> Barriers<P> {
             cx: Arc::clone(&replica.cx),
             members: Arc::clone(&replica.members),
             peers: Arc::clone(&replica.peers),
-            replica: Arc::clone(replica),
             lease: Arc::clone(lease),
+            positions: Positions::new(replica, lease),
             open: Mutex::default(),
-            placed: Mutex::default(),
             scan: Arc::default(),
         })
     }
@@ -111,79 +101,94 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    /// Records where a withdrawal was applied.
-    pub(crate) fn on_applied(&self, placed: Placed) {
-        let mut list = lock(&self.placed);
-        // Keep the first entry: a repeat only returns the stored outcome.
-        if list.iter().all(|known| known.request != placed.request) {
-            list.push_back(placed);
-            if list.len() > limits::BARRIERS_KEPT {
-                list.pop_front();
-            }
-        }
-    }
-
-    /// Waits until a committed withdrawal is enforced as far as possible, and adds the report.
-    pub(crate) async fn enforce(
+    /// Waits until a committed command is confirmed as far as possible, and reports how far. `entry` is its own.
+    pub(crate) async fn confirm(
         self: &Arc<Self>,
-        request: &VerifiedRequest<Command>,
-        ordered: Ordered,
-    ) -> Result<Ordered, Refusal> {
-        let Some(scope) = self.scope(request, &ordered).await.or_stop(&self.cx)? else {
-            return Ok(Ordered { barrier: Some(Report::unenforced(ordered.index)), ..ordered });
-        };
-        let barrier = self.barrier(&scope).or_stop(&self.cx)?;
-        let mut enforced = self.collect(&barrier).await.or_stop(&self.cx)?;
-        if scope.began.is_some() {
-            enforced = enforced.min(self.enforce_promotion(&scope).await.or_stop(&self.cx)?);
-        }
-        let report = {
-            let barrier = lock(&barrier);
-            let positions = barrier.positions();
-            let holders = barrier.holders();
-            let index = barrier.index();
-            let staleness_ms = barrier.staleness_ms();
-            let confirmed = positions.iter().map(|signed| signed.position.node).collect();
-            let endorsements = links::endorsements_beside(&self.cx.tables(), index, &confirmed).or_stop(&self.cx)?;
-            Report { index, enforced, positions, holders, staleness_ms, place: None, began: None, endorsements }
-        };
-        let applied = || report.positions.iter().map(|signed| signed.position.applied);
-        let place_of = |entry: &Placed| entry.place(&self.cx.tables(), applied()).or_stop(&self.cx);
-        let place = place_of(&scope.entry)?;
-        let began = scope.began.as_ref().map(place_of).transpose()?.flatten();
-        let index = report.index;
-        tracing::info!(request = %request.body().request_id, index, enforced = enforced.name(), "permission withdrawn");
-        // The request's index comes from the local log, not from the leader.
-        let index = scope.began.map_or(index, |began| began.index);
-        Ok(Ordered { index, barrier: Some(Report { place, began, ..report }), ..ordered })
-    }
-
-    /// Waits for the entry of a request; `None` if a snapshot skipped it.
-    async fn placed(&self, request: Digest) -> Option<Placed> {
-        let find = || lock(&self.placed).iter().find(|placed| placed.request == request).copied();
-        let mut applied = self.replica.watch_applied();
-        let wait = async {
-            while find().is_none() {
-                applied.changed().await.ok()?;
-            }
-            find()
-        };
-        P::timeout(APPLY_TIMEOUT, wait).await.ok().flatten()
-    }
-
-    /// What a request's barrier covers; `None` if this node cannot tell.
-    async fn scope(
-        self: &Arc<Self>,
-        request: &VerifiedRequest<Command>,
+        command: &Command,
+        entry: Placed,
         ordered: &Ordered,
-    ) -> Result<Option<Scope>, StoreFault> {
-        if matches!(request.body().action.as_action(), Some(Action::RotateKey { .. })) {
-            return self.scope_of_rotation(request.digest(), ordered).await;
+    ) -> Result<Report, StoreFault> {
+        let proposed = self.proposed(command)?;
+        let scope = match Confirmation::of(command, proposed.as_ref(), &ordered.outcome) {
+            Confirmation::Majority => return self.prove(entry).await,
+            Confirmation::Voters => Some(Scope { entry, began: None, holders: Holders::new() }),
+            Confirmation::Holders if matches!(command.as_action(), Some(Action::RotateKey { .. })) => {
+                self.scope_of_rotation(entry, ordered)?
+            }
+            Confirmation::Holders => {
+                let holders = self.holders(proposed.as_ref().unwrap_or(command), &ordered.outcome).await?;
+                holders.map(|holders| Scope { entry, began: None, holders })
+            }
+        };
+        match scope {
+            Some(scope) => self.enforce(&scope).await,
+            None => Ok(Report::unenforced(entry.index)),
         }
-        let Some(entry) = self.placed(request.digest()).await else { return Ok(None) };
+    }
+
+    /// A report without the barrier's wait: it only proves that a majority has applied an entry.
+    async fn prove(&self, entry: Placed) -> Result<Report, StoreFault> {
+        let positions = self.positions.of_majority(entry.index, &self.provers(entry.index)?).await.unwrap_or_default();
+        let place = entry.place(&self.cx.tables(), positions.iter().map(|signed| signed.position.applied))?;
+        Ok(Report { positions, place, ..Report::unenforced(entry.index) })
+    }
+
+    /// The voters right before an entry, and those of today. A majority of either proves it.
+    fn provers(&self, index: u64) -> Result<[BTreeSet<NodeId>; 2], StoreFault> {
+        let before = links::electorates(&self.cx.tables(), index)?.pop().map(|electorate| electorate.voters);
+        Ok([before.unwrap_or_default(), self.members.voters().into_iter().collect()])
+    }
+
+    /// Waits until a withdrawal is enforced as far as possible.
+    async fn enforce(self: &Arc<Self>, scope: &Scope) -> Result<Report, StoreFault> {
+        let barrier = self.barrier(scope)?;
+        let mut enforced = self.collect(&barrier).await?;
+        if scope.began.is_some() {
+            enforced = enforced.min(self.enforce_promotion(scope).await?);
+        }
+        // Signing the link of a membership change passes the barrier, but proves no other entry.
+        let index = scope.entry.index;
+        let provers = self.provers(index)?;
+        let confirmed = signers(&lock(&barrier).positions());
+        if enforced > Enforced::No && !has_majority(&provers, |node| confirmed.contains(node)) {
+            for signed in self.positions.of_majority(index, &provers).await.unwrap_or_default() {
+                lock(&barrier).take(self.cx.boot_ms(), signed);
+            }
+        }
+        let barrier = lock(&barrier);
+        let positions = barrier.positions();
+        let tables = self.cx.tables();
+        let place_of = |entry: &Placed| entry.place(&tables, positions.iter().map(|signed| signed.position.applied));
+        Ok(Report {
+            index,
+            enforced,
+            holders: barrier.holders(),
+            staleness_ms: barrier.staleness_ms(),
+            place: place_of(&scope.entry)?,
+            began: scope.began.as_ref().map(place_of).transpose()?.flatten(),
+            endorsements: links::endorsements_beside(&tables, index, &signers(&positions))?,
+            positions,
+        })
+    }
+
+    /// The command of the proposal that a command votes on.
+    fn proposed(&self, command: &Command) -> Result<Option<Command>, StoreFault> {
+        let Some(digest) = command.proposal() else { return Ok(None) };
+        let record = read::<ProposalRecord>(&self.cx.tables(), &replicated::proposal(&digest))?;
+        Ok(record.map(|record| record.request.unverified_body()).transpose()?.map(|body| body.action))
+    }
+
+    /// The holders that an executed command affects; `None` if the node stops meanwhile.
+    async fn holders(self: &Arc<Self>, executed: &Command, outcome: &Outcome) -> Result<Option<Holders>, StoreFault> {
+        let is_about_one_key = matches!(outcome, Outcome::KeyChanged { .. } | Outcome::PolicyChanged { .. });
+        // A deletion may cover a second key, which its outcome does not name.
+        let companion = match executed {
+            Command::Deletion(command) => command.companion(),
+            _ => None,
+        };
+        let companion = companion.map(|key| Outcome::KeyChanged { key, versions: Vec::new() });
         let this = Arc::clone(self);
-        let outcome = ordered.outcome.clone();
-        let companion = self.companion(request)?.map(|key| Outcome::KeyChanged { key, versions: Vec::new() });
+        let outcome = outcome.clone();
         let find = move || {
             let members: Vec<_> = this.members.current().members.keys().copied().collect();
             let of = |outcome| {
@@ -195,40 +200,22 @@ impl<P: Platform> Barriers<P> {
             }
             Ok::<_, StoreFault>(holders)
         };
-        if matches!(ordered.outcome, Outcome::KeyChanged { .. } | Outcome::PolicyChanged { .. }) {
-            return Ok(Some(Scope { entry, began: None, holders: find()? }));
+        if is_about_one_key {
+            return find().map(Some);
         }
         // A change to a client affects all keys. Scan them on another thread, so that signing is not delayed.
         let guard = Arc::clone(&self.scan).lock_owned().await;
-        let Ok((holders, _)) = P::spawn_blocking(move || (find(), guard)).await else { return Ok(None) };
-        Ok(Some(Scope { entry, began: None, holders: holders? }))
-    }
-
-    /// The second key that a deletion covers, which its outcome does not name. The request may be the last approval.
-    fn companion(&self, request: &VerifiedRequest<Command>) -> Result<Option<KeyId>, StoreFault> {
-        let command = &request.body().action;
-        let proposal =
-            command.proposal().map(|digest| read::<ProposalRecord>(&self.cx.tables(), &replicated::proposal(&digest)));
-        let proposed = proposal.transpose()?.flatten().map(|record| record.request.unverified_body()).transpose()?;
-        Ok(match proposed.as_ref().map_or(command, |body| &body.action) {
-            Command::Deletion(command) => command.companion(),
-            _ => None,
-        })
+        P::spawn_blocking(move || (find(), guard)).await.ok().map(|(holders, _)| holders).transpose()
     }
 
     /// Earlier versions stop signing at the entry that activates the new one.
-    async fn scope_of_rotation(
-        self: &Arc<Self>,
-        request: Digest,
-        ordered: &Ordered,
-    ) -> Result<Option<Scope>, StoreFault> {
+    fn scope_of_rotation(&self, began: Placed, ordered: &Ordered) -> Result<Option<Scope>, StoreFault> {
         let (Some(key), Outcome::Generating { version, .. }) = (&ordered.key, &ordered.outcome) else {
             return Ok(None);
         };
         let certificate = key.version(*version).and_then(|made| made.certificate.as_ref());
         let Some(activation) = certificate.map(|certificate| &certificate.activation) else { return Ok(None) };
-        let Some(began) = self.placed(request).await else { return Ok(None) };
-        let entry = Placed { request, index: activation.head.index, time_ms: 0, writes: activation.writes };
+        let entry = Placed { index: activation.head.index, time_ms: 0, writes: activation.writes, ..began };
         let holders = holders_of_rotation(&self.cx.tables(), &key.id, *version, |node| self.applied_by(node))?;
         Ok(Some(Scope { entry, began: Some(began), holders }))
     }
@@ -298,11 +285,6 @@ impl<P: Platform> Barriers<P> {
         }
     }
 
-    fn current_or_former_key(&self, node: NodeId) -> Option<PublicKey> {
-        let departed = || read::<DepartedRecord>(&self.cx.tables(), &replicated::departed(node)).or_stop(&self.cx);
-        self.members.key_of(node).or_else(|| Some(departed().ok()??.key))
-    }
-
     /// Polls a node until it confirms a position at or above an index. Cancelled by dropping.
     async fn confirmation(self: Arc<Self>, node: NodeId, index: u64) -> SignedPosition {
         loop {
@@ -314,28 +296,12 @@ impl<P: Platform> Barriers<P> {
     }
 
     async fn try_confirmation(&self, node: NodeId, index: u64) -> Option<SignedPosition> {
-        let nonce = self.cx.new_nonce();
-        let signed = if node == self.cx.me {
-            self.replica.wait_applied(index, REPLY_TIMEOUT).await;
-            self.lease.own_position(nonce).await.ok()?
-        } else {
-            let question = Question { nonce, at_least: index, seen: Vec::new() };
-            match self.peers.call(node, &WorkCall::Position(question), REPLY_TIMEOUT).await {
-                Ok(WorkAnswer::Position(signed)) => signed,
-                Ok(_) | Err(_) => return None,
-            }
-        };
-        let position = &signed.position;
-        let asked_for = position.node == node && position.nonce == nonce && position.applied >= index;
-        let key = self.current_or_former_key(node)?;
-        if !asked_for || !signed.verifies(&key, &self.cx.cluster) || !self.lease.record_position(&signed).await? {
-            return None;
-        }
-        // A position on another history confirms nothing.
-        if !self.replica.wait_applied(position.applied, APPLY_TIMEOUT).await {
-            return None;
-        }
-        let ours = history::root_at(&self.cx.tables(), position.applied).or_stop(&self.cx).ok()?;
-        (ours == Some(position.head)).then_some(signed)
+        let signed = self.positions.ask(node, index).await?;
+        (self.lease.record_position(&signed).await? && self.positions.is_on_own_history(&signed).await)
+            .then_some(signed)
     }
+}
+
+fn signers(positions: &[SignedPosition]) -> BTreeSet<NodeId> {
+    positions.iter().map(|signed| signed.position.node).collect()
 }

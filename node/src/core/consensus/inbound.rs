@@ -154,16 +154,18 @@ impl<P: Platform> RaftInbound<P> {
     /// Runs a check against the current state, and reports a rejection.
     fn validate<T>(&self, from: NodeId, check: impl FnOnce(&Validator) -> Result<T, Rejection>) -> Result<T, Refusal> {
         let membership = self.members.current();
+        // Raft's own values: the published applied index may lag behind.
+        let (current_term, applied) = self.replica.metrics(|m| (m.current_term, m.last_applied));
         let validator = Validator {
             voters: membership.candidates().into_iter().map(raft_id).collect(),
             // Includes former members: Raft may list them for a while, and a learner can do no harm.
             members: membership.peers().keys().chain(&membership.ever).copied().map(raft_id).collect(),
             sets: voter_ids(&membership.sets),
-            term: self.elections.term_floor(self.replica.metrics(|m| m.current_term)),
+            term: self.elections.term_floor(current_term),
+            current_term,
             now_ms: self.cx.now_ms(),
             applied_by_majority: self.replica.peers.applied_by_majority(),
-            // Raft's own value: the published applied index may lag behind it.
-            applied: self.replica.metrics(|m| m.last_applied),
+            applied,
         };
         check(&validator).map_err(|rejection| rejection.report(from, &self.cx.counters))
     }

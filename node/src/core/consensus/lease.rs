@@ -377,7 +377,8 @@ impl<P: Platform> LeaseKeeper<P> {
             }
             Notice::Ahead { node, index } => {
                 let peer = self.members.name_of(*node);
-                tracing::error!(%peer, index, "voter claims to be ahead, but the others confirm that this node is current");
+                // An honest leader is ahead of a majority too, if a partition keeps it from announcing a commit.
+                tracing::warn!(%peer, index, "a voter reports entries that a majority has not applied");
             }
             Notice::Forged { node } => {
                 let peer = self.members.name_of(*node);

@@ -16,6 +16,7 @@ mod lineage;
 pub(crate) mod members;
 mod monitor;
 pub(crate) mod peers;
+mod positions;
 pub mod raft_log;
 pub mod raft_net;
 pub mod raft_state;

@@ -11,10 +11,9 @@ use openraft::type_config::TypeConfigExt as _;
 use openraft::{EmptyNode, EntryPayload, Membership, OptionalSend, StoredMembership};
 use symbolon_protocol::audit::Record;
 use symbolon_protocol::entry::LogEntry;
-use symbolon_protocol::fresh::Placed;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::history::Head;
-use symbolon_protocol::id::{ClusterId, Digest, NodeId, RequestId};
+use symbolon_protocol::id::{Digest, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::release::{Revisions, Touched};
@@ -48,8 +47,6 @@ pub enum Event {
         outcome: Outcome,
         /// The history root after it.
         root: Digest,
-        /// For a withdrawal: the data that proves its place in the history.
-        placed: Option<Placed>,
         /// The request whose outcome was recorded.
         recorded: Option<RequestName>,
     },
@@ -92,7 +89,6 @@ pub type Apply = fn(&mut Overlay<'_, AnyTables>, &Genesis, u64, LogEntry<'_>) ->
 pub struct StateMachine<S: Store> {
     store: S,
     genesis: Arc<Genesis>,
-    cluster: ClusterId,
     events: UnboundedSender<Event>,
     applied: Option<RaftLogId>,
     membership: RaftMembership,
@@ -128,10 +124,9 @@ impl<S: Store> StateMachine<S> {
                 position
             }
         };
-        let cluster = genesis.cluster_id();
         let due = Arc::new(Mutex::new(None));
         check_version(&AnyTables::of(&store), max_version)?;
-        Ok(Self { store, genesis, cluster, events, applied, membership, due, revisions, max_version, apply })
+        Ok(Self { store, genesis, events, applied, membership, due, revisions, max_version, apply })
     }
 
     pub(crate) fn applied_index(&self) -> Option<u64> {
@@ -153,19 +148,13 @@ impl<S: Store> StateMachine<S> {
         self.applied = Some(entry.log_id);
         let mut batch = Batch::default();
         let writes = overlay.into_writes();
-        let placed = match &entry.payload {
-            EntryPayload::Normal(bytes) => {
-                Placed::of(&self.cluster, &tables, index, &bytes.0, &applied.outcome, &writes).map_err(io_fault)?
-            }
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
-        };
         let recorded = recorded(&writes);
         let touched = Touched::by(&applied.outcome, &writes);
         Records::<S>::add(&mut batch, &Record::new(index, log_entry, &applied.outcome, applied.writes));
         batch.state(writes);
         batch.0.push(self.position()?);
         self.revisions.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
-        self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, placed, recorded });
+        self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, recorded });
         if snapshot::is_due(index, self.genesis.checkpoint_entries) {
             let view = self.store.view();
             let membership = self.membership.clone();

@@ -2,7 +2,11 @@
 
 use symbolon_protocol::audit::Record;
 use symbolon_protocol::audit::note::Note;
+use symbolon_protocol::entry::{Entry, Payload};
+use symbolon_protocol::fresh::Placed;
 use symbolon_protocol::id::{Digest, RequestId};
+use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::wire::{decode, encode};
 
@@ -92,6 +96,20 @@ impl<S: Store> Records<S> {
         let prefix = [&[BY_REQUEST][..], request.as_bytes()].concat();
         let rows = self.0.scan(Column::Audit, &prefix, b"", MAX_REPEATS)?;
         rows.into_iter().map(|(key, _)| number_of(&key)).collect()
+    }
+
+    /// The first entry that holds exactly this request, signatures included, and had this outcome.
+    pub(crate) fn placed(&self, request: &SignedRequest, outcome: &Outcome) -> Result<Option<Placed>, StoreFault> {
+        let outcome = outcome.without_words();
+        for index in self.indices_of(&request.unverified_body()?.request_id)? {
+            if let Some(record) = self.get(index)?.filter(|record| record.outcome == outcome)
+                && let Some(Entry { time_ms, payload: Payload::Request(logged) }) = record.entry()
+                && logged == *request
+            {
+                return Ok(Some(Placed { request: request.digest(), index, time_ms, writes: record.writes }));
+            }
+        }
+        Ok(None)
     }
 
     /// The index of a request's last entry.

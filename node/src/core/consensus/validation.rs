@@ -29,6 +29,8 @@ pub(super) struct Validator {
     pub(super) sets: Vec<BTreeSet<u64>>,
     /// Terms up to this one are plausible whatever the time.
     pub(super) term: u64,
+    /// The term that Raft had when it had applied `applied`.
+    pub(super) current_term: u64,
     pub(super) now_ms: u64,
     /// Entries up to this index may be dated ahead: they were committed under clocks that have since been corrected.
     pub(super) applied_by_majority: Option<u64>,
@@ -136,6 +138,11 @@ impl Validator {
         log_id_at: impl Fn(u64) -> std::io::Result<Option<RaftLogId>>,
     ) -> Result<Option<RaftLogId>, Rejection> {
         self.check_sender(from, &rpc.vote)?;
+        if rpc.vote.committed && rpc.vote.leader_id.term < self.current_term {
+            // A deposed leader's delayed entries may well conflict. Raft gets none of them, and tells it the current term.
+            *rpc = AppendEntriesRequest { vote: rpc.vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            return Ok(None);
+        }
         self.check_positions(rpc)?;
         if self.lacks_prev_entry(rpc, &log_id_at)? {
             // Entries after a gap are useless, however far ahead they are.
@@ -272,6 +279,7 @@ mod tests {
             members: BTreeSet::from([1, 2, 3, 4]),
             sets: vec![BTreeSet::from([1, 2, 3])],
             term: 5,
+            current_term: 5,
             now_ms: 1_000_000,
             applied_by_majority: None,
             applied: Some(id(5, 3)),
@@ -306,6 +314,19 @@ mod tests {
         let vote = VoteRequest::<Types>::new(Vote::new(6, 1), None);
         assert!(validator().check_vote(node(1), &vote).is_ok());
         assert!(validator().check_vote(node(2), &vote).is_err());
+    }
+
+    #[test]
+    fn a_deposed_leader_is_not_blamed_for_its_entries() {
+        let conflicting = |term| {
+            let entries = vec![openraft::Entry { log_id: id(4, 3), payload: tick(1) }];
+            AppendEntriesRequest { prev_log_id: Some(id(4, 2)), ..append(1, term, entries) }
+        };
+        let own = |index| Ok(Some(id(5, index)));
+        let mut delayed = conflicting(4);
+        assert!(matches!(validator().check_append(node(1), &mut delayed, own), Ok(None)));
+        assert_eq!((delayed.entries.len(), delayed.prev_log_id), (0, None));
+        assert!(matches!(validator().check_append(node(1), &mut conflicting(5), own), Err(Rejection::Rewrites { .. })));
     }
 
     #[test]

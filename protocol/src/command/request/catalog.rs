@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -95,8 +95,14 @@ impl Area for CatalogCommand {
     fn properties(&self) -> Properties {
         let read = |name| row(name, Path::Read, About::Cluster, Effect::Neutral, Access::Always);
         let change = |name| {
-            row(name, Path::Ordered, About::KeyName, Effect::Neutral, Access::Roles(&[Role::KeyAdmin]))
-                .decided_as("set key policy")
+            row(
+                name,
+                Path::Ordered,
+                About::KeyName,
+                Effect::Restricts(Enforcers::Readers),
+                Access::Roles(&[Role::KeyAdmin]),
+            )
+            .decided_as("set key policy")
         };
         match self {
             Self::Show(_) => read("show catalog entry"),

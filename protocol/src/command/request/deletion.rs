@@ -1,6 +1,6 @@
 //! Commands that delete a key, cancel a deletion, and set the rules for deletions (`docs/spec/lifecycle.md`).
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, Description, Path, Role};
 use crate::base::error::Refusal;
 use crate::base::id::{KeyId, Name};
@@ -64,7 +64,9 @@ impl Area for DeletionCommand {
         match self {
             Self::Delete { .. } => change("delete key", Effect::Withdraws).decided_as("destroy key"),
             Self::Undelete { .. } => change("undelete key", Effect::Neutral).decided_as("cancel destruction"),
-            Self::SetRules { .. } => change("set deletion rules", Effect::Neutral).decided_as("set key policy"),
+            Self::SetRules { .. } => {
+                change("set deletion rules", Effect::Restricts(Enforcers::Readers)).decided_as("set key policy")
+            }
             Self::Show => row("show deletion", Path::Read, About::KeyId, Effect::Neutral, Access::Roles(&Role::ALL))
                 .decided_as("show key"),
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
@@ -118,16 +118,16 @@ impl LeaseCommand {
 
 impl Area for LeaseCommand {
     fn properties(&self) -> Properties {
-        let change = |name| {
-            row(name, Path::Ordered, About::Mount, Effect::Neutral, Access::DataRoles(&[], &[DataRole::SecretAdmin]))
+        let change = |name, effect| {
+            row(name, Path::Ordered, About::Mount, effect, Access::DataRoles(&[], &[DataRole::SecretAdmin]))
                 .decided_as("manage leases")
         };
         match self {
-            Self::Open { .. } => change("open lease"),
-            Self::Renew { .. } => change("renew lease"),
-            Self::Revoke { .. } => change("revoke leases"),
-            Self::Expire(..) => change("expire leases"),
-            Self::Close(..) => change("close leases"),
+            Self::Open { .. } => change("open lease", Effect::Neutral),
+            Self::Renew { .. } => change("renew lease", Effect::Neutral),
+            Self::Revoke { .. } => change("revoke leases", Effect::Restricts(Enforcers::Readers)),
+            Self::Expire(..) => change("expire leases", Effect::Neutral),
+            Self::Close(..) => change("close leases", Effect::Neutral),
             Self::Show(..) | Self::List { .. } => {
                 let access = Access::DataRoles(&[Role::Auditor], &[DataRole::SecretAdmin]);
                 row("list leases", Path::Read, About::Mount, Effect::Neutral, access)

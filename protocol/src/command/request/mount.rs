@@ -1,6 +1,6 @@
 //! Commands that record mounts.
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -72,7 +72,8 @@ impl Mount {
 
 impl Area for MountCommand {
     fn properties(&self) -> Properties {
-        let change = |name, access| row(name, Path::Ordered, About::Mount, Effect::Neutral, access);
+        let change =
+            |name, access| row(name, Path::Ordered, About::Mount, Effect::Restricts(Enforcers::Readers), access);
         match self.changes() {
             Some((_, Engine::Kv)) => change("change kv mount", Access::DataRoles(&[], &[DataRole::SecretAdmin])),
             Some((_, Engine::Transit)) => change("change transit mount", Access::Roles(&[Role::KeyAdmin])),

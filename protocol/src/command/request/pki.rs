@@ -1,6 +1,6 @@
 //! Commands about the further keys and the stored certificates of a PKI mount.
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -102,7 +102,8 @@ impl Area for PkiCommand {
         match self.operation {
             PkiOperation::AddKey(_) => change("add mount key", &[Role::KeyAdmin]).decided_as("change authority mount"),
             PkiOperation::RemoveKey(_) => {
-                change("remove mount key", &[Role::KeyAdmin]).decided_as("change authority mount")
+                let removal = change("remove mount key", &[Role::KeyAdmin]).decided_as("change authority mount");
+                Properties { effect: Effect::Restricts(Enforcers::Readers), ..removal }
             }
             PkiOperation::Store(_) => change("store certificates", &[Role::Signer]).decided_as("sign"),
             PkiOperation::Forget { .. } => {

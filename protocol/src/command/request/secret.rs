@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
 use crate::base::date::rfc3339;
 use crate::base::error::{ErrorCode, Refusal};
@@ -185,7 +185,7 @@ impl Area for SecretCommand {
     fn properties(&self) -> Properties {
         use About::{Cluster, KeyId, Secret};
         use DataRole::{SecretAdmin, SecretReader, SecretWriter};
-        use Effect::{Neutral, Withdraws};
+        use Effect::{Neutral, Restricts, Withdraws};
         use Path::{Ordered, Read};
         const VIEWER: Access = Access::DataRoles(&[Role::Auditor], &[SecretReader, SecretWriter, SecretAdmin]);
         const READER: Access = Access::DataRoles(&[], &[SecretReader]);
@@ -199,7 +199,8 @@ impl Area for SecretCommand {
                 row("label secret", Ordered, Secret, Neutral, WRITER).decided_as("write secret")
             }
             Self::ChangeMetadata { .. } | Self::ChangeMetadataIf { .. } => {
-                row("set rules of secret", Ordered, Secret, Neutral, ADMIN).decided_as("delete secret")
+                row("set rules of secret", Ordered, Secret, Restricts(Enforcers::Holders), ADMIN)
+                    .decided_as("delete secret")
             }
             Self::Show(_) | Self::ShowDetails(_) => row("show secret", Read, Secret, Neutral, VIEWER),
             Self::List { .. } => row("list secrets", Read, Cluster, Neutral, Access::Always),

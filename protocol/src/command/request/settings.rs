@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::properties::{About, Access, Effect, Properties, row};
+use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, Description, Path};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::model::event_kind::Kind;
@@ -26,10 +26,12 @@ crate::wire_enum!(SettingsCommand { 1 => Change { enable, disable }, 2 => Show }
 
 impl Area for SettingsCommand {
     fn properties(&self) -> Properties {
-        let row = |name, path, access| row(name, path, About::Cluster, Effect::Neutral, access);
+        let row = |name, path, effect, access| row(name, path, About::Cluster, effect, access);
         match self {
-            Self::Change { .. } => row("change settings", Path::Ordered, Access::Roles(&[])),
-            Self::Show => row("show settings", Path::Read, Access::Anybody).decided_as("status"),
+            Self::Change { .. } => {
+                row("change settings", Path::Ordered, Effect::Restricts(Enforcers::Holders), Access::Roles(&[]))
+            }
+            Self::Show => row("show settings", Path::Read, Effect::Neutral, Access::Anybody).decided_as("status"),
         }
     }
 

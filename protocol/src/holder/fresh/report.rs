@@ -213,7 +213,10 @@ pub enum Claim<'a> {
 }
 
 impl Claim<'_> {
-    fn leaf(&self, place: &Place) -> Leaf {
+    /// The leaf that the history must hold for it. Not part of the public API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leaf(&self, place: &Place) -> Leaf {
         match self {
             Self::Request(request, outcome, index) => {
                 let payload = Payload::Request(SignedRequest::clone(request));

@@ -91,7 +91,7 @@ pub(super) fn set(
     // A consent does not record which identity approved it.
     consents::forget(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?;
     login_roles::move_broker(tables, cx.index, &client.key, key)?;
-    super::principals::end_sessions(tables, cx.index, &super::principals::Owner::client(&client))?;
+    super::principals::end_sessions(tables, cx, &super::principals::Owner::client(&client))?;
     delegation::end_sessions(tables, cx.index, name)?;
     tables.put(schema::former_identities(name), &former);
     tables.put(schema::client_name(key), name);

@@ -193,7 +193,7 @@ fn assign_broker(tables: &mut Transaction<'_>, index: u64, role: &Name, client: 
 
 fn set_secret_id(
     tables: &mut Transaction<'_>,
-    index: u64,
+    cx: &Execution<'_>,
     role: &Name,
     subject: &str,
     hash: Option<Digest>,
@@ -208,7 +208,7 @@ fn set_secret_id(
         }
         Some(hash) => drop(record.secret_ids.insert(subject.to_owned(), hash)),
         None if record.secret_ids.remove(subject).is_some() => {
-            principals::end_sessions(tables, index, &principals::Owner::subject(&record, subject))?;
+            principals::end_sessions(tables, cx, &principals::Owner::subject(&record, subject))?;
         }
         None => return refuse(ErrorCode::NotFound, format!("login role `{role}` has no secret id for {subject:?}")),
     }
@@ -245,7 +245,7 @@ impl Handler for LoginCommand {
                 name
             }
             Self::SetSecretId { role, subject, hash } => {
-                set_secret_id(tables, cx.index, role, subject, *hash).map(|()| role)?
+                set_secret_id(tables, cx, role, subject, *hash).map(|()| role)?
             }
             Self::AssignBroker { role, client } => assign_broker(tables, cx.index, role, client).map(|()| role)?,
             Self::AddBroker { name, key } => {

@@ -17,6 +17,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::delegation::Delegate;
 use crate::model::login::{SESSIONS_GROUP, login_group};
 use crate::model::tenant::Tenant;
+use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord};
 
 /// Whom a session acts for.
@@ -206,10 +207,16 @@ pub(crate) fn retain(tables: &mut Transaction<'_>, id: &PublicKey, until_ms: u64
     store::schedule(tables, Expiring::Principal, until_ms, id)
 }
 
-/// Ends the sessions that an owner has opened up to an entry. Returns whether it had any.
-pub(super) fn end_sessions(tables: &mut Transaction<'_>, index: u64, owner: &Owner) -> Result<bool, StoreFault> {
+/// Ends the sessions that an owner has opened up to this entry, and their proposals. Returns whether it had any sessions.
+pub(super) fn end_sessions(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    owner: &Owner,
+) -> Result<bool, StoreFault> {
+    let index = cx.index;
     let id = owner.id()?;
     let Some(principal) = record(tables, &id)? else { return Ok(false) };
+    super::proposals::expire_revoked(tables, cx.cluster.time_ms, |_, requester, _| Ok(*requester == id))?;
     let had_sessions = principal.sessions > 0;
     tables.put(schema::principal(&id), &PrincipalRecord { valid_after: index, ..principal });
     tables.put(schema::session_revocation(), &index);

@@ -236,6 +236,26 @@ pub(super) fn expire_of_delegates(
     Ok(())
 }
 
+/// Ends the proposals of sessions that are being revoked. `is_revoked` is given a proposal's requester and the identity that
+/// signed it.
+pub(super) fn expire_revoked(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    is_revoked: impl Fn(&Transaction<'_>, &PublicKey, &PublicKey) -> Result<bool, StoreFault>,
+) -> Result<(), StoreFault> {
+    if !Rules::in_force(tables)?.expires_revoked_proposals {
+        return Ok(());
+    }
+    for (row, record) in all(tables)? {
+        if record.state_at(time_ms) == ProposalState::Waiting
+            && is_revoked(tables, &record.client, &record.request.unverified_body()?.client)?
+        {
+            tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
+        }
+    }
+    Ok(())
+}
+
 fn expire_grants(
     tables: &mut Transaction<'_>,
     time_ms: u64,

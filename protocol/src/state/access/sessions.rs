@@ -292,6 +292,16 @@ fn remove_invalid(tables: &mut Transaction<'_>, after: &PublicKey, time_ms: u64)
     Ok(())
 }
 
+/// Whether an identity is this session, or one of its descendants.
+fn descends(tables: &impl Tables, identity: &PublicKey, ancestor: &PublicKey) -> Result<bool, StoreFault> {
+    let mut next = store::session(tables, identity)?;
+    while let Some(session) = next.filter(|session| session.identity != *ancestor) {
+        let Origin::Parent(parent) = session.origin else { return Ok(false) };
+        next = store::session(tables, &parent)?.filter(|parent| parent.opened_index < session.opened_index);
+    }
+    Ok(next.is_some())
+}
+
 pub(super) fn revoke_one(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -301,14 +311,18 @@ pub(super) fn revoke_one(
 }
 
 fn revoke(tables: &mut Transaction<'_>, cx: &Execution<'_>, selector: &SessionSelector) -> Result<Change, Stop> {
+    let time_ms = cx.cluster.time_ms;
     match selector {
-        SessionSelector::One(identity) => match store::session(tables, identity)? {
-            Some(session) => store::remove(tables, &session, cx.cluster.time_ms)?,
-            None => return refuse(ErrorCode::NotFound, format!("there is no session {identity}")),
-        },
+        SessionSelector::One(identity) => {
+            let Some(session) = store::session(tables, identity)? else {
+                return refuse(ErrorCode::NotFound, format!("there is no session {identity}"));
+            };
+            super::proposals::expire_revoked(tables, time_ms, |tables, _, signer| descends(tables, signer, identity))?;
+            store::remove(tables, &session, time_ms)?;
+        }
         SessionSelector::Subject(role, subject) => {
             let owner = Owner::subject(&login_roles::named(tables, role)?, subject);
-            if !principals::end_sessions(tables, cx.index, &owner)? {
+            if !principals::end_sessions(tables, cx, &owner)? {
                 return refuse(ErrorCode::NotFound, format!("{subject:?} has no session under login role `{role}`"));
             }
         }
@@ -316,6 +330,9 @@ fn revoke(tables: &mut Transaction<'_>, cx: &Execution<'_>, selector: &SessionSe
             let mut record = login_roles::named(tables, role)?;
             record.end_sessions(cx.index);
             login_roles::store(tables, &record)?;
+            super::proposals::expire_revoked(tables, time_ms, |tables, requester, _| {
+                Ok(principals::record(tables, requester)?.is_some_and(|known| known.owner.role() == Some(role)))
+            })?;
         }
     }
     tables.put(schema::session_revocation(), &cx.index);

@@ -119,6 +119,8 @@ pub(crate) struct Rules {
     pub(crate) has_delegation: bool,
     /// Whether a PKI mount can store the certificates that it issues.
     pub(crate) has_stored_certificates: bool,
+    /// Whether revoking a session ends the proposals that it made.
+    pub(crate) expires_revoked_proposals: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

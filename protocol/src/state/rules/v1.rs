@@ -55,6 +55,7 @@ pub(super) const RULES: Rules = Rules {
     has_refresh_on_restore: false,
     has_delegation: false,
     has_stored_certificates: false,
+    expires_revoked_proposals: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

@@ -2,4 +2,5 @@
 
 use super::{Rules, v4};
 
-pub(super) const RULES: Rules = Rules { version: 5, previous: Some(&v4::RULES), ..v4::RULES };
+pub(super) const RULES: Rules =
+    Rules { version: 5, previous: Some(&v4::RULES), expires_revoked_proposals: true, ..v4::RULES };

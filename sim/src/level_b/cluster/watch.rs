@@ -18,6 +18,7 @@ use symbolon_protocol::table::read;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Cluster, PATIENCE};
+use crate::invariants::NO_FALSE_BLAME;
 use crate::level_b::attic::Share;
 use crate::level_b::heard::spells;
 use crate::level_b::types::{SimCore, lock};
@@ -76,13 +77,18 @@ impl Cluster {
 
     /// The result of a run: the hash of its trace, and how many shares were checked.
     pub(crate) fn report(&self) -> Result<String, String> {
-        self.ledger.check()?;
+        self.check_safety()?;
         Ok(format!("{}\n{}", self.trace.hash(), self.ledger.summary()))
     }
 
-    /// No share may violate an invariant, and no node may stop by itself.
+    /// No share may violate an invariant, no honest node may blame another, and no node may stop by itself.
     fn check_safety(&self) -> Result<(), String> {
         self.ledger.check()?;
+        for (me, core) in self.cores().into_iter().filter(|(me, _)| self.network.is_honest(*me)) {
+            if let Some(blamed) = core.counters().blamed().find(|blamed| self.network.is_honest(*blamed)) {
+                return Err(format!("{NO_FALSE_BLAME}: node {me} blames node {blamed}, and both are honest"));
+            }
+        }
         let stopped = self.cores().into_iter().find_map(|(id, core)| Some((id, core.failed().now_or_never()?)));
         match stopped {
             Some((id, why)) => Err(format!("node {id} stopped by itself: {why}")),

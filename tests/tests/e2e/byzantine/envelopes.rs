@@ -14,7 +14,7 @@ use symbolon_protocol::internal::envelope::{EnvelopeAnswer, Outcome};
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::v1::SignReply;
 use symbolon_tests::Cluster;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 

@@ -13,7 +13,8 @@ use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_protocol::state::view::KeyView;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::v1::SignReply;
-use symbolon_tests::hostile::{KeyLie, Liar, Lies, SignLie, certify, sign_raw};
+use symbolon_tests::hostile::{certify, sign_raw};
+use symbolon_tests::liar::{KeyLie, Liar, Lies, SignLie};
 use symbolon_tests::{Cli, Cluster, Output, Raw, assert_signs, body, public_key, sign_body};
 
 /// A cluster in whose third place a liar answers clients.
@@ -23,7 +24,7 @@ struct Lied {
     own: Identity,
     /// Asks the liar, then an honest node.
     both: Cli,
-    /// Asks the liar alone.
+    /// Has only the liar as its endpoint, and must find the other voters itself.
     only: Cli,
     pem: Vec<u8>,
     public: PublicKey,
@@ -139,10 +140,6 @@ impl Lied {
             _ => {}
         }
     }
-    #[track_caller]
-    fn check_refused(what: &str, output: &Output) {
-        assert!(output.code == 6 && output.stdout.is_empty(), "{what}\n{output}");
-    }
 }
 
 /// The node that lied is named, so that somebody looks at it.
@@ -206,19 +203,18 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
     for (number, (what, lie)) in scene.key_lies().into_iter().enumerate() {
         scene.liar.tell(Lies { key: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
-        scene.ask(&scene.both, |command, output| {
-            scene.check_true(what, command, &output);
-            assert_warns(what, &output);
-        });
-        assert!(scene.liar.told() >= before + 3, "the liar was not asked");
-        scene.ask(&scene.only, |_, output| Lied::check_refused(what, &output));
-        scene.only.refused(6, "bad_certificate", &["key", "show", "alpha"]);
-        // In a list, the true view of another key is no lie: it is only the wrong length.
-        if number > 0 {
-            scene.only.refused(6, "bad_certificate", &["key", "list"]);
-            let listed = scene.both.ok(&["key", "list", "-o", "json"]);
-            assert!(listed.text().contains(&scene.public.to_string()), "{what}\n{listed}");
+        for cli in [&scene.both, &scene.only] {
+            scene.ask(cli, |command, output| {
+                scene.check_true(what, command, &output);
+                assert_warns(what, &output);
+            });
+            // In a list, the true view of another key is no lie: it is only the wrong length.
+            if number > 0 {
+                let listed = cli.ok(&["key", "list", "-o", "json"]);
+                assert!(listed.text().contains(&scene.public.to_string()), "{what}\n{listed}");
+            }
         }
+        assert!(scene.liar.told() >= before + 6, "the liar was not asked");
     }
     a_signature_under_the_liars_key_is_none(&scene);
     votes_that_are_kept_back(&scene);
@@ -227,15 +223,12 @@ fn a_lying_node_may_withhold_a_key_and_never_puts_another_in_its_place() {
         scene.liar.tell(Lies { sign: Some(lie), ..Lies::default() });
         let before = scene.liar.told();
         let file = scene.file.to_str().unwrap();
-        let out = scene.cluster.scratch("forged");
-        let output = scene.both.call(&["sign", "alpha", file]);
-        scene.check_true(what, "sign", &output);
-        assert_warns(what, &output);
-        assert!(scene.liar.told() > before, "the liar was not asked");
-        Lied::check_refused(what, &scene.only.call(&["sign", "alpha", file]));
-        let refused =
-            scene.only.refused(6, "bad_certificate", &["sign", "alpha", file, "--out", out.to_str().unwrap()]);
-        assert!(refused.stdout.is_empty() && !out.exists(), "{what}\n{refused}");
+        for cli in [&scene.both, &scene.only] {
+            let output = cli.call(&["sign", "alpha", file]);
+            scene.check_true(what, "sign", &output);
+            assert_warns(what, &output);
+        }
+        assert!(scene.liar.told() >= before + 2, "the liar was not asked");
     }
     a_key_that_is_made_by_way_of_the_liar(&scene);
 }
@@ -246,10 +239,10 @@ fn a_signature_under_the_liars_key_is_none(scene: &Lied) {
     let arguments = ["verify", "alpha", scene.file.to_str().unwrap(), &forged];
     scene.liar.tell(Lies { key: Some(shown_with(scene.own_certificate())), ..Lies::default() });
     scene.both.refused(6, "verification_failed", &arguments);
-    scene.only.refused(6, "bad_certificate", &arguments);
+    scene.only.refused(6, "verification_failed", &arguments);
 }
 
-/// A certificate without its heads or ACTIVATED votes may be on its way; the client goes elsewhere, and waits in vain here.
+/// A certificate without its heads or ACTIVATED votes may be on its way; the client goes elsewhere.
 fn votes_that_are_kept_back(scene: &Lied) {
     let lies: [KeyLie; 2] = [
         Box::new(|mut view| {
@@ -266,8 +259,6 @@ fn votes_that_are_kept_back(scene: &Lied) {
         let before = scene.liar.told();
         scene.ask(&scene.both, |command, output| scene.check_true("votes that are kept back", command, &output));
         assert!(scene.liar.told() > before, "the liar was not asked");
-        let refused = scene.only.refused(6, "bad_certificate", &["key", "export-public", "alpha", "--format", "pem"]);
-        assert!(refused.stdout.is_empty(), "{refused}");
     }
 }
 

@@ -12,7 +12,7 @@ use symbolon_protocol::internal::envelope::{Envelope, EnvelopeAnswer, forge_repl
 use symbolon_protocol::sign::HolderShare;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_rpc::v1::{SignCall, SignReply};
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cluster, stopped};
 use tokio::runtime::Runtime;
 

@@ -96,6 +96,8 @@ fn a_member_that_rewrites_history_is_refused_and_stops_nobody() {
             let rewrite = append(term, me, None, &[blank((0, 0)), blank((0, 1)), blank((0, 2))]);
             match scene.hostile.raft(node(to), &unelected(rewrite)).unwrap() {
                 RaftAnswer::Refused(refusal) => assert_eq!(refusal.code, ErrorCode::PeerMisbehaved, "{refusal}"),
+                // Raft tells a deposed leader the current term, and is given none of its entries.
+                RaftAnswer::Raft(_) if term == 0 => {}
                 other => panic!("node{to} answers {other:?}"),
             }
         }

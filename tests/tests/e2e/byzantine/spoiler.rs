@@ -10,7 +10,7 @@ use symbolon_protocol::id::Digest;
 use symbolon_protocol::request::SignedRequest;
 use symbolon_protocol::wire::{Bytes, decode, encode};
 use symbolon_rpc::v1::SignReply;
-use symbolon_tests::hostile::{Liar, Lies, SignLie};
+use symbolon_tests::liar::{Liar, Lies, SignLie};
 use symbolon_tests::{Cluster, PATIENCE};
 use tokio::runtime::Runtime;
 
@@ -123,8 +123,12 @@ fn the_library_reports_spoiled_contributions_and_accepts_none() {
             // The reply that is replayed from here on.
             drop(Witness::connect(&cluster, &[LIAR]).await.encrypt().await);
             let deceived = Witness::connect(&cluster, &[LIAR]).await;
-            assert!(deceived.encrypt().await.is_err(), "{report}");
-            assert!(deceived.decrypt(&ciphertext).await.is_err(), "{report}");
+            // It turns to the other voters, unless the liar has had too many holders excluded by then.
+            let encrypted = deceived.encrypt().await;
+            for ciphertext in encrypted.iter().chain([&ciphertext]) {
+                assert!(deceived.decrypt(ciphertext).await.ok().is_none_or(|plaintext| plaintext == PLAINTEXT));
+            }
+            deceived.assert_reported(report);
             assert_works(&cluster, &[LIAR, HONEST], report).await;
         }
     });

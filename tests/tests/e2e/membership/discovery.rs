@@ -12,7 +12,7 @@ use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::Page;
 use symbolon_protocol::events::{Place, webhook};
 use symbolon_protocol::id::NodeId;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::{Cli, Cluster, PATIENCE, Shell, eventually, wait_until};
 use tokio::runtime::Runtime;
 

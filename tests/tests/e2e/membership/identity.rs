@@ -7,7 +7,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::readiness::{Cause, DISK_FULL, Impact, ProblemView};
 use symbolon_protocol::state::view::StatusView;
-use symbolon_tests::hostile::{Liar, Lies};
+use symbolon_tests::liar::{Liar, Lies};
 use symbolon_tests::proxy::{Forward, Line, Switch};
 use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
 use tokio::net::TcpListener;

@@ -123,7 +123,7 @@ fn replay(directory: &Path) -> (Vec<Record>, String) {
 
 /// Replays every log of the fixture `NAME.tar.*`, and compares the tables with `NAME.txt`. Roots do not cover the initial rows, or where an
 /// activation stands in the history.
-fn replay_all(name: &str) -> Vec<Record> {
+pub(crate) fn replay_all(name: &str) -> Vec<Record> {
     let sh = Shell::offline();
     sh.ok(&format!("tar --extract --file '{}'.tar.*", fixture("..").join(name).display()));
     let mut all = Vec::new();

@@ -92,10 +92,7 @@ pub(super) async fn dispatch(
 
 /// Fails if a holder may not know a change yet.
 pub(super) fn enforced(change: &AccessChange) -> Result<()> {
-    match change.enforcement.as_ref().is_some_and(|enforcement| enforcement.is_open()) {
-        true => Err(Error::new(503, "the change is made, but a node may not know that yet")),
-        false => Ok(()),
-    }
+    Ok(crate::backend::enforced(change.enforcement.as_ref())?)
 }
 
 /// The name of a policy or role. Vault ignores its case.

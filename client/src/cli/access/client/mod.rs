@@ -346,7 +346,7 @@ async fn list(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
     let clients = all(&client).await?;
     // Before state version 2 there are no roles for data, and nodes may not know the question.
-    let is_too_old = client.node_status().await.is_ok_and(|status| status.state_version < 2);
+    let is_too_old = client.state_version().await.is_ok_and(|version| version < 2);
     let data = if is_too_old { BTreeMap::new() } else { client.list_data_grants().await? };
     if context.out.is_json() {
         return context.out.json(&json::Clients::new(&clients, &data));

@@ -80,7 +80,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
 }
 
 async fn print_policy(context: &Context) -> Done {
-    let asked = async { Done::Ok(context.client(VERSION_DEADLINE).await?.node_status().await?.state_version) };
+    let asked = async { Done::Ok(context.client(VERSION_DEADLINE).await?.state_version().await?) };
     let state_version = asked.await.unwrap_or_else(|_| {
         context
             .out

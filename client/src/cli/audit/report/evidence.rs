@@ -50,14 +50,14 @@ pub(super) struct DualControl {
 impl Evidence {
     pub(super) async fn gather(client: &Client, access: &Access) -> Done<Self> {
         let members = client.list_members().await?.members;
-        let status = client.node_status().await?;
         let keys = inventory::read(client).await?;
         let examined = client.doctor().await?;
         let safeguards_of = |node| {
             let mut views = examined.iter().filter_map(|examination| examination.result.as_ref().ok());
             Safeguards::from_checks(&views.find(|view| view.node == node)?.checks)
         };
-        let (without_backup, has_backups) = if status.state_version > 1 {
+        let state_version = client.state_version().await?;
+        let (without_backup, has_backups) = if state_version > 1 {
             let BackupStatus { overview, backlog, .. } = client.backup_status(usize::MAX).await?;
             let unsaved = overview.keys.into_iter().filter(|key| !key.unsaved.is_empty());
             (unsaved.map(|key| key.name).collect(), !overview.backups.is_empty() || backlog.is_some())
@@ -71,7 +71,7 @@ impl Evidence {
                 .iter()
                 .map(|member| (member.member.name.to_string(), safeguards_of(member.id)))
                 .collect(),
-            dual_control: DualControl::ask(client, access, &keys, status.state_version).await?,
+            dual_control: DualControl::ask(client, access, &keys, state_version).await?,
             may_hide_keys: access.may_hide_keys,
             has_checkpoint: access.is_current && client.checkpoint(None).await.is_ok(),
             reachable: members.iter().filter(|member| member.reachable).map(|member| member.id).collect(),

@@ -114,7 +114,7 @@ pub(super) async fn read(client: &Client) -> Done<Vec<Key>> {
     let mut keys = Vec::new();
     let mut after = Some(String::new());
     while let Some(name) = after {
-        let page = client.list_keys(&name, PAGE_ITEMS, &BTreeMap::new()).await?;
+        let page = client.with_confirmed_lists().list_keys(&name, PAGE_ITEMS, &BTreeMap::new()).await?;
         let read = futures::stream::iter(page.keys).map(|key| Key::of(client, key)).buffered(CONCURRENT_READS);
         keys.extend(read.try_collect::<Vec<_>>().await?);
         after = page.next;

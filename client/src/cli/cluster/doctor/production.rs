@@ -74,7 +74,7 @@ fn check(name: &str, verdict: Done<Verdict>) -> Check {
 }
 
 async fn state_version(client: &Client) -> Done<Verdict> {
-    let version = client.node_status().await?.state_version;
+    let version = client.state_version().await?;
     if version >= STATE_VERSION {
         return Ok(done(format!("state version {version}")));
     }

@@ -26,7 +26,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
     }
     let mut ending = Vec::new();
     let mut data = Vec::new();
-    for key in keys::all(client, &BTreeMap::new(), None).await? {
+    for key in keys::all(&client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
         let purpose = key.purpose();
         let mut needing = key
             .view

@@ -12,7 +12,7 @@ pub(super) async fn all(client: &Client, prefix: &str) -> Result<Vec<SecretView>
     let mut secrets = Vec::new();
     let mut after = None;
     loop {
-        let page = client.list_secrets(prefix, after.as_ref()).await?;
+        let page = client.with_confirmed_lists().list_secrets(prefix, after.as_ref()).await?;
         // Callers act on these paths, so a node must not slip in others.
         secrets.extend(page.secrets.into_iter().filter(|secret| secret.record.path.as_str().starts_with(prefix)));
         after = page.next;

@@ -118,7 +118,7 @@ fn the_common_options_are_in_the_overview_and_in_their_own_topic() {
     let topic = common_options_help(&with_help()).to_string();
     for help in [help_of("symbolon --help"), topic] {
         for option in Global::augment_args(Command::new("")).get_arguments() {
-            assert!(help.contains(&format!(" --{} <", option.get_long().unwrap())), "{}: {help}", option.get_id());
+            assert!(help.contains(&format!(" --{}", option.get_long().unwrap())), "{}: {help}", option.get_id());
         }
         assert!(help.contains("SYMBOLON_GENESIS"), "{help}");
     }

@@ -124,7 +124,7 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     if before_ms > now_ms {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
-    let mut found = keys::all(&client, &tags, many.class).await?;
+    let mut found = keys::all(&client.with_confirmed_lists(), &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let settings = Settings { before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();

@@ -136,7 +136,7 @@ impl Client {
         self.list_members().await?;
         let link = self.link_to(node).await?;
         let request = self.prepare(Action::ShowCeremony { name: key.clone() })?;
-        let reply = self.attempt(&link, &ReadPolicies(request.call), self.deadline()).await?;
+        let reply = self.ask_at(&link, ReadPolicies, &request, self.deadline()).await?.for_check();
         let (record, certificate): Answer = read("ceremony", &reply.answer)?;
         let id = record.plan.request.verify_command(&self.trust().cluster())?.key_id();
         let Some(certificate) = certificate else {
@@ -144,7 +144,7 @@ impl Client {
         };
         let certified = self.trust().check_any_certificate(&certificate, &id, key, KeyVersion::FIRST)?;
         let request = self.prepare(Action::Status)?;
-        let reply = self.attempt(&link, &ShowStatus(request.call), self.deadline()).await?;
+        let reply = self.ask_at(&link, ShowStatus, &request, self.deadline()).await?.for_display();
         let status: StatusView = read("status", &reply.status)?;
         let asked = self.member_id(node)?;
         let own = status.nodes.iter().find(|one| one.id == asked && status.asked == asked);
@@ -201,7 +201,7 @@ impl Client {
         let digest = file.record.digest();
         let prepared = self.prepare_for(Action::CloseCeremony { record: digest }, key, VersionSelector::All)?;
         let id = prepared.id;
-        let signed = prepared.withdrawal.as_ref().map(|withdrawal| withdrawal.request().clone());
+        let signed = prepared.change.as_ref().map(|change| change.request().clone());
         let ordered = self.order(prepared, Some(key), None).await?;
         let lost = || Error::from(bad("answers without a proof that the record is in the history")).of_request(id);
         let (request, enforcement) = signed.zip(ordered.enforcement).ok_or_else(lost)?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use prost::bytes::Bytes;
 use symbolon_protocol::id::{KeyId, RequestId};
@@ -29,6 +29,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::*;
 use crate::base::clock::now_ms;
+use crate::base::error::Error;
 use crate::base::lock;
 use crate::signing::verify::tests::signed;
 use crate::transport::connect::config::Config;
@@ -54,6 +55,9 @@ struct Script {
     outcome: Option<Outcome>,
     signature: Option<Signature>,
     classes: BTreeMap<KeyClass, ClassRules>,
+    /// Its refusal to show them.
+    refuses: Option<ErrorCode>,
+    state_version: u32,
 }
 
 #[derive(Clone)]
@@ -124,7 +128,7 @@ impl Symbolon for Node {
             cluster_id,
             time_ms: now_ms(),
             release: String::new(),
-            state_version: 0,
+            state_version: self.script.state_version,
         }))
     }
     async fn show_genesis(&self, _: Request<GenesisRequest>) -> Answer<GenesisReply> {
@@ -197,6 +201,7 @@ impl Symbolon for Node {
         Err(Status::unimplemented(""))
     }
     async fn read_policies(&self, _: Request<Call>) -> Answer<PoliciesReply> {
+        self.script.refuses.map_or(Ok(()), |code| Err(convert::to_status(&Refusal::new(code, "why"))))?;
         Ok(Response::new(PoliciesReply { index: 3, answer: encode(&self.script.classes).into() }))
     }
     async fn audit(&self, _: Request<Call>) -> Answer<AuditReply> {
@@ -217,19 +222,21 @@ async fn client(nodes: &[&Node]) -> (Client, Arc<Mutex<Vec<Refusal>>>) {
     (Client::connect(config).await.unwrap(), reports)
 }
 
-/// The key `release`, whose id is [50; 32].
+/// The key `release`, whose id is [50; 32]. Its certificate has random parts, which all nodes must share.
 fn release() -> KeyView {
-    verified(50, KeyState::Active).view
+    static VIEW: LazyLock<KeyView> = LazyLock::new(|| verified(50, KeyState::Active).view);
+    VIEW.clone()
 }
 
 #[tokio::test]
 async fn headers_that_cannot_be_read_end_the_call_and_nothing_else() {
     let good = Node::start(2, Script { key: Some(release()), ..Script::default() }).await;
+    let third = Node::start(3, Script { key: Some(release()), ..Script::default() }).await;
     for (bad_hello, bad_key) in [(true, false), (false, true)] {
         let bad = Node::start(1, Script { bad_hello, bad_key, ..Script::default() }).await;
-        let (both, reports) = client(&[&bad, &good]).await;
+        let (both, reports) = client(&[&bad, &good, &third]).await;
         assert!(both.show_key(&name("release")).await.unwrap().current().is_some());
-        let told: Vec<Refusal> = lock(&reports).drain(..).collect();
+        let told = Vec::from_iter(lock(&reports).drain(..).filter(|one| one.code == ErrorCode::BadCertificate));
         assert!(told.len() == 1 && told.iter().all(|one| one.message.starts_with("node node1 (")), "{told:?}");
         let (alone, _) = client(&[&bad]).await;
         let error = alone.show_key(&name("release")).await.unwrap_err();
@@ -264,8 +271,9 @@ async fn an_unknown_node_is_asked_for_members_after_each_round_without_an_answer
 async fn an_unknown_node_is_not_asked_while_a_member_answers() {
     let unknown = Node::start(9, Script::default()).await;
     let outcome = Some(Outcome::Refused(Refusal::new(ErrorCode::WrongState, "why")));
-    let member = Node::start(1, Script { key: Some(release()), outcome, refusals: 2, ..Script::default() }).await;
-    let (client, _) = client(&[&unknown, &member]).await;
+    let script = || Script { key: Some(release()), outcome: outcome.clone(), refusals: 2, ..Script::default() };
+    let member = Node::start(1, script()).await;
+    let (client, _) = client(&[&unknown, &member, &Node::start(2, script()).await]).await;
     assert_eq!(client.suspend_key(&name("release"), None).await.unwrap_err().code(), ErrorCode::WrongState);
     assert_eq!((member.ids().len(), unknown.member_lists.load(Ordering::SeqCst)), (3, 0));
 }
@@ -374,11 +382,13 @@ async fn requests_share_a_stream_and_another_follows_one_that_broke() {
     let (message, signature) = signed(50, b"payload");
     let script = Script { bad_streams: 1, key: Some(release()), signature: Some(signature), ..Script::default() };
     let node = Node::start(1, script).await;
-    let client = client(&[&node]).await.0.with_deadline(PATIENCE);
+    let (client, reports) = client(&[&node]).await;
+    let client = client.with_deadline(PATIENCE);
     let key = name("release");
-    assert_eq!(client.sign(&key, &message).await.unwrap_err().code(), ErrorCode::BadCertificate);
+    client.sign(&key, &message).await.unwrap();
+    assert!(lock(&reports).iter().any(|report| report.code == ErrorCode::BadCertificate));
     futures::future::try_join_all((0..300).map(|_| client.sign(&key, &message))).await.unwrap();
-    assert_eq!((node.ids().len(), node.streams.load(Ordering::SeqCst)), (300, 2));
+    assert_eq!((node.ids().len(), node.streams.load(Ordering::SeqCst)), (301, 2));
 }
 
 #[tokio::test]
@@ -390,41 +400,68 @@ async fn an_ordered_request_stays_the_same() {
     assert_eq!(node.ids(), [change.request_id; 3]);
 }
 
-/// Whoever makes a key with rules that one node made up would have a key that keeps no others.
-#[tokio::test]
-async fn rules_of_classes_are_what_two_nodes_say() {
-    let made_up = BTreeMap::from([(KeyClass::Master, ClassRules::built_in(KeyClass::Dek))]);
-    let liar = Node::start(1, Script { classes: made_up.clone(), ..Script::default() }).await;
-    let second = Node::start(2, Script::default()).await;
-    let third = Node::start(3, Script::default()).await;
-    assert_eq!(client(&[&liar, &second, &third]).await.0.classes().await.unwrap(), BTreeMap::new());
-    let error = client(&[&second, &liar]).await.0.classes().await.unwrap_err();
-    assert_eq!(error.code(), ErrorCode::NotFresh, "{error}");
-    assert_eq!(client(&[&liar]).await.0.classes().await.unwrap(), made_up, "there is nobody else");
-    // One that answers in the place of another is still one. Nothing listens at that port.
-    let dead = Node { address: "127.0.0.1:1".to_owned(), ..second.clone() };
-    let error = client(&[&dead, &liar, &second]).await.0.classes().await.unwrap_err();
-    assert_eq!(error.code(), ErrorCode::NotFresh, "{error}");
+fn made_up_classes() -> BTreeMap<KeyClass, ClassRules> {
+    BTreeMap::from([(KeyClass::Master, ClassRules::built_in(KeyClass::Dek))])
 }
 
 #[tokio::test]
-async fn an_answer_by_majority_is_never_that_of_one_node() {
-    let (client, _) = client(&[&Node::start(1, Script::default()).await]).await;
-    let ask = async |lie: Result<&'static str, ErrorCode>, others: Result<&'static str, ErrorCode>| {
-        let answer = |_, member| async move {
-            let is_liar = member == name("node1");
-            // The liar answers first.
-            if !is_liar {
-                tokio::task::yield_now().await;
-            }
-            if is_liar { lie } else { others }.map_err(|code| Error::new(code, "refused"))
-        };
-        client.ask_majority("a right", answer).await.map_err(|error| error.code())
+async fn a_read_is_what_a_majority_says_and_the_liar_is_named() {
+    let answering = |classes| Script { classes, ..Script::default() };
+    let refusing = |code| Script { refuses: Some(code), ..Script::default() };
+    let denied = ErrorCode::PermissionDenied;
+    for (lie, truth, expected) in [
+        (answering(made_up_classes()), None, Ok(BTreeMap::new())),
+        (answering(made_up_classes()), Some(denied), Err(denied)),
+        (refusing(denied), None, Ok(BTreeMap::new())),
+        (refusing(ErrorCode::NotFound), Some(denied), Err(denied)),
+    ] {
+        let honest = |number| Node::start(number, Script { refuses: truth, ..Script::default() });
+        let (client, reports) = client(&[&Node::start(1, lie).await, &honest(2).await, &honest(3).await]).await;
+        assert_eq!(client.classes().await.map_err(|error| error.code()), expected);
+        let named = Vec::from_iter(lock(&reports).iter().map(|report| report.details.get("node").cloned()));
+        assert_eq!(named, [Some(Detail::Text("node1".to_owned()))]);
+    }
+}
+
+#[tokio::test]
+async fn one_node_is_believed_only_if_no_other_can_be_connected_to() {
+    let liar = Node::start(1, Script { classes: made_up_classes(), ..Script::default() }).await;
+    let (alone, reports) = client(&[&liar, &liar]).await;
+    assert_eq!(alone.classes().await.unwrap(), made_up_classes());
+    assert!(lock(&reports).iter().any(|report| report.details.contains_key(crate::UNCONFIRMED)));
+
+    let behind = Node::start(2, Script { refuses: Some(ErrorCode::NotFresh), ..Script::default() }).await;
+    let honest = Node::start(2, Script::default()).await;
+    for client in [alone.without_fallback(), client(&[&liar, &behind]).await.0, client(&[&liar, &honest]).await.0] {
+        let answer = client.with_deadline(SLOW).classes().await;
+        assert!(answer.as_ref().is_err_and(Error::is_retryable), "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_has_seen_state_version_5_takes_no_change_without_proof() {
+    let outcome = Some(Outcome::KeyChanged { key: KeyId::from_bytes([50; 32]), versions: Vec::new() });
+    let start = |number, state_version| {
+        Node::start(
+            number,
+            Script { key: Some(release()), outcome: outcome.clone(), state_version, ..Script::default() },
+        )
     };
-    assert_eq!(ask(Ok("all"), Ok("read")).await, Ok("read"));
-    assert_eq!(ask(Ok("all"), Err(ErrorCode::PermissionDenied)).await, Err(ErrorCode::PermissionDenied));
-    assert_eq!(ask(Err(ErrorCode::PermissionDenied), Ok("read")).await, Ok("read"));
-    assert!(ask(Ok("all"), Err(ErrorCode::NoQuorum)).await.is_err());
+    let resume = async |client: &Client| client.with_deadline(SLOW).resume_key(&name("release"), None).await;
+    let (old, _) = client(&[&start(1, 4).await, &start(2, 4).await]).await;
+    assert!(resume(&old).await.is_ok());
+    let (new, _) = client(&[&start(1, 4).await, &start(2, 5).await, &start(3, 5).await]).await;
+    assert!(resume(&new).await.unwrap_err().may_take_effect());
+
+    let state = tempfile::tempdir().unwrap();
+    let remembering = async |nodes: &[Node]| {
+        let mut config = Config::new(genesis(), Identity::from_seed(&[99; 32]));
+        config.endpoints = nodes.iter().map(|node| node.address.clone()).collect();
+        config.state = Some(state.path().to_owned());
+        Client::connect(config).await.unwrap()
+    };
+    remembering(&[start(2, 5).await, start(3, 5).await]).await.classes().await.unwrap();
+    assert!(resume(&remembering(&[start(1, 4).await]).await).await.unwrap_err().may_take_effect());
 }
 
 #[test]

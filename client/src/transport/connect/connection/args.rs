@@ -55,6 +55,7 @@ impl ConnectionArgs {
             identity: path("identity", &self.given.identity).or(saved.identity),
             second_factor: path("second_factor", &self.given.second_factor).or(saved.second_factor),
             endpoints: if endpoints.is_empty() { saved.endpoints } else { endpoints },
+            require_majority: self.given.require_majority || saved.require_majority,
         })
     }
 }

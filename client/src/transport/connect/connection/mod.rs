@@ -15,6 +15,7 @@ use symbolon_protocol::error::ErrorCode;
 pub use self::args::ConnectionArgs;
 use crate::base::directories::{config_file, directory};
 use crate::base::error::Error;
+use crate::transport::client::Client;
 use crate::transport::connect::config::Config;
 use crate::transport::connect::factor::SecondFactor;
 
@@ -48,6 +49,11 @@ pub struct Connection {
     #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_ENDPOINTS", hide_env_values = true))]
     #[cfg_attr(feature = "clap", arg(value_name = "HOST:PORT,...", value_delimiter = ','))]
     pub endpoints: Vec<String>,
+    /// Fail if no majority of the voters can be reached, instead of taking the word of fewer.
+    #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_REQUIRE_MAJORITY", hide_env_values = true))]
+    #[cfg_attr(feature = "clap", arg(value_parser = clap::builder::FalseyValueParser::new()))]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub require_majority: bool,
 }
 
 /// Reads a field that was released as a plain path, with the errors of a [`SecretFile`].
@@ -57,12 +63,13 @@ fn secret_path<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Path
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { genesis, identity, second_factor, endpoints } = self;
+        let Self { genesis, identity, second_factor, endpoints, require_majority } = self;
         f.debug_struct("Connection")
             .field("genesis", genesis)
             .field("identity", &identity.as_ref().map(|path| SecretFile::new("identity", path)))
             .field("second_factor", &second_factor.as_ref().map(|path| SecretFile::new("second_factor", path)))
             .field("endpoints", endpoints)
+            .field("require_majority", require_majority)
             .finish()
     }
 }
@@ -96,5 +103,14 @@ impl Connection {
             endpoints.map_err(|why| Error::new(ErrorCode::InvalidArgument, format!("endpoint {why}")))?;
         config.state = directory("XDG_STATE_HOME", ".local/state");
         Ok(config)
+    }
+
+    /// Makes a client from what [`Connection::load`] returned, and applies `require_majority`, for which a [`Config`] has no field.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn connect(&self, config: Config) -> Result<Client, Error> {
+        let client = Client::connect(config).await?;
+        Ok(if self.require_majority { client.without_fallback() } else { client })
     }
 }

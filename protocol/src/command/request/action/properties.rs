@@ -49,8 +49,19 @@ pub(crate) enum Effect {
     PlansUse,
     /// May withdraw a permission, so the reply waits for a barrier.
     Withdraws,
+    /// May restrict what others read or enforce, so the reply waits for a barrier too. Nodes of releases up to 0.4.0 run none.
+    Restricts(Enforcers),
     /// Neither uses a key nor withdraws a permission.
     Neutral,
+}
+
+/// Who enforces a restriction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Enforcers {
+    /// Clients and agents, which read it from a majority of the voters.
+    Readers,
+    /// Also the holders, under their leases.
+    Holders,
 }
 
 /// Who may ask for an action.
@@ -105,7 +116,7 @@ impl Action {
     pub(crate) const fn properties(&self) -> Properties {
         use About::{Cluster, KeyId, KeyName, Members};
         use Access::{Always, Anybody, Ceremony, Proposal, Roles};
-        use Effect::{Neutral, PlansUse, Uses, Withdraws};
+        use Effect::{Neutral, PlansUse, Restricts, Uses, Withdraws};
         use Path::{Direct, Ordered, Read};
         const ADMIN: Access = Roles(&[]);
         const KEY_ADMIN: Access = Roles(&[Role::KeyAdmin]);
@@ -142,7 +153,7 @@ impl Action {
             Self::ShowKey { .. } => row("show key", Read, KeyName, Neutral, ANY_ROLE),
             Self::ListKeys { .. } => row("list keys", Read, Cluster, Neutral, Anybody),
             Self::ListOperations { .. } => row("list operations", Read, Cluster, Neutral, Anybody),
-            Self::SetClass { .. } => row("set class", Ordered, Cluster, Neutral, ADMIN),
+            Self::SetClass { .. } => row("set class", Ordered, Cluster, Restricts(Enforcers::Readers), ADMIN),
             Self::ListClasses => row("list classes", Read, Cluster, Neutral, Anybody),
 
             // Approvals and key ceremonies. The last approval executes the change, which may be a withdrawal.

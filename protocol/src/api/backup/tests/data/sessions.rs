@@ -230,6 +230,32 @@ fn a_proposal_to_admit_somebody_ends_with_its_login_role_or_its_client() {
 }
 
 #[test]
+fn revoking_a_session_ends_its_proposals_and_those_of_its_children() {
+    let one = |number| SessionSelector::One(identity(number).public());
+    let subject = |subject: &str| SessionSelector::Subject(name("ci"), subject.to_owned());
+    for (proposer, revoked, expires) in [
+        (SESSION, one(SESSION), true),
+        (CHILD, one(SESSION), true),
+        (CHILD, subject("job"), true),
+        (CHILD, SessionSelector::Role(name("ci")), true),
+        (SESSION, one(CHILD), false),
+        (SESSION, one(OTHER), false),
+        (SESSION, subject("other"), false),
+    ] {
+        let (mut cluster, key) = Cluster::with_session();
+        cluster.log_in(BROKER, "other", OTHER).unwrap();
+        cluster.ask_about(SESSION, None, child(CHILD)).unwrap();
+        cluster.add_approver("alice", ALICE);
+        cluster
+            .policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+        let (proposal, _) = cluster.ask_about(proposer, Some(key), Action::SuspendKey).unwrap();
+        cluster.ask(SessionCommand::Revoke(revoked.clone())).unwrap();
+        let approved = cluster.ask_about(ALICE, None, Action::Approve { proposal });
+        assert_eq!(approved.err().map(|refusal| refusal.code), expires.then_some(WrongState), "{revoked:?}");
+    }
+}
+
+#[test]
 fn assigning_a_broker_needs_the_approvals_of_the_roles_groups() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(replace(|role| role.groups = [name("deployers")].into())).unwrap();

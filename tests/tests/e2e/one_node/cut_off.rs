@@ -1,0 +1,54 @@
+//! Honest nodes that are cut off: from their peers, or from the client.
+
+use symbolon_tests::proxy::Flow;
+use symbolon_tests::{Cluster, Shell};
+
+use super::tasks::Agent;
+
+#[test]
+fn a_node_that_cannot_catch_up_accepts_no_revoked_token() {
+    let (cluster, network) = Cluster::start_on_network(3);
+    let cut = cluster.leader() % 3 + 1;
+    let others = Vec::from_iter((1..=3).filter(|node| *node != cut).map(|node| cluster.endpoint(node)));
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon-agent --init kms");
+    let addresses = || [(); 3].map(|()| cluster.free_address());
+    let beside = Agent::start(&sh, "beside", &[cluster.endpoint(cut)], addresses());
+    let elsewhere = Agent::start(&sh, "elsewhere", &others, addresses());
+    sh.ok(&beside.script(
+        r#"vault POST secret/data/db '{"data":{"v":"one"}}'
+           vault POST auth/token/create '{}' | value client_token >child; vault_as child GET auth/token/lookup-self"#,
+    ));
+
+    network.around(cut, Flow::Cut);
+    sh.ok(&elsewhere.script(r#"vault POST auth/token/revoke '{"token":"'"$(<child)"'"}'"#));
+    sh.ok(&beside.script(
+        "for path in auth/token/lookup-self secret/metadata/db secret/data/db; do fails 22 vault_as child GET $path; done
+         fails 22 vault_as child LIST secret/metadata",
+    ));
+    // A list is one node's word, but not that of one which is behind. Its status still is.
+    let at_cut = cluster.cli_at(cut);
+    at_cut.call(&["secret", "get", "secret/db", "--timeout", "1s"]).exits(4);
+    at_cut.call(&["key", "list", "--timeout", "1s"]).exits(4);
+    assert!(at_cut.status().is_some());
+}
+
+#[test]
+fn a_client_that_reaches_one_node_says_so_unless_that_is_forbidden() {
+    let mut cluster = Cluster::made(3);
+    for hidden in [2, 3] {
+        let _unknown_to_clients = cluster.listen_elsewhere(hidden, &cluster.endpoint(hidden));
+    }
+    cluster.start_all();
+    let cli = cluster.cli_at(1);
+    cli.ok(&["key", "create", "release"]);
+    cli.ok(&["key", "suspend", "release"]).says("taking the word of node1").prints("even if one node is malicious");
+    cli.call(&["key", "show", "other"]).exits(5).says("taking the word of node1");
+
+    let strict = cli.with("SYMBOLON_REQUIRE_MAJORITY", "1");
+    for arguments in [&["key", "show", "release"][..], &["key", "show", "other"], &["client", "remove", "nobody"]] {
+        strict.refused(4, "no_quorum", &[arguments, &["--timeout", "1s"]].concat());
+    }
+    // A change brings its proof along.
+    strict.ok(&["group", "add", "team", "admin"]);
+}
