@@ -3,7 +3,7 @@
 # under load at once and on one core, because the speed of a virtual core changes from second to second, and not with that of the next.
 # Each round has new clusters, because two of one build differ by some percent, for example in which node coordinates.
 #
-#   scripts/bench/compare.sh OLD_PROGRAMS NEW_PROGRAMS [ROUNDS [WORKLOAD...]]   directories; by default 8 rounds and all workloads
+#   scripts/bench/compare.sh OLD_PROGRAMS NEW_PROGRAMS [ROUNDS [WORKLOAD...]]   directories; by default 8 rounds and the workloads of agent.sh
 set -euo pipefail
 # shellcheck source=scripts/bench/load.sh
 . "$(dirname "${BASH_SOURCE[0]}")/load.sh"

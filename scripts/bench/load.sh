@@ -16,9 +16,11 @@ declare -A TITLES=(
   [datakey-contexts]='data key, a context per call'
   [decrypt-keys]="decrypt, $KEYS keys"
   [secrets]="KV read, $KEYS secrets"
+  [secret-writes]="KV write, $CALLS secrets"
   [decrypt-alone]='decrypt, one caller'
   [decrypt-hybrid]='the same contexts, post-quantum'
 )
+# The default. `secret-writes` grows the store, which would change the others' cost.
 WORKLOADS=(sign sign-keys decrypt decrypt-contexts decrypt-hybrid datakey-contexts decrypt-keys secrets decrypt-alone)
 # The columns of a line of results. CPU times are in microseconds per call, and those of the single processes follow.
 # shellcheck disable=SC2034 # For the scripts that source this one.
@@ -43,7 +45,7 @@ choose_workloads() {
   local workload
   workloads=("$@")
   (($#)) || workloads=("${WORKLOADS[@]}")
-  for workload in "${workloads[@]}"; do [[ -v TITLES[$workload] ]] || fail "the workloads are: ${WORKLOADS[*]}"; done
+  for workload in "${workloads[@]}"; do [[ -v TITLES[$workload] ]] || fail "the workloads are: ${!TITLES[*]}"; done
 }
 
 # call SERVER PATH [CURL-ARGUMENTS] : prints the answer.
@@ -112,6 +114,12 @@ secret_reads() {
   done
 }
 
+secret_writes() {
+  local number
+  post "$1" secret/data/written '{"data": {"password": "the first write creates the key"}}'
+  for number in "${!messages[@]}"; do echo "secret/data/written$number {\"data\":{\"password\":\"${messages[number]}\"}}"; done
+}
+
 # calls SERVER WORKLOAD : creates what the workload needs, and prints its calls for agent.lua.
 calls() {
   case $2 in
@@ -123,6 +131,7 @@ calls() {
     decrypt-keys) decryptions "$1" "$KEYS" ;;
     datakey-contexts) data_keys "$1" ;;
     secrets) secret_reads "$1" ;;
+    secret-writes) secret_writes "$1" ;;
   esac
 }
 
