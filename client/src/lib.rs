@@ -45,7 +45,7 @@
 //! - Every key comes with a certificate, which is checked against the members of the genesis file; every signature is
 //!   verified under the certified key before it is returned. A node that shows something else is reported and left.
 //! - Every call is one signed request. It goes to the next node, the same, until a node answers well or the deadline is over;
-//!   a refusal counts once a second node refuses as well (or there is no second one).
+//!   a refusal counts once a majority of the voters gives it.
 //! - A change whose outcome is unknown is never reported as refused: see [`Error::may_take_effect`].
 //!
 //! # Features

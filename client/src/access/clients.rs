@@ -110,7 +110,7 @@ impl Client {
         self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
     }
 
-    /// The clients and login roles that may use a key, according to one node. Needs state version 3.
+    /// The clients and login roles that may use a key. Needs state version 3.
     ///
     /// # Errors
     /// `not_found`, and what the table has for reads.

@@ -11,7 +11,7 @@ use crate::trust::page_end;
 
 /// # Mounts
 impl Client {
-    /// The mounts whose paths start with `prefix`, according to one node. A tenant's client sees only its own.
+    /// The mounts whose paths start with `prefix`. A tenant's client sees only its own.
     ///
     /// # Errors
     /// What the table has for reads.

@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    /// What the cluster would decide, and by which policies. The word of one node.
+    /// What the cluster would decide, and by which policies.
     ///
     /// # Errors
     /// `not_found` and `invalid_argument` naming what there is not, and what the table has for reads.

@@ -29,7 +29,7 @@ impl Client {
         self.change_access(tenant.name(), TenantCommand::Remove(tenant.clone())).await
     }
 
-    /// Every tenant, with the time at which it was added in milliseconds since 1970, according to one node.
+    /// Every tenant, with the time at which it was added in milliseconds since 1970.
     ///
     /// # Errors
     /// What the table has for reads.

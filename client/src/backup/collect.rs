@@ -103,11 +103,6 @@ impl Client {
         names.iter().map(|name| self.member_id(name)).collect()
     }
 
-    /// The members that the asked node cannot reach.
-    pub(super) async fn unreachable_members(&self) -> Result<BTreeSet<NodeId>, Error> {
-        Ok(self.node_status().await?.nodes.into_iter().filter(|node| !node.reachable).map(|node| node.id).collect())
-    }
-
     /// Asks each holder once for the dealings that are missing.
     pub(super) async fn deal_round(&self, collection: &mut Collection, progress: Progress<'_>) {
         let work = collection.assign();

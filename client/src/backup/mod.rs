@@ -65,7 +65,7 @@ impl Client {
         Lineage { genesis: self.trust().genesis().clone(), links }
     }
 
-    /// Whether the cluster has state version 4, and so backups with their additions, according to one node.
+    /// Whether the cluster has state version 4, and so backups with their additions.
     async fn has_backup_additions(&self) -> Result<bool, Error> {
         Ok(self.state_version().await? >= 4)
     }

@@ -33,7 +33,7 @@ pub struct Confirmation {
 
 /// # Restoring
 impl Client {
-    /// The restore into this cluster, according to one node.
+    /// The restore into this cluster.
     ///
     /// # Errors
     /// `wrong_state` if none was begun, and what the table has for reads.
@@ -44,7 +44,7 @@ impl Client {
         })
     }
 
-    /// What the restore into this cluster has left to do, according to one node. `None` below state version 4.
+    /// What the restore into this cluster has left to do. `None` below state version 4.
     ///
     /// # Errors
     /// What the table has for reads.

@@ -12,7 +12,7 @@ use crate::trust::bad;
 
 /// # Backup status
 impl Client {
-    /// The custodians, the recent backups, and whether each key is backed up, according to one node. It lists the keys
+    /// The custodians, the recent backups, and whether each key is backed up. It lists the keys
     /// that this client may see, or all if it may collect backups.
     /// Reading stops after about `limit` keys; [`Overview::next`] then says so.
     ///
@@ -60,7 +60,7 @@ impl Client {
         }
     }
 
-    /// What no backup service has written yet, according to one node; `None` if none has ever run.
+    /// What no backup service has written yet; `None` if none has ever run.
     pub(super) async fn backlog(&self) -> Result<Option<Backlog>, Error> {
         Ok(self.show_backup_status(None, None).await?.backlog)
     }

@@ -10,7 +10,7 @@ use crate::transport::client::Client;
 
 /// # Cluster settings
 impl Client {
-    /// The enabled settings that this release knows, according to one node.
+    /// The enabled settings that this release knows.
     ///
     /// # Errors
     /// `invalid_argument` below state version 3, and what the table has for reads.

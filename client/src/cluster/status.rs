@@ -1,7 +1,12 @@
 //! The cluster's status, as one node reports it.
 
-use symbolon_protocol::error::Refusal;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::LeaseView;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::membership::majority;
 use symbolon_protocol::readiness::{Cause, Impact, ProblemView};
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::view::StatusView;
@@ -11,6 +16,13 @@ use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ShowStatus;
 use crate::trust::{bad, read};
+
+/// How long other voters are asked whether they reach a member that one node does not.
+const SECOND_OPINION: Duration = Duration::from_secs(2);
+
+fn reached_by(status: &StatusView) -> BTreeSet<NodeId> {
+    status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect()
+}
 
 /// One node's answer to a request for its status.
 pub(crate) struct NodeReport {
@@ -76,6 +88,37 @@ impl Client {
     #[doc(hidden)] // shared with the command line
     pub async fn not_ready_causes(&self) -> Result<Vec<Cause>, Error> {
         Ok(self.ask_status(true).await?.causes())
+    }
+
+    /// The members that can take part in an operation. One node's word excludes nobody while a majority of the voters answers.
+    #[doc(hidden)] // shared with the command line
+    pub async fn reachable_members(&self) -> Result<BTreeSet<NodeId>, Error> {
+        let status = self.node_status().await?;
+        if status.membership > self.members().version {
+            self.refresh_members().await;
+        }
+        let membership = self.members();
+        let reached = reached_by(&status);
+        if membership.members.keys().all(|member| reached.contains(member)) {
+            return Ok(reached);
+        }
+        let mut call = self.prepare(Action::Status)?.call;
+        call.without_keys = true;
+        let voters = membership.voters();
+        let reached_in = |reply: &v1::StatusReply| {
+            let reached = reached_by(&NodeReport::read(reply)?.status);
+            let is_cut_off = voters.keys().filter(|voter| reached.contains(voter)).count() < majority(voters.len());
+            if is_cut_off { Err(Refusal::new(ErrorCode::NotFresh, "it is cut off")) } else { Ok(reached) }
+        };
+        let asking = self.with_deadline(self.deadline().min(SECOND_OPINION));
+        let replies = Box::pin(asking.confirm("status", ShowStatus(call), |reply| reached_in(reply).map(drop))).await;
+        Ok(replies.map_or(reached, |replies| replies.iter().flat_map(reached_in).flatten().collect()))
+    }
+
+    /// The members that are not among [`Client::reachable_members`].
+    pub(crate) async fn unreachable_members(&self) -> Result<BTreeSet<NodeId>, Error> {
+        let reachable = self.reachable_members().await?;
+        Ok(self.members().members.keys().filter(|member| !reachable.contains(member)).copied().collect())
     }
 
     pub(crate) async fn ask_status(&self, without_keys: bool) -> Result<NodeReport, Error> {

@@ -243,6 +243,7 @@ impl Exchange<'_> {
             }
         };
         let outputs = outputs.map_err(|_| bad("gives contributions that do not make up the key"))?;
+        self.client.trust().note_served(&self.key, certified.core.version);
         Ok(Checked::Proved(Evaluated { certified, outputs, request_id: self.request.0 }))
     }
 
@@ -263,7 +264,8 @@ impl Exchange<'_> {
             return known.ok_or_else(|| bad(format!("shows no certificate for version {version}")));
         }
         let certificate: KeyCertificate = read("key certificate", certificate)?;
-        let certified = Arc::new(trust.check_certificate(&certificate, &self.key, &certificate.core.name, version)?);
+        let certified = trust.check_or_refuse(&certificate, &self.key, &certificate.core.name, version)?.ed25519();
+        let certified = Arc::new(certified.ok_or_else(|| bad("shows the certificate of another suite"))?);
         self.client.key_cache().insert_certified(&certified);
         Ok(certified)
     }

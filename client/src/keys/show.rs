@@ -94,6 +94,7 @@ impl Client {
         let id = prepared.id;
         let reply = self.read_majority(&format!("state of key `{name}`"), ShowKey, prepared, essence).await?;
         let key = check_reply(self.trust(), name, reply)?;
+        self.trust().note_current(&key);
         demand(&key).map(|()| key).map_err(|refusal| Error::from(refusal).of_request(id))
     }
 

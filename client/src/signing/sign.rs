@@ -263,6 +263,7 @@ impl Client {
         if !are_valid((&public_key, scheme), payload_type, messages, &reply.signatures) {
             return Err(bad(format!("gives a signature that does not verify under version {version}")));
         }
+        self.trust().note_served(&key.view.id, version);
         let outcome = SignOutcome {
             signatures: reply.signatures.iter().map(|signature| signature.to_vec()).collect(),
             key_id: key.view.id,
@@ -281,7 +282,7 @@ impl Client {
     fn certified_signer(&self, key: &VerifiedKey, version: KeyVersion, bytes: &[u8]) -> Result<AnyCertified, Refusal> {
         if !bytes.is_empty() {
             let certificate: KeyCertificate = read("key certificate", bytes)?;
-            return self.trust().check_any_certificate(&certificate, &key.view.id, &key.view.name, version);
+            return self.trust().check_or_refuse(&certificate, &key.view.id, &key.view.name, version);
         }
         let known = key.any_current().filter(|known| known.core.version == version);
         known
@@ -397,6 +398,10 @@ mod tests {
 
         // A signature from before the next version took over is no answer to a request of today.
         let next = next(&key);
+        // A staged version has a certificate too, so one node cannot retire the current version by showing it.
+        let certificate = symbolon_protocol::wire::encode(&next).into();
+        assert!(check(v1::SignReply { version: 2, certificate, signatures: Vec::new(), ..reply(&signature) }).is_err());
+        assert!(check(reply(&signature)).is_ok());
         client.trust().check_certificate(&next, &key.view.id, &key.view.name, next.core.version).unwrap();
         assert!(check(reply(&signature)).unwrap_err().message.contains("has taken its place"));
     }

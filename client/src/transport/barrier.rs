@@ -6,6 +6,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::{Claim, Enforced, Expected, Report};
 use symbolon_protocol::history::Leaf;
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::Confirmation;
 use symbolon_protocol::membership::{Followed, majority};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest};
@@ -44,6 +45,8 @@ pub(crate) struct SignedChange {
     action: Command,
     /// Whether executing it withdraws a right. For an approval, its proposal decides that.
     withdraws: bool,
+    /// The command that an approval may execute.
+    proposed: Option<Box<Command>>,
     /// Index of the last change of the membership that was known when it was signed: what comes of it comes later.
     after: Option<u64>,
 }
@@ -55,6 +58,8 @@ pub(crate) struct Shown {
     pub(crate) is_proved: bool,
     /// If a barrier was due.
     pub(crate) enforcement: Option<Enforcement>,
+    /// The barrier of a change that restricts, and whose result has no place for it.
+    pub(crate) restriction: Option<Enforcement>,
 }
 
 fn rotates(command: &Command) -> bool {
@@ -65,12 +70,13 @@ impl SignedChange {
     pub(crate) fn new(action: &Command, request: &SignedRequest, trust: &Trust) -> Self {
         let after = trust.followed().links().last().map(|link| link.place.head.index);
         let withdraws = action.takes_away() && action.proposal().is_none();
-        Self { request: request.clone(), action: action.clone(), withdraws, after }
+        Self { request: request.clone(), action: action.clone(), withdraws, proposed: None, after }
     }
 
     /// Notes the command that this approval may execute. An approver does not wait for a rotation's new version.
     pub(crate) fn approves(&mut self, proposed: &Command) {
         self.withdraws = proposed.takes_away() && !rotates(proposed);
+        self.proposed = Some(Box::new(proposed.clone()));
     }
 
     /// The request.
@@ -127,7 +133,11 @@ impl SignedChange {
         let is_proved = proved.is_some();
         let missing = checked.missing.into_iter().collect();
         let enforcement = Enforcement { enforced: checked.enforced, missing, index: checked.index, report };
-        Ok(Shown { is_proved, enforcement: needs_barrier.then_some(enforcement) })
+        if needs_barrier {
+            return Ok(Shown { is_proved, enforcement: Some(enforcement), restriction: None });
+        }
+        let restricts = Confirmation::of(&self.action, self.proposed.as_deref(), outcome) != Confirmation::Majority;
+        Ok(Shown { is_proved, enforcement: None, restriction: (restricts && is_proved).then_some(enforcement) })
     }
 }
 
@@ -216,7 +226,7 @@ mod tests {
         let rotate = Action::RotateKey { plan, expires_ms: None };
         let action = if rotates { rotate } else { Action::SuspendKey }.into();
         let request = SignedRequest { body: Vec::new().into(), signatures: Vec::new() };
-        SignedChange { request, action, withdraws: true, after: None }
+        SignedChange { request, action, withdraws: true, proposed: None, after: None }
     }
 
     #[test]

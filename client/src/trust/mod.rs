@@ -265,11 +265,7 @@ impl Trust {
         if !holders || core.suite != view.suite {
             return Err(Flaw::False(bad(format!("shows {what} with other holders than its certificate names"))));
         }
-        let certified = self.check(certificate, &view.id, &view.name, version.number)?;
-        if Some(version.number) <= view.current {
-            self.note_served(&view.id, version.number);
-        }
-        Ok(certified)
+        self.check(certificate, &view.id, &view.name, version.number)
     }
 
     /// [`Trust::check_any_certificate`] for an Ed25519 key.
@@ -311,7 +307,8 @@ impl Trust {
         self.check_or_refuse(certificate, key, name, version).inspect(|_| self.note_served(key, version))
     }
 
-    fn check_or_refuse(
+    /// [`Trust::check_any_certificate`], which does not note that the version has served.
+    pub(crate) fn check_or_refuse(
         &self,
         certificate: &KeyCertificate,
         key: &KeyId,
@@ -380,7 +377,13 @@ impl Trust {
         versions.entry(core.version).or_insert_with(|| public_key.clone()) == public_key
     }
 
-    fn note_served(&self, key: &KeyId, version: KeyVersion) {
+    /// Notes the current version of a key that a majority has shown.
+    pub(crate) fn note_current(&self, key: &VerifiedKey) {
+        key.any_current().inspect(|current| self.note_served(&key.view.id, current.core.version));
+    }
+
+    /// Notes that a version has been active. A certificate does not show that: a staged version has one too.
+    pub(crate) fn note_served(&self, key: &KeyId, version: KeyVersion) {
         if let Some(proven) = lock(&self.public_keys).get_mut(key) {
             proven.newest = proven.newest.max(Some(version));
         }

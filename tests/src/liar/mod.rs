@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use symbolon_protocol::fresh::Report;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration, Piece};
 use symbolon_protocol::readiness::ProblemView;
-use symbolon_protocol::state::view::{KeyView, StatusView};
+use symbolon_protocol::state::view::{KeyView, MembersView, StatusView};
 use symbolon_protocol::wire::{Wire, decode, encode};
 use symbolon_rpc::stream::{self, Replies};
 use symbolon_rpc::v1::symbolon_client::SymbolonClient;
@@ -56,6 +57,10 @@ pub struct Lies {
     pub key_rules: Option<fn(&mut Vec<KeyConfiguration>)>,
     /// In the uploaded edits of a proposal.
     pub pieces: Option<fn(&mut Vec<Piece>)>,
+    /// In the list of members.
+    pub members: Option<fn(&mut MembersView)>,
+    /// In the report of a change.
+    pub report: Option<fn(&mut Report)>,
     /// Refuses to list the members.
     pub withholds_members: bool,
     /// Its answer to whoever asks for the genesis file.
@@ -181,6 +186,9 @@ impl Symbolon for Proxy {
         if let Some(shown) = &mut reply.key {
             shown.key = self.show(&shown.key).into();
         }
+        if let Some(report) = falsified(&reply.barrier, self.telling.lies.lock().expect("a sound lie").report) {
+            reply.barrier = report.into();
+        }
         Ok(Response::new(reply))
     }
     async fn sign(&self, request: Request<SignCall>) -> Answer<SignReply> {
@@ -219,7 +227,9 @@ impl Symbolon for Proxy {
         if self.telling.lies.lock().expect("a sound lie").withholds_members {
             return Err(Status::unavailable("the members are withheld"));
         }
-        Ok(Response::new(self.honest().list_members(request.into_inner()).await?.into_inner()))
+        let reply = self.honest().list_members(request.into_inner()).await?.into_inner();
+        let view = falsified(&reply.view, self.telling.lies.lock().expect("a sound lie").members);
+        Ok(Response::new(view.map_or(reply, |view| ListMembersReply { view: view.into() })))
     }
     async fn list_operations(&self, request: Request<Call>) -> Answer<ListOperationsReply> {
         Ok(Response::new(self.honest().list_operations(request.into_inner()).await?.into_inner()))

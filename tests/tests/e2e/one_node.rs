@@ -2,6 +2,7 @@
 
 mod commands;
 mod cut_off;
+mod inputs;
 mod tasks;
 
 use std::time::Duration;

@@ -49,7 +49,7 @@ pub(super) async fn keep(mounted: &Mounted<'_>, certificate: &Document) -> Resul
     }
 }
 
-/// The stored certificate with a serial number, according to one node. Its signature is not checked here.
+/// The stored certificate with a serial number. Its signature is not checked here.
 pub(super) async fn find(engines: &Engines, mount: &Mount, serial: &[u8]) -> Result<Option<Document>> {
     if !is_available(engines, mount).await? {
         return Ok(None);

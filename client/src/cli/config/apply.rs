@@ -243,10 +243,10 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
     let NewKey { name, kind, holders, tags, policy, options, custody, earlier } = key;
     let mut backed_up = None;
     if let Some(custody) = custody {
-        // The request names its custodians, and those are taken from one node.
+        // The request names its custodians, which may have changed since the plan.
         let (handle, record) = client.with_backup_recipients().await?;
         if record.current != *custody || record.next.is_some() {
-            return Err(Error::new(ErrorCode::WrongState, "a node shows other custodians than the plan has").into());
+            return Err(Error::new(ErrorCode::WrongState, "the cluster has other custodians than the plan has").into());
         }
         backed_up = Some(handle);
     }

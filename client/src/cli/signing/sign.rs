@@ -41,8 +41,7 @@ pub(crate) struct Args {
     /// signature is written to FILE.sig
     #[arg(value_name = "FILE", required_unless_present_any = ["tags", "class"], conflicts_with_all = ["tags", "class"])]
     files: Vec<PathBuf>,
-    /// Select the only active key with this tag; may be repeated. Tags are an unverified claim by one node, so name the
-    /// key if signing with another of your keys would be unsafe
+    /// Select the only active key with this tag; may be repeated
     #[arg(long = "tag", value_name = "NAME=VALUE", value_parser = parse::tag)]
     tags: Vec<(String, String)>,
     /// Select the only active key with this class and any given tags

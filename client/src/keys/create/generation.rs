@@ -299,7 +299,7 @@ impl Client {
     ) -> Result<(VerifiedKey, KeyVersion), Error> {
         self.generated(
             name,
-            Ordered { index: 0, outcome, key: None, enforcement: None, is_proved: true },
+            Ordered { index: 0, outcome, key: None, enforcement: None, restriction: None, is_proved: true },
             request,
             started,
         )
@@ -370,11 +370,7 @@ impl Client {
         if !options.roster.is_empty() {
             return Ok(Candidates { membership: self.membership_for(options).await, reachable: BTreeSet::new() });
         }
-        let status = self.node_status().await?;
-        if status.membership > self.members().version {
-            self.refresh_members().await;
-        }
-        let reachable = status.nodes.iter().filter(|node| node.reachable).map(|node| node.id).collect();
+        let reachable = self.reachable_members().await?;
         Ok(Candidates { membership: self.members(), reachable })
     }
 }

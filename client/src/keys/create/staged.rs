@@ -68,7 +68,7 @@ impl Client {
         }
     }
 
-    /// The staged version of a key, according to one node. `None` also if this client cannot tell.
+    /// The staged version of a key. `None` also if this client cannot tell.
     #[doc(hidden)]
     pub async fn find_staged(&self, name: &Name) -> Option<KeyVersion> {
         let key = self.with_deadline(LOOKUP_DEADLINE).peek_key(name).await.ok()?;
@@ -107,7 +107,7 @@ impl Client {
         Ok(self.with_deadline(LOOKUP_DEADLINE).key_backups(key).await?.exposure.staged)
     }
 
-    /// The backups of a key, according to one node. It needs state version 3.
+    /// The backups of a key. It needs state version 3.
     pub(crate) async fn key_backups(&self, key: KeyId) -> Result<KeyBackups, Error> {
         self.query_majority("backups of a key", self.prepare_for(ServiceCommand::ShowKey, key, VersionSelector::All)?)
             .await

@@ -25,7 +25,7 @@ impl Client {
         self.change(name, SigningCommand::SetEarlier(rule), VersionSelector::All).await
     }
 
-    /// A key's rule for its earlier versions, and those that it covers, according to one node.
+    /// A key's rule for its earlier versions, and those that it covers.
     ///
     /// # Errors
     /// What the table has for reads.

@@ -86,7 +86,7 @@ enum Look {
 impl Client {
     /// Gives the roster of a version new shares; without a version of the active one. Waits until the last change of its shares
     /// is activated. Members that are `absent` take no part;
-    /// without a list these are the members of the roster that the cluster's status says cannot be reached.
+    /// without a list these are the members of the roster that cannot be reached.
     ///
     /// For a key that protects data, no version means all that are not destroyed. The older ones are done when this returns, and
     /// the result is that of the newest. One that fails does not stop the others, and is the error.
@@ -273,15 +273,11 @@ impl Client {
         Ok(Holders::from(&certified.core))
     }
 
-    /// Who takes no part: who is named, else those of `concerned` that the cluster's status says cannot be reached. Ascending.
+    /// Who takes no part: who is named, else those of `concerned` that cannot be reached. Ascending.
     pub(crate) async fn absent(&self, named: Option<&[NodeId]>, concerned: &[NodeId]) -> Result<Vec<NodeId>, Error> {
         let absent: BTreeSet<NodeId> = match named {
             Some(named) => named.iter().copied().collect(),
-            None => {
-                let status = self.node_status().await?;
-                let silent = status.nodes.iter().filter(|node| !node.reachable).map(|node| node.id);
-                silent.filter(|node| concerned.contains(node)).collect()
-            }
+            None => self.unreachable_members().await?.into_iter().filter(|node| concerned.contains(node)).collect(),
         };
         Ok(absent.into_iter().collect())
     }

@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Polls the voters until a majority gives the same refusal, or replies with the same `essence`.
-    async fn confirm<R: Rpc + 'static, K: PartialEq + Send + Sync>(
+    pub(crate) async fn confirm<R: Rpc + 'static, K: PartialEq + Send + Sync>(
         &self,
         what: &str,
         rpc: R,
@@ -177,7 +177,10 @@ impl Client {
             let (source, answer) = ended.unwrap_or_else(|_| (Source::Unknown, Err(still_silent())));
             let vote = match &answer {
                 Ok(reply) => essence(reply).map(Ok),
-                Err(refusal) if is_decision(refusal) => Ok(Err(Verdict::of(refusal))),
+                // From `version_unknown`, callers conclude that the cluster has no such thing.
+                Err(refusal) if is_decision(refusal) || refusal.code == ErrorCode::VersionUnknown => {
+                    Ok(Err(Verdict::of(refusal)))
+                }
                 Err(refusal) => Err(refusal.clone()),
             };
             match (source, vote) {

@@ -113,8 +113,7 @@ impl Client {
         found.map(|(id, _)| *id).ok_or_else(|| no_member(node))
     }
 
-    /// The members as the asked node sees them. Who they are is proved, up to the version that the links of this client lead to;
-    /// how they are is the node's word.
+    /// The members, according to one node. The changes that it shows are verified and followed: see [`Client::members`].
     ///
     /// # Errors
     /// What the table has for reads.
@@ -129,6 +128,22 @@ impl Client {
                 return Ok(view);
             }
         }
+    }
+
+    /// Like [`Client::list_members`], with a majority's word on who is and was a member. Their health is still one node's.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn confirmed_members(&self) -> Result<MembersView, Error> {
+        self.list_members().await?;
+        let prepared = self.prepare(Action::ListMembers { after_version: self.members().version })?;
+        let essence = |reply: &v1::ListMembersReply| {
+            let (MembersView { version, members, departed, .. }, _) = self.take_members(reply)?;
+            let members = Vec::from_iter(members.into_iter().map(|one| (one.id, one.member)));
+            Ok((version, members, Vec::from_iter(departed.into_iter().map(|one| (one.id, one.name, one.version)))))
+        };
+        let reply = self.read_majority("list of members", ListMembers, prepared, essence).await?;
+        Ok(read("list of members", &reply.view)?)
     }
 
     /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the

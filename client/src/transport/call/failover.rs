@@ -187,7 +187,7 @@ impl<'a> Failover<'a> {
             let index = self.order.get(turn).copied();
             let other = || self.other_voters.as_ref()?.get(turn - self.order.len());
             let Some(link) = index.map_or_else(other, |index| links.get(index)).cloned() else { break };
-            let Some(budget) = self.attempts.budget(Instant::now()) else { return Some(Err(self.attempts.give_up())) };
+            let Some(budget) = self.attempts.budget(Instant::now()) else { return Some(Err(self.give_up())) };
             let budget = budget.min(self.longest_attempt);
             if self.other_voters.is_some() && link.is_silent() {
                 self.attempts.add_failure((&link.label(client.trust()), Source::Disconnected), still_silent());
@@ -234,7 +234,7 @@ impl<'a> Failover<'a> {
         }
         let is_faulty = lies || refusal.code == ErrorCode::PeerMisbehaved;
         let last = self.attempts.note(Instant::now(), (&label, source), refusal);
-        let needs_voters = is_faulty || self.attempts.decisions().next().is_some();
+        let needs_voters = is_faulty || self.attempts.needs_majority();
         if last.is_none() && needs_voters && self.other_voters.is_none() {
             let others = client.other_voters();
             // All at once, or voters behind a firewall would use up the deadline one after another.
@@ -245,11 +245,12 @@ impl<'a> Failover<'a> {
         last
     }
 
-    /// Names the nodes whose refusal was overruled, by a reply or by a refusal with this code. A concurrent change can cause
-    /// that too, and a rate limit passes by itself.
+    /// Names the nodes whose refusal was overruled, by a reply or by a refusal with this code. A rate limit passes by itself,
+    /// and a key that is in use is often resumed between two attempts.
     fn report_overruled(&self, by: Option<ErrorCode>) {
         for (label, Refusal { code, message, .. }) in self.attempts.decisions() {
-            if Some(*code) != by && !code.row().retryable {
+            let may_pass = code.row().retryable || (*code == ErrorCode::WrongState && !self.attempts.changes_state);
+            if Some(*code) != by && !may_pass {
                 self.client.report(&Refusal::new(*code, format!("node {label} is alone in refusing: {message}")));
             }
         }
@@ -274,7 +275,26 @@ impl<'a> Failover<'a> {
                 let labels = self.attempts.decisions().map(|(label, _)| label.as_str());
                 Some(if self.client.falls_back_to(labels) { refusal } else { self.attempts.give_up() })
             }
-            Round::Over(refusal) => Some(refusal),
+            Round::Over(refusal) => {
+                self.pass_over_lone_refuser();
+                Some(refusal)
+            }
+        }
+    }
+
+    fn give_up(&mut self) -> Refusal {
+        self.pass_over_lone_refuser();
+        self.attempts.give_up()
+    }
+
+    /// After one node's refusal the others had little time. The next call begins at another, which then has all of it.
+    fn pass_over_lone_refuser(&self) {
+        let links = self.client.links();
+        let has_refused = |index: &&usize| {
+            links.get(**index).is_some_and(|link| self.attempts.has_refused(&link.label(self.client.trust())))
+        };
+        if self.order.first().as_ref().is_some_and(has_refused) {
+            self.order.iter().find(|index| !has_refused(index)).inspect(|index| self.client.prefer(**index));
         }
     }
 

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::Refusal;
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyId, Name};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::Command;
@@ -26,6 +27,8 @@ pub(crate) struct Ordered {
     pub(crate) key: Option<VerifiedKey>,
     /// For a request that takes a right away.
     pub(crate) enforcement: Option<Enforcement>,
+    /// For a request that restricts. [`Client::order`] acts on it.
+    pub(crate) restriction: Option<Enforcement>,
     /// Whether a majority has proved it. Below state version 5 a node need not show that.
     pub(crate) is_proved: bool,
 }
@@ -78,7 +81,8 @@ impl Client {
         // Each time at the next node, in case one only claims that.
         for next in self.link_order().into_iter().cycle().skip(1) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
-            if left < ENFORCE_AGAIN || !ordered.enforcement.as_ref().is_some_and(Enforcement::is_open) {
+            let barrier = ordered.enforcement.as_ref().or(ordered.restriction.as_ref());
+            if left < ENFORCE_AGAIN || !barrier.is_some_and(Enforcement::is_open) {
                 break;
             }
             tokio::time::sleep(ENFORCE_AGAIN).await;
@@ -88,7 +92,28 @@ impl Client {
                 Err(_) => break,
             }
         }
+        if let Some(restriction) = &ordered.restriction {
+            self.judge_restriction(restriction).map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
+        }
+        ordered.key.as_ref().inspect(|key| self.trust().note_current(key));
         Ok(ordered)
+    }
+
+    /// Fails if a restriction has not passed its barrier, and warns if one node could still hide it.
+    fn judge_restriction(&self, Enforcement { enforced, missing, .. }: &Enforcement) -> Result<(), Refusal> {
+        let names = Vec::from_iter(missing.iter().map(|node| self.trust().node_name(*node))).join(", ");
+        match enforced {
+            Enforced::No => {
+                let message = "the change is committed, but nodes that have not received it may still act without it";
+                return Err(Certainty::Unknown.mark(Refusal::new(ErrorCode::NoQuorum, message)));
+            }
+            Enforced::Crash if !missing.is_empty() => {
+                let message = format!("the change is not confirmed by {names}, so a malicious node could hide it");
+                self.report(&Refusal::new(ErrorCode::NoQuorum, message));
+            }
+            Enforced::Crash | Enforced::Byzantine => {}
+        }
+        Ok(())
     }
 
     fn check_ordered(
@@ -104,7 +129,7 @@ impl Client {
             (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
             _ => None,
         };
-        let Shown { is_proved, enforcement } =
+        let Shown { is_proved, enforcement, restriction } =
             change.check(self.trust(), (reply.index, &reply.barrier), &outcome, key.as_ref())?;
         match proof {
             _ if is_proved => {}
@@ -113,7 +138,7 @@ impl Client {
             // Unproved, it is a refusal like any other.
             Proof::Optional => own_proposal(&outcome, prepared.proposal).map_or(Ok(()), Err)?,
         }
-        Ok(Ordered { index: reply.index, outcome, key, enforcement, is_proved })
+        Ok(Ordered { index: reply.index, outcome, key, enforcement, restriction, is_proved })
     }
 
     /// Orders a command that is about no key, and returns the digest of its request.

@@ -216,6 +216,16 @@ impl Attempts {
         self.opinions.answers().filter(|(_, refusal)| is_decision(refusal))
     }
 
+    /// Whether the node with this label has given a refusal that no majority has confirmed.
+    pub(crate) fn has_refused(&self, label: &str) -> bool {
+        self.opinions.answers().any(|(refuser, _)| refuser == label)
+    }
+
+    /// Whether a refusal so far is worth asking voters beyond the endpoints: a decision, or any refusal of a change.
+    pub(crate) fn needs_majority(&self) -> bool {
+        self.opinions.answers().any(|(_, refusal)| self.changes_state || is_decision(refusal))
+    }
+
     /// Time for the next attempt; none when it is over.
     pub(crate) fn budget(&self, now: Instant) -> Option<Duration> {
         let passed = now.saturating_duration_since(self.started);

@@ -317,7 +317,7 @@ async fn list(call: &Call<'_>, folder: &str) -> Result<Reply> {
         names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
         true
     };
-    let has_more = !backend.scan_secrets(&prefix, note_child).await?;
+    let has_more = !backend.browse_secrets(&prefix, note_child).await?;
     listing(names, has_more)
 }
 

@@ -130,14 +130,13 @@ impl Drain<'_> {
 
     /// The holder's key versions that must be reshared. Fails if the holder could not leave even then.
     async fn survey(&self, holder: NodeId) -> Done<Vec<(Name, KeyVersion)>> {
-        let members = self.client.list_members().await?.members;
-        let stays = members.iter().any(|member| member.id == holder);
-        let reachable = members.iter().filter(|member| member.reachable).map(|member| member.id).collect();
+        let stays = self.client.confirmed_members().await?.members.iter().any(|member| member.id == holder);
+        let reachable = self.client.reachable_members().await?;
         let mut held = Vec::new();
         let mut stuck = Vec::new();
         let mut has_data = false;
         let moves_deleted = self.client.supports_deletion().await?;
-        for key in keys::all(self.client, &BTreeMap::new(), None).await? {
+        for key in keys::all(&self.client.with_confirmed_lists(), &BTreeMap::new(), None).await? {
             let name = &key.view.name;
             let purpose = key.purpose();
             for version in &key.view.versions {
@@ -194,10 +193,9 @@ impl Drain<'_> {
             if !held.roster.contains(&holder) && !self.replaces_awaited(holder, purpose, shown) {
                 return Ok(());
             }
-            let members = self.client.list_members().await?.members;
+            let mut reachable = self.client.reachable_members().await?;
             // A predecessor's share must not go to the node that is leaving.
-            let available = members.iter().filter(|member| member.reachable && member.id != self.from);
-            let reachable = available.map(|member| member.id).collect();
+            reachable.remove(&self.from);
             let mut held = Holders { roster: held.roster, threshold: held.threshold };
             if !held.roster.contains(&holder) {
                 held.roster.push(holder);

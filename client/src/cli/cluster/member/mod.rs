@@ -183,7 +183,7 @@ async fn add(context: &Context, args: Add) -> Done {
     let change = match client.add_member(entry.id, &enrolment, entry.role()).await {
         Err(error) if error.code() == ErrorCode::AlreadyExists => {
             // An earlier run may have added the node and ended before it wrote the ticket.
-            let Ok(view) = client.list_members().await else { return Err(error.into()) };
+            let Ok(view) = client.confirmed_members().await else { return Err(error.into()) };
             if !view.members.iter().any(|one| one.id == entry.id && one.member.key == enrolment.member.key) {
                 return Err(error.into());
             }
@@ -224,7 +224,7 @@ fn done(
 
 /// A member by name or number, as the cluster has it now.
 async fn member(client: &Client, name: &Name) -> Done<MemberView> {
-    let view = client.list_members().await?;
+    let view = client.confirmed_members().await?;
     let known = view.members.iter().map(|member| (member.id, member.member.clone())).collect();
     let ids = roster::named(&known, std::slice::from_ref(name))?;
     let found = view.members.into_iter().find(|member| ids.contains(&member.id));
@@ -284,7 +284,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let enrolment = entry.enrolment(context)?;
     let client = context.client(KEY_DEADLINE).await?;
     let limit = Limit::of(args.wait);
-    let view = client.list_members().await?;
+    let view = client.confirmed_members().await?;
     let old = old_node(&client, &view, &args.node, entry.id)?;
     let leaving = view.members.iter().find(|member| member.id == old);
     let predecessors = &predecessors(&view, old);
@@ -314,7 +314,7 @@ async fn replace(context: &Context, args: Replace) -> Done {
     let version = last.as_ref().map_or_else(|| client.members().version, |change| change.version);
     let ticket = entry.give_ticket(context, &client, version).await?;
     await_member(context, &client, entry.id, &limit).await?;
-    if client.list_members().await?.members.iter().any(|member| member.id == old) {
+    if client.confirmed_members().await?.members.iter().any(|member| member.id == old) {
         let left = if args.lost { leave(&client, old, true, &limit).await? } else { drain.leave().await? };
         context.out.note(&format!("{} left", client.node_name(old)));
         last = Some(left);

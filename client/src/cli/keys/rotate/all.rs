@@ -118,13 +118,15 @@ impl Settings {
 pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -> Done {
     let tags = parse::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
-    // State time: what is made from here on is certainly not older.
-    let now_ms = client.node_status().await?.time_ms;
+    let mut found = keys::all(&client.with_confirmed_lists(), &tags, many.class).await?;
+    // State time: what is made from here on is certainly not older. It is one node's word, which must not make a key look rotated.
+    let versions = found.iter().flat_map(|key| &key.view.versions);
+    let after_each = versions.map(|version| version.created_ms.saturating_add(1));
+    let now_ms = after_each.fold(client.node_status().await?.time_ms, u64::max);
     let before_ms = many.before.unwrap_or(now_ms);
     if before_ms > now_ms {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
-    let mut found = keys::all(&client.with_confirmed_lists(), &tags, many.class).await?;
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));
     let settings = Settings { before_ms, options };
     let is_left_out = |key: &&VerifiedKey| key.purpose() == KeyPurpose::Agree && step(&key.view, before_ms).is_some();

@@ -1,0 +1,54 @@
+//! What one node may answer alone, such as its status, must not steer a change.
+
+use symbolon_protocol::fresh::Enforced;
+use symbolon_protocol::id::NodeId;
+use symbolon_protocol::readiness::ProblemView;
+use symbolon_protocol::state::view::{MembersView, StatusView};
+use symbolon_tests::Shell;
+use symbolon_tests::liar::{Conduct, Lies};
+
+use super::{LIAR, Scene, Seat};
+
+fn alone_at_the_dawn_of_time(status: &mut StatusView, _: &mut Vec<ProblemView>) {
+    status.time_ms = 0;
+    status.nodes.iter_mut().for_each(|node| node.reachable = node.id == status.asked);
+}
+
+fn swap_first_members(view: &mut MembersView) {
+    let [first, second, ..] = view.members.as_mut_slice() else { panic!("{view:?}") };
+    std::mem::swap(&mut first.id, &mut second.id);
+}
+
+#[test]
+fn a_false_status_or_list_steers_no_change() {
+    let mut scene = Scene::start(Seat::Follower);
+    let honest = Shell::new(&scene.honest());
+    let fooled = Shell::new(&scene.cluster.cli().endpoints(&scene.endpoints()));
+    honest.ok("symbolon key create release; symbolon key export-public release >old");
+
+    scene.liar.tell(Lies { status: Some(alone_at_the_dawn_of_time), ..Lies::default() });
+    fooled.ok("symbolon key refresh release; symbolon key rotate --all");
+    honest.ok("symbolon key export-public release >new");
+    assert_ne!(honest.read("old"), honest.read("new"));
+
+    scene.liar.tell(Lies { members: Some(swap_first_members), ..Lies::default() });
+    let peer = &scene.cluster.genesis().members[&NodeId::new(1).unwrap()].peer_address;
+    let moved = fooled.run(&format!("symbolon member move node1 --peer {peer}"));
+    assert!(moved.stderr.contains("`node1` has these addresses already"), "{moved}");
+    assert!(moved.stderr.contains("contradicts a majority of the voters on the list of members"), "{moved}");
+
+    // It omits the only key, whose shares cannot move to a fourth node.
+    scene.behave(Conduct::Alter);
+    let drained = fooled.run("symbolon member remove node2 --drain --wait 5");
+    assert!(drained.code != 0 && drained.stderr.contains("`release`"), "{drained}");
+
+    scene.liar.tell(Lies { report: Some(|report| report.enforced = Enforced::No), ..Lies::default() });
+    let restrict = "symbolon key policy release --deletion-lock on";
+    let understated = fooled.run(&format!("{restrict} --timeout 3 --endpoints {}", scene.cluster.endpoint(LIAR)));
+    assert!(understated.code == 4 && understated.stderr.contains("may still act without it"), "{understated}");
+
+    scene.behave(Conduct::Honest);
+    scene.cluster.stop(LIAR);
+    let weakened = honest.ok("symbolon key policy release --deletion-lock off");
+    assert!(weakened.stderr.contains("not confirmed by node3"), "{weakened}");
+}
