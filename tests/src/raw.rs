@@ -115,6 +115,22 @@ impl Raw {
         let Self { runtime, client } = self;
         wait(runtime, client.query(v1::QueryCall { call: Some(call(request)), ..Default::default() }))
     }
+
+    /// Sends a read that names an entry of the history as proved.
+    ///
+    /// # Errors
+    /// The node's refusal.
+    ///
+    /// # Panics
+    /// When the node does not answer in time.
+    pub fn list_keys_since(
+        &mut self,
+        request: &SignedRequest,
+        proved: v1::Current,
+    ) -> Result<v1::ListKeysReply, Refusal> {
+        let Self { runtime, client } = self;
+        wait(runtime, client.list_keys(v1::Call { current: Some(proved), ..call(request) }))
+    }
 }
 
 fn wait<T>(

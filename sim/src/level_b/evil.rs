@@ -20,10 +20,12 @@ use symbolon_node::core::raft_log::{pack, unpack};
 use symbolon_node::core::types::{Lane, RaftEntry, RaftLogId};
 use symbolon_protocol::ballot::Grants;
 use symbolon_protocol::entry::{Entry, Payload};
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::fresh::Position;
 use symbolon_protocol::history;
 use symbolon_protocol::id::{ClusterId, Digest, NodeId};
 use symbolon_protocol::identity::Identity;
+use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::peer::{RaftAnswer, RaftCall, WorkAnswer, WorkCall};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
@@ -180,6 +182,31 @@ impl Deceit for TwoHistories {
 /// Counts what peers refuse.
 fn refused(lane: Lane, answer: &[u8]) -> usize {
     usize::from(lane == Lane::Raft && matches!(decode(answer), Ok(RaftAnswer::Refused(_))))
+}
+
+/// A leader that commits the changes that followers forward, and tells them that the cluster refused. They learn of no commit.
+#[derive(Default)]
+pub(crate) struct Denies {
+    /// How often it has said so.
+    pub(crate) told: AtomicUsize,
+}
+
+impl Deceit for Denies {
+    fn calls(&self, _to: NodeId, lane: Lane, call: Vec<u8>) -> Option<Vec<u8>> {
+        let Some((rpc, grants)) = append_in(&call).filter(|_| lane == Lane::Raft) else { return Some(call) };
+        append_of(&AppendEntriesRequest { leader_commit: None, ..rpc }, grants)
+    }
+
+    fn answers(&self, _to: NodeId, lane: Lane, _call: &[u8], answer: Vec<u8>) -> Vec<u8> {
+        match decode(&answer) {
+            Ok(WorkAnswer::Proposed { index, .. }) if lane != Lane::Raft => {
+                self.told.fetch_add(1, Ordering::Relaxed);
+                let outcome = Outcome::Refused(Refusal::new(ErrorCode::NotFound, "the leader says so"));
+                encode(&WorkAnswer::Proposed { index, outcome })
+            }
+            _ => answer,
+        }
+    }
 }
 
 /// A leader that makes itself the only voter, without an administrator; then it is silent.

@@ -13,6 +13,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use symbolon_node::core::raft_log::pack;
 use symbolon_node::core::types::{Lane, Transport as _};
 use symbolon_protocol::ballot::Grants;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::{Enforced, Equivocation};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::identity::Identity;
@@ -24,9 +25,10 @@ use tokio::time::sleep;
 
 use self::throne::{depose, drive_apart, freeze_time, idle, lead_unelected};
 use super::world::{Keyed, World};
+use crate::level_b::client::add_guest;
 use crate::level_b::cluster::{Cluster, Shape};
 use crate::level_b::crowd::Crowd;
-use crate::level_b::evil::{Corrupts, Forgery, TwoHistories, Usurps, Withholds};
+use crate::level_b::evil::{Corrupts, Denies, Forgery, TwoHistories, Usurps, Withholds};
 use crate::level_b::types::{SimTypes, without};
 
 /// Holders that a signature needs.
@@ -49,6 +51,8 @@ const NOISE: usize = 40;
 pub(super) enum Lie {
     /// The leader withholds a revocation.
     Withholds,
+    /// The leader tells followers that their changes were refused.
+    Denies,
     /// The leader makes itself the only voter.
     Usurps,
     /// A voter speaks in the name of others, names absurd terms, and sends noise.
@@ -84,8 +88,16 @@ pub(super) async fn play(seed: u64, forged: Option<Lie>) -> Result<String, Strin
 }
 
 async fn lies(world: &Keyed) -> Result<(), String> {
-    let lies =
-        [Lie::Withholds, Lie::Usurps, Lie::Impersonates, Lie::Corrupts, Lie::Unelected, Lie::Deposes, Lie::DrivesApart];
+    let lies = [
+        Lie::Withholds,
+        Lie::Denies,
+        Lie::Usurps,
+        Lie::Impersonates,
+        Lie::Corrupts,
+        Lie::Unelected,
+        Lie::Deposes,
+        Lie::DrivesApart,
+    ];
     for lie in world.chance.shuffled(&lies).into_iter().chain([Lie::TwoHistories]) {
         tell(world, lie, false).await.map_err(|why| format!("{lie:?}: {why}"))?;
         world.cluster.recover().await?;
@@ -103,6 +115,7 @@ async fn tell(world: &Keyed, lie: Lie, forges: bool) -> Result<(), String> {
             world.cluster.until("the cluster to be well", Cluster::is_well).await?;
             withhold(world, Enforced::Byzantine).await
         }
+        Lie::Denies => deny(world).await,
         Lie::Usurps => usurp(world).await,
         Lie::Impersonates => impersonate(world).await,
         Lie::Corrupts => corrupt(world, forges).await,
@@ -163,6 +176,23 @@ async fn withhold(world: &Keyed, expected: Enforced) -> Result<(), String> {
     cluster.network.repent(leader);
     cluster.until("the others to agree on a leader", Cluster::is_well).await?;
     cluster.restart(leader, remains).await
+}
+
+/// If followers passed the refusal on, a majority would give it.
+async fn deny(world: &Keyed) -> Result<(), String> {
+    let World { cluster, client, .. } = world;
+    let leader = cluster.leader()?;
+    let deceit = Arc::new(Denies::default());
+    cluster.network.deceive(leader, Arc::<Denies>::clone(&deceit));
+    let follower = world.chance.pick(&without(&voters(world), &[leader]))?;
+    let request = client.request(add_guest("denied", &[91; 32])?, None, &[]);
+    let answer = cluster.core(follower)?.order_request(request).await;
+    cluster.network.repent(leader);
+    match answer {
+        _ if deceit.told.load(Ordering::Relaxed) == 0 => Err("the leader denied no change".to_owned()),
+        Err(refusal) if refusal.code == ErrorCode::NotFound => Err(format!("node {follower} passed on: {refusal:?}")),
+        _ => Ok(()),
+    }
 }
 
 async fn usurp(world: &Keyed) -> Result<(), String> {

@@ -1,7 +1,12 @@
 //! Honest nodes that are cut off: from their peers, or from the client.
 
+use std::collections::BTreeMap;
+
+use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::request::{Action, SignedRequest};
+use symbolon_rpc::v1::Current;
 use symbolon_tests::proxy::Flow;
-use symbolon_tests::{Cluster, Shell};
+use symbolon_tests::{Cluster, Raw, Shell, body};
 
 use super::tasks::Agent;
 
@@ -51,4 +56,19 @@ fn a_client_that_reaches_one_node_says_so_unless_that_is_forbidden() {
     }
     // A change brings its proof along.
     strict.ok(&["group", "add", "team", "admin"]);
+}
+
+#[test]
+fn a_node_that_lacks_a_proved_entry_answers_no_read() {
+    let cluster = Cluster::start(1);
+    let admin = cluster.administrator();
+    let list = Action::ListKeys { after: String::new(), limit: 1, tags: BTreeMap::new() };
+    let request = SignedRequest::sign(&body(cluster.genesis(), &admin, list), &admin);
+    let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
+    raw.list_keys_since(&request, Current::default()).unwrap();
+    // One that is on another branch, and one that the node has not received.
+    for proved_index in [1, 1 << 20] {
+        let proved = Current { proved_index, proved_leaf: vec![9; 32].into() };
+        assert_eq!(raw.list_keys_since(&request, proved).unwrap_err().code, ErrorCode::NotFresh);
+    }
 }

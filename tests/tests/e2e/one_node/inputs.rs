@@ -39,7 +39,7 @@ fn a_false_status_or_list_steers_no_change() {
 
     // It omits the only key, whose shares cannot move to a fourth node.
     scene.behave(Conduct::Alter);
-    let drained = fooled.run("symbolon member remove node2 --drain --wait 5");
+    let drained = fooled.run("symbolon member remove node2 --drain --wait 5s");
     assert!(drained.code != 0 && drained.stderr.contains("`release`"), "{drained}");
 
     scene.liar.tell(Lies { report: Some(|report| report.enforced = Enforced::No), ..Lies::default() });
