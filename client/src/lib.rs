@@ -145,11 +145,11 @@ pub use self::access::{delegation, oidc, pki};
 #[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]
+pub use self::base::error::UNCONFIRMED;
+#[doc(hidden)]
 pub use self::base::names;
 #[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
-#[doc(hidden)]
-pub use self::transport::client::UNCONFIRMED;
 #[doc(hidden)]
 pub use self::transport::connect::bootstrap;
 

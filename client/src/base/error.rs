@@ -13,10 +13,15 @@ use symbolon_protocol::internal::RequiredVersion;
 
 /// The detail of an error that names what waits for approvals.
 pub(crate) const PROPOSAL: &str = "proposal";
+/// The detail that marks a report, or an error, about an answer which too few voters have confirmed.
+#[doc(hidden)]
+pub const UNCONFIRMED: &str = "unconfirmed";
 
 const UNKNOWN_HINT: &str =
     "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";
 const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
+const TOO_FEW_HINT: &str =
+    "let this machine reach the other voters, at their own addresses or with --endpoints; see --require-majority";
 const COMMITTED_HINT: &str = "the change stays in effect: do not repeat it before you have checked the current state";
 
 /// That the cluster keeps a request until others have approved it.
@@ -95,6 +100,7 @@ impl Error {
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
             _ if self.needs_upgrade() => UPGRADE_HINT,
+            _ if self.refusal.details.contains_key(UNCONFIRMED) => TOO_FEW_HINT,
             _ => self.code().row().hint,
         }
     }

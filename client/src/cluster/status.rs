@@ -1,6 +1,7 @@
 //! The cluster's status, as one node reports it.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -13,6 +14,7 @@ use symbolon_protocol::state::view::StatusView;
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
+use crate::base::lock;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ShowStatus;
 use crate::trust::{bad, read};
@@ -90,7 +92,7 @@ impl Client {
         Ok(self.ask_status(true).await?.causes())
     }
 
-    /// The members that can take part in an operation. One node's word excludes nobody while a majority of the voters answers.
+    /// The members that can take part in an operation. One is left out only if no voter that answers can reach it.
     #[doc(hidden)] // shared with the command line
     pub async fn reachable_members(&self) -> Result<BTreeSet<NodeId>, Error> {
         let status = self.node_status().await?;
@@ -105,14 +107,21 @@ impl Client {
         let mut call = self.prepare(Action::Status)?.call;
         call.without_keys = true;
         let voters = membership.voters();
-        let reached_in = |reply: &v1::StatusReply| {
+        let reached_by_any = Mutex::new(BTreeSet::new());
+        let collect = |reply: &v1::StatusReply| {
             let reached = reached_by(&NodeReport::read(reply)?.status);
             let is_cut_off = voters.keys().filter(|voter| reached.contains(voter)).count() < majority(voters.len());
-            if is_cut_off { Err(Refusal::new(ErrorCode::NotFresh, "it is cut off")) } else { Ok(reached) }
+            if is_cut_off {
+                return Err(Refusal::new(ErrorCode::NotFresh, "it is cut off"));
+            }
+            lock(&reached_by_any).extend(reached);
+            Ok(())
         };
         let asking = self.with_deadline(self.deadline().min(SECOND_OPINION));
-        let replies = Box::pin(asking.confirm("status", ShowStatus(call), |reply| reached_in(reply).map(drop))).await;
-        Ok(replies.map_or(reached, |replies| replies.iter().flat_map(reached_in).flatten().collect()))
+        // Without a majority, the answers that did arrive are the best that there is.
+        let _ = Box::pin(asking.confirm("status", ShowStatus(call), collect)).await;
+        let collected = std::mem::take(&mut *lock(&reached_by_any));
+        Ok(if collected.is_empty() { reached } else { collected })
     }
 
     /// The members that are not among [`Client::reachable_members`].

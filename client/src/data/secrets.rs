@@ -401,6 +401,7 @@ impl Client {
         let check = |answer: &[u8]| self.check_next(path, key, read(NEXT, answer)?);
         let essence = |reply: &v1::QueryReply| check(&reply.answer).map(|_| reply.answer.clone());
         let (id, key) = check(&self.read_majority(NEXT, Query::of, request, essence).await?.answer)?;
+        self.trust().note_current(&key);
         Operation::Encrypt.check_key(&key.view.id, &key.view.name)?;
         Ok((id, key))
     }
@@ -454,7 +455,8 @@ impl Client {
             };
             self.shared_queries().forget(&question);
             let has_conflict = is_conflict(&error);
-            if is_confirmed || !may_be_false(&error) {
+            // A concurrent write can also split the voters, if one of them is down.
+            if is_confirmed || !(may_be_false(&error) || error.code() == ErrorCode::NoQuorum) {
                 retries.after(error.clone()).await?;
             }
             let request = self.prepare(fetch.clone())?;

@@ -200,7 +200,10 @@ impl Client {
             let request = prepared.id;
             let check = |reply| self.check_signatures(key, (signs, messages), request, reply);
             if let Some(result) = failover.round(&rpc, check).await {
-                break result.map_err(|refusal| Error::from(refusal).of_request(request))?;
+                let signed = result.map_err(|refusal| Error::from(refusal).of_request(request))?;
+                if !self.is_replaced(key, signed.0.version).await? {
+                    break signed;
+                }
             }
         };
         match known {
@@ -214,6 +217,15 @@ impl Client {
             _ => self.key_cache().remove(&key.view.name),
         }
         Ok(outcome)
+    }
+
+    /// Whether a version has signed in place of the current one. `key` may be one node's word, so a majority decides.
+    async fn is_replaced(&self, key: &VerifiedKey, version: KeyVersion) -> Result<bool, Error> {
+        if matches!(self.signing_version(), VersionSelector::Number(_)) || key.view.current <= Some(version) {
+            return Ok(false);
+        }
+        Box::pin(self.peek_key(&key.view.name)).await?;
+        Ok(self.trust().newest_version(&key.view.id) > Some(version))
     }
 
     /// Whether a node has reported a state version with DKLs23.

@@ -16,7 +16,7 @@ use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
-use crate::base::error::Error;
+use crate::base::error::{Error, UNCONFIRMED};
 use crate::base::{Attributes, lock};
 use crate::transport::admission::Admission;
 use crate::transport::batching::outbox::Outbox;
@@ -30,10 +30,7 @@ use crate::trust::key_cache::KeyCache;
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
 
-/// The detail that marks the report of an answer which no majority has confirmed.
-#[doc(hidden)]
-pub const UNCONFIRMED: &str = "unconfirmed";
-/// The shortest time between two such reports.
+/// The shortest time between two reports of a fallback.
 const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
 
 /// What a client does when it cannot connect to a majority of the voters.

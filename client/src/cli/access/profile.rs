@@ -71,6 +71,7 @@ fn checked(given: &Connection) -> Result<Connection, Error> {
     let absolute = |path: PathBuf| std::path::absolute(&path).map_err(|error| Error::file("find", &path, &error));
     let mut connection = Connection::default();
     connection.endpoints = given.load()?.endpoints;
+    connection.require_majority = given.require_majority;
     connection.genesis = Some(absolute(given.genesis_path()?)?);
     connection.identity = Some(absolute(given.identity_path()?)?);
     connection.second_factor = given.second_factor.clone().map(absolute).transpose()?;

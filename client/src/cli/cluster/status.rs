@@ -30,7 +30,8 @@ pub(crate) async fn run(context: &Context) -> Done {
         let status = &health.status;
         let works = health.causes().is_empty() || client.ready_node().await?.is_some_and(|node| node != status.asked);
         if works || started.elapsed() >= GRACE.min(client.deadline()) {
-            let backup = if status.state_version > 1 { coverage::summary(&client).await } else { None };
+            // That read takes a majority, which a node that is not ready may lack.
+            let backup = if works && status.state_version > 1 { coverage::summary(&client).await } else { None };
             show(&context.out, &client, &health, backup).await?;
             return if works && !health.has_stopped_keys {
                 Ok(())

@@ -136,6 +136,8 @@ fn connection_for(context: &Context, profile: &str) -> Done<Connection> {
     connection.genesis = Some(directory.join("genesis"));
     connection.identity = Some(directory.join("identity"));
     let saved = Profiles::load()?.profiles.remove(profile);
+    connection.require_majority =
+        context.given_connection().require_majority || saved.as_ref().is_some_and(|saved| saved.require_majority);
     if context.names_genesis() {
         connection.endpoints.clone_from(&context.connection()?.endpoints);
     } else if let Some(saved) = &saved {

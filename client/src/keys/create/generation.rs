@@ -26,6 +26,7 @@ use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
 use crate::transport::call::order::Ordered;
 use crate::transport::client::Client;
+use crate::transport::link::load::SLOW;
 use crate::trust::{Trust, VerifiedKey};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -285,8 +286,10 @@ impl Client {
         let mut ordered = self.order_version(prepared, key, name).await.map_err(suggest_degraded)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
-        let created = self.generated(name, ordered, id, started).await;
-        created.map(|(key, version)| Created { key, version, request_id: id, enforcement })
+        let (key, version) = self.generated(name, ordered, id, started).await?;
+        // A majority's view retires the old version in this process. The rotation stands without it.
+        let _ = self.with_deadline(self.deadline().min(SLOW)).peek_key(name).await;
+        Ok(Created { key, version, request_id: id, enforcement })
     }
 
     /// Waits until a version is certified that somebody's approval began to make.

@@ -11,7 +11,7 @@ use symbolon_protocol::id::Digest;
 use symbolon_protocol::wire::Wire;
 use symbolon_rpc::v1;
 
-use crate::base::error::Error;
+use crate::base::error::{Error, UNCONFIRMED};
 use crate::transport::call::failover::{annotate, sleep_with_jitter, source_of, still_silent};
 use crate::transport::call::request::Prepared;
 use crate::transport::call::retry::{Attempts, Round, Source, is_decision};
@@ -102,13 +102,19 @@ impl Client {
         let rpc = Arc::new(rpc);
         let begin = || Attempts::new(Instant::now(), self.deadline(), self.members().members.len(), self.members());
         let mut attempts = begin();
+        // The nodes that the last round reached, if they agreed and the client may not fall back to them.
+        let mut too_few = None;
         loop {
-            let Some(budget) = attempts.budget(Instant::now()) else { return Err(attempts.give_up()) };
+            let Some(budget) = attempts.budget(Instant::now()) else {
+                return Err(give_up(attempts.give_up(), too_few));
+            };
             let membership = self.members();
             let votes = self.poll(self.poll_order(), &rpc, &essence, (&mut attempts, budget)).await;
             if let Some(agreed) = votes.majority(&membership) {
                 let dissenters = self.settle(&votes, agreed);
-                if !dissenters.is_empty() {
+                // During an upgrade, a newer node knows a call that the majority does not.
+                let is_too_new = agreed.as_ref().is_err_and(|verdict| verdict.code() == ErrorCode::VersionUnknown);
+                if !dissenters.is_empty() && !is_too_new {
                     self.name_dissenters(what, dissenters, (&rpc, &essence), agreed).await;
                 }
                 return answers(&votes, agreed);
@@ -128,13 +134,15 @@ impl Client {
             if let Some(agreed) = lone.filter(|_| self.falls_back_to(labels.iter().map(String::as_str))) {
                 return answers(&votes, agreed);
             }
-            for label in &labels {
-                let message = format!("no majority of the voters agrees with it on the {what}");
+            // If only the client's own connections fail, it does not wait for the deadline.
+            for label in labels.iter().filter(|_| lone.is_none()) {
+                let message = format!("no majority of the voters confirms its answer ({what})");
                 attempts.add_failure((label, Source::Unknown), Refusal::new(ErrorCode::NoQuorum, message));
             }
+            too_few = lone.map(|_| labels);
             match attempts.round_over(Instant::now()) {
                 Round::Again(pause) => sleep_with_jitter(pause).await,
-                Round::Unconfirmed(refusal) | Round::Over(refusal) => return Err(refusal),
+                Round::Unconfirmed(refusal) | Round::Over(refusal) => return Err(give_up(refusal, too_few)),
             }
         }
     }
@@ -187,7 +195,7 @@ impl Client {
                 (Source::Member(node), Ok(vote)) => votes.add(node, vote, (link, answer)),
                 (_, vote) => {
                     let changed = || Refusal::new(ErrorCode::NoQuorum, "another node has taken its place");
-                    let failure = vote.err().unwrap_or_else(changed);
+                    let failure = vote.err().or(answer.err()).unwrap_or_else(changed);
                     if !link.sideline() && failure.code == ErrorCode::BadCertificate {
                         self.report_lie(&link, &failure.message);
                     }
@@ -265,6 +273,15 @@ impl Client {
         let lie = bad(format!("node {} {predicate}", link.label(self.trust())));
         self.report(&lie.with("node", Detail::Text(link.name(self.trust()))));
     }
+}
+
+/// The error of a read without a majority. `too_few` are the labels of the only nodes that the client can connect to.
+fn give_up(failure: Refusal, too_few: Option<Vec<String>>) -> Refusal {
+    let Some(labels) = too_few else { return failure };
+    let others = failure.details.get("nodes").map(|nodes| format!(": {nodes}")).unwrap_or_default();
+    let message =
+        format!("a majority of the voters is required, but only {} can be reached{others}", labels.join(", "));
+    Refusal { code: ErrorCode::NoQuorum, message, ..failure }.with(UNCONFIRMED, Detail::List(labels))
 }
 
 /// The replies that cast a vote, or else their refusal.

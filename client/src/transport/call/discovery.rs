@@ -131,19 +131,25 @@ impl Client {
     }
 
     /// Like [`Client::list_members`], with a majority's word on who is and was a member. Their health is still one node's.
+    /// While a new voter has not started there may be no majority. The members must then be those that this client has verified.
     ///
     /// # Errors
     /// What the table has for reads.
     pub async fn confirmed_members(&self) -> Result<MembersView, Error> {
-        self.list_members().await?;
+        let first = self.list_members().await?;
         let prepared = self.prepare(Action::ListMembers { after_version: self.members().version })?;
         let essence = |reply: &v1::ListMembersReply| {
             let (MembersView { version, members, departed, .. }, _) = self.take_members(reply)?;
             let members = Vec::from_iter(members.into_iter().map(|one| (one.id, one.member)));
             Ok((version, members, Vec::from_iter(departed.into_iter().map(|one| (one.id, one.name, one.version)))))
         };
-        let reply = self.read_majority("list of members", ListMembers, prepared, essence).await?;
-        Ok(read("list of members", &reply.view)?)
+        let asking = self.with_deadline(self.deadline().min(PROBE_TIMEOUT));
+        let confirmed = asking.read_majority("list of members", ListMembers, prepared, essence).await;
+        let is_verified = first.members.iter().map(|one| (&one.id, &one.member)).eq(&self.members().members);
+        match confirmed {
+            Err(error) if error.is_retryable() && is_verified => Ok(first),
+            confirmed => Ok(read("list of members", &confirmed?.view)?),
+        }
     }
 
     /// Learns which nodes have joined, moved or left. If no node answers within three seconds, the client keeps the

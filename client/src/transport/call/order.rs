@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use symbolon_protocol::certainty::Certainty;
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyId, Name};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::Command;
 use symbolon_rpc::v1;
 
-use crate::base::error::{Error, waits};
+use crate::base::error::{Error, UNCONFIRMED, waits};
 use crate::transport::barrier::{Enforcement, Shown, unproved};
 use crate::transport::call::request::{Prepared, Proposed};
 use crate::transport::client::Client;
@@ -87,7 +87,8 @@ impl Client {
             }
             tokio::time::sleep(ENFORCE_AGAIN).await;
             match send(&self.starting_at(next).with_deadline(left), proof).await {
-                Ok(again) => ordered = again,
+                Ok(again) if again.is_proved || !ordered.is_proved => ordered = again,
+                Ok(_) => {}
                 // That it is ordered is not hidden by what goes wrong afterwards.
                 Err(_) => break,
             }
@@ -95,21 +96,23 @@ impl Client {
         if let Some(restriction) = &ordered.restriction {
             self.judge_restriction(restriction).map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
         }
-        ordered.key.as_ref().inspect(|key| self.trust().note_current(key));
         Ok(ordered)
     }
 
     /// Fails if a restriction has not passed its barrier, and warns if one node could still hide it.
     fn judge_restriction(&self, Enforcement { enforced, missing, .. }: &Enforcement) -> Result<(), Refusal> {
-        let names = Vec::from_iter(missing.iter().map(|node| self.trust().node_name(*node))).join(", ");
+        let names = Vec::from_iter(missing.iter().map(|node| self.trust().node_name(*node)));
+        let listed = names.join(", ");
         match enforced {
             Enforced::No => {
-                let message = "the change is committed, but nodes that have not received it may still act without it";
+                let unconfirmed = if names.is_empty() { String::new() } else { format!("; not confirmed by {listed}") };
+                let message =
+                    format!("the change is committed, but nodes that lack it may still act without it{unconfirmed}");
                 return Err(Certainty::Unknown.mark(Refusal::new(ErrorCode::NoQuorum, message)));
             }
             Enforced::Crash if !missing.is_empty() => {
-                let message = format!("the change is not confirmed by {names}, so a malicious node could hide it");
-                self.report(&Refusal::new(ErrorCode::NoQuorum, message));
+                let message = format!("the change is not confirmed by {listed}, so a malicious node could hide it");
+                self.report(&Refusal::new(ErrorCode::NoQuorum, message).with(UNCONFIRMED, Detail::List(names)));
             }
             Enforced::Crash | Enforced::Byzantine => {}
         }

@@ -22,6 +22,10 @@ impl Verdict {
     pub(super) fn of(refusal: &Refusal) -> Self {
         Self(refusal.code, DECISIVE.map(|name| refusal.details.get(name).cloned()))
     }
+
+    pub(super) const fn code(&self) -> ErrorCode {
+        self.0
+    }
 }
 
 /// How many voters are a majority.

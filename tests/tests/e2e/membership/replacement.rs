@@ -213,3 +213,17 @@ fn an_earlier_namesakes_keys_move_while_the_leaving_node_waits_for_approval() {
     assert_eq!(holders(cli, "wide"), ["node1", "node2", "node3", "node5"]);
     assert_eq!(holders(cli, "a-root"), ["node1", "node2", "spare"]);
 }
+
+#[test]
+fn a_voter_that_never_started_can_be_moved_although_no_majority_answers() {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli().with("SYMBOLON_REQUIRE_MAJORITY", "1");
+    let node = Newcomer::init(&cluster, "mistake");
+    cli.ok(&["member", "add", &node.line, "--id", "2", "--ticket", node.ticket().to_str().unwrap()]);
+    let address = cluster.free_address();
+    // The command cannot finish before that voter has started, and signed the change.
+    wait_until("the new address", PATIENCE, || {
+        let _ = cli.call(&["member", "move", "mistake", "--peer", &address, "--timeout", "1s"]);
+        members(&cli).to_string().contains(&address)
+    });
+}

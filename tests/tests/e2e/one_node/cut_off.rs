@@ -54,6 +54,16 @@ fn a_client_that_reaches_one_node_says_so_unless_that_is_forbidden() {
     for arguments in [&["key", "show", "release"][..], &["key", "show", "other"], &["client", "remove", "nobody"]] {
         strict.refused(4, "no_quorum", &[arguments, &["--timeout", "1s"]].concat());
     }
+    strict.call(&["key", "show", "release"]).says("only node1 (").says("hint: let this machine reach the other voters");
+    let sh = Shell::new(&cli);
+    let saved = sh.run(&format!(
+        "export XDG_CONFIG_HOME=$PWD; symbolon profile add added --require-majority
+         symbolon connect {} --cluster {} --save-as connected --require-majority
+         grep --count 'require_majority = true' symbolon/profiles.toml",
+        cluster.endpoint(1),
+        cluster.genesis().cluster_id()
+    ));
+    assert!(saved.text().ends_with("\n2"), "{saved}");
     // A change brings its proof along.
     strict.ok(&["group", "add", "team", "admin"]);
 }

@@ -1,9 +1,13 @@
 //! What one node may answer alone, such as its status, must not steer a change.
 
+use std::sync::{Arc, OnceLock};
+
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::readiness::ProblemView;
 use symbolon_protocol::state::view::{MembersView, StatusView};
+use symbolon_protocol::wire::encode;
+use symbolon_rpc::v1::SignReply;
 use symbolon_tests::Shell;
 use symbolon_tests::liar::{Conduct, Lies};
 
@@ -51,4 +55,30 @@ fn a_false_status_or_list_steers_no_change() {
     scene.cluster.stop(LIAR);
     let weakened = honest.ok("symbolon key policy release --deletion-lock off");
     assert!(weakened.stderr.contains("not confirmed by node3"), "{weakened}");
+}
+
+#[test]
+fn a_replayed_signature_of_the_version_before_is_not_taken() {
+    let scene = Scene::start(Seat::Follower);
+    let honest = Shell::new(&scene.honest());
+    let fooled = Shell::new(&scene.cluster.cli().endpoints(&scene.endpoints()));
+    honest.ok("symbolon key create release");
+    let certificate = Arc::new(OnceLock::new());
+    let kept = Arc::clone(&certificate);
+    let first = OnceLock::new();
+    scene.liar.tell(Lies {
+        key: Some(Box::new(move |key| {
+            kept.get_or_init(|| encode(key.versions[0].certificate.as_ref().unwrap()));
+            key
+        })),
+        sign: Some(Box::new(move |_, reply| {
+            let certificate = certificate.get().unwrap().clone().into();
+            first.get_or_init(|| SignReply { certificate, ..reply }).clone()
+        })),
+        ..Lies::default()
+    });
+    let sign = "echo message | symbolon sign release - -o json";
+    assert_eq!(fooled.ok(sign).json()["version"], 1);
+    honest.ok("symbolon key rotate release");
+    assert_eq!(fooled.ok(sign).json()["version"], 2);
 }

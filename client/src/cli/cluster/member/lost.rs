@@ -40,7 +40,7 @@ pub(super) async fn check_loss(client: &Client, leaving: &MemberView, confirm: O
         }
     }
     let count = ending.len();
-    let answers = leaving.reachable.then(|| "it still answers".to_owned());
+    let answers = client.reachable_members().await?.contains(&leaving.id).then(|| "it still answers".to_owned());
     let ends = (count > 0).then(|| {
         format!("{count} of the keys could never sign again, with too few holders left: {}", first_of(ending.iter()))
     });

@@ -3,7 +3,7 @@
 //! The plan is kept nowhere: it is the time at which it began. A key whose current version is older is still to be rotated.
 
 use futures::stream::{self, StreamExt as _};
-use symbolon_client::{Client, Error, KeyClass, KeyPurpose, Name, PlanOptions, RotateOptions, VerifiedKey};
+use symbolon_client::{Client, Error, KeyClass, KeyPurpose, Name, PlanOptions, RotateOptions, VerifiedKey, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyVersion};
@@ -119,12 +119,11 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
     let tags = parse::tag_map(many.tags)?;
     let client = context.client(KEY_DEADLINE).await?;
     let mut found = keys::all(&client.with_confirmed_lists(), &tags, many.class).await?;
-    // State time: what is made from here on is certainly not older. It is one node's word, which must not make a key look rotated.
+    // Whatever is made from here on is not older. The time in a status would be one node's word.
     let versions = found.iter().flat_map(|key| &key.view.versions);
-    let after_each = versions.map(|version| version.created_ms.saturating_add(1));
-    let now_ms = after_each.fold(client.node_status().await?.time_ms, u64::max);
-    let before_ms = many.before.unwrap_or(now_ms);
-    if before_ms > now_ms {
+    let start_ms = versions.map(|version| version.created_ms.saturating_add(1)).max().unwrap_or_else(now_ms);
+    let before_ms = many.before.unwrap_or(start_ms);
+    if before_ms > start_ms.max(now_ms()) {
         return usage("--before is in the future", "give the start time printed by the original run");
     }
     found.retain(|key| many.purpose.is_none_or(|purpose| key.purpose() == purpose));

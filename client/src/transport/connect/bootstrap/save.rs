@@ -47,6 +47,7 @@ pub fn unused_by_service(given: &Connection) -> Option<String> {
         is_named(&given.identity).then_some("--identity"),
         is_named(&given.second_factor).then_some("--second-factor"),
         given.endpoints.iter().any(|endpoint| !endpoint.trim().is_empty()).then_some("--endpoints"),
+        given.require_majority.then_some("--require-majority"),
     ];
     let unused = Vec::from_iter(options.into_iter().flatten()).join(", ");
     let warning = format!("the directory has its own identity and endpoints; ignored, as flag or variable: {unused}");
@@ -54,7 +55,7 @@ pub fn unused_by_service(given: &Connection) -> Option<String> {
 }
 
 impl Bootstrap {
-    /// Saves a profile with the identity and second factor of `given`. Without such an identity it has the default one, which is
+    /// Saves a profile with the identity, second factor and `require_majority` of `given`. Without such an identity it has the default one, which is
     /// created if it is missing.
     ///
     /// # Errors
@@ -81,6 +82,7 @@ impl Bootstrap {
                 ..Connection::default()
             });
             profile.second_factor = second_factor.or(profile.second_factor.take());
+            profile.require_majority |= given.require_majority;
             for endpoint in &self.endpoints {
                 if !profile.endpoints.contains(endpoint) {
                     profile.endpoints.push(endpoint.clone());
