@@ -1,7 +1,9 @@
 """Network namespaces of a test's own, which have no way out."""
 
 import ctypes
+from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import TextIO
 
 from harness import run
 
@@ -9,7 +11,7 @@ CLONE_NEWNET = 0x40000000
 
 
 @contextmanager
-def network_namespace(name):
+def network_namespace(name: str) -> Iterator[str]:
     run("ip", "netns", "add", name)
     try:
         run("ip", "-netns", name, "link", "set", "lo", "up")
@@ -20,10 +22,10 @@ def network_namespace(name):
 
 
 @contextmanager
-def inside(namespace):
+def inside(namespace: str) -> Iterator[None]:
     """Moves this thread into a network namespace, and with it the threads and processes that it starts."""
 
-    def enter(file):
+    def enter(file: TextIO) -> None:
         if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), f"cannot enter {file.name}")
 
@@ -35,5 +37,5 @@ def inside(namespace):
             enter(before)
 
 
-def ip(namespace, *commands):
+def ip(namespace: str, *commands: str) -> None:
     run("ip", "-netns", namespace, "-batch", "-", input="\n".join(commands) + "\n")

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from threading import Event
 
 import pytest
+
 from harness import BIN, Agent, Process, run, wait_for
 from namespaces import inside, ip, network_namespace
 
@@ -233,7 +234,8 @@ def test_partitions_break_no_promise_and_blame_nobody(tmp_path, require):
             check_linearizable(calls)
         assert sum(revoker.result() for revoker in revokers) > CUTS / 2
         for number, node in zip(NODES, site.nodes, strict=True):
-            blame = re.findall(r"^symbolon_blame_total\S* (\d+)", site.get(number, METRICS_PORT, "GET", "/metrics")[1], re.M)
+            _, metrics = site.get(number, METRICS_PORT, "GET", "/metrics")
+            blame = re.findall(r"^symbolon_blame_total\S* (\d+)", metrics, re.MULTILINE)
             assert set(blame) == {"0"}
             assert re.findall(r".*\bERROR\b.*", node.log()) == []
         for agent in site.agents.values():
