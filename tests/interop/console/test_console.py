@@ -542,8 +542,10 @@ def test_the_verdict_and_margins_follow_the_nodes(browser, cluster):
     browser.reload_until("/", "Unreachable: node1, node2")
     assert browser.texts("h1") == ["The cluster cannot serve requests"]
     assert set(browser.column("Margin", "Margins")) == {"-1"}
+    # A node that cannot catch up lists no keys: it may not know that the caller was removed.
     browser.open("/keys?from=release")
-    assert margin(browser, "release") == "-1"
+    assert browser.rows() == []
+    assert "The node that answers is not ready" in browser.texts("main")[0]
 
     cluster.kill(3)
     browser.open("/")
