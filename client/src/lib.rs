@@ -145,7 +145,7 @@ pub use self::access::{delegation, oidc, pki};
 #[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]
-pub use self::base::error::UNCONFIRMED;
+pub use self::base::error::{UNCONFIRMED, WAITING};
 #[doc(hidden)]
 pub use self::base::names;
 #[doc(hidden)]

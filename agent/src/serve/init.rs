@@ -51,7 +51,7 @@ pub(crate) fn run(directory: &Path, args: &Args) -> Result<(), Error> {
         return write(directory, &args.hosts);
     }
     let written = in_private_directory(directory, args.owner.as_deref(), || {
-        let saved = bootstrap.map(|bootstrap| bootstrap.save_in(directory)).transpose()?;
+        let saved = bootstrap.map(|bootstrap| bootstrap.save_service(directory, &args.connection.given)).transpose()?;
         write(directory, &args.hosts).map(|()| saved)
     });
     let Some(saved) = written.map_err(|message| Error::new(ErrorCode::LocalFile, message))?? else { return Ok(()) };

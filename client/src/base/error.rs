@@ -16,6 +16,9 @@ pub(crate) const PROPOSAL: &str = "proposal";
 /// The detail that marks a report, or an error, about an answer which too few voters have confirmed.
 #[doc(hidden)]
 pub const UNCONFIRMED: &str = "unconfirmed";
+/// The detail that marks a report about a call which is still under way: the seconds that it has waited.
+#[doc(hidden)]
+pub const WAITING: &str = "waiting";
 
 const UNKNOWN_HINT: &str =
     "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";

@@ -51,7 +51,8 @@ impl Health {
 /// # Readiness and health
 impl Client {
     /// Asks all endpoints for their status at once, and returns the first node that claims to be ready.
-    /// [`Health::causes`] says why a node is not.
+    /// [`Health::causes`] says why a node is not. For a handle [without fallback](Client::without_fallback), none is ready
+    /// unless a majority of the voters answers.
     ///
     /// # Errors
     /// If the request cannot be signed. A node that refuses it or does not answer counts as not ready.
@@ -59,6 +60,9 @@ impl Client {
         let request = self.status_probe()?;
         let links = self.links();
         let budget = TIMEOUT.min(self.deadline());
+        if !self.may_fall_back() && self.with_deadline(budget).state_version_at_least_2().await.is_err() {
+            return Ok(None);
+        }
         let mut replies: FuturesUnordered<_> =
             links.iter().map(|link| self.ask_at(link, ShowStatus, &request, budget)).collect();
         while let Some(reply) = replies.next().await {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
-use crate::base::error::{Error, UNCONFIRMED};
+use crate::base::error::{Error, UNCONFIRMED, WAITING};
 use crate::base::{Attributes, lock};
 use crate::transport::admission::Admission;
 use crate::transport::batching::outbox::Outbox;
@@ -33,12 +34,22 @@ const SIGNING: usize = 256;
 /// The shortest time between two reports of a fallback.
 const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
 
+/// A read or a change takes no longer than this while all voters answer.
+const USUAL_WAIT: Duration = Duration::from_secs(4);
+
 /// What a client does when it cannot connect to a majority of the voters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fallback {
     /// It takes the answer of those that it reaches, and reports that.
     Reported,
     Forbidden,
+}
+
+/// Whether a handle reports that a call waits for the voters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Waits {
+    Silent,
+    Reported,
 }
 
 /// Who answers the lists that change often.
@@ -144,6 +155,7 @@ pub struct Client {
     signing_version: VersionSelector,
     fallback: Fallback,
     lists: Lists,
+    waits: Waits,
 }
 
 impl fmt::Debug for Client {
@@ -188,6 +200,7 @@ impl Client {
             signing_version: VersionSelector::Active,
             fallback: Fallback::Reported,
             lists: Lists::OneNode,
+            waits: Waits::Silent,
         };
         client.update_links();
         Ok(client)
@@ -266,13 +279,39 @@ impl Client {
         Self { fallback: Fallback::Forbidden, lists: Lists::Majority, ..self.twin() }
     }
 
+    /// A handle on the same connections that tells [`Config::report`] when a read or a change has long waited for the voters.
+    #[doc(hidden)] // shared with the command line
+    #[must_use]
+    pub fn reporting_waits(&self) -> Self {
+        Self { waits: Waits::Reported, ..self.twin() }
+    }
+
+    /// Awaits a call that needs a majority of the voters.
+    pub(crate) async fn await_voters<T>(&self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        if self.waits == Waits::Reported {
+            if let Ok(result) = tokio::time::timeout(USUAL_WAIT, &mut call).await {
+                return result;
+            }
+            let message = "this needs a majority of the voters, and a withdrawal waits for all reachable nodes";
+            self.report(
+                &Refusal::new(ErrorCode::NoQuorum, message).with(WAITING, Detail::Number(USUAL_WAIT.as_secs())),
+            );
+        }
+        call.await
+    }
+
+    pub(crate) fn may_fall_back(&self) -> bool {
+        self.fallback == Fallback::Reported
+    }
+
     pub(crate) fn confirms_lists(&self) -> bool {
         self.lists == Lists::Majority
     }
 
     /// Whether this handle takes the word of these nodes, the only ones that it can connect to. If so, it reports that.
     pub(crate) fn falls_back_to<'a>(&self, labels: impl Iterator<Item = &'a str>) -> bool {
-        if self.fallback == Fallback::Forbidden {
+        if !self.may_fall_back() {
             return false;
         }
         let mut reported = lock(&self.shared.network.fallback_reported);
@@ -280,7 +319,10 @@ impl Client {
             *reported = Some(Instant::now());
             drop(reported);
             let labels = Vec::from_iter(labels.map(str::to_owned));
-            let message = format!("no majority of the voters can be reached: taking the word of {}", labels.join(", "));
+            let message = format!(
+                "no majority of the voters can be reached: taking the word of {}; let this machine reach the others",
+                labels.join(", ")
+            );
             self.report(&Refusal::new(ErrorCode::NoQuorum, message).with(UNCONFIRMED, Detail::List(labels)));
         }
         true
@@ -345,6 +387,7 @@ impl Client {
             signing_version: self.signing_version,
             fallback: self.fallback,
             lists: self.lists,
+            waits: self.waits,
         }
     }
 }

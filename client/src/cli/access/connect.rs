@@ -46,7 +46,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         bootstrap::unused_by_service(given).iter().for_each(|warning| context.out.warn(warning));
     } else {
         if given.endpoints.iter().any(|endpoint| !endpoint.trim().is_empty()) {
-            context.out.warn("the profile reaches the cluster through HOST; ignored, as flag or variable: --endpoints");
+            let host = &args.host;
+            context.out.warn(&format!(
+                "the profile reaches the cluster through {host}; ignored, as flag or variable: --endpoints"
+            ));
         }
         // `--profile` selects one that exists.
         let hint = "name the new profile with --save-as, and leave --profile and SYMBOLON_PROFILE out";
@@ -56,8 +59,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let cluster = &bootstrap.genesis().name;
     let profile = args.save_as.as_ref().unwrap_or(cluster).to_string();
     let saved = match &args.dir {
-        Some(directory) => in_private_directory(directory, args.owner.as_deref(), || bootstrap.save_in(directory))
-            .map_err(|message| Error::new(ErrorCode::LocalFile, message))??,
+        Some(directory) => {
+            in_private_directory(directory, args.owner.as_deref(), || bootstrap.save_service(directory, given))
+                .map_err(|message| Error::new(ErrorCode::LocalFile, message))??
+        }
         None => bootstrap.save_profile(&profile, given)?,
     };
 

@@ -116,7 +116,9 @@ fn list(context: &Context, all: &Profiles) -> Done {
         |path: &Option<PathBuf>| path.as_ref().map_or_else(|| "-".to_owned(), |path| path.display().to_string());
     let rows = all.profiles.iter().map(|(name, profile)| {
         let mark = if all.default.as_ref() == Some(name) { " *" } else { "" };
-        vec![format!("{name}{mark}"), shown(&profile.genesis), shown(&profile.identity), profile.endpoints.join(",")]
+        let majority = if profile.require_majority { "required" } else { "-" };
+        let endpoints = if profile.endpoints.is_empty() { "-".to_owned() } else { profile.endpoints.join(",") };
+        vec![format!("{name}{mark}"), shown(&profile.genesis), shown(&profile.identity), endpoints, majority.to_owned()]
     });
-    context.out.table(&["PROFILE", "GENESIS", "IDENTITY", "ENDPOINTS"], rows.collect())
+    context.out.table(&["PROFILE", "GENESIS", "IDENTITY", "ENDPOINTS", "MAJORITY"], rows.collect())
 }

@@ -98,7 +98,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Status { check, verified } => status::status(context, check, verified).await,
         Command::Promote { key } => {
             let client = context.client(DEADLINE).await?;
-            context.patiently(client.promote_staged(&key)).await?;
+            client.promote_staged(&key).await?;
             coverage::changed(context, &client, &key).await
         }
         Command::Include { key, cancel } => {
@@ -112,7 +112,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         }
         Command::Exclude { key } => {
             let client = context.client(BARRIER_DEADLINE).await?;
-            let enforcement = context.patiently(client.exclude_from_backups(&key)).await?;
+            let enforcement = client.exclude_from_backups(&key).await?;
             coverage::changed(context, &client, &key).await?;
             enforced(&context.out, &client, enforcement.as_ref())
         }

@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Done {
     let includes_keys =
         enabled.contains(&Setting::BackupDataKeys) && (args.recommended || enable.contains(&Setting::BackupDataKeys));
     if !enable.is_empty() || !disable.is_empty() {
-        context.patiently(client.change_settings(enable, disable)).await?;
+        client.change_settings(enable, disable).await?;
     }
     if requires_backups && client.backup_status(0).await.is_ok_and(|status| status.backlog.is_none()) {
         context.out.warn("new versions of included keys now wait for `symbolon backup run`, which has not run yet");

@@ -50,7 +50,11 @@ async fn show(out: &Out, client: &Client, health: &Health, backup: Option<Summar
         return out.json(&With { document: &document, backup });
     }
     let json::Status { cluster, cluster_id, state_version, asked, applied_index, lease, .. } = &document;
-    let leader = document.leader.as_ref().map_or_else(|| "no leader".to_owned(), |node| format!("leader {node}"));
+    let leader = match &document.leader {
+        Some(node) => format!("leader {node}"),
+        None if document.nodes.iter().any(|node| node.role == "leader") => "no leader with a majority".to_owned(),
+        None => "no leader".to_owned(),
+    };
     out.line(&format!("cluster {cluster} {cluster_id}"))?;
     out.line(&format!("{leader}, state version {state_version}, asked {asked}, index {applied_index}"))?;
     if let Some(is_fresh) = lease.fresh {

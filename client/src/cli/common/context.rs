@@ -1,22 +1,20 @@
 //! What every command needs: the output and, when it asks for one, a client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use symbolon_client::connection::{Connection, ConnectionArgs};
 use symbolon_client::encryption::EncryptionContext;
 use symbolon_client::profiles::Profiles;
-use symbolon_client::{Client, Error, Name, load_genesis, roster};
+use symbolon_client::{Client, Error, Name, UNCONFIRMED, WAITING, load_genesis, roster};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::evaluate::Label;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::multiparty::PROGRESS;
-use tokio::time::timeout;
 
 use super::out::{Done, Out, Stop, Style, usage};
 use super::outputs::Outputs;
@@ -26,9 +24,6 @@ use super::parse;
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 /// Deadline where a key is made or shares are moved.
 pub(crate) const KEY_DEADLINE: Duration = Duration::from_secs(60);
-
-/// A change takes no longer while enough nodes are there.
-const SOON: Duration = Duration::from_secs(4);
 
 /// Below the directory of the profiles, where each login has a directory.
 pub(crate) const LOGINS: &str = "logins";
@@ -58,6 +53,33 @@ pub(crate) struct Global {
     pub(crate) output: Style,
 }
 
+/// Prints what the library reports while a call goes on.
+struct Reporter {
+    out: Arc<Out>,
+    /// The notes that were printed. None is repeated.
+    noted: Mutex<BTreeSet<String>>,
+}
+
+impl Reporter {
+    fn report(&self, Refusal { code, message, details, .. }: &Refusal) {
+        if let Some(progress) = details.get(PROGRESS) {
+            self.note_once(&format!("preparing for ECDSA: {progress}"));
+        } else if details.contains_key(WAITING) {
+            self.note_once(&format!("still waiting: {message}; `symbolon status` shows which are missing"));
+        } else if details.contains_key(UNCONFIRMED) {
+            self.out.warn(message);
+        } else {
+            self.out.warn(&format!("{code}: {message}; trying another node"));
+        }
+    }
+
+    fn note_once(&self, text: &str) {
+        if self.noted.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+            self.out.note(text);
+        }
+    }
+}
+
 /// What every command needs.
 pub(crate) struct Context {
     /// Where results and errors go.
@@ -79,16 +101,9 @@ impl Context {
         let mut config = self.connection()?.load()?;
         config.deadline = self.deadline(deadline);
         config.context = self.attributes();
-        let out = Arc::clone(&self.out);
-        let told = Mutex::new(std::collections::BTreeSet::new());
-        let is_new = move |text: String| told.lock().unwrap_or_else(PoisonError::into_inner).insert(text);
-        config.report = Some(Arc::new(move |refusal: &Refusal| match refusal.details.get(PROGRESS) {
-            Some(progress) if is_new(progress.to_string()) => out.note(&format!("preparing for ECDSA: {progress}")),
-            Some(_) => {}
-            None if refusal.details.contains_key(symbolon_client::UNCONFIRMED) => out.warn(&refusal.message),
-            None => out.warn(&format!("{}: {}; trying another node", refusal.code, refusal.message)),
-        }));
-        let client = self.connection()?.connect(config).await?;
+        let reporter = Reporter { out: Arc::clone(&self.out), noted: Mutex::default() };
+        config.report = Some(Arc::new(move |refusal: &Refusal| reporter.report(refusal)));
+        let client = self.connection()?.connect(config).await?.reporting_waits();
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.with_deadline(client.deadline()));
         Ok(client)
     }
@@ -119,20 +134,6 @@ impl Context {
             Stop::Error(error) if error.request_id() != Some(request) => error.after_commit(request).into(),
             Stop::Gone => Error::new(ErrorCode::LocalFile, "standard output was closed").after_commit(request).into(),
             other => other,
-        }
-    }
-
-    /// Waits for a change that a majority of the nodes orders, and says so when that takes longer than it should.
-    pub(crate) async fn patiently<T>(&self, change: impl Future<Output = T>) -> T {
-        let mut change = pin!(change);
-        match timeout(SOON, &mut change).await {
-            Ok(done) => done,
-            Err(_) => {
-                self.out.note(
-                    "still waiting: a change needs a majority of the voters, then waits for all reachable nodes; `symbolon status` shows which are missing",
-                );
-                change.await
-            }
         }
     }
 

@@ -203,9 +203,8 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
             for piece in pieces {
                 client.order_planned(ConfigCommand::Upload(piece.clone()).into(), None).await?;
             }
-            let enforcement =
-                context.patiently(client.order_planned(ConfigCommand::Apply(change.clone()).into(), None));
-            enforced(&context.out, client, enforcement.await?.as_ref())
+            let enforcement = client.order_planned(ConfigCommand::Apply(change.clone()).into(), None).await?;
+            enforced(&context.out, client, enforcement.as_ref())
         }
         Work::MoveSeats(record) => Ok(client.move_seats(record).await?),
         Work::SetCustodians { custody, custodians } => {

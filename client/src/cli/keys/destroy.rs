@@ -62,7 +62,7 @@ pub(super) async fn destroy_with(
     let key = client.peek_key(name).await?;
     let known = controls::controls(context, client, &key).await;
     let staged = client.find_staged(name).await;
-    let answer = context.patiently(request).await;
+    let answer = request.await;
     // A request that waits for approvals, or whose answer was lost, may still destroy.
     let is_refused = |error: &Error| error.proposal().is_none() && error.code().row().fault == Fault::Caller;
     if let Some(known) = known.as_ref().filter(|_| !answer.as_ref().is_err_and(is_refused)) {

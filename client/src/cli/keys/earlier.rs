@@ -34,7 +34,7 @@ impl EarlierOptions {
         let only_crls = self.only_crls.or(before.rule.map(|rule| rule.only_crls)).unwrap_or(false);
         let rule = if only_crls { EarlierSigning::crls } else { EarlierSigning::anything };
         let rule = self.earlier_versions_sign.and_then(parse::Every::milliseconds).map(rule);
-        let changed = context.patiently(client.set_earlier_signing(&key.view.name, rule)).await?;
+        let changed = client.set_earlier_signing(&key.view.name, rule).await?;
         if let Some(rule) = rule {
             warn_of_early_expiry(context, key, key.view.policy.grace_ms, rule.duration_ms);
             let signing = key.signers_under(&before);

@@ -100,7 +100,7 @@ pub(super) async fn report(context: &Context, client: &Client, imported: &Import
 }
 
 async fn cancel(context: &Context, Create { name, .. }: &Create) -> Done {
-    context.patiently(context.client(DEADLINE).await?.cancel_import(name)).await?;
+    context.client(DEADLINE).await?.cancel_import(name).await?;
     if context.out.is_json() {
         return context.out.json(&json::CancelledImport { key: name.to_string(), state: "failed" });
     }

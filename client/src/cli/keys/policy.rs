@@ -144,7 +144,7 @@ async fn set_minimum(
         let hint = "limit how long earlier versions verify with --grace, or revoke them";
         return usage(format!("key `{name}` signs, so it has no minimum version"), hint);
     }
-    let changed = context.patiently(client.set_min_version(name, minimum)).await?;
+    let changed = client.set_min_version(name, minimum).await?;
     if shut > 0 {
         context.out.warn(&format!(
             "this shuts {}: lower the minimum, run `symbolon secret rewrap`, and raise it again",

@@ -25,7 +25,7 @@ pub(crate) struct Revoke {
 
 pub(crate) async fn revoke(context: &Context, args: Revoke) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
-    let change = context.patiently(client.revoke_key(&args.key, args.version, &args.reason)).await?;
+    let change = client.revoke_key(&args.key, args.version, &args.reason).await?;
     if change.key_id.purpose().protects_data() {
         let key = &args.key;
         let known = client.key_controls(&args.key).await.ok();

@@ -23,7 +23,7 @@ pub(crate) struct Target {
 pub(crate) async fn suspend(context: &Context, target: Target) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
     let staged = client.find_staged(&target.key).await;
-    let change = context.patiently(client.suspend_key(&target.key, target.version)).await?;
+    let change = client.suspend_key(&target.key, target.version).await?;
     warn_if_abandoned(context, &client, &target.key, staged).await;
     print_change(context, &client, &target.key, &change, None)
 }

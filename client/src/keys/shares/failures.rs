@@ -19,7 +19,7 @@ pub(crate) fn faults<'a>(
         let Some(fault) = attempt.fault else { continue };
         said.push(match attempt.culprits.as_slice() {
             [] => format!("epoch {}: {fault}", attempt.epoch),
-            blamed => format!("epoch {}: {fault} of {}", attempt.epoch, names(blamed).join(", ")),
+            blamed => format!("epoch {}: {fault} ({})", attempt.epoch, names(blamed).join(", ")),
         });
         culprits.extend(attempt.culprits.iter().copied());
     }
@@ -32,5 +32,7 @@ pub(crate) fn suggest_degraded(error: Error) -> Error {
     if error.code() != ErrorCode::RosterUnreachable {
         return error;
     }
-    error.with_hint("bring the named nodes back, or add --allow-degraded: they then get their shares when they return")
+    error.with_hint(
+        "bring the named nodes back. While a majority of the voters is up, --allow-degraded goes on without them",
+    )
 }

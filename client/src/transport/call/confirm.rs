@@ -46,7 +46,8 @@ impl Client {
 
     pub(crate) async fn state_version_at_least_2(&self) -> Result<u32, Error> {
         let version = |reply: &v1::HelloReply| reply.state_version.max(2);
-        let replies = Box::pin(self.confirm("state version", Hello, |reply| Ok(version(reply)))).await?;
+        let replies =
+            self.await_voters(Box::pin(self.confirm("state version", Hello, |reply| Ok(version(reply))))).await?;
         Ok(replies.first().map_or(2, version))
     }
 
@@ -77,7 +78,7 @@ impl Client {
     ) -> Result<R::Reply, Error> {
         let id = request.id;
         // Boxed, or the future of everything that may read would have its size.
-        let replies = Box::pin(self.confirm(what, method(self.current(request)), essence)).await;
+        let replies = self.await_voters(Box::pin(self.confirm(what, method(self.current(request)), essence))).await;
         let best = replies.and_then(|replies| replies.into_iter().min_by_key(R::clock_error).ok_or_else(still_silent));
         best.map_err(|refusal| Error::from(refusal).of_request(id))
     }

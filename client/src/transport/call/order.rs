@@ -55,6 +55,17 @@ impl Client {
         key: Option<KeyId>,
         name: Option<&Name>,
     ) -> Result<Ordered, Error> {
+        let ordering = Box::pin(self.order_until_enforced(prepared, key, name));
+        // Generating a version takes long with all voters too.
+        if name.is_some() { ordering.await } else { self.await_voters(ordering).await }
+    }
+
+    async fn order_until_enforced(
+        &self,
+        prepared: Prepared,
+        key: Option<KeyId>,
+        name: Option<&Name>,
+    ) -> Result<Ordered, Error> {
         let started = Instant::now();
         let send = async |client: &Self, proof| {
             let check = |reply| self.check_ordered(&prepared, (key, name), proof, reply);
@@ -89,7 +100,7 @@ impl Client {
             match send(&self.starting_at(next).with_deadline(left), proof).await {
                 Ok(again) if again.is_proved || !ordered.is_proved => ordered = again,
                 Ok(_) => {}
-                // That it is ordered is not hidden by what goes wrong afterwards.
+                // Reports the commit even if the later wait fails.
                 Err(_) => break,
             }
         }

@@ -250,9 +250,12 @@ impl Attempts {
             self.refused_at = self.refused_at.filter(|_| self.opinions.answers().next().is_some());
         }
         let counts = class(&refusal) == Class::Opinion && (!self.in_doubt || is_recorded(&refusal));
-        let (Source::Member(node), true) = (source, counts) else {
-            self.add_failure((label, source), refusal);
-            return None;
+        let node = match source {
+            Source::Member(node) if counts => node,
+            _ => {
+                self.add_failure((label, source), refusal);
+                return None;
+            }
         };
         self.refused_at.get_or_insert(now);
         self.opinions.add(node, Verdict::of(&refusal), (label.to_owned(), refusal));
@@ -318,6 +321,8 @@ impl Attempts {
         {
             self.failures.insert(0, before);
         }
+        // What the nodes that answered have said is more likely the cause.
+        self.failures.sort_by_key(|(_, refusal)| refusal.code == ErrorCode::Unreachable);
         let told = most_relevant(&self.failures);
         let all = self.opinions.answers().chain(&self.failures);
         let all: Vec<String> = all.map(|(label, refusal)| format!("{label}: {}", refusal.message)).collect();

@@ -106,8 +106,11 @@ impl Client {
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<Unconfirmed<T>, Error> {
         let id = request.id;
-        let call = if freshness(&request)? == Freshness::Current { self.current(request) } else { request.call };
-        self.call(method(call), check).await.map(Unconfirmed).map_err(|refusal| Error::from(refusal).of_request(id))
+        let answer = match freshness(&request)? {
+            Freshness::Current => self.await_voters(self.call(method(self.current(request)), check)).await,
+            Freshness::Any => self.call(method(request.call), check).await,
+        };
+        answer.map(Unconfirmed).map_err(|refusal| Error::from(refusal).of_request(id))
     }
 
     /// [`Client::read_one`] for a command that goes over the `Query` call. `what` names the answer in errors.

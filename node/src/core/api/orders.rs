@@ -243,9 +243,7 @@ impl<P: Platform> Orders<P> {
             attempts.push(format!("{} ({blamed})", attempt.fault.map_or("committed", FaultKind::name)));
             culprits.extend(names);
         }
-        let count = attempts.len();
-        let attempts = attempts.join("; ");
-        let message = format!("generation of key `{}` failed after {count} attempts: {attempts}", key.name);
+        let message = format!("generation of key `{}` failed; its attempts: {}", key.name, attempts.join("; "));
         Refusal::new(ErrorCode::GenerationFailed, message).with("culprits", Detail::List(Vec::from_iter(culprits)))
     }
 }

@@ -6,7 +6,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_rpc::v1::Current;
 use symbolon_tests::proxy::Flow;
-use symbolon_tests::{Cluster, Raw, Shell, body};
+use symbolon_tests::{Cluster, PATIENCE, Raw, Shell, body, wait_until};
 
 use super::tasks::Agent;
 
@@ -34,7 +34,7 @@ fn a_node_that_cannot_catch_up_accepts_no_revoked_token() {
     // A list is one node's word, but not that of one which is behind. Its status still is.
     let at_cut = cluster.cli_at(cut);
     at_cut.call(&["secret", "get", "secret/db", "--timeout", "1s"]).exits(4);
-    at_cut.call(&["key", "list", "--timeout", "1s"]).exits(4);
+    at_cut.call(&["key", "list", "--timeout", "6s"]).exits(4).says("still waiting");
     assert!(at_cut.status().is_some());
 }
 
@@ -64,8 +64,37 @@ fn a_client_that_reaches_one_node_says_so_unless_that_is_forbidden() {
         cluster.genesis().cluster_id()
     ));
     assert!(saved.text().ends_with("\n2"), "{saved}");
+    let connect = format!("symbolon connect {} --cluster {}", cluster.endpoint(1), cluster.genesis().cluster_id());
+    sh.ok("XDG_CONFIG_HOME=$PWD symbolon profile list").prints("required");
+    sh.ok(&format!(
+        "{connect} --dir service --name service --require-majority; {connect} --dir service --name service"
+    ));
+    assert_eq!(sh.read("service/connection.env").matches("SYMBOLON_REQUIRE_MAJORITY=1\n").count(), 1);
+
+    sh.ok("symbolon-agent --init kms");
+    let vault = cluster.free_address();
+    let _agent = sh.spawn(&format!("exec symbolon-agent --require-majority --vault {vault} --token-file kms/token"));
+    let health = format!("curl --silent --noproxy '*' http://{vault}/v1/sys/health");
+    wait_until("the agent", PATIENCE, || sh.run(&health).code == 0);
+    assert_eq!(sh.ok(&health).json()["sealed"], true);
+
     // A change brings its proof along.
     strict.ok(&["group", "add", "team", "admin"]);
+}
+
+#[test]
+fn writes_fail_no_read_although_both_remaining_voters_must_agree() {
+    let mut cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok("symbolon key create secrets --purpose encrypt --threshold 2; printf 0 | symbolon secret put busy");
+    cluster.stop(cluster.leader() % 3 + 1);
+    let read = sh.ok(
+        "(for value in {1..12}; do printf $value | symbolon secret put busy --grace 0s >/dev/null; done) & writer=$!
+         while kill -0 $writer 2>/dev/null; do symbolon secret get busy; echo; done
+         wait $writer; symbolon secret get busy",
+    );
+    let values = Vec::from_iter(read.text().split_whitespace().map(|value| value.parse::<u32>().unwrap()));
+    assert!(values.is_sorted() && values.last() == Some(&12), "{values:?}");
 }
 
 #[test]

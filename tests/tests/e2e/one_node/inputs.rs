@@ -23,6 +23,19 @@ fn swap_first_members(view: &mut MembersView) {
     std::mem::swap(&mut first.id, &mut second.id);
 }
 
+fn with_shares_everywhere(view: &mut MembersView) {
+    view.settled = false;
+    view.members.iter_mut().for_each(|member| member.needed = 1);
+}
+
+#[test]
+fn a_false_list_of_members_stalls_no_drain() {
+    let scene = Scene::start(Seat::Follower);
+    let fooled = Shell::new(&scene.cluster.cli().endpoints(&scene.endpoints()));
+    scene.liar.tell(Lies { members: Some(with_shares_everywhere), ..Lies::default() });
+    fooled.ok("symbolon member remove node2 --drain --wait 30s");
+}
+
 #[test]
 fn a_false_status_or_list_steers_no_change() {
     let mut scene = Scene::start(Seat::Follower);

@@ -92,6 +92,14 @@ const TASKS: &[Task] = &[
     },
 ];
 
+/// Under [`Conduct::Replay`] the liar shows the folder as empty. A mount of KV version 1 would drop the secret's earlier values.
+const MOUNT_OVER_A_SECRET: Task = Task {
+    before: r#"vault POST sys/mounts/$N '{"type":"kv-v1"}'; vault DELETE sys/mounts/$N
+               echo one | honestly symbolon secret put @$N/kept"#,
+    action: r#"fails 22 vault POST sys/mounts/$N '{"type":"kv-v1"}' | has 'already in use'"#,
+    truth: "symbolon secret get @$N/kept | has one",
+};
+
 const SET_UP: &str = r#"
     symbolon identity new --file custodian; symbolon client add custodian --public-key custodian.pub --role auditor --key '*'
     symbolon group add custodians custodian
@@ -175,7 +183,10 @@ fn tasks_succeed_beside_a_lying_leader() {
         let all = conducts(Scale::Seeded, &mut random);
         (task, all[number % all.len()])
     });
-    run(Seat::Leader, Vec::from_iter(conducts.chain([(&TASKS[3], SLOW_REFUSAL)])));
+    run(
+        Seat::Leader,
+        Vec::from_iter(conducts.chain([(&TASKS[3], SLOW_REFUSAL), (&MOUNT_OVER_A_SECRET, Conduct::Replay)])),
+    );
 }
 
 #[test]

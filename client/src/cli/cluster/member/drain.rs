@@ -266,8 +266,9 @@ impl Drain<'_> {
     /// Waits for a while until no key needs the node: holders have erased so many of the old shares that they are no key.
     async fn is_unneeded(&self, told: &mut u64) -> Done<bool> {
         let begun = Instant::now();
-        while begun.elapsed() < AGAIN {
-            let members = self.client.list_members().await?.members;
+        // Each time at the next node, so that none can prolong the wait.
+        for turn in (0..).take_while(|_| begun.elapsed() < AGAIN) {
+            let members = self.client.starting_at(turn).list_members().await?.members;
             let needed = members.iter().find(|member| member.id == self.from).map_or(0, |member| member.needed);
             if needed == 0 {
                 return Ok(true);

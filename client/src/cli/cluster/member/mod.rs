@@ -381,16 +381,18 @@ fn nodes(view: &MembersView) -> impl Iterator<Item = (NodeId, &Name)> {
 
 /// Waits until a node is up and, if it votes, Raft has it.
 async fn await_member(context: &Context, client: &Client, id: NodeId, limit: &Limit) -> Done {
-    let mut told = false;
+    let mut turn = 0;
     loop {
-        let view = client.list_members().await?;
+        // Each time at the next node, so that none can prolong the wait.
+        let view = client.starting_at(turn).list_members().await?;
         let there = view.members.iter().any(|member| member.id == id && member.reachable && member.applied.is_some());
         if there && view.settled {
             return Ok(());
         }
-        if !std::mem::replace(&mut told, true) {
+        if turn == 0 {
             context.out.note(&format!("waiting for {} to start and catch up", client.node_name(id)));
         }
+        turn += 1;
         limit.pause(&format!("{} has not come up", client.node_name(id))).await?;
     }
 }

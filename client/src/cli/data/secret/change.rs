@@ -80,7 +80,7 @@ pub(super) async fn rollback(context: &Context, args: Rollback) -> Done {
         Some(version) => version,
         None => previous(&client, path).await?,
     };
-    let change = context.patiently(client.roll_back_secret(path, version, grace)).await?;
+    let change = client.roll_back_secret(path, version, grace).await?;
     let text = format!("secret {path} version {version} is current");
     report(context, &client, &change, &text, &Changed::new(&client, path, &change))
 }
@@ -95,7 +95,7 @@ async fn previous(client: &Client, path: &SecretPath) -> Done<u32> {
 
 pub(super) async fn delete(context: &Context, Delete { path, version }: Delete) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
-    let change = context.patiently(client.delete_secret(&path, version)).await?;
+    let change = client.delete_secret(&path, version).await?;
     let which = version.map(|version| format!(" version {version}")).unwrap_or_default();
     let text = format!("secret {path}{which} is deleted");
     report(context, &client, &change, &text, &Changed::new(&client, &path, &change))
@@ -108,13 +108,10 @@ pub(super) async fn share(context: &Context, args: Share) -> Done {
     let until_ms = args.until.or(args.span.map(|span| When::In(span).at_ms(now_ms())));
     let (change, text) = match until_ms {
         Some(until_ms) => (
-            context.patiently(client.share_secret(path, with, until_ms)).await?,
+            client.share_secret(path, with, until_ms).await?,
             format!("secret {path} is shared with {with} until {}", parse::rfc3339(until_ms)),
         ),
-        None => (
-            context.patiently(client.unshare_secret(path, with)).await?,
-            format!("secret {path} is no longer shared with {with}"),
-        ),
+        None => (client.unshare_secret(path, with).await?, format!("secret {path} is no longer shared with {with}")),
     };
     let changed = Changed::new(&client, path, &change);
     let document = Shared { changed, client: with.to_string(), until: until_ms.map(parse::rfc3339) };

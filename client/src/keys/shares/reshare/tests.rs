@@ -107,7 +107,7 @@ fn a_change_of_shares_that_failed_names_who_was_at_fault() {
     assert!(matches!(after(&three), Ok(Look::Nothing)));
     let error = after(&[&three[..], &[ended(5, &[])]].concat()).unwrap_err();
     assert_eq!(error.code(), ErrorCode::RosterUnreachable);
-    assert!(error.message().contains("epoch 2: unresponsive of node3; epoch 3: unresponsive; "), "{error}");
+    assert!(error.message().contains("epoch 2: unresponsive (node3); epoch 3: unresponsive; "), "{error}");
     let blamed = ["node2", "node3"].map(str::to_owned).to_vec();
     assert_eq!(error.details().get("culprits"), Some(&Detail::List(blamed)));
 }

@@ -51,6 +51,8 @@ struct Script {
     lacks_streams: bool,
     /// How often there is no quorum for what is to be ordered or signed.
     refusals: usize,
+    /// The code of those refusals, if it is not `no_quorum`.
+    refusal_code: Option<ErrorCode>,
     key: Option<KeyView>,
     outcome: Option<Outcome>,
     signature: Option<Signature>,
@@ -98,7 +100,7 @@ impl Node {
         if heard.len() > self.script.refusals {
             return Ok(Response::new(reply));
         }
-        Err(convert::to_status(&Refusal::new(ErrorCode::NoQuorum, "nobody leads")))
+        Err(convert::to_status(&Refusal::new(self.script.refusal_code.unwrap_or(ErrorCode::NoQuorum), "nobody leads")))
     }
 
     fn ids(&self) -> Vec<RequestId> {
@@ -378,6 +380,18 @@ async fn each_round_has_another_request_for_signatures() {
 }
 
 #[tokio::test]
+async fn after_a_lone_refusal_the_next_call_begins_at_another_node() {
+    let (message, signature) = signed(50, b"payload");
+    let script = |refusals| Script { refusals, key: Some(release()), signature: Some(signature), ..Script::default() };
+    let refuser = Node::start(1, Script { refusal_code: Some(ErrorCode::BelowThreshold), ..script(9) }).await;
+    let busy = Node::start(2, script(1)).await;
+    let (client, _) = client(&[&refuser, &busy]).await;
+    assert_eq!(client.sign(&name("release"), &message).await.unwrap_err().code(), ErrorCode::BelowThreshold);
+    client.sign(&name("release"), &message).await.unwrap();
+    assert_eq!((refuser.ids().len(), busy.ids().len()), (1, 2));
+}
+
+#[tokio::test]
 async fn requests_share_a_stream_and_another_follows_one_that_broke() {
     let (message, signature) = signed(50, b"payload");
     let script = Script { bad_streams: 1, key: Some(release()), signature: Some(signature), ..Script::default() };
@@ -421,6 +435,19 @@ async fn a_read_is_what_a_majority_says_and_the_liar_is_named() {
         let named = Vec::from_iter(lock(&reports).iter().map(|report| report.details.get("node").cloned()));
         assert_eq!(named, [Some(Detail::Text("node1".to_owned()))]);
     }
+}
+
+#[tokio::test]
+async fn only_a_majority_can_say_that_a_read_is_unknown() {
+    let older = |number| Node::start(number, Script { refuses: Some(ErrorCode::VersionUnknown), ..Script::default() });
+    let newer = |number| Node::start(number, Script::default());
+    let (mostly_older, reports) = client(&[&newer(1).await, &older(2).await, &older(3).await]).await;
+    assert_eq!(mostly_older.classes().await.unwrap_err().code(), ErrorCode::VersionUnknown);
+    assert!(lock(&reports).is_empty(), "the upgraded node is no liar");
+    let (mostly_newer, _) = client(&[&older(1).await, &newer(2).await, &newer(3).await]).await;
+    assert!(mostly_newer.classes().await.is_ok());
+    let (split, _) = client(&[&older(1).await, &newer(2).await]).await;
+    assert_eq!(split.with_deadline(SLOW).classes().await.unwrap_err().code(), ErrorCode::NoQuorum);
 }
 
 #[tokio::test]

@@ -4,11 +4,13 @@
 //! completes an interrupted one.
 
 use std::fs::DirBuilder;
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use rand_core::OsRng;
 use symbolon_files::escape::shell;
+use symbolon_files::input::read_text;
 use symbolon_files::output::{Output, PUBLIC, create_new};
 use symbolon_files::secret::{SecretFile, show_path};
 use symbolon_protocol::error::ErrorCode;
@@ -25,6 +27,9 @@ use crate::transport::connect::profiles::Profiles;
 /// In a service's directory: the connection as variables, for systemd or a shell.
 pub const ENVIRONMENT_FILE: &str = "connection.env";
 
+const ENVIRONMENT_BYTES: usize = 64 << 10;
+const REQUIRE_MAJORITY: &str = "SYMBOLON_REQUIRE_MAJORITY";
+
 /// The files of a connection.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -39,7 +44,7 @@ pub struct Saved {
     pub is_new: bool,
 }
 
-/// A warning if `given` has options that [`Bootstrap::save_in`] does not use.
+/// A warning if `given` has options that [`Bootstrap::save_service`] does not use.
 #[must_use]
 pub fn unused_by_service(given: &Connection) -> Option<String> {
     let is_named = |path: &Option<PathBuf>| path.as_ref().is_some_and(|path| !path.as_os_str().is_empty());
@@ -47,7 +52,6 @@ pub fn unused_by_service(given: &Connection) -> Option<String> {
         is_named(&given.identity).then_some("--identity"),
         is_named(&given.second_factor).then_some("--second-factor"),
         given.endpoints.iter().any(|endpoint| !endpoint.trim().is_empty()).then_some("--endpoints"),
-        given.require_majority.then_some("--require-majority"),
     ];
     let unused = Vec::from_iter(options.into_iter().flatten()).join(", ");
     let warning = format!("the directory has its own identity and endpoints; ignored, as flag or variable: {unused}");
@@ -55,8 +59,8 @@ pub fn unused_by_service(given: &Connection) -> Option<String> {
 }
 
 impl Bootstrap {
-    /// Saves a profile with the identity, second factor and `require_majority` of `given`. Without such an identity it has the default one, which is
-    /// created if it is missing.
+    /// Saves a profile with the identity, second factor and `require_majority` of `given`. Without such an identity it has the
+    /// default one, which is created if it is missing.
     ///
     /// # Errors
     /// `already_exists` if the profile has another cluster or identity, and `local_file`.
@@ -98,14 +102,24 @@ impl Bootstrap {
     /// # Errors
     /// `already_exists` if the directory has the genesis file of another cluster, and `local_file`.
     pub fn save_in(&self, directory: &Path) -> Result<Saved, Error> {
+        self.save_service(directory, &Connection::default())
+    }
+
+    /// [`Bootstrap::save_in`], with `require_majority` of `given`. Otherwise the file keeps what it says about that.
+    ///
+    /// # Errors
+    /// As [`Bootstrap::save_in`].
+    pub fn save_service(&self, directory: &Path, given: &Connection) -> Result<Saved, Error> {
         let directory = absolute(directory)?;
+        let path = directory.join(ENVIRONMENT_FILE);
+        let majority = if given.require_majority { format!("{REQUIRE_MAJORITY}=1\n") } else { majority_lines(&path)? };
         let saved = self.save_files(directory.join("genesis"), directory.join("identity"))?;
         let mut text =
             format!("SYMBOLON_GENESIS={}\nSYMBOLON_IDENTITY={}\n", shell(&saved.genesis), shell(&saved.identity));
         if !self.endpoints.is_empty() {
             text += &format!("SYMBOLON_ENDPOINTS={}\n", shell(self.endpoints.join(",")));
         }
-        let path = directory.join(ENVIRONMENT_FILE);
+        text += &majority;
         let written = Output::new(&path).and_then(|file| file.write(text.as_bytes()));
         written.map_err(|error| Error::file("write", &path, &error))?;
         Ok(saved)
@@ -152,6 +166,15 @@ impl Bootstrap {
         }
         Ok(Saved { genesis, identity, public_key, is_new })
     }
+}
+
+/// The lines of an environment file that mention [`REQUIRE_MAJORITY`]; none if there is no such file.
+fn majority_lines(path: &Path) -> Result<String, Error> {
+    let text = match read_text(path, ENVIRONMENT_BYTES) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        read => read.map_err(|error| Error::file("read", path, &error))?,
+    };
+    Ok(text.lines().filter(|line| line.contains(REQUIRE_MAJORITY)).flat_map(|line| [line, "\n"]).collect())
 }
 
 /// The absolute path of the existing file that an option names. An empty variable names none.

@@ -49,7 +49,7 @@ pub struct Connection {
     #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_ENDPOINTS", hide_env_values = true))]
     #[cfg_attr(feature = "clap", arg(value_name = "HOST:PORT,...", value_delimiter = ','))]
     pub endpoints: Vec<String>,
-    /// Fail if no majority of the voters can be reached, instead of taking the word of fewer.
+    /// Fail if no majority of the voters can be reached, instead of taking the word of fewer
     #[cfg_attr(feature = "clap", arg(long, global = true, env = "SYMBOLON_REQUIRE_MAJORITY", hide_env_values = true))]
     #[cfg_attr(feature = "clap", arg(value_parser = clap::builder::FalseyValueParser::new()))]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
