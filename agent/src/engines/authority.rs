@@ -1,5 +1,7 @@
 //! What PKI and SSH mounts share: a key of the cluster, and roles in the catalog.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::logins::Owner;
@@ -20,6 +22,9 @@ use super::state::Engines;
 use crate::backend::{Age, Backend, Input, Key, Scope, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;
+
+/// How long a generated key can be undeleted, as for Transit.
+const DELETION_WAIT: Duration = Duration::from_hours(7 * 24);
 
 /// The label of a role's entry that has its settings, in JSON.
 const ROLE: &str = "vault.role";
@@ -119,7 +124,8 @@ impl Mounted<'_> {
     async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
         let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
         self.caller.authorise("sign", name.as_str()).await?;
-        let template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
+        let mut template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
+        template.set_min_deletion_wait(DELETION_WAIT);
         Ok(Box::pin(self.caller.generator.create(&name, template)).await?)
     }
 
