@@ -135,6 +135,7 @@ pub use symbolon_protocol::purpose::KeyPurpose;
 pub use symbolon_protocol::request::{
     ClassRules, DataGrant, DataRole, EarlierSigning, EarlierVersions, KeyClass, KeyPolicy, Planned, Quorum,
 };
+pub use symbolon_protocol::request::{RemovedClient, Suspension};
 pub use symbolon_protocol::suite::{KeySuite, RsaScheme, TaprootTweak, VerifyingKey};
 
 // Shared with the command line and the agent. Any release may change these.

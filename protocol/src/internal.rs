@@ -9,6 +9,7 @@ pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject,
 pub use crate::model::suite::spec::{
     Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, X509Names,
 };
+pub use crate::state::access::removals::removed as removed_client;
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap, lacks_ml_dsa_keys};
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;
@@ -80,11 +81,12 @@ pub mod backup {
     pub use crate::format::v3::backup::{DealingsReceipt, IncrementManifest, WrittenDealings};
     pub use crate::state::backup::additions::{Additions, NextCustodians};
     pub use crate::state::backup::coverage::{DealingsRecord, Exposure, KeyBackups};
-    pub use crate::state::backup::increment::{Increment, KeyEntry, RulesEntry, SecretEntry, Secrets};
+    pub use crate::state::backup::increment::{Format, Increment, KeyEntry, RulesEntry, SecretEntry, Secrets};
     pub use crate::state::backup::journal::Backlog;
     pub use crate::state::backup::restore::steps::is_incomplete as is_restore_incomplete;
     pub use crate::state::backup::restore::supplement::{KeyExtras, Supplement, SupplementAdditions};
     pub use crate::state::backup::service::{BACKUP_GROUP, BackupStatus, Changes, Offer, awaited_approvals};
+    pub use crate::state::backup::statuses::ClientStatuses;
     pub use crate::state::keys::staging::{approval_advice, refusal as staged_refusal};
 }
 

@@ -7,7 +7,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::PAGE_ITEMS;
-use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant};
+use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant, RemovedClient, Suspension};
 use symbolon_protocol::state::KeyUsers;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_rpc::v1;
@@ -18,7 +18,7 @@ use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ListClients;
-use crate::trust::{page_end, read};
+use crate::trust::{bad, page_end, read};
 
 /// A page of clients.
 #[derive(Debug, Clone)]
@@ -47,6 +47,60 @@ impl Client {
     /// `not_found`, `last_administrator`, and what the table has for ordered requests.
     pub async fn remove_client(&self, name: &Name) -> Result<(RequestId, Option<Enforcement>), Error> {
         self.order_client(Action::RemoveClient { name: name.clone() }).await
+    }
+
+    /// Suspends a client at once, without approvals. Its sessions and proposals end. Needs an administrator, and the setting
+    /// `client-suspension`.
+    ///
+    /// # Errors
+    /// `already_exists` if it is suspended, `wrong_state` without the setting, and what the table has for ordered requests.
+    pub async fn suspend_client(&self, name: &Name) -> Result<AccessChange, Error> {
+        self.change_access(name, ClientCommand::Suspend(name.clone())).await
+    }
+
+    /// Ends the suspension of some clients. It needs the rights and approvals of [`Client::add_client`].
+    ///
+    /// # Errors
+    /// `wrong_state` if none of them is suspended, and what the table has for ordered requests.
+    pub async fn resume_clients(&self, names: BTreeSet<Name>) -> Result<RequestId, Error> {
+        let prepared = self.prepare(ClientCommand::Resume(names))?;
+        let request_id = prepared.id;
+        self.order(prepared, None, None).await.map(|_| request_id)
+    }
+
+    /// The suspended clients, by name. There are none below state version 5.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn suspended_clients(&self) -> Result<Vec<Suspension>, Error> {
+        if self.state_version_at_least_2().await? < 5 {
+            return Ok(Vec::new());
+        }
+        self.query_majority("list of suspended clients", self.prepare(ClientCommand::ListSuspended)?).await
+    }
+
+    /// The identities of the clients that were removed at state version 5 or later. One may be registered again.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn removed_clients(&self) -> Result<Vec<RemovedClient>, Error> {
+        let mut all: Vec<RemovedClient> = Vec::new();
+        if self.state_version_at_least_2().await? < 5 {
+            return Ok(all);
+        }
+        loop {
+            let after = all.last().map(|removed| removed.key);
+            let request = self.prepare(ClientCommand::ListRemoved(after))?;
+            let page: Vec<RemovedClient> = self.query_majority("list of removed clients", request).await?;
+            if page.first().is_some_and(|first| Some(first.key.as_bytes()) <= after.as_ref().map(PublicKey::as_bytes)) {
+                return Err(bad("shows a list of removed clients that does not advance").into());
+            }
+            let is_last = page.len() < PAGE_ITEMS as usize;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
     }
 
     /// A page of clients.

@@ -10,7 +10,7 @@ use symbolon_protocol::backup::{BackupFile, OMITTED, VersionId};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::backup::{DealingsReceipt, Increment};
+use symbolon_protocol::internal::backup::{DealingsReceipt, Format, Increment};
 use symbolon_protocol::request::{BackupCommand, Command, ServiceCommand};
 use symbolon_protocol::state::backups::view::CertificatePage;
 use symbolon_protocol::wire::Wire;
@@ -61,12 +61,12 @@ pub struct CreatedFile {
 
 /// The state in a backup file of one format.
 trait FileState: Wire + Send {
-    fn page(backup: Digest, page: u8) -> Command;
+    fn page(format: Format, backup: Digest, page: u8) -> Command;
     fn state_digest(&self) -> Digest;
 }
 
 impl FileState for Snapshot {
-    fn page(backup: Digest, page: u8) -> Command {
+    fn page(_: Format, backup: Digest, page: u8) -> Command {
         BackupCommand::Snapshot { backup, page }.into()
     }
 
@@ -76,8 +76,8 @@ impl FileState for Snapshot {
 }
 
 impl FileState for Increment {
-    fn page(session: Digest, page: u8) -> Command {
-        ServiceCommand::ExtendedIncrement { session, since: None, page }.into()
+    fn page(format: Format, backup: Digest, page: u8) -> Command {
+        format.read(backup, None, page).into()
     }
 
     fn state_digest(&self) -> Digest {
@@ -95,6 +95,7 @@ struct Collected<S> {
 
 /// The snapshot of a backup file, whose manifest also commits to the dealings.
 struct FileSnapshot<S> {
+    format: Format,
     backup: Digest,
     contents: Digest,
     parts: Digest,
@@ -107,7 +108,7 @@ impl<S: FileState> Attestable for FileSnapshot<S> {
     type Manifest = Manifest;
 
     fn page(&self, page: u8) -> Command {
-        S::page(self.backup, page)
+        S::page(self.format, self.backup, page)
     }
 
     fn manifest(&self, state: &S, origin: Origin, membership: u64) -> Manifest {
@@ -139,11 +140,12 @@ impl Client {
         options: &BackupOptions,
         progress: Progress<'_>,
     ) -> Result<CreatedFile, Error> {
-        if !self.has_backup_additions().await? {
+        let format = self.backup_format().await?;
+        if format == Format::First {
             let CreatedBackup { archive, failures } = self.create_backup(options, progress).await?;
             return Ok(CreatedFile { file: archive.into(), failures });
         }
-        let Collected { signed, state, parts, failures } = self.collect_file(options, progress).await?;
+        let Collected { signed, state, parts, failures } = self.collect_file(format, options, progress).await?;
         let file = BackupFile::new(self.lineage(), signed, state, parts)?;
         file.verify(&mut checking(progress, file.contents()))?;
         Ok(CreatedFile { file, failures })
@@ -155,7 +157,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create_backup_file`].
     pub async fn create_backup(&self, options: &BackupOptions, progress: Progress<'_>) -> Result<CreatedBackup, Error> {
-        let Collected { signed, state, parts, failures } = self.collect_file(options, progress).await?;
+        let Collected { signed, state, parts, failures } = self.collect_file(Format::First, options, progress).await?;
         let archive = Archive { lineage: self.lineage(), signed, snapshot: state, parts };
         archive.verify(&mut checking(progress, &archive))?;
         Ok(CreatedBackup { archive, failures })
@@ -163,6 +165,7 @@ impl Client {
 
     async fn collect_file<S: FileState>(
         &self,
+        format: Format,
         options: &BackupOptions,
         progress: Progress<'_>,
     ) -> Result<Collected<S>, Error> {
@@ -201,7 +204,8 @@ impl Client {
             return Err(Error::new(ErrorCode::BelowThreshold, message));
         }
         let contents = Manifest::contents_of(&parts.iter().map(Part::id).collect());
-        let kind = FileSnapshot { backup, contents, parts: Manifest::parts_of(&parts), omitted, state: PhantomData };
+        let kind =
+            FileSnapshot { format, backup, contents, parts: Manifest::parts_of(&parts), omitted, state: PhantomData };
         let (state, manifest, signatures) = self.attested(&kind, &Voters { backup, at_least: 0, down: &down }).await?;
         Ok(Collected { signed: SignedManifest { manifest, signatures }, state, parts, failures })
     }

@@ -24,14 +24,22 @@ pub struct Evidence {
     pub log_key: Option<VerifierKey>,
 }
 
+/// What evidence has done to a state.
+pub(super) struct Applied {
+    /// The changes, in words.
+    pub(super) updates: Vec<String>,
+    /// The time of the last entry that the state now includes.
+    pub(super) known_until_ms: u64,
+}
+
 impl Evidence {
     pub(super) const fn is_empty(&self) -> bool {
         self.revocations.is_none() && self.history.is_none()
     }
 
-    /// Applies the evidence to a state, and returns what that changed.
-    pub(super) fn apply(&self, state: &mut SavedState) -> Result<Vec<String>, Error> {
+    pub(super) fn apply(&self, state: &mut SavedState) -> Result<Applied, Error> {
         let origin = state.origin;
+        let mut known_until_ms = origin.time_ms;
         let log_keys = state.snapshot.log_keys.clone();
         let source = (&origin.cluster, log_keys.as_slice());
         let mut updater = state.updater();
@@ -50,6 +58,14 @@ impl Evidence {
             });
             let after = origin.index;
             let last = verifier.leaves.keys().next_back().copied().unwrap_or_default();
+            if last < after {
+                let message = format!("the history ends at entry {last}, before the snapshot at entry {after}");
+                return Err(
+                    Error::new(ErrorCode::VerificationFailed, message).with_hint("give a later export, or none")
+                );
+            }
+            let times = records.clone().filter_map(|record| Some(record.entry()?.time_ms));
+            known_until_ms = times.fold(known_until_ms, u64::max);
             let later = records.clone().filter(|record| record.index > after).count();
             if u64::try_from(later).is_ok_and(|later| later < last.saturating_sub(after)) {
                 let message =
@@ -68,9 +84,9 @@ impl Evidence {
             }
         }
         let lost_names = updater.lost_names().clone();
-        let changes = updater.finish();
+        let updates = updater.finish();
         state.supplement.lost_names.extend(lost_names);
-        Ok(changes)
+        Ok(Applied { updates, known_until_ms })
     }
 
     /// Tries every log key that the old cluster is known to have had.

@@ -21,6 +21,7 @@ use symbolon_protocol::state::restore::{RestoreSteps, Stage};
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::encode;
 
+use super::evidence::Applied;
 use super::handovers::{HandoverFile, Verified};
 use super::{Evidence, Progress};
 use crate::access::tenants::Tenant;
@@ -190,7 +191,11 @@ impl Client {
         let mut view = self.restore_status().await?;
         let is_upgraded = self.supports_deletion().await?;
         let (handovers, mut state, mut warnings) = open(files, &view)?;
-        let updates = evidence.apply(&mut state)?;
+        let Applied { updates, known_until_ms } = evidence.apply(&mut state)?;
+        if self.state_version().await? < 5 && !state.supplement.fit_to_version_4() {
+            let message = "the backup has suspended clients, whom this cluster would admit";
+            return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
+        }
         if !is_upgraded && relies_on_tenancy(&state.snapshot) {
             let message = "the backup has tenants or keys with a parent, which this cluster would not enforce";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
@@ -207,7 +212,7 @@ impl Client {
         if !steps.as_ref().is_some_and(|steps| steps.is_strict) {
             warnings.extend(lost_schedules(&state));
         }
-        fit_additions(&mut state, steps, evidence)?;
+        fit_additions(&mut state, steps, known_until_ms)?;
         let is_fixed = view.record.stage != Stage::Importing || view.keys.iter().any(|key| !key.restored.is_empty());
         let fixed = view.record.loaded.filter(|_| is_fixed).map(|loaded| (loaded.origin, loaded.snapshot));
         if fixed.is_some_and(|(_, digest)| digest != state.supplement.digest_with(&state.snapshot)) {
@@ -423,7 +428,7 @@ fn lost_schedules(state: &SavedState) -> impl Iterator<Item = String> {
 }
 
 /// Adds the steps that follow from the kind of backup. A cluster below state version 4 has no `steps`, and takes no additions.
-fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, evidence: &Evidence) -> Result<(), Error> {
+fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, known_until_ms: u64) -> Result<(), Error> {
     let Some(steps) = steps else {
         if std::mem::take(&mut state.supplement.additions).is_needed() {
             let message = "the backup has restrictions that this cluster would drop";
@@ -434,10 +439,10 @@ fn fit_additions(state: &mut SavedState, steps: Option<RestoreSteps>, evidence: 
     if steps.is_strict {
         state.drop_outdated_custodians();
     }
-    let is_uncertain = matches!(state.provenance, Provenance::File { .. }) && evidence.history.is_none();
+    let is_uncertain = matches!(state.provenance, Provenance::File { .. });
     let unknown = format!(
         "whatever the old cluster revoked, suspended, removed or deleted after {} is valid again, certificates included",
-        rfc3339(state.origin.time_ms)
+        rfc3339(known_until_ms)
     );
     let lost = [is_first_format(state).then(|| FIRST_FORMAT.to_owned()), is_uncertain.then_some(unknown)];
     state.supplement.additions.steps.extend(lost.into_iter().flatten().map(RestoreStep::Lost));

@@ -30,6 +30,7 @@ use symbolon_protocol::backup::BATCH;
 use symbolon_protocol::backup::snapshot::Lineage;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{KeyId, Name};
+use symbolon_protocol::internal::backup::Format;
 pub use symbolon_protocol::internal::backup::{Backlog, BackupStatus, Exposure};
 pub use symbolon_protocol::request::{LostSchedule, RestoreStep, RevertedFor};
 pub use symbolon_protocol::state::backups::view::{Coverage, Overview};
@@ -65,9 +66,9 @@ impl Client {
         Lineage { genesis: self.trust().genesis().clone(), links }
     }
 
-    /// Whether the cluster has state version 4, and so backups with their additions.
-    async fn has_backup_additions(&self) -> Result<bool, Error> {
-        Ok(self.state_version().await? >= 4)
+    /// The format that holds all of this cluster.
+    async fn backup_format(&self) -> Result<Format, Error> {
+        Ok(Format::of_state_version(self.state_version().await?))
     }
 
     fn member_name(&self, node: symbolon_protocol::id::NodeId) -> Result<Name, Error> {

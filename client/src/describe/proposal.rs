@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::config::ConfigCommand;
 use symbolon_protocol::policy::Approval;
-use symbolon_protocol::request::{AsCommand, Command};
+use symbolon_protocol::request::{Action, AsCommand, Command};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::names::names;
@@ -43,8 +43,12 @@ pub fn headline(client: &Client, proposal: &Proposal<Command>) -> String {
 /// The lines that follow [`what`]: who asked, what it takes, who has voted, and its digest.
 pub fn standing(proposal: &Proposal<Command>) -> [String; 4] {
     let Proposal { digest, body, view } = proposal;
-    // A ceremony has participants, and may need no approvals.
-    let takes = if view.approvals.is_empty() { String::new() } else { format!("; takes {}", needed(&view.approvals)) };
+    let takes = match body.action.as_action() {
+        _ if !view.approvals.is_empty() => format!("; takes {}", needed(&view.approvals)),
+        // A ceremony has participants, and may need no approvals.
+        Some(Action::CreateKey { .. }) => String::new(),
+        _ => "; takes another administrator or an approver, because a suspended client asked".to_owned(),
+    };
     [
         format!("asked by {} ({}) at {}", requester(proposal), body.client, rfc3339(view.proposed_ms)),
         format!("{} until {}{takes}", view.state.name(), rfc3339(view.expires_ms)),

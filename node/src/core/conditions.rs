@@ -167,6 +167,8 @@ conditions! {
         "run `symbolon key rotate KEY`, and publish its new public key";
     RestoreIncomplete = "restore_incomplete", Risk, "restore", ClusterWarning "restore-incomplete",
         "`symbolon restore status` lists what is left, with the command for each";
+    CustodiansChanging = "custodians_changing", Risk, "backup", ClusterWarning "custodians-changing",
+        "`symbolon custodian list` names them; if nobody meant to appoint them, run `symbolon custodian cancel`";
     NoBackup = "no_backup", Risk, "backup", ClusterWarning "no-backup",
         "see `symbolon backup status`; run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
     VersionStaged = "version_staged", Degraded, "backup", ClusterWarning "staged",

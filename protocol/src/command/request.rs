@@ -89,6 +89,7 @@ use crate::base::limits;
 use crate::base::wire::{Bytes, Wire, encode};
 pub use crate::format::v1::key::{Purpose, Suite};
 pub use crate::model::class::KeyClass;
+pub use crate::model::client_status::{RemovedClient, Suspension};
 pub use crate::model::deletion::DeletionRules;
 pub use crate::model::earlier::{EarlierSigning, EarlierVersions};
 pub use crate::model::login::{LoginMethod, NewSession, SessionKey, TokenRule};

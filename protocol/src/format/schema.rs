@@ -274,6 +274,10 @@ pub mod replicated {
         CERTIFICATE_EXPIRIES = 0x8e, certificate_expiry(mount: &Name => [mount.as_str().as_bytes(), &[0]].concat(), at_s: u64 => at_s.to_be_bytes(), serial: &[u8] => serial);
         /// The stored size of those whose mounts have a first segment, or under the empty name of all.
         CERTIFICATES_SIZES = 0x8f, certificates_size(first: &str => first.as_bytes());
+        /// The suspension of a client, by its name.
+        SUSPENSIONS = 0x90, suspension(client: &Name => client.as_str().as_bytes());
+        /// A client that was removed, by each identity that it had.
+        REMOVED_CLIENTS = 0x91, removed_client(identity: &PublicKey => identity.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

@@ -2,6 +2,7 @@
 
 pub(crate) mod change;
 pub(crate) mod class;
+pub(crate) mod client_status;
 pub(crate) mod delegation;
 pub(crate) mod deletion;
 pub(crate) mod earlier;

@@ -15,27 +15,62 @@ pub enum Setting {
     PostQuantum,
     /// Existing private keys can be imported.
     KeyImport,
+    /// An administrator can suspend a client, and removing an approver is decided like taking it out of its group.
+    ClientSuspension,
 }
-crate::wire_enum!(Setting { 1 => BackupDataKeys, 2 => BackupRequire, 3 => StrictMounts, 4 => PostQuantum, 5 => KeyImport });
+crate::wire_enum!(Setting {
+    1 => BackupDataKeys,
+    2 => BackupRequire,
+    3 => StrictMounts,
+    4 => PostQuantum,
+    5 => KeyImport,
+    6 => ClientSuspension,
+});
 impl_names!(Setting {
     BackupDataKeys => "backup-data-keys",
     BackupRequire => "backup-require",
     StrictMounts => "strict-mounts",
     PostQuantum => "post-quantum",
     KeyImport => "key-import",
+    ClientSuspension => "client-suspension",
 });
 
 impl Setting {
     /// Every setting.
-    pub const ALL: &[Self] =
-        &[Self::BackupDataKeys, Self::BackupRequire, Self::StrictMounts, Self::PostQuantum, Self::KeyImport];
+    pub const ALL: &[Self] = &[
+        Self::BackupDataKeys,
+        Self::BackupRequire,
+        Self::StrictMounts,
+        Self::PostQuantum,
+        Self::KeyImport,
+        Self::ClientSuspension,
+    ];
 
-    /// Whether a production cluster should enable it.
+    /// Whether every production cluster should enable it.
     #[must_use]
     pub const fn is_recommended(self) -> bool {
         match self {
             Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
+            Self::KeyImport | Self::ClientSuspension => false,
+        }
+    }
+
+    /// Whether the cluster is safer with it than without.
+    #[must_use]
+    pub const fn protects(self) -> bool {
+        match self {
+            Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum => true,
+            Self::ClientSuspension => true,
             Self::KeyImport => false,
+        }
+    }
+
+    /// The first state version that has it.
+    #[must_use]
+    pub const fn state_version(self) -> u32 {
+        match self {
+            Self::BackupDataKeys | Self::BackupRequire | Self::StrictMounts | Self::PostQuantum | Self::KeyImport => 3,
+            Self::ClientSuspension => 5,
         }
     }
 
@@ -50,6 +85,9 @@ impl Setting {
             }
             Self::PostQuantum => "new versions of `encrypt` and `derive` keys resist a quantum computer",
             Self::KeyImport => "`key import` accepts existing private keys, which were once whole",
+            Self::ClientSuspension => {
+                "for dual control: `client suspend` works, and removing an approver needs the approvals of `group remove`"
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use super::Stop;
 use super::access::{clients, consents, delegation, policies, proposals};
+use super::backup::statuses;
 use super::backup::updates::Updater;
 use super::cluster::{links, members, upgrade};
 use super::handler::{Executed, Execution, Handler, Query};
@@ -98,6 +99,8 @@ impl Handler for Action {
                 return;
             }
             Self::RemoveClient { name } => {
+                statuses::follow_removal(updater, cx, name);
+                let snapshot = &mut *updater.snapshot;
                 for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
                     snapshot.secrets.unshare_all(&removed.record.key);
                 }

@@ -35,7 +35,7 @@ const PAGE: usize = 1_000;
 pub struct Configuration {
     /// Who may do what.
     pub access: AccessState,
-    /// The enabled settings.
+    /// The enabled settings. A node leaves out those that release 0.4.0 cannot decode.
     pub settings: BTreeSet<Setting>,
     /// The custodians in force, and any pending change.
     pub custody: Option<CustodyRecord>,
@@ -114,7 +114,7 @@ pub(super) fn of(tables: &impl Tables) -> Result<Configuration, StoreFault> {
     }
     Ok(Configuration {
         access: access_state(tables)?,
-        settings: settings::enabled(tables)?,
+        settings: settings::enabled(tables)?.into_iter().filter(|setting| setting.state_version() <= 4).collect(),
         custody,
         custodians,
         classes: classes::all(tables)?,

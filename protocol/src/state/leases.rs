@@ -165,6 +165,7 @@ fn check_right(
     mount: &Name,
     role: &Name,
 ) -> Result<(), Stop> {
+    super::access::suspensions::check_active(tables, client)?;
     let path = LeaseTerms::path(mount, role);
     Viewer::of(tables, client, cx.body())?.authorise(tables, "read secret", &path, cx.cluster.time_ms)
 }

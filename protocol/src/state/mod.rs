@@ -355,7 +355,12 @@ fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, St
     let approvals = check_right(tables, cx.cluster.time_ms, cx.client, cx.request)?;
     log_key::admit(tables, cx.client, cx.body())?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
-    if approvals.is_empty() && !has_ceremony { cx.run(tables) } else { proposals::propose(tables, cx, approvals) }
+    let needs_consent = access::suspensions::needs_consent(tables, cx.client, &cx.body().action)?;
+    if approvals.is_empty() && !has_ceremony && !needs_consent {
+        cx.run(tables)
+    } else {
+        proposals::propose(tables, cx, approvals)
+    }
 }
 
 /// Forgets some requests that expired, a few per entry so that no entry is slow. Returns their expiry times.

@@ -27,6 +27,7 @@ mod freshness;
 mod frozen;
 mod guides;
 mod import;
+mod incident;
 mod inputs;
 mod issue;
 mod lifecycle;

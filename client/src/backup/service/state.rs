@@ -8,7 +8,9 @@ use symbolon_protocol::backup::snapshot::Origin;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{ClusterId, Digest, KeyId};
 use symbolon_protocol::identity::{PublicKey, Signature};
-use symbolon_protocol::internal::backup::{Additions, Changes, Increment, IncrementManifest, KeyEntry, StateFile};
+use symbolon_protocol::internal::backup::{
+    Additions, Changes, Format, Increment, IncrementManifest, KeyEntry, StateFile,
+};
 use symbolon_protocol::request::{Command, ServiceCommand};
 
 use super::{KnownKey, Service};
@@ -48,7 +50,7 @@ pub(super) struct Cursor {
 struct IncrementRequest {
     session: Digest,
     since: Option<u64>,
-    with_additions: bool,
+    format: Format,
 }
 
 impl Attestable for IncrementRequest {
@@ -56,11 +58,7 @@ impl Attestable for IncrementRequest {
     type Manifest = IncrementManifest;
 
     fn page(&self, page: u8) -> Command {
-        let Self { session, since, with_additions } = *self;
-        match with_additions {
-            true => ServiceCommand::ExtendedIncrement { session, since, page }.into(),
-            false => ServiceCommand::Increment { session, since, page }.into(),
-        }
+        self.format.read(self.session, self.since, page).into()
     }
 
     fn manifest(&self, increment: &Increment, origin: Origin, membership: u64) -> IncrementManifest {
@@ -181,12 +179,13 @@ impl Service<'_> {
             }
         }
         let had_additions = self.cursor.as_ref().is_some_and(|cursor| cursor.has_additions);
-        let with_additions = had_additions || self.client.has_backup_additions().await?;
-        since = since.filter(|_| with_additions == had_additions);
+        let format = self.client.backup_format().await?.max(if had_additions { Format::Second } else { Format::First });
+        // A part of the third format can follow one of the second, because it adds only to the rules.
+        since = since.filter(|_| had_additions == (format != Format::First));
         let down = self.unreachable(session).await;
         let voters = Voters { backup: session, at_least: opened_at.max(self.index()), down: &down };
         let (increment, manifest, signatures) =
-            self.client.attested(&IncrementRequest { session, since, with_additions }, &voters).await?;
+            self.client.attested(&IncrementRequest { session, since, format }, &voters).await?;
         if since.is_some() && self.poll(session).await? == Changes::Unreported {
             self.forget_chain();
             return Err(Error::new(ErrorCode::WrongState, "the cluster no longer knows of the service's last report"));

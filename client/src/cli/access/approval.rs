@@ -9,8 +9,9 @@ use symbolon_client::describe::proposal::{key_told, needed, requester, side_effe
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::membership::SEAT_ONLY;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::MessageDigest;
+use symbolon_protocol::request::{Action, AsCommand as _, MessageDigest};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::json;
@@ -144,6 +145,9 @@ fn compare(messages: &[MessageDigest], files: &[PathBuf], namespace: &str) -> Do
 
 async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal) {
     side_effects(client, proposal).await.iter().for_each(|warning| context.out.warn(warning));
+    if let Some(Action::AddClient { key, .. }) = proposal.body.action.as_action() {
+        super::client::warn_if_removed(context, client, *key).await;
+    }
 }
 
 async fn show(context: &Context, args: Show) -> Done {
@@ -219,6 +223,11 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
         Said::Dropped => (ProposalState::Rejected, None),
         Said::Done { enforcement, .. } => (ProposalState::Executed, enforcement.as_ref()),
     };
+    if let (Said::Done { .. }, Some(Action::RemoveClient { name })) = (&said, proposal.body.action.as_action())
+        && !proposal.body.context.contains_key(SEAT_ONLY)
+    {
+        super::client::changes::warn_of_leftovers(context, &client, name).await;
+    }
     let digest = proposal.digest.to_string();
     let missing = match said {
         // It was said all the same when this fails.

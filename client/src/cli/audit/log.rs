@@ -21,7 +21,7 @@ pub(crate) struct Args {
     /// Only entries for this key
     #[arg(long, value_name = "KEY", value_parser = parse::name)]
     key: Option<Name>,
-    /// Only requests by this client, or by ROLE:SUBJECT; for a removed client, give its public key
+    /// Only requests by this client, or by ROLE:SUBJECT or a public key
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
     /// Only this action, such as create-key or write-secret; with --node, such as sign, decrypt or read-secret
@@ -95,7 +95,7 @@ impl Line for LogLine {
     fn row(&self, client: &Client) -> Vec<String> {
         let entry = json::LogEntry::new(client, &self.record, self.client.as_ref(), self.key.as_ref());
         let dash = || "-".to_owned();
-        // A client that was removed has no name, but its key.
+        // A client that was removed below state version 5 has only its key.
         let who = entry.client.or(entry.client_key.map(|key| key.chars().take(16).collect())).or(entry.node);
         vec![
             entry.index.to_string(),
@@ -168,6 +168,8 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     if let (true, Some(action)) = (shown.is_empty(), &args.action) {
         let advice = "see the ACTION column for valid names; to list uses of keys, use --node NODE";
         context.out.note(&format!("no entry has the action `{action}`: {advice}"));
+    } else if (args.client.is_some() || args.key.is_some()) && !context.out.is_json() {
+        context.out.note("this shows only changes: each node's usage log has the uses of keys, with --node NODE");
     }
     let entry = |line: &LogLine| json::LogEntry::new(&client, &line.record, line.client.as_ref(), line.key.as_ref());
     finish(context, &args, &json::Log { entries: shown.iter().map(entry).collect() })

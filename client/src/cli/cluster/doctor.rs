@@ -1,6 +1,7 @@
 //! `symbolon doctor`.
 
 mod production;
+mod shutting_out;
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
 //! Lists clients, and reads public keys from arguments.
 
+use symbolon_client::RemovedClient;
 use symbolon_client::format::parse_public;
 use symbolon_client::{Client, DataRole, Error};
 use symbolon_protocol::error::ErrorCode;
@@ -23,6 +24,11 @@ pub(crate) fn role_name(grant: &Grant, runs_backups: bool) -> &'static str {
 /// A role with what it covers. `delegator` covers nothing by itself.
 pub(crate) fn held(role: &str, pattern: &str) -> String {
     if role == DataRole::Delegator.name() { role.to_owned() } else { format!("{role} on {pattern}") }
+}
+
+/// Whose identity it was, and who removed that client.
+pub(crate) fn removal(RemovedClient { name, by, removed_ms, .. }: &RemovedClient) -> String {
+    format!("this identity was that of client `{name}`, which {by} removed at {}", super::parse::rfc3339(*removed_ms))
 }
 
 /// A public key that was given as text or in a file.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
-use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name};
+use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name, RemovedClient, Suspension};
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::ClusterId;
@@ -29,19 +29,34 @@ pub(super) struct Cluster {
     pub(super) membership: Membership,
     /// The identity of the client that asks.
     pub(super) caller: PublicKey,
+    /// The identities of removed clients.
+    pub(super) removed: Vec<RemovedClient>,
+    /// The clients that are suspended. The file neither states nor ends that.
+    pub(super) suspended: Vec<Suspension>,
 }
 
 impl Cluster {
     pub(super) async fn read(client: &Client) -> Done<Self> {
         client.list_members().await?;
-        let configuration = client.configuration().await?;
+        let mut configuration = client.configuration().await?;
+        configuration.settings = client.without_fallback().settings().await?;
         if configuration.is_restoring {
             let open = Error::new(ErrorCode::WrongState, "a restore into this cluster is open");
             return Err(open.with_hint("finish it first: `symbolon restore status` shows what is left").into());
         }
         let keys = client.key_configurations().await?.into_iter().map(|key| (key.name.clone(), key)).collect();
         let membership = Membership::clone(&client.members());
-        Ok(Self { id: client.trust().cluster(), configuration, keys, membership, caller: client.identity() })
+        let removed = client.without_fallback().removed_clients().await?;
+        let suspended = client.suspended_clients().await?;
+        Ok(Self {
+            id: client.trust().cluster(),
+            configuration,
+            keys,
+            membership,
+            caller: client.identity(),
+            removed,
+            suspended,
+        })
     }
 
     /// Whether it has no key but the log key, and so gets the defaults of a new cluster.
@@ -73,13 +88,19 @@ impl Cluster {
     pub(super) fn to_file(&self) -> File {
         let Configuration { access, settings, classes, mounts, .. } = &self.configuration;
         let is_shown = |key: &&KeyConfiguration| !key.is_deleted && !key.has_parent && key.name.as_str() != LOG_KEY;
+        // Release 0.4.0 can read the file for as long as no later setting is on.
+        let is_stated = |setting: &&Setting| setting.state_version() <= 4 || settings.contains(*setting);
         let no_defaults =
             Defaults { log_key: Some(self.has_key(LOG_KEY)), secrets_key: Some(false), ..Defaults::default() };
         File {
             edition: EDITION,
             cluster: self.id.to_string(),
             defaults: self.is_new().then_some(no_defaults),
-            settings: Setting::ALL.iter().map(|setting| (setting.to_string(), settings.contains(setting))).collect(),
+            settings: Setting::ALL
+                .iter()
+                .filter(is_stated)
+                .map(|setting| (setting.to_string(), settings.contains(setting)))
+                .collect(),
             custodians: self.latest_custody().map(custodians_section),
             classes: classes.iter().map(|(class, rules)| (class.to_string(), class_section(rules))).collect(),
             mounts: mounts.iter().map(|mount| (mount.path.to_string(), mount_section(mount))).collect(),

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use symbolon_client::describe::side_effects;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, DataGrant, Error};
+use symbolon_client::{Client, DataGrant, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::config::{ClientAccess, ClientEntry, Delta, Edit};
@@ -33,6 +33,7 @@ use self::cluster::Cluster;
 use self::plan::{Change, Plan, Work};
 use self::source::Source;
 use crate::cli::access::tenancy;
+use crate::cli::common::clients::removal;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop, first_of, usage};
@@ -79,6 +80,9 @@ pub(crate) struct Options {
     /// Let `apply` make changes that remove or weaken a restriction, such as a policy or a key's rule
     #[arg(long)]
     loosen: bool,
+    /// Let `apply` give these clients the identity of a client that was removed
+    #[arg(long, value_name = "CLIENT,...", value_delimiter = ',', value_parser = parse::name)]
+    readmit: Vec<Name>,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -127,6 +131,9 @@ async fn planned(context: &Context, options: &Options) -> Done<Planned> {
         print(context, &plan)?;
     }
     plan.warnings.iter().for_each(|warning| context.out.warn(warning));
+    for (name, removed) in &plan.readmitted {
+        context.out.warn(&format!("client `{name}`: {}. Bringing it back takes --readmit {name}", removal(removed)));
+    }
     for work in plan.works() {
         warn_of(context, &client, work).await;
     }
@@ -224,6 +231,14 @@ fn check_allowed(plan: &Plan, options: &Options) -> Done {
     if !plan.conflicts.is_empty() {
         let hint = "nothing was changed; add --prune, or state in the file what is to stay";
         return usage(format!("without --prune, {}", first_of(plan.conflicts.iter())), hint);
+    }
+    let unasked =
+        Vec::from_iter(plan.readmitted.iter().map(|(name, _)| name).filter(|name| !options.readmit.contains(name)));
+    if !unasked.is_empty() {
+        return usage(
+            format!("the file has identities that were removed from the cluster: {}", first_of(unasked.iter())),
+            "nothing was changed; take them out of the file, or give them new identities. If one was not stolen, name it with --readmit",
+        );
     }
     let loosening = plan.changes().filter(|change| change.loosens).map(|change| change.difference.heading());
     match Vec::from_iter(loosening) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use symbolon_protocol::error::Refusal;
+use symbolon_protocol::internal::backup::Format;
 use symbolon_protocol::request::{BackupCommand, RestoreCommand, ServiceCommand, SignedRequest};
 
 use super::admission::Admitted;
@@ -49,6 +50,9 @@ impl<P: Platform> BackupQueries<P> {
             }
             &ServiceCommand::ExtendedIncrement { session, since, page } => {
                 self.escrow.held_page(request, session, move |open| open.extended_page(since, page)).await
+            }
+            &ServiceCommand::ThirdFormatIncrement { session, since, page } => {
+                self.escrow.held_page(request, session, move |open| open.page_in(Format::Third, since, page)).await
             }
             ServiceCommand::Attest { session, manifest } => {
                 self.escrow.attest_increment(request, *session, manifest).await

@@ -249,6 +249,7 @@ impl<P: Platform> Reads<P> {
             Command::Service(
                 command @ (ServiceCommand::Increment { .. }
                 | ServiceCommand::ExtendedIncrement { .. }
+                | ServiceCommand::ThirdFormatIncrement { .. }
                 | ServiceCommand::Attest { .. }),
             ) => self.backups.service(&query, command).await,
             Command::Restore(command) if *command != RestoreCommand::ShowSteps => {

@@ -12,6 +12,7 @@ use symbolon_protocol::audit::question::{
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::history::{consistency, path, root_of};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
+use symbolon_protocol::internal::removed_client;
 use symbolon_protocol::schema::replicated as schema;
 use symbolon_protocol::state::anchors::anchors;
 use symbolon_protocol::state::view::ExplainView;
@@ -330,8 +331,12 @@ impl<P: Platform> AuditQueries<P> {
     }
 
     fn names(&self, event: &Event) -> Result<(Option<Name>, Option<Name>), Refusal> {
-        let client =
-            event.client.map_or(Ok(None), |key| principals::name_of(&self.cx.tables(), &key)).or_stop(&self.cx)?;
+        let tables = self.cx.tables();
+        let name_of = |key| match principals::name_of(&tables, &key)? {
+            None => removed_client(&tables, &key).map(|removed| removed.map(|removed| removed.name)),
+            known => Ok(known),
+        };
+        let client = event.client.map_or(Ok(None), name_of).or_stop(&self.cx)?;
         Ok((client, self.key_name(event.key)?))
     }
 

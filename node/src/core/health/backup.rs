@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::internal::backup::{Backlog, approval_advice, awaited_approvals};
 use symbolon_protocol::internal::enabled_settings;
 use symbolon_protocol::request::Setting;
+use symbolon_protocol::state::custody;
 use symbolon_protocol::state::proposals::AwaitedApproval;
 use symbolon_protocol::state::view::{Check, Level};
 use symbolon_protocol::table::{StoreFault, Tables};
@@ -36,6 +38,8 @@ pub(crate) struct BackupHealth {
     pub(super) overdue_staged: BTreeSet<Name>,
     /// Those of `keys` that the backup service cannot write until its proposal is approved.
     unapproved: BTreeMap<Name, AwaitedApproval>,
+    /// When a pending change of the custodians takes effect.
+    pub(super) custody_change_ms: Option<u64>,
     /// The recommended settings that are off.
     pub(super) settings_off: Vec<Setting>,
 }
@@ -55,6 +59,7 @@ impl BackupHealth {
         let is_off = |setting: &Setting| setting.is_recommended() && !enabled.contains(setting);
         let mut health = Self {
             changes: backlog.filter(|backlog| backlog.oldest_ms.is_some_and(is_overdue)).map_or(0, |late| late.changes),
+            custody_change_ms: custody::at(tables, now_ms)?.and_then(|record| record.next).map(|(from_ms, _)| from_ms),
             settings_off: Setting::ALL.iter().copied().filter(is_off).collect(),
             ..Self::default()
         };
@@ -75,7 +80,8 @@ impl BackupHealth {
         Ok(health)
     }
 
-    /// One for each proposal that holds up a backup, one for all that lacks a backup, and one for the other staged versions.
+    /// One for each proposal that holds up a backup, one for all that lacks a backup, one for the other staged versions, and
+    /// one for a change of custodians.
     pub(super) fn problems(&self) -> impl Iterator<Item = Option<Problem>> {
         let counted = |count: u64, one: &str, many: &str| match count {
             0 => None,
@@ -99,7 +105,12 @@ impl BackupHealth {
             };
             problem.of_keys([key.clone()])
         });
+        let custodians = self.custody_change_ms.map(|from_ms| {
+            let detail = format!("from {}, other custodians can restore the keys in new backups", rfc3339(from_ms));
+            Problem::new(Condition::CustodiansChanging, detail)
+        });
         unapproved.chain([
+            custodians,
             (!lacking.is_empty()).then(|| Problem { keys: self.keys.clone(), ..missing }),
             staged.of_keys(self.overdue_staged.iter().filter(|key| !self.unapproved.contains_key(*key)).cloned()),
         ])

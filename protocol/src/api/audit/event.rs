@@ -13,6 +13,7 @@ use crate::command::request::CREATING_ACTIONS;
 use crate::command::request::{Action, Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::format::v1::outcome::Outcome;
+use crate::state::access::removals;
 use crate::state::principals::{Owner, owner_of};
 use crate::state::records;
 
@@ -221,7 +222,9 @@ impl Filter {
                 Some(client) => Some(client),
                 None if text.contains(':') => None,
                 None => {
-                    let message = format!("there is no client named `{text}`; one that was removed has its public key");
+                    let message = format!(
+                        "there is no client named `{text}`; give the public key of one that was removed below state version 5"
+                    );
                     return Ok(Err(Refusal::new(ErrorCode::NotFound, message)));
                 }
             },
@@ -245,7 +248,10 @@ fn client_named(tables: &impl Tables, text: &str) -> Result<Option<PublicKey>, S
         return Ok(Some(key));
     }
     let Ok(name) = Name::new(text) else { return Ok(None) };
-    Ok(read::<records::ClientRecord>(tables, &schema::client(&name))?.map(|client| client.key))
+    match read::<records::ClientRecord>(tables, &schema::client(&name))? {
+        Some(client) => Ok(Some(client.key)),
+        None => Ok(removals::all(tables)?.into_iter().find(|removed| removed.name == name).map(|removed| removed.key)),
+    }
 }
 
 /// A filter with its names resolved.
@@ -287,10 +293,13 @@ impl Wanted {
     /// [`StoreFault`] when the tables cannot be read.
     pub fn is_by(&self, tables: &impl Tables, identity: Option<&PublicKey>) -> Result<bool, StoreFault> {
         let Some(session) = identity.filter(|_| !self.is_of(identity)) else { return Ok(self.is_of(identity)) };
-        // A name stands for every identity that the client has had, and a public key for itself.
+        // A name stands for every identity that has had it, and a public key for itself.
         let is_wanted = |key: &PublicKey| {
             let Some(text) = &self.filter.client else { return Ok(true) };
-            let name: Option<Name> = read(tables, &schema::client_name(key))?;
+            let name = match read::<Name>(tables, &schema::client_name(key))? {
+                None => removals::removed(tables, key)?.map(|removed| removed.name),
+                registered => registered,
+            };
             Ok::<_, StoreFault>(self.client == Some(*key) || name.is_some_and(|name| name.as_str() == text))
         };
         Ok(match owner_of(tables, session)? {

@@ -15,7 +15,7 @@ use crate::state::view::ExplainView;
 pub struct LogLine {
     /// The record.
     pub record: Record,
-    /// Name of the client that asked, while it is registered.
+    /// Name of the client that asked, unless it was removed below state version 5.
     pub client: Option<Name>,
     /// Name of the key that it is about.
     pub key: Option<Name>,

@@ -46,6 +46,10 @@ impl BackupFile {
         self.state.is_some()
     }
 
+    pub(super) const fn increment(&self) -> Option<&Increment> {
+        self.state.as_ref()
+    }
+
     /// Its manifest, dealings, keys, clients and secrets. Verify and store them through this type, not as an [`Archive`].
     #[must_use]
     pub const fn contents(&self) -> &Archive {

@@ -16,6 +16,7 @@ use crate::api::attestation::Attestation;
 use crate::base::wire::{Wire, decode, encode};
 use crate::format::v2::backup::Receipt;
 use crate::sharing::escrow::custodian::Custodian;
+use crate::state::backup::increment::Increment;
 
 /// The largest file of a binary kind, in bytes.
 pub const LARGE_BYTES: usize = 2 << 30;
@@ -26,6 +27,8 @@ const LINE_CHARS: usize = 64;
 const FIRST: &str = "v1";
 /// The format of files that have the additions of state version 4.
 const SECOND: &str = "v2";
+/// The format of files that have something of state version 5.
+const THIRD: &str = "v3";
 
 /// A kind of file.
 pub trait File: Wire {
@@ -96,17 +99,17 @@ fn split_header(file: &[u8]) -> Option<((&str, &str), &[u8])> {
 }
 
 macro_rules! files {
-    ($($type:ty => $kind:literal, $is_text:literal $(, $has_additions:expr)?;)*) => {
+    ($($type:ty => $kind:literal, $is_text:literal $(, $extended_state:expr)?;)*) => {
         $(
         impl File for $type {
             const KIND: &'static str = $kind;
             const IS_TEXT: bool = $is_text;
             $(
-            const FORMATS: &'static [&'static str] = &[FIRST, SECOND];
+            const FORMATS: &'static [&'static str] = &[FIRST, SECOND, THIRD];
 
             fn format(&self) -> &'static str {
-                let has_additions: fn(&Self) -> bool = $has_additions;
-                if has_additions(self) { SECOND } else { FIRST }
+                let extended_state: fn(&Self) -> Option<&Increment> = $extended_state;
+                extended_state(self).map_or(FIRST, |state| if state.needs_third_format() { THIRD } else { SECOND })
             }
             )?
         }
@@ -119,11 +122,11 @@ files! {
     Attestation => "key attestation", true;
     Custodian => "custodian", true;
     Archive => "backup", false;
-    BackupFile => "backup", false, BackupFile::is_complete;
+    BackupFile => "backup", false, BackupFile::increment;
     Receipt => "backup receipt", true;
     Invitation => "restore invitation", true;
     Handover => "restore handover", false;
-    StateFile => "backup state", false, |file| file.increment.additions.is_some();
+    StateFile => "backup state", false, |file| file.increment.additions.is_some().then_some(&file.increment);
     Dealings => "backup dealings", false;
     Receipts => "backup folder receipt", false;
 }

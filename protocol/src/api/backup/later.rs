@@ -130,6 +130,8 @@ impl LaterChanges {
         }
         if let Some((old, new)) = restored.rules.as_ref().zip(later.rules.as_ref()) {
             self.compare_rules(old, new);
+            let is_newly_suspended = |name: &&Name| !restored.clients.suspended.contains_key(*name);
+            self.changed_clients.extend(later.clients.suspended.keys().filter(is_newly_suspended).cloned());
             let next = |of: &Increment| of.additions.as_ref()?.rules.as_ref()?.next_custodians.clone();
             self.has_other_custodians |= later.additions.is_some() && next(restored) != next(later);
         }

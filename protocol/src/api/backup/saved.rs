@@ -77,7 +77,7 @@ impl SavedState {
     /// # Errors
     /// `verification_failed` if it is only a part.
     pub fn of_increment(origin: Origin, increment: Increment, provenance: Provenance) -> Result<Self, Refusal> {
-        let Increment { rules, keys, secrets, secret_metadata, generations, catalog, additions } = increment;
+        let Increment { rules, keys, secrets, secret_metadata, generations, catalog, additions, clients } = increment;
         let Some(RulesEntry { mut snapshot, settings, lost_names, tenancy }) = rules else {
             return unverified("its snapshot is incomplete");
         };
@@ -107,7 +107,7 @@ impl SavedState {
             mount_keys,
         };
         let mut supplement =
-            Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata, additions };
+            Supplement { keys: BTreeMap::new(), settings, lost_names, tenancy, secret_metadata, additions, clients };
         let mut all_staged = BTreeMap::new();
         let mut losses = Vec::new();
         for (id, KeyEntry { mut saved, included_from_ms, extras, staged, schedules }) in keys {
@@ -286,6 +286,9 @@ pub fn choose(
             }
             if chosen.supplement.additions.owners != supplement.additions.owners {
                 differences.push("ACL policies or auth methods".to_owned());
+            }
+            if chosen.supplement.clients != supplement.clients {
+                differences.push("suspended or removed clients".to_owned());
             }
             if !differences.is_empty() {
                 notes.push(format!("{name} is newer than {other}, and is followed for: {}", differences.join(", ")));

@@ -36,12 +36,24 @@ pub enum ClientCommand {
     ListUsers(Name),
     /// Asks for how many more milliseconds a former identity of a client is valid.
     ShowOverlap(Name),
+    /// Suspends a client, and ends its sessions. It never waits for approvals.
+    Suspend(Name),
+    /// Ends the suspension of those of these clients that are suspended.
+    Resume(BTreeSet<Name>),
+    /// Asks for every [`Suspension`](super::Suspension).
+    ListSuspended,
+    /// Asks for a page of the [removed clients](super::RemovedClient), after this identity.
+    ListRemoved(Option<PublicKey>),
 }
 crate::wire_enum!(ClientCommand {
     1 => SetIdentity { name, key, overlap_ms },
     2 => RemoveGrants { name, grants, data_grants },
     3 => ListUsers(key),
     4 => ShowOverlap(name),
+    5 => Suspend(name),
+    6 => Resume(names),
+    7 => ListSuspended,
+    8 => ListRemoved(after),
 });
 
 impl ClientCommand {
@@ -54,17 +66,17 @@ impl Area for ClientCommand {
         let change = |name| {
             row(name, Path::Ordered, About::Cluster, Effect::Withdraws, Access::Roles(&[])).decided_as("remove client")
         };
+        let read = |name| row(name, Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]));
         match self {
             Self::SetIdentity { .. } => change("set identity"),
             Self::RemoveGrants { .. } => change("remove roles"),
-            Self::ListUsers(_) => {
-                row("list users", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
-                    .decided_as("check policy")
-            }
-            Self::ShowOverlap(_) => {
-                row("show overlap", Path::Read, About::Cluster, Effect::Neutral, Access::Roles(&[Role::Auditor]))
-                    .decided_as("list clients")
-            }
+            Self::Suspend(_) => change("suspend client"),
+            Self::Resume(_) => row("resume client", Path::Ordered, About::Cluster, Effect::Neutral, Access::Roles(&[]))
+                .decided_as("add client"),
+            Self::ListUsers(_) => read("list users").decided_as("check policy"),
+            Self::ShowOverlap(_) => read("show overlap").decided_as("list clients"),
+            Self::ListSuspended => read("list suspended clients").decided_as("list clients"),
+            Self::ListRemoved(_) => read("list removed clients").decided_as("list clients"),
         }
     }
 
@@ -78,6 +90,7 @@ impl Area for ClientCommand {
                 invalid("no role is named".to_owned())
             }
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) | Self::ShowOverlap(_) => Ok(()),
+            Self::Suspend(_) | Self::Resume(_) | Self::ListSuspended | Self::ListRemoved(_) => Ok(()),
         }
     }
 
@@ -93,6 +106,12 @@ impl Area for ClientCommand {
                 let roles = Vec::from_iter(on_keys.chain(on_data)).join(", ");
                 Description::new(format!("client `{name}` loses {roles}")).naming(name).with_summary(roles)
             }
+            Self::Suspend(name) => Description::new(format!("client `{name}`")).naming(name),
+            Self::Resume(names) => {
+                let names = Vec::from_iter(names.iter().map(|name| format!("`{name}`")));
+                Description::new(format!("all rights return to {}", names.join(", ")))
+            }
+            Self::ListSuspended | Self::ListRemoved(_) => Description::default(),
             Self::ListUsers(key) => Description::new(format!("key `{key}`")),
             Self::ShowOverlap(name) => Description::new(format!("client `{name}`")),
         }
@@ -100,8 +119,10 @@ impl Area for ClientCommand {
 
     fn event(&self) -> Option<Kind> {
         match self {
-            Self::SetIdentity { .. } | Self::RemoveGrants { .. } => Some(Kind::ClientChanged),
-            Self::ListUsers(_) | Self::ShowOverlap(_) => None,
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::Suspend(_) | Self::Resume(_) => {
+                Some(Kind::ClientChanged)
+            }
+            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => None,
         }
     }
 }

@@ -89,6 +89,16 @@ pub enum ServiceCommand {
         /// The page number, from 0.
         page: u8,
     },
+    /// Like [`Self::ExtendedIncrement`], with what state version 5 adds.
+    #[doc(hidden)]
+    ThirdFormatIncrement {
+        /// The session or backup.
+        session: Digest,
+        /// The entry after which it begins; `None` for a full snapshot.
+        since: Option<u64>,
+        /// The page number, from 0.
+        page: u8,
+    },
 }
 crate::wire_enum!(ServiceCommand {
     1 => Begin,
@@ -105,6 +115,7 @@ crate::wire_enum!(ServiceCommand {
     12 => ShowKey,
     13 => ShowApproval,
     14 => ExtendedIncrement { session, since, page },
+    15 => ThirdFormatIncrement { session, since, page },
 });
 
 impl Area for ServiceCommand {
@@ -118,7 +129,9 @@ impl Area for ServiceCommand {
                 row("begin backup session", Ordered, OPERATOR).decided_as("create backup")
             }
             Self::Poll { .. } => read("poll for changes"),
-            Self::Increment { .. } | Self::ExtendedIncrement { .. } => read("read backup increment"),
+            Self::Increment { .. } | Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => {
+                read("read backup increment")
+            }
             Self::Attest { .. } => read("sign backup increment"),
             Self::Offers { .. } => read("list backup offers"),
             Self::ShowDealings(_) => read("show dealings"),
@@ -144,7 +157,7 @@ impl Area for ServiceCommand {
             Self::Confirm(receipt) => receipt.dealings.len(),
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) | Self::Show { .. } | Self::ShowKey => 0,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::ShowApproval => 0,
-            Self::ExtendedIncrement { .. } => 0,
+            Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => 0,
         };
         if versions > BATCH {
             return Err(Refusal::new(ErrorCode::TooLarge, format!("a request names at most {BATCH} key versions")));
@@ -166,6 +179,7 @@ impl Area for ServiceCommand {
             Self::Poll { .. }
             | Self::Increment { .. }
             | Self::ExtendedIncrement { .. }
+            | Self::ThirdFormatIncrement { .. }
             | Self::Attest { .. }
             | Self::Offers { .. }
             | Self::ShowDealings(_)
@@ -178,7 +192,10 @@ impl Area for ServiceCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Begin | Self::BeginFor(_) | Self::Promote(_) => Some(Kind::ClusterChanged),
-            Self::Written { .. } | Self::Confirm(_) | Self::ExtendedIncrement { .. } => None,
+            Self::Written { .. }
+            | Self::Confirm(_)
+            | Self::ExtendedIncrement { .. }
+            | Self::ThirdFormatIncrement { .. } => None,
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => None,
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => None,
         }

@@ -10,6 +10,7 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::{Action, AsCommand, RequestBody, SignedRequest, VerifiedRequest, VersionSelector};
 use crate::format::schema::replicated as schema;
+use crate::state::access::suspensions;
 use crate::state::records::{ClientRecord, KeyRecord, RequestRecord};
 use crate::state::sessions::{self, Requester};
 use crate::state::{judge_right, unknown_client};
@@ -66,7 +67,9 @@ impl Subject {
         match judge_right(tables, &client, &verified.widen())? {
             Err(refusal) => return Ok(Err(refusal)),
             // A request that needs approvals withdraws nothing yet.
-            Ok(approvals) if !approvals.is_empty() => return Ok(Ok(None)),
+            Ok(approvals) if !approvals.is_empty() || suspensions::is_suspended(tables, &client.name)? => {
+                return Ok(Ok(None));
+            }
             Ok(_) => {}
         }
         let subject = Self::of(tables, verified.body())?;

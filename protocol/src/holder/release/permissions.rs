@@ -302,6 +302,7 @@ impl Touched {
             schema::POLICIES,
             schema::DATA_GRANTS,
             schema::SETTINGS,
+            schema::SUSPENSIONS,
             // For the same summary.
             schema::MOUNTS,
         ];

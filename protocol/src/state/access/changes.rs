@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{login_roles, policies, proposals, seats, tenants};
+use super::{login_roles, policies, proposals, seats, suspensions, tenants};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
 use crate::base::limits;
@@ -123,6 +123,7 @@ fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange
     if before.edits_to(&after) != edits {
         return refuse(ErrorCode::InvalidArgument, "the edits misstate the present state, or are out of order");
     }
+    check_suspensions_stay(tables, &before, &after)?;
     for part in Edit::commands(&edits) {
         in_area!(&part, command => command.execute(tables, cx))?;
     }
@@ -132,6 +133,20 @@ fn apply(tables: &mut Transaction<'_>, cx: &Execution<'_>, change: &AtomicChange
     }
     policies::check_lockout(tables, cx.cluster)?;
     Ok(Change::AllAccess)
+}
+
+/// Refuses a change that gives the identity of a suspended client another name, under which it would be active.
+fn check_suspensions_stay(tables: &impl Tables, before: &AccessState, after: &AccessState) -> Result<(), Stop> {
+    for suspended in suspensions::all(tables)?.into_iter().map(|suspension| suspension.client) {
+        let key = before.clients.get(&suspended).map(|client| client.key);
+        if after.clients.iter().any(|(name, client)| Some(client.key) == key && *name != suspended) {
+            return refuse(
+                ErrorCode::WrongState,
+                format!("client `{suspended}` is suspended, and so cannot be renamed"),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The uploaded pieces of a proposal, for a client that may see it.

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::principals::Rights;
-use super::{consents, data_grants, delegation, identities, login_roles, policies, proposals, rights, seats, tenants};
+use super::{
+    consents, data_grants, delegation, identities, login_roles, policies, proposals, removals, rights, seats,
+    suspensions, tenants,
+};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
@@ -12,6 +15,7 @@ use crate::base::wire::encode;
 use crate::command::request::{ClientCommand, CredentialKind, Credentials, DataGrant, Grant};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
+use crate::state::backup::statuses;
 use crate::state::backup::updates::Updater;
 use crate::state::cluster::members;
 use crate::state::handler::{Executed, Execution, Handler, Query};
@@ -79,6 +83,14 @@ pub(crate) fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Na
         return seats::vacate(tables, cx, name);
     }
     let client = named(tables, name)?;
+    if Rules::in_force(tables)?.remembers_removed_clients {
+        // They would come back to life if its identity were registered again.
+        proposals::expire_of_client(tables, cx.cluster.time_ms, &client)?;
+        for key in identities::former_keys(tables, name)?.into_iter().chain([client.key]) {
+            removals::remember(tables, cx, name, key);
+        }
+    }
+    suspensions::end(tables, name)?;
     tables.remove(schema::client(name));
     tables.remove(schema::client_name(&client.key));
     if let Some(groups) = read(tables, &schema::groups(name))? {
@@ -179,7 +191,11 @@ impl Handler for ClientCommand {
             Self::RemoveGrants { name, grants, data_grants } => {
                 remove_grants(tables, name, grants, data_grants).map(|()| name)?
             }
-            Self::ListUsers(_) | Self::ShowOverlap(_) => return cx.not_ordered(),
+            Self::Suspend(name) => suspensions::suspend(tables, cx, name).map(|()| name)?,
+            Self::Resume(names) => return suspensions::resume(tables, names).map(|()| Change::AllAccess),
+            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => {
+                return cx.not_ordered();
+            }
         };
         policies::check_lockout_after(tables, cx)?;
         Ok(Change::Access { name: name.clone() })
@@ -191,11 +207,15 @@ impl Handler for ClientCommand {
             Self::ShowOverlap(name) => {
                 Ok(encode(&identities::last_overlap_end(tables, name)?.saturating_sub(cx.now_ms)))
             }
-            Self::SetIdentity { .. } | Self::RemoveGrants { .. } => cx.not_from_tables(),
+            Self::ListSuspended => Ok(encode(&suspensions::all(tables)?)),
+            Self::ListRemoved(after) => Ok(encode(&removals::page(tables, after.as_ref())?)),
+            Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::Suspend(_) | Self::Resume(_) => {
+                cx.not_from_tables()
+            }
         }
     }
 
-    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+    fn on_restore(&self, updater: &mut Updater<'_>, cx: &Executed<'_>) {
         let snapshot = &mut *updater.snapshot;
         let change = match self {
             // The former identity may have been stolen, so it does not come back, not even for its overlap.
@@ -215,7 +235,13 @@ impl Handler for ClientCommand {
                 }
                 format!("client `{name}` lost a role")
             }
-            Self::ListUsers(_) | Self::ShowOverlap(_) => return,
+            Self::Suspend(name) => {
+                statuses::follow_suspension(updater, cx, name);
+                format!("client `{name}` was suspended")
+            }
+            // It gives rights back, so the client stays suspended.
+            Self::Resume(_) => return,
+            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => return,
         };
         updater.report(change);
     }

@@ -89,7 +89,9 @@ impl Request {
         let Some(Requester { client, term }) = sessions::requester(tables, &body.client, time_ms)? else {
             return Ok(Err(unknown_client(&self.verified)));
         };
-        split_stop(Standing::of(tables, &client, body, time_ms).map(|standing| Standing { term, ..standing }))
+        let active = super::suspensions::check_active(tables, &client);
+        let standing = active.and_then(|()| Standing::of(tables, &client, body, time_ms));
+        split_stop(standing.map(|standing| Standing { term, ..standing }))
     }
 }
 

@@ -30,6 +30,10 @@ fn former(tables: &impl Tables, client: &Name) -> Result<Vec<Former>, StoreFault
     Ok(read(tables, &schema::former_identities(client))?.unwrap_or_default())
 }
 
+pub(super) fn former_keys(tables: &impl Tables, client: &Name) -> Result<Vec<PublicKey>, StoreFault> {
+    Ok(former(tables, client)?.into_iter().map(|former| former.key).collect())
+}
+
 /// The end of an identity's overlap, if it is a former one of this client and has an overlap.
 pub(super) fn overlap_end(tables: &impl Tables, client: &Name, key: &PublicKey) -> Result<Option<u64>, StoreFault> {
     Ok(former(tables, client)?.into_iter().find(|former| former.key == *key).and_then(|former| former.until_ms))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::policy::{self, Approval, Asker, Policies, Subject};
 use super::rights::may_vote;
-use super::{consents, delegation, tenants};
+use super::{consents, delegation, suspensions, tenants};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
@@ -170,6 +170,7 @@ pub(crate) fn check_lockout(tables: &Transaction<'_>, cluster: &ClusterRecord) -
     if touched.iter().all(|prefix| tables.written(prefix).is_empty()) {
         return Ok(());
     }
+    suspensions::check_resumable(tables)?;
     check_administrators(tables, cluster)
 }
 

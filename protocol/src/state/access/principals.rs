@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Asker;
 use super::sessions::store::{self, Expiring};
-use super::{delegation, identities};
+use super::{delegation, identities, removals};
 use crate::base::id::Name;
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
@@ -313,13 +313,14 @@ pub fn name_of(tables: &impl Tables, key: &PublicKey) -> Result<Option<Name>, St
     }
 }
 
-/// Like [`name_of`], with a subject's exact [label](Owner::label), or else the identity itself.
+/// Like [`name_of`], with a subject's exact [label](Owner::label), the name of a removed client, or else the identity itself.
 ///
 /// # Errors
 /// [`StoreFault`] when the tables cannot be read.
 pub fn label_of(tables: &impl Tables, key: &PublicKey) -> Result<String, StoreFault> {
     match read::<Name>(tables, &schema::client_name(key))? {
         Some(name) => Ok(name.to_string()),
-        None => Ok(owner_of(tables, key)?.map_or_else(|| key.to_string(), |owner| owner.label())),
+        None if let Some(owner) = owner_of(tables, key)? => Ok(owner.label()),
+        None => Ok(removals::removed(tables, key)?.map_or_else(|| key.to_string(), |removed| removed.name.to_string())),
     }
 }

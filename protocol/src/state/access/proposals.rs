@@ -1,12 +1,14 @@
 //! Proposals: changes that wait for approvals, the votes on them, and their execution (`docs/spec/approval.md`).
 
 mod view;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::policy::Approval;
 use super::principals::{self, acts_for, stored_requester};
-use super::rights::{approvals_of, may_vote};
+use super::rights::approvals_of;
+use super::{identities, suspensions};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
@@ -21,17 +23,17 @@ use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::delegation::Delegate;
 use crate::model::secret::SecretPath;
-use crate::model::tenant::Tenant;
 use crate::state::audit::log_key;
 use crate::state::backup::restore::steps;
 use crate::state::handler::Execution;
 use crate::state::keys::ceremonies::{self, Spoken};
-use crate::state::records::{self, ClientRecord, ClusterRecord};
+use crate::state::records::{ClientRecord, ClusterRecord};
 use crate::state::rules::Rules;
 use crate::state::{Stop, check_right, refuse, unknown_client};
 
 pub(crate) use self::view::awaited;
 pub use self::view::{AwaitedApproval, ProposalView, expired, list};
+use self::votes::{Voter, count, has_second_person, is_left_to_consent};
 
 /// The state of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +103,11 @@ crate::wire_struct!(ProposalRecord {
 });
 
 impl ProposalRecord {
+    /// Whether suspended clients can take part in it.
+    fn is_remedy(&self) -> Result<bool, StoreFault> {
+        Ok(suspensions::is_remedy(&self.request.unverified_body()?.action))
+    }
+
     /// Its state at `time_ms`.
     fn state_at(&self, time_ms: u64) -> ProposalState {
         let is_over = self.state == ProposalState::Waiting && time_ms >= self.expires_ms;
@@ -118,7 +125,7 @@ pub(crate) fn propose(
     cx.run(tables)?;
     tables.discard_entry();
     if ceremonies::of_request(signed)?.is_some() {
-        super::identities::check_current(tables, client, &request.body().client)?;
+        identities::check_current(tables, client, &request.body().client)?;
     }
     make_room(tables, cluster.time_ms, client, &request.body().action)?;
     let record = ProposalRecord {
@@ -226,14 +233,9 @@ pub(super) fn expire_of_delegates(
     time_ms: u64,
     matches: impl Fn(&Delegate) -> bool,
 ) -> Result<(), StoreFault> {
-    for (row, record) in all(tables)? {
-        if record.state_at(time_ms) == ProposalState::Waiting
-            && principals::delegate(tables, &record.client)?.is_some_and(|delegate| matches(&delegate))
-        {
-            tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
-        }
-    }
-    Ok(())
+    expire(tables, time_ms, |tables, record| {
+        Ok(principals::delegate(tables, &record.client)?.is_some_and(|delegate| matches(&delegate)))
+    })
 }
 
 /// Ends the proposals of sessions that are being revoked. `is_revoked` is given a proposal's requester and the identity that
@@ -246,14 +248,32 @@ pub(super) fn expire_revoked(
     if !Rules::in_force(tables)?.expires_revoked_proposals {
         return Ok(());
     }
-    for (row, record) in all(tables)? {
-        if record.state_at(time_ms) == ProposalState::Waiting
-            && is_revoked(tables, &record.client, &record.request.unverified_body()?.client)?
-        {
-            tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
-        }
-    }
-    Ok(())
+    expire(tables, time_ms, |tables, record| {
+        is_revoked(tables, &record.client, &record.request.unverified_body()?.client)
+    })
+}
+
+/// Ends the proposals that a client made under any of its identities.
+pub(super) fn expire_of_client(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    client: &ClientRecord,
+) -> Result<(), StoreFault> {
+    expire(tables, time_ms, |tables, record| Ok(identities::current(tables, &record.client)? == client.key))
+}
+
+/// Ends the proposals that count as a client's own, except the remedies that it asked for itself. Those that would end an
+/// earlier suspension of it end too: their votes were not about this one.
+pub(super) fn expire_on_suspension(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    client: &ClientRecord,
+) -> Result<(), StoreFault> {
+    expire(tables, time_ms, |tables, record| match record.request.unverified_body()?.action {
+        Command::Client(ClientCommand::Resume(names)) if names.contains(&client.name) => Ok(true),
+        command if suspensions::is_remedy(&command) && record.client == client.key => Ok(false),
+        _ => acts_for(tables, &record.client, &client.key),
+    })
 }
 
 fn expire_grants(
@@ -269,8 +289,17 @@ fn expire_matching(
     time_ms: u64,
     matches: impl Fn(&Command) -> bool,
 ) -> Result<(), StoreFault> {
+    expire(tables, time_ms, |_, record| Ok(matches(&record.request.unverified_body()?.action)))
+}
+
+/// Ends the waiting proposals that match.
+fn expire(
+    tables: &mut Transaction<'_>,
+    time_ms: u64,
+    matches: impl Fn(&Transaction<'_>, &ProposalRecord) -> Result<bool, StoreFault>,
+) -> Result<(), StoreFault> {
     for (row, record) in all(tables)? {
-        if record.state_at(time_ms) == ProposalState::Waiting && matches(&record.request.unverified_body()?.action) {
+        if record.state_at(time_ms) == ProposalState::Waiting && matches(tables, &record)? {
             tables.put(row, &ProposalRecord { expires_ms: time_ms, ..record });
         }
     }
@@ -301,7 +330,7 @@ pub(crate) fn admit(
     request: &VerifiedRequest<Command>,
 ) -> Result<(Digest, ProposalRecord), Stop> {
     if !matches!(request.body().action, Command::Action(Action::Withdraw { .. })) {
-        super::identities::check_current(tables, client, &request.body().client)?;
+        identities::check_current(tables, client, &request.body().client)?;
     }
     let action = &request.body().action;
     let Some(proposal) = action.proposal() else {
@@ -310,6 +339,9 @@ pub(crate) fn admit(
     let Some(mut record) = read::<ProposalRecord>(tables, &schema::proposal(&proposal))? else {
         return refuse(ErrorCode::NotFound, format!("nothing with digest {proposal} waits for approvals"));
     };
+    if !record.is_remedy()? {
+        suspensions::check_active(tables, client)?;
+    }
     let is_own = acts_for(tables, &record.client, &client.key)?;
     if matches!(action, Command::Action(Action::Withdraw { .. })) && !is_own {
         let message = format!("client `{}` did not ask for this: others reject it", client.name);
@@ -326,14 +358,16 @@ pub(crate) fn admit(
         steps::check_lifted(tables, &RestoreStep::ApprovalsSuspended)??;
     }
     record.approvals = current_approvals(tables, time_ms, &record)?;
-    let groups = groups_of(tables, &client.key, &record)?;
-    let own: Vec<&Approval> = record.approvals.iter().filter(|approval| counts(approval, &groups, is_own)).collect();
+    let voter = Voter::of(tables, &client.key, &record)?;
+    let own: Vec<&Approval> = record.approvals.iter().filter(|approval| voter.counts_for(approval)).collect();
     let ceremony = ceremonies::of_request(&record.request)?;
     let takes_part = ceremony.is_some_and(|ceremony| ceremony.has(&client.key));
-    if own.is_empty() && !takes_part {
+    if own.is_empty() && !takes_part && !voter.may_consent {
         let groups: Vec<&str> = record.approvals.iter().map(|approval| approval.group.as_str()).collect();
         let message = if is_own {
             format!("client `{}` asked for this itself: its own approval does not count", client.name)
+        } else if is_left_to_consent(&record)? {
+            format!("client `{}` is neither an administrator nor an approver", client.name)
         } else {
             format!("client `{}` is in no group whose approval is needed: {}", client.name, groups.join(", "))
         };
@@ -382,54 +416,6 @@ fn current_approvals(
     Ok(if approvals.is_empty() { record.approvals.clone() } else { approvals })
 }
 
-/// Whether the vote of a client in `groups` counts towards `approval`.
-fn counts(approval: &Approval, groups: &BTreeSet<Name>, is_requester: bool) -> bool {
-    groups.contains(&approval.group) && (approval.requester_counts || !is_requester)
-}
-
-/// The groups through which a client votes on a proposal. Empty if the client was removed, for a session, which never
-/// votes, and for a tenant's client unless the proposal is about that tenant.
-fn groups_of(tables: &impl Tables, client: &PublicKey, record: &ProposalRecord) -> Result<BTreeSet<Name>, StoreFault> {
-    // The votes of a former identity would let one client count twice.
-    let Some(client) = records::client_of(tables, client)?.filter(|now| now.key == *client) else {
-        return Ok(BTreeSet::new());
-    };
-    let groups = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
-    let is_in_tenant = Tenant::of_groups(&groups).next().is_some();
-    let counts = !is_in_tenant || may_vote(tables, &client.name, &groups, Some(&record.request.unverified_body()?))?;
-    Ok(if counts { groups } else { BTreeSet::new() })
-}
-
-/// The number of votes for, or against, that count towards each approval.
-type Tally = BTreeMap<Approval, u8>;
-
-/// Counts the votes for and against a proposal, and drops those that no longer count. The votes of ceremony
-/// participants are always kept.
-fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result<(Tally, Tally), StoreFault> {
-    let mut yes = Tally::new();
-    let mut no = Tally::new();
-    let ceremony = ceremonies::of_request(&record.request)?;
-    for (client, voice) in std::mem::take(&mut record.voices) {
-        let groups = groups_of(tables, &client, record)?;
-        let is_requester = acts_for(tables, &record.client, &client)?;
-        if ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
-            record.voices.insert(client, voice);
-        }
-        for approval in record.approvals.iter().filter(|approval| counts(approval, &groups, is_requester)) {
-            let tally = match voice {
-                Voice::Against => &mut no,
-                // The second-factor rule was added after this vote.
-                Voice::For if approval.second_factor => continue,
-                Voice::For | Voice::Confirmed => &mut yes,
-            };
-            let number = tally.entry(approval.clone()).or_default();
-            *number = number.saturating_add(1);
-            record.voices.insert(client, voice);
-        }
-    }
-    Ok((yes, no))
-}
-
 /// The state of a proposal after a vote: executed, rejected or still waiting. It uses the current rules and groups,
 /// under which earlier votes may already suffice, but only an approval triggers execution.
 fn state_after_vote(
@@ -439,10 +425,10 @@ fn state_after_vote(
     voice: Voice,
 ) -> Result<ProposalState, Stop> {
     let (yes, no) = count(tables, record)?;
-    let enough = |tally: &Tally, approval: &Approval| tally.get(approval).is_some_and(|n| *n >= approval.needed);
-    let is_approved = record.approvals.iter().all(|approval| enough(&yes, approval));
-    let is_rejected = record.approvals.iter().any(|approval| enough(&no, approval));
     let approves = voice != Voice::Against;
+    let is_approved = record.approvals.iter().all(|approval| yes.meets(approval)) && has_second_person(tables, record)?;
+    let is_rejected =
+        record.approvals.iter().any(|approval| no.meets(approval)) || (!approves && is_left_to_consent(record)?);
     let Some(ceremony) = ceremonies::of_request(&record.request)? else {
         return Ok(match (approves && is_approved, is_rejected) {
             (true, _) => ProposalState::Executed,
@@ -459,7 +445,7 @@ fn state_after_vote(
     }
     let mut missing: Vec<String> =
         ceremony.missing(&record.client, &record.confirmations).iter().map(ToString::to_string).collect();
-    let open = record.approvals.iter().filter(|approval| !enough(&yes, approval));
+    let open = record.approvals.iter().filter(|approval| !yes.meets(approval));
     missing.extend(open.map(ToString::to_string));
     if missing.is_empty() {
         return Ok(ProposalState::Executed);

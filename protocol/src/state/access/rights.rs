@@ -14,7 +14,7 @@ pub use self::what_if::foresee;
 use super::data_grants::{DataGrants, SecretKeys};
 use super::policy::{Approval, Asker, Case, Circumstances, KeyFacts, Policies, Subject, is_about_secret, verb};
 use super::principals::Rights;
-use super::{changes, delegation, evaluation, login_roles, proposals, sessions};
+use super::{changes, delegation, evaluation, login_roles, proposals, sessions, suspensions};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
@@ -45,6 +45,10 @@ impl ClientRecord {
     #[must_use]
     pub fn is_steward(&self) -> bool {
         self.grants.iter().any(|grant| grant.role.is_steward())
+    }
+
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.grants.iter().any(|grant| grant.role == Role::Admin)
     }
 }
 
@@ -251,7 +255,7 @@ impl Principal {
 
 /// The actions on the cluster that a command needs beside its own.
 fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static str>, StoreFault> {
-    Ok(match command {
+    let mut verbs = match command {
         // Whoever chooses a client's identity can become that client, with its roles and groups.
         Command::Client(ClientCommand::SetIdentity { name, .. }) => {
             let target: Option<ClientRecord> = read(tables, &schema::client(name))?;
@@ -263,7 +267,9 @@ fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static
             vec!["list groups", "list policies", "list keys", "list classes", "show backups", "status"]
         }
         _ => Vec::from_iter(adds_to_group(tables, command)?.then_some("add to group")),
-    })
+    };
+    verbs.extend(suspensions::disarms(tables, command)?.then_some("remove from group"));
+    Ok(verbs)
 }
 
 /// Whether a command that admits somebody also gives them a group.
@@ -336,12 +342,16 @@ pub(crate) fn check_right(
     request: &VerifiedRequest<Command>,
 ) -> Result<BTreeSet<Approval>, Stop> {
     let body = request.body();
+    suspensions::admit(tables, client, &body.action)?;
     match (body.properties().access, &body.action) {
         (Access::Always, _) => Ok(BTreeSet::new()),
-        (Access::Administrator, _) if client.grants.iter().any(|grant| grant.role == Role::Admin) => {
-            Ok(BTreeSet::new())
+        (Access::Administrator, _) if client.is_administrator() => Ok(BTreeSet::new()),
+        // A policy can forbid it or ask for a second factor, but cannot make it wait.
+        (_, Command::Client(ClientCommand::Suspend(_))) if client.is_administrator() => {
+            let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);
+            check_policies(tables, client, body, &circumstances).map(|_| BTreeSet::new())
         }
-        (Access::Administrator, _) => {
+        (Access::Administrator, _) | (_, Command::Client(ClientCommand::Suspend(_))) => {
             let message =
                 format!("client `{}` may not {}: it has no role `admin`", client.name, body.properties().name);
             refuse(ErrorCode::PermissionDenied, message)
@@ -493,4 +503,4 @@ pub(crate) fn judge_right(
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
-mod tests;
+pub(crate) mod tests;

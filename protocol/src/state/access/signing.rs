@@ -111,6 +111,11 @@ impl Standing {
     /// Inner: the refusal, naming the first rule that is broken. Outer: [`StoreFault`] when the state cannot be read.
     pub fn of<T: Tables>(tables: &T, request: &VerifiedRequest) -> Result<Result<Self, Refusal>, StoreFault> {
         let requester = sessions::requester(tables, &request.body().client, records::cluster(tables)?.time_ms)?;
+        if let Some(requester) = &requester
+            && let Err(refusal) = split_stop(super::suspensions::check_active(tables, &requester.client))?
+        {
+            return Ok(Err(refusal));
+        }
         let standing = Self::look_up(tables, &request.widen(), requester.as_ref().map(|requester| &requester.client))?;
         Ok(standing.map(|standing| Self { term: requester.and_then(|requester| requester.term), ..standing }))
     }

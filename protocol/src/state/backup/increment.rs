@@ -6,18 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::additions::{Additions, KeyAdditions, RuleAdditions};
 use super::journal::{self, Item};
-use super::restore::lost_names;
 use super::restore::supplement::KeyExtras;
+use super::restore::{lost_names, steps};
 use super::secrets::SavedSecret;
 use super::snapshot::{SavedKey, SavedVersion, Snapshot};
+use super::statuses::ClientStatuses;
 use super::tenancy::Tenancy;
 use super::{backups, inclusions};
 use crate::base::collect::CollectMap as _;
+use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, KeyId, KeyVersion, Name};
 use crate::base::identity::tagged_hash;
 use crate::base::table::{StoreFault, Tables, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::Planned;
+use crate::command::request::{Planned, RestoreStep, ServiceCommand};
 use crate::format::schema::replicated as schema;
 use crate::model::delegation::Record;
 use crate::model::secret::SecretPath;
@@ -118,6 +120,55 @@ pub enum Secrets {
     All,
 }
 
+/// The formats of backups. Each holds what the one before does, and more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    /// That of state versions 2 and 3.
+    First,
+    /// With the additions of state version 4.
+    Second,
+    /// With the settings and the client statuses of state version 5.
+    Third,
+}
+
+impl Format {
+    /// The format that holds all of a cluster at this state version.
+    #[must_use]
+    pub const fn of_state_version(version: u32) -> Self {
+        match version {
+            0..=3 => Self::First,
+            4 => Self::Second,
+            _ => Self::Third,
+        }
+    }
+
+    /// The read of a page of an increment in this format.
+    #[must_use]
+    pub const fn read(self, session: Digest, since: Option<u64>, page: u8) -> ServiceCommand {
+        match self {
+            Self::First => ServiceCommand::Increment { session, since, page },
+            Self::Second => ServiceCommand::ExtendedIncrement { session, since, page },
+            Self::Third => ServiceCommand::ThirdFormatIncrement { session, since, page },
+        }
+    }
+
+    /// Refuses this format if it would drop a restriction that the cluster has.
+    pub(crate) fn admit(self, tables: &impl Tables) -> Result<Result<(), Refusal>, StoreFault> {
+        if self < Self::Third && !tables.scan(schema::SUSPENSIONS, b"", 1)?.is_empty() {
+            let message = "a client is suspended, which this format of backups cannot hold: use the newest format and \
+                           release, or remove or resume that client";
+            return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
+        }
+        if self < Self::Second { steps::admit_released_format(tables) } else { Ok(Ok(())) }
+    }
+}
+
+/// Removes the settings that state version 4 lacks, and returns a step of the restore for each.
+pub(crate) fn take_later_settings(settings: &mut BTreeSet<Setting>) -> Vec<RestoreStep> {
+    let later = settings.extract_if(.., |setting| setting.state_version() > 4);
+    later.map(|setting| RestoreStep::Lost(format!("the setting `{setting}` was on"))).collect()
+}
+
 /// Items of the state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Increment {
@@ -135,8 +186,10 @@ pub struct Increment {
     pub catalog: BTreeMap<Name, Option<catalog::Entry>>,
     /// `None` below state version 4, and where a service of release 0.3.0 has read it.
     pub additions: Option<Additions>,
+    /// Goes with the rules. Empty below state version 5, and where a service of an earlier release has read it.
+    pub clients: ClientStatuses,
 }
-wire_extended!(Increment { 0xff => additions; rules, keys, secrets, secret_metadata, generations, catalog });
+wire_extended!(Increment { 0xff => additions, 0xfe => clients; rules, keys, secrets, secret_metadata, generations, catalog });
 
 impl Increment {
     /// A full snapshot.
@@ -186,6 +239,7 @@ impl Increment {
                         tenancy: Tenancy::of(tables)?,
                     });
                     additions.rules = Some(RuleAdditions::of(tables)?);
+                    increment.clients = ClientStatuses::of(tables)?;
                 }
                 Item::Key(id) => {
                     let Some(record) = read::<KeyRecord>(tables, &schema::key_record(&id))? else { continue };
@@ -228,12 +282,36 @@ impl Increment {
     pub fn update(&mut self, later: Self) {
         let both = self.additions.take().zip(later.additions);
         self.additions = both.map(|(own, added)| own.updated(added, later.keys.keys()));
-        self.rules = later.rules.or(self.rules.take());
+        if later.rules.is_some() {
+            self.rules = later.rules;
+            self.clients = later.clients;
+        }
         self.keys.extend(later.keys);
         self.secrets.extend(later.secrets);
         self.secret_metadata.extend(later.secret_metadata);
         self.generations.extend(later.generations);
         self.catalog.extend(later.catalog);
+    }
+
+    /// Whether it has something that came with state version 5.
+    pub(crate) fn needs_third_format(&self) -> bool {
+        let mut settings = self.rules.iter().flat_map(|rules| &rules.settings);
+        !self.clients.is_empty() || settings.any(|setting| setting.state_version() > 4)
+    }
+
+    /// What a reader of a format gets of it. A setting that the format lacks becomes a step of the restore.
+    pub(crate) fn in_format(mut self, format: Format) -> Self {
+        if format < Format::Third {
+            self.clients = ClientStatuses::default();
+            let steps = self.rules.as_mut().map(|rules| take_later_settings(&mut rules.settings)).unwrap_or_default();
+            if let Some(rules) = self.additions.as_mut().and_then(|additions| additions.rules.as_mut()) {
+                rules.steps.extend(steps);
+            }
+        }
+        if format < Format::Second {
+            self.additions = None;
+        }
+        self
     }
 
     /// Its hash.

@@ -11,6 +11,7 @@ pub mod restore;
 pub mod secrets;
 pub(crate) mod service;
 pub mod snapshot;
+pub(crate) mod statuses;
 pub(crate) mod tables;
 pub(crate) mod tenancy;
 pub mod updates;

@@ -212,6 +212,7 @@ impl Handler for RestoreCommand {
                 lost_names::reserve_missing(tables)?;
                 clear(tables, &[schema::RESTORE_CHUNKS, schema::RESTORED_KEYS, schema::RESTORED_CLIENTS])?;
                 clear(tables, &[schema::RESTORED_EXTRAS, schema::RESTORED_OWNERS])?;
+                super::statuses::forget_unrestored(tables)?;
                 tables.put(schema::restore(), &RestoreRecord { stage: Stage::Finished, ..record });
                 steps::remove_done(tables, schema::RESTORE_STEPS)?;
             }
@@ -286,6 +287,7 @@ fn forget_snapshot(tables: &mut Transaction<'_>) -> Result<(), StoreFault> {
     clear(tables, &[schema::RESTORED_KEYS, schema::RESTORED_CLIENTS, schema::CATALOG, schema::CATALOG_SIZE])?;
     clear(tables, &[schema::RESTORED_EXTRAS, schema::LOST_NAMES, schema::RESTORE_STEPS, schema::RESTORED_EXPOSURES])?;
     clear(tables, &[schema::RESTORED_OWNERS])?;
+    super::statuses::forget_unrestored(tables)?;
     // Below state version 4, no lease is restored, and so none can be forgotten.
     if !tables.scan(schema::RESTORED_LEASES, b"", 1)?.is_empty() {
         clear(tables, &[schema::CREDENTIAL_LEASES, schema::CREDENTIAL_LEASE_COUNTS, schema::RESTORED_LEASES])?;

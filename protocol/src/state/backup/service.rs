@@ -133,7 +133,7 @@ impl Handler for ServiceCommand {
             },
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => cx.not_ordered(),
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => cx.not_ordered(),
-            Self::ExtendedIncrement { .. } => cx.not_ordered(),
+            Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => cx.not_ordered(),
         }
     }
 
@@ -156,7 +156,10 @@ impl Handler for ServiceCommand {
             Self::ShowKey => Ok(encode(&KeyBackups::of(tables, &key_of(tables, cx.body.key)?)?)),
             Self::ShowApproval => Ok(encode(&awaited_approvals(tables)?.remove(&key_of(tables, cx.body.key)?.name))),
             // These need the held view or the identity of the node.
-            Self::Increment { .. } | Self::ExtendedIncrement { .. } | Self::Attest { .. } => cx.not_from_tables(),
+            Self::Increment { .. }
+            | Self::ExtendedIncrement { .. }
+            | Self::ThirdFormatIncrement { .. }
+            | Self::Attest { .. } => cx.not_from_tables(),
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } => cx.not_from_tables(),
             Self::Confirm(_) | Self::Promote(_) => cx.not_from_tables(),
         }
@@ -168,7 +171,7 @@ impl Handler for ServiceCommand {
             Self::Begin | Self::BeginFor(_) | Self::Written { .. } | Self::Confirm(_) | Self::Promote(_) => {}
             Self::Poll { .. } | Self::Increment { .. } | Self::Attest { .. } | Self::Offers { .. } => {}
             Self::ShowDealings(_) | Self::Show { .. } | Self::ShowKey | Self::ShowApproval => {}
-            Self::ExtendedIncrement { .. } => {}
+            Self::ExtendedIncrement { .. } | Self::ThirdFormatIncrement { .. } => {}
         }
     }
 }

@@ -51,7 +51,7 @@ impl Table {
             Self::CLIENTS | Self::GROUPS | Self::DATA_GRANTS | Self::POLICIES | Self::CLASSES => Saved(Unit::Rules),
             Self::CUSTODY | Self::REVOCATIONS | Self::SETTINGS | Self::LOST_NAMES => Saved(Unit::Rules),
             Self::TENANTS | Self::LOGIN_ROLES | Self::SUBJECTS | Self::MOUNTS => Saved(Unit::Rules),
-            Self::RESTORE_STEPS | Self::MOUNT_KEYS => Saved(Unit::Rules),
+            Self::RESTORE_STEPS | Self::MOUNT_KEYS | Self::SUSPENSIONS | Self::REMOVED_CLIENTS => Saved(Unit::Rules),
             Self::KEYS | Self::VERSIONS | Self::KEY_CONTROLS | Self::DELETIONS | Self::STAGED => Saved(Unit::Key),
             Self::EARLIER_SIGNING | Self::POST_QUANTUM | Self::RESTORED_EXPOSURES => Saved(Unit::Key),
             Self::INCLUSIONS | Self::EXCLUSIONS => Saved(Unit::Key),

@@ -57,12 +57,12 @@ impl Handler for SettingsCommand {
             // Only what tightens is carried over.
             Self::Change { enable, disable } => {
                 updater.change_supplement(|saved| {
-                    saved.settings.extend(enable.iter().filter(|setting| setting.is_recommended()));
-                    saved.settings.retain(|setting| setting.is_recommended() || !disable.contains(setting));
+                    saved.settings.extend(enable.iter().filter(|setting| setting.protects()));
+                    saved.settings.retain(|setting| setting.protects() || !disable.contains(setting));
                 });
                 updater.report_once("settings were changed".to_owned());
-                let laxer = enable.iter().filter(|setting| !setting.is_recommended());
-                for setting in laxer.chain(disable.iter().filter(|setting| setting.is_recommended())) {
+                let laxer = enable.iter().filter(|setting| !setting.protects());
+                for setting in laxer.chain(disable.iter().filter(|setting| setting.protects())) {
                     updater.report_lost(format!("the setting `{setting}` was changed, which is not restored"));
                 }
             }

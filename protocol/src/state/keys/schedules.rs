@@ -303,6 +303,7 @@ fn execute(
     let Some(client) = principals::stored_requester(tables, &scheduled.client)? else {
         return refuse(ErrorCode::UnknownClient, "the client that scheduled this was removed");
     };
+    crate::state::access::suspensions::check_active(tables, &client)?;
     let action = scheduled.planned.action().map_or_else(|| next_version(tables, key), Ok)?;
     let body = request_of(cluster, key, scheduled, action.clone());
     let has_factor = scheduled.factor.is_some_and(|factor| client.credentials.contains_key(&factor));

@@ -121,6 +121,8 @@ pub(crate) struct Rules {
     pub(crate) has_stored_certificates: bool,
     /// Whether revoking a session ends the proposals that it made.
     pub(crate) expires_revoked_proposals: bool,
+    /// Whether a removed client is remembered and its proposals end, and a restore takes suspended and removed clients.
+    pub(crate) remembers_removed_clients: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

@@ -56,6 +56,7 @@ pub(super) const RULES: Rules = Rules {
     has_delegation: false,
     has_stored_certificates: false,
     expires_revoked_proposals: false,
+    remembers_removed_clients: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

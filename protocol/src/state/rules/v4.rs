@@ -22,7 +22,7 @@ pub(super) const RULES: Rules = Rules {
     ..v3::RULES
 };
 
-const TAGS: Tags = &[
+pub(super) const TAGS: Tags = &[
     ("Action", &[141..=143]),
     ("AuthMethod", &[1..=4]),
     ("Collection", &[1..=4]),

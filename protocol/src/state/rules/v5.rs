@@ -1,6 +1,15 @@
 //! State version 5: what differs from version 4. New rules go here until this version is released.
 
-use super::{Rules, v4};
+use super::{Rules, v1, v2, v3, v4};
+use crate::base::wire::Tags;
 
-pub(super) const RULES: Rules =
-    Rules { version: 5, previous: Some(&v4::RULES), expires_revoked_proposals: true, ..v4::RULES };
+pub(super) const RULES: Rules = Rules {
+    version: 5,
+    previous: Some(&v4::RULES),
+    tags: &[v1::TAGS, v2::TAGS, v3::TAGS, v4::TAGS, TAGS],
+    expires_revoked_proposals: true,
+    remembers_removed_clients: true,
+    ..v4::RULES
+};
+
+const TAGS: Tags = &[("ClientCommand", &[5..=8]), ("ServiceCommand", &[15..=15]), ("Setting", &[6..=6])];

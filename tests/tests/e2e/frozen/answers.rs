@@ -11,6 +11,9 @@ pub(super) type Answers = BTreeMap<String, Value>;
 /// Fields that differ from call to call, or are prose.
 const VARYING: [&str; 6] = ["request_id", "index", "last_used", "message", "hint", "effect"];
 
+/// The list that has a row for each setting of the release.
+const GROWING: &str = "cluster settings.settings";
+
 /// Asserts that every value in `frozen` is in `now` too. Objects may have gained fields.
 fn assert_kept(place: &str, frozen: &Value, now: &Value) {
     match (frozen, now) {
@@ -20,7 +23,9 @@ fn assert_kept(place: &str, frozen: &Value, now: &Value) {
                 assert_kept(&place, value, now.get(name).unwrap_or_else(|| panic!("{place} is gone")));
             }
         }
-        (Value::Array(frozen), Value::Array(now)) if frozen.len() == now.len() => {
+        (Value::Array(frozen), Value::Array(now))
+            if frozen.len() == now.len() || (place == GROWING && frozen.len() < now.len()) =>
+        {
             for (position, (frozen, now)) in frozen.iter().zip(now).enumerate() {
                 assert_kept(&format!("{place}[{position}]"), frozen, now);
             }

@@ -16,7 +16,7 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::Identity;
 use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, RecordId};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Command, RequestBody};
+use symbolon_protocol::request::{ClientCommand, Command, RequestBody};
 use symbolon_tests::liar::{Conduct, OUTCOMES};
 use symbolon_tests::{Random, Shell, workspace};
 use tokio::runtime::Runtime;
@@ -60,11 +60,14 @@ fn changes() -> BTreeMap<&'static str, RequestBody<Command>> {
     let applied = replay_all("log-0.4.0").into_iter().filter(|record| !matches!(record.outcome, Outcome::Refused(_)));
     let body = |payload| if let Payload::Request(request) = payload { request.unverified_body().ok() } else { None };
     let mut bodies = Vec::from_iter(applied.filter_map(|record| body(record.entry()?.payload)));
-    // Those logs remove only two kinds of an owner's records.
+    // Those logs remove only two kinds of an owner's records, and end at state version 4.
     let name = Name::new("any").unwrap();
     for id in [RecordId::Policy(name.clone()), RecordId::Mount(name.clone())] {
         let action = DelegationCommand { owner: name.clone(), operation: Delegation::Remove(id) }.into();
         bodies.push(RequestBody { action, key: None, ..bodies[0].clone() });
+    }
+    for action in [ClientCommand::Suspend(name.clone()), ClientCommand::Resume([name].into())] {
+        bodies.push(RequestBody { action: action.into(), key: None, ..bodies[0].clone() });
     }
     bodies.into_iter().map(|body| (body.action.name(), body)).collect()
 }
@@ -152,6 +155,8 @@ async fn read(client: &Client, witness: &Client, number: usize) -> Option<String
         client.key_users(&key),
         client.overlaps_end_within(&admin, Duration::ZERO),
         client.configuration(),
+        client.suspended_clients(),
+        client.removed_clients(),
         client.login_role(&jobs),
         client.login_roles(),
         client.subjects(&admin),

@@ -1,7 +1,9 @@
 //! `symbolon client`.
 
+pub(super) mod changes;
 pub(super) mod credential;
 mod roles;
+mod suspend;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +32,21 @@ pub(crate) enum Command {
     /// Register a client, or grant an existing client more roles
     Add(Add),
     /// List clients with their roles
-    List,
+    List {
+        /// List the identities of removed clients instead
+        #[arg(long)]
+        removed: bool,
+    },
+    /// Stop a client and its sessions at once, without approvals; needs the setting client-suspension
+    Suspend {
+        /// Name of the client
+        #[arg(value_parser = parse::name)]
+        name: Name,
+    },
+    /// End the suspension of clients; needs the approvals of `client add`
+    Resume(suspend::Resume),
+    /// Show all that a client has changed, and how to undo what is still in effect
+    Changes(changes::Args),
     /// Remove a client and all its roles
     Remove {
         /// Name of the client
@@ -92,7 +108,11 @@ pub(crate) struct Add {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Add(args) => add(context, args).await,
-        Command::List => list(context).await,
+        Command::List { removed: false } => list(context).await,
+        Command::List { removed: true } => list_removed(context).await,
+        Command::Suspend { name } => suspend::suspend(context, &name).await,
+        Command::Resume(args) => suspend::resume(context, args).await,
+        Command::Changes(args) => changes::run(context, args).await,
         Command::Credential(command) => credential::run(context, command).await,
         Command::Subjects { name, subjects, clear } if clear || !subjects.is_empty() => {
             let client = context.client(DEADLINE).await?;
@@ -123,7 +143,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let command = Action::RemoveClient { name: name.clone() };
             let (request, enforcement) =
                 side_effects::reported(context, &client, command, client.remove_client(&name)).await?;
-            context.out.note(&format!("whatever {name} has scheduled or proposed will not be carried out"));
+            changes::warn_of_leftovers(context, &client, &name).await;
             approvers::warn_after_removal(context, &client, &groups.into_keys().collect()).await;
             let enforcement = enforcement.as_ref();
             let shown = common::json::Enforcement::new(&client, enforcement);
@@ -136,11 +156,22 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
 async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Add) -> Done {
     let key = public_key(&key)?;
     let assignments = roles.assignments()?;
-    let mut text = match assignments.as_slice() {
-        [Assignment::Broker] => "can be named as the broker of login roles".to_owned(),
-        _ => format!("has {}", described(&assignments)),
-    };
     let client = context.client(if tenant.is_some() { BARRIER_DEADLINE } else { DEADLINE }).await?;
+    let registering = register(context, &client, (name, key), &assignments, tenant);
+    tokio::join!(warn_if_removed(context, &client, key), registering).1
+}
+
+async fn register(
+    context: &Context,
+    client: &Client,
+    (name, key): (Name, PublicKey),
+    assignments: &[Assignment],
+    tenant: Option<Tenant>,
+) -> Done {
+    let mut text = match assignments {
+        [Assignment::Broker] => "can be named as the broker of login roles".to_owned(),
+        _ => format!("has {}", described(assignments)),
+    };
     let mut joined = None;
     if let Some(tenant) = &tenant {
         if let Some(wide) = assignments.iter().find(|assignment| assignment.is_cluster_wide()) {
@@ -150,19 +181,26 @@ async fn add(context: &Context, Add { name, public_key: key, roles, tenant }: Ad
             tenancy::warn_if_outside(context, tenant, pattern);
         }
         // Before the roles, so that an interrupted command leaves no client unconfined.
-        joined = tenancy::join(&client, tenant, &name, key).await?;
+        joined = tenancy::join(client, tenant, &name, key).await?;
         if joined.is_some() {
-            tenancy::warn_of_lost_roles(context, &client, tenant, &name).await;
+            tenancy::warn_of_lost_roles(context, client, tenant, &name).await;
         }
         text = format!("{text}, in tenant {tenant}");
     }
-    let request = match (assignments.as_slice(), &joined) {
+    let request = match (assignments, &joined) {
         ([Assignment::Broker], Some(joined)) => joined.request_id,
-        _ => assign_all(&client, &name, key, &assignments).await?,
+        _ => assign_all(client, &name, key, assignments).await?,
     };
     let enforcement = joined.as_ref().and_then(|joined| joined.enforcement.as_ref());
-    changed(context, &name, &request.to_string(), &text, common::json::Enforcement::new(&client, enforcement))?;
-    enforced(&context.out, &client, enforcement)
+    changed(context, &name, &request.to_string(), &text, common::json::Enforcement::new(client, enforcement))?;
+    enforced(&context.out, client, enforcement)
+}
+
+/// Not everybody who may add a client may list those that were removed.
+pub(super) async fn warn_if_removed(context: &Context, client: &Client, key: PublicKey) {
+    for removed in client.removed_clients().await.into_iter().flatten().filter(|removed| removed.key == key) {
+        context.out.warn(&format!("{}: if it was stolen, the thief still has it", common::clients::removal(&removed)));
+    }
 }
 
 /// One request for each. Those that the client has are skipped, so repeating the command completes it.
@@ -210,6 +248,7 @@ async fn is_registered(client: &Client, name: &Name, key: PublicKey) -> bool {
 
 async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: Duration) -> Done {
     let client = context.client(BARRIER_DEADLINE).await?;
+    warn_if_removed(context, &client, key).await;
     // Not everybody who may change a client may list them, but only an administrator changes another.
     let listed = match all(&client).await {
         Err(Stop::Error(error)) if error.code() == ErrorCode::PermissionDenied => None,
@@ -348,8 +387,9 @@ async fn list(context: &Context) -> Done {
     // Before state version 2 there are no roles for data, and nodes may not know the question.
     let is_too_old = client.state_version().await.is_ok_and(|version| version < 2);
     let data = if is_too_old { BTreeMap::new() } else { client.list_data_grants().await? };
+    let suspended = client.suspended_clients().await?;
     if context.out.is_json() {
-        return context.out.json(&json::Clients::new(&clients, &data));
+        return context.out.json(&json::Clients::new(&clients, &data, &suspended));
     }
     // Whoever may not list groups still sees the rest.
     let groups = client.groups().await.unwrap_or_default();
@@ -359,11 +399,24 @@ async fn list(context: &Context) -> Done {
         let tenant = own.filter_map(|(group, _)| Tenant::of_group(group)).map(|name| format!("only in tenant {name}"));
         let plain = client.grants.iter().map(|grant| (role_name(grant, runs_backups), &grant.keys));
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
-        let grants: Vec<String> =
-            plain.chain(data).map(|(role, pattern)| common::clients::held(role, pattern)).chain(tenant).collect();
+        let roles = plain.chain(data).map(|(role, pattern)| common::clients::held(role, pattern));
+        let suspension = suspended.iter().filter(|suspension| suspension.client == client.name);
+        let suspension = suspension.map(|one| format!("SUSPENDED by {} at {}", one.by, parse::rfc3339(one.since_ms)));
+        let grants: Vec<String> = suspension.chain(roles).chain(tenant).collect();
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
     context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())
+}
+
+async fn list_removed(context: &Context) -> Done {
+    let mut removed = context.client(DEADLINE).await?.removed_clients().await?;
+    removed.sort_by_key(|one| one.removed_ms);
+    let document = json::RemovedClients::new(&removed);
+    if context.out.is_json() {
+        return context.out.json(&document);
+    }
+    let rows = document.removed.into_iter().map(|one| vec![one.name, one.public_key, one.removed_by, one.time]);
+    context.out.table(&["NAME", "PUBLIC KEY", "REMOVED BY", "TIME"], rows.collect())
 }
 
 #[cfg(test)]

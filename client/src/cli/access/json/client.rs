@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use symbolon_client::{DataGrant, Name};
+use symbolon_client::{DataGrant, Name, RemovedClient, Suspension};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::CredentialKind;
 use symbolon_protocol::state::records::ClientRecord;
@@ -32,12 +32,86 @@ pub(crate) struct ClientChanged {
 #[derive(Debug, Serialize)]
 pub(crate) struct Clients {
     clients: Vec<ClientEntry>,
+    suspended: Vec<Suspended>,
+}
+
+#[derive(Debug, Serialize)]
+struct Suspended {
+    client: String,
+    by: String,
+    since: String,
 }
 
 impl Clients {
-    pub(crate) fn new(clients: &[ClientRecord], data: &BTreeMap<Name, BTreeSet<DataGrant>>) -> Self {
-        Self { clients: clients.iter().map(|client| ClientEntry::new(client, data.get(&client.name))).collect() }
+    pub(crate) fn new(
+        clients: &[ClientRecord],
+        data: &BTreeMap<Name, BTreeSet<DataGrant>>,
+        suspended: &[Suspension],
+    ) -> Self {
+        let suspended = suspended.iter().map(|one| Suspended {
+            client: one.client.to_string(),
+            by: one.by.to_string(),
+            since: rfc3339(one.since_ms),
+        });
+        Self {
+            clients: clients.iter().map(|client| ClientEntry::new(client, data.get(&client.name))).collect(),
+            suspended: suspended.collect(),
+        }
     }
+}
+
+/// `client list --removed`.
+#[derive(Debug, Serialize)]
+pub(crate) struct RemovedClients {
+    pub(crate) removed: Vec<Removed>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Removed {
+    pub(crate) name: String,
+    pub(crate) public_key: String,
+    pub(crate) removed_by: String,
+    pub(crate) time: String,
+}
+
+impl RemovedClients {
+    pub(crate) fn new(removed: &[RemovedClient]) -> Self {
+        let removed = removed.iter().map(|one| Removed {
+            name: one.name.to_string(),
+            public_key: one.key.to_string(),
+            removed_by: one.by.to_string(),
+            time: rfc3339(one.removed_ms),
+        });
+        Self { removed: removed.collect() }
+    }
+}
+
+/// `client resume`.
+#[derive(Debug, Serialize)]
+pub(crate) struct ClientsResumed {
+    pub(crate) clients: Vec<String>,
+    pub(crate) request_id: String,
+}
+
+/// `client changes`.
+#[derive(Debug, Serialize)]
+pub(crate) struct ClientChanges {
+    pub(crate) client: String,
+    /// Oldest first.
+    pub(crate) changes: Vec<ClientChange>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct ClientChange {
+    pub(crate) index: u64,
+    pub(crate) time: String,
+    pub(crate) action: &'static str,
+    pub(crate) key: Option<String>,
+    pub(crate) detail: String,
+    /// `done`, or `proposed` for what others had to approve.
+    pub(crate) outcome: &'static str,
+    /// The commands that undo what is still in effect, as far as that can be told.
+    pub(crate) undo: Vec<String>,
 }
 
 /// A client.

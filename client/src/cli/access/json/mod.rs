@@ -7,7 +7,8 @@ mod policy;
 
 pub(crate) use self::approval::{Proposal, Proposals, Spoken, still_needs};
 pub(crate) use self::client::{
-    ClientChanged, Clients, CredentialChanged, Credentials, Identity, Subjects, credentials,
+    ClientChange, ClientChanged, ClientChanges, Clients, ClientsResumed, CredentialChanged, Credentials, Identity,
+    RemovedClients, Subjects, credentials,
 };
 pub(crate) use self::connect::Connected;
 pub(crate) use self::policy::{

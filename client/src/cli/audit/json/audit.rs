@@ -20,7 +20,7 @@ pub(crate) struct LogEntry {
     /// When it was proposed; null for what is Raft's own.
     pub(crate) time: Option<String>,
     pub(crate) action: &'static str,
-    /// Null for entries of nodes, and for clients that were removed.
+    /// Null for entries of nodes, and for clients that were removed below state version 5.
     pub(crate) client: Option<String>,
     pub(crate) client_key: Option<String>,
     pub(crate) request_id: Option<String>,

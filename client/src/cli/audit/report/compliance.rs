@@ -87,6 +87,9 @@ async fn print_policy(context: &Context) -> Done {
             .note(&format!("cannot read the cluster's state version: this policy is for version {STATE_VERSION}"));
         STATE_VERSION
     });
+    if state_version >= 5 {
+        context.out.note("before you store it, run `symbolon cluster settings --enable client-suspension`");
+    }
     context.out.raw(dual_control::policy(state_version).as_bytes())
 }
 

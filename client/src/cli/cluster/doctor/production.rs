@@ -14,6 +14,7 @@ use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::{Check, Level};
 
+use super::shutting_out::{Gap, People};
 use crate::cli::audit::report::access::Access;
 use crate::cli::backup::status::BEHIND_MS;
 use crate::cli::cluster::settings::not_included;
@@ -56,6 +57,7 @@ pub(super) async fn checks(client: &Client, key_limit: usize) -> Vec<Check> {
         check("recommended_settings", settings(client).await),
         check("key_backups", backups().map(key_backups)),
         check("deletion_wait", deletion_waits(client, key_limit).await),
+        check("shutting_out", shutting_out(client).await),
         check("visibility", visibility(client).await),
     ]
 }
@@ -217,6 +219,31 @@ async fn deletion_waits(client: &Client, key_limit: usize) -> Done<Verdict> {
         names => open(
             format!("can be erased in less than a day: {}", first_of(names.iter())),
             "run `symbolon key policy --all --min-deletion-wait 7d`",
+        ),
+    })
+}
+
+/// Whether, under dual control, the others can shut out any one stolen administrator or approver.
+async fn shutting_out(client: &Client) -> Done<Verdict> {
+    let people = People::read(client).await?;
+    if !people.has_dual_control()? {
+        return Ok(done("there is no dual control, so any administrator can remove another at once"));
+    }
+    if !client.settings().await?.contains(&Setting::ClientSuspension) {
+        return Ok(open(
+            "a stolen administrator could veto its own removal, and remove the approvers",
+            "run `symbolon cluster settings --enable client-suspension`",
+        ));
+    }
+    Ok(match people.gap()? {
+        None => done("the others can remove each administrator and approver"),
+        Some(Gap::Alone { administrator, action }) => open(
+            format!("{administrator} may `{action}` alone, so a thief could shut the others out first"),
+            "require an approval for it, as `symbolon report compliance --print-policy` does",
+        ),
+        Some(Gap::Needed(client)) => open(
+            format!("{client} cannot be removed without its own help"),
+            "add an administrator, or an approver with `symbolon group add GROUP CLIENT`",
         ),
     })
 }

@@ -32,6 +32,12 @@ pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan
     let stated = from_file(file, present)?;
     plan.warnings.extend(policies::check(file, &stated, cluster)?);
     check_identities(present, &stated)?;
+    let mut removed = BTreeMap::from_iter(cluster.removed.iter().map(|removed| (removed.key, removed)));
+    present.clients.values().for_each(|registered| _ = removed.remove(&registered.key));
+    for (name, client) in &stated.clients {
+        plan.readmitted.extend(removed.get(&client.key).map(|removed| (name.clone(), (*removed).clone())));
+    }
+    check_suspended(cluster, &stated, &mut plan.warnings)?;
     let target = if prune { stated.clone() } else { drift::with_drift(&stated, present) };
     if !target.clients.values().flat_map(|client| &client.access.grants).any(|grant| grant.role == Role::Admin) {
         return Place::of("clients").refuse("no client would have the role `admin`");
@@ -66,6 +72,21 @@ fn check_identities(present: &AccessState, stated: &AccessState) -> Checked<()> 
             let place = Place::of("clients").at(name).at("public_key");
             return place.refuse(format!("this is the identity of client `{owner}`: make a new one"));
         }
+    }
+    Ok(())
+}
+
+/// Refuses what would end a suspension: renaming its client, or taking a steward's role, removes the client and adds it again.
+fn check_suspended(cluster: &Cluster, stated: &AccessState, warnings: &mut Vec<String>) -> Checked<()> {
+    let present = &cluster.configuration.access.clients;
+    for (name, old) in cluster.suspended.iter().filter_map(|one| present.get_key_value(&one.client)) {
+        let Some((heir, new)) = stated.clients.iter().find(|(_, new)| new.key == old.key) else { continue };
+        if heir != name || !old.access.steward_grants().is_subset(&new.access.grants) {
+            let message =
+                format!("this would end the suspension of client `{name}`: resume or remove that client first");
+            return Place::of("clients").at(heir).refuse(message);
+        }
+        warnings.push(format!("client `{name}` is suspended, and stays so until `symbolon client resume {name}`"));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ mod stewards;
 mod strictness;
 
 use sha2::{Digest as _, Sha256};
-use symbolon_client::{CreateOptions, EarlierSigning, KeyPolicy, Name, PlanOptions};
+use symbolon_client::{CreateOptions, EarlierSigning, KeyPolicy, Name, PlanOptions, RemovedClient};
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::id::{ClusterId, Digest, KeyId};
 use symbolon_protocol::internal::config::{AtomicChange, Difference, Piece};
@@ -32,6 +32,8 @@ pub(super) struct Plan {
     /// Why the steps cannot be taken while that drift stays.
     pub(super) conflicts: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The clients to which it gives the identity of a removed client, which takes `--readmit`.
+    pub(super) readmitted: Vec<(Name, RemovedClient)>,
 }
 
 /// One thing that `apply` does, and how it reads.

@@ -62,7 +62,7 @@ pub(super) fn steps(cluster: &Cluster, enabled: &BTreeSet<Setting>, mounts: &Mou
         (!changed.is_empty()).then(|| Step::order(command, None, Change::new(difference, loosens)))
     };
     let changed = enabled.symmetric_difference(present).copied();
-    let (safer, laxer): (Vec<_>, _) = changed.partition(|one| enabled.contains(one) == one.is_recommended());
+    let (safer, laxer): (Vec<_>, _) = changed.partition(|one| enabled.contains(one) == one.protects());
     let may_be_in_use = !(cluster.is_new() || mounts.plain.is_empty() && mounts.with_key.is_empty());
     let (after_mounts, safer) = safer.into_iter().partition(|one| *one == Setting::StrictMounts && may_be_in_use);
     SettingSteps { safer: step(safer, false), laxer: step(laxer, true), after_mounts: step(after_mounts, false) }

@@ -160,6 +160,8 @@ impl Machine {
             keys: BTreeMap::new(),
             membership: members::membership(&self.tables).unwrap(),
             caller,
+            removed: Vec::new(),
+            suspended: Vec::new(),
         }
     }
 

@@ -98,6 +98,7 @@ fn provoked(condition: Condition) -> Vitals {
         }
         RotationStopped => keys.stopped_rotating = [key()].into(),
         NeedsRotation => keys.needs_rotation = [key()].into(),
+        CustodiansChanging => keys.backup.custody_change_ms = Some(2_000_000),
         NoBackup => keys.backup.versions = 1,
         VersionStaged => keys.backup.overdue_staged = [key()].into(),
         PrfKeyExposed => keys.exposed_prf_keys = [key()].into(),

@@ -14,7 +14,9 @@ mod rights;
 mod service;
 mod sessions;
 mod steps;
+mod suspensions;
 mod tenants;
+mod thief;
 mod upkeep;
 mod widening;
 

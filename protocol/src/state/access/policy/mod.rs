@@ -176,6 +176,11 @@ impl Policies {
         Ok(Self { dialect, statements, has_tenants: rules.has_tenants })
     }
 
+    /// The groups that approval rules name, those of the built-in rules too.
+    pub fn approving_groups(&self) -> impl Iterator<Item = &Name> {
+        self.statements.iter().filter_map(cedar::Statement::approval).map(|approval| &approval.group)
+    }
+
     /// Prepares the decision for a client, an action and a subject.
     ///
     /// # Errors

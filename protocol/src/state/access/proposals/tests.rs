@@ -7,6 +7,7 @@ use crate::format::v1::genesis::MemberRole;
 use crate::format::v1::outcome::Outcome;
 use crate::holder::fresh::Subject;
 use crate::state::cluster::members::tests::{World, add, dismiss};
+use crate::state::records;
 use crate::testing::{identity, name};
 
 const ALICE: u16 = 110;
@@ -112,11 +113,11 @@ fn groups_and_roles_count_as_they_are_at_the_end() {
     assert!(by(&mut world, ALICE, approve.clone()).is_ok());
     world.ask(Action::RemoveFromGroup { group: name("custodians"), clients: [name("alice")].into() });
     assert_eq!(by(&mut world, BOB, approve.clone()), Ok(Outcome::Waiting { proposal }), "alice is none any more");
-    // Whoever asked is gone: the last approval is refused, and changes nothing.
+    // Whoever asked is gone, and its proposal with it.
     world.change(dismiss("second"));
-    assert_eq!(by(&mut world, 100, approve.clone()), Err(ErrorCode::UnknownClient));
+    assert_eq!(by(&mut world, 100, approve.clone()), Err(ErrorCode::WrongState));
     assert!(is_there(&world, "guest"));
-    assert_eq!(state(&world, proposal), ProposalState::Waiting);
+    assert_eq!(state(&world, proposal), ProposalState::Expired);
 }
 
 #[test]

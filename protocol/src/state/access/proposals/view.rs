@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ProposalRecord, ProposalState, Voice, all, count, current_approvals, groups_of};
+use super::votes::{Voter, count};
+use super::{ProposalRecord, ProposalState, Voice, all, current_approvals};
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, read};
 use crate::command::request::{Command, ServiceCommand, SignedRequest};
 use crate::format::schema::replicated as schema;
 use crate::state::access::policy::Approval;
-use crate::state::access::principals;
+use crate::state::access::{principals, suspensions};
 use crate::state::keys::ceremonies;
 use crate::state::records::{self, ClientRecord, KeyRecord};
 
@@ -91,20 +92,24 @@ pub(crate) fn awaited<K: Ord>(
 }
 
 /// The proposals that a client may see, oldest first: its own, and those that involve one of its groups or a ceremony
-/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal.
+/// that it takes part in. `all_of_them`, meant for readers of the audit log, selects every proposal. A suspended client sees
+/// only removals and the ends of suspensions.
 ///
 /// # Errors
 /// [`StoreFault`] when it cannot be read.
 pub fn list(tables: &impl Tables, client: &ClientRecord, all_of_them: bool) -> Result<Vec<ProposalView>, StoreFault> {
     let time_ms = records::cluster(tables)?.time_ms;
+    let is_suspended = suspensions::is_suspended(tables, &client.name)?;
     let mut views = Vec::new();
     for (_, mut record) in all(tables)? {
+        if is_suspended && !record.is_remedy()? {
+            continue;
+        }
         if record.state_at(time_ms) == ProposalState::Waiting {
             record.approvals = current_approvals(tables, time_ms, &record)?;
         }
         let takes_part = ceremonies::of_request(&record.request)?.is_some_and(|ceremony| ceremony.has(&client.key));
-        let groups = groups_of(tables, &client.key, &record)?;
-        let concerns = takes_part || record.approvals.iter().any(|approval| groups.contains(&approval.group));
+        let concerns = takes_part || Voter::of(tables, &client.key, &record)?.is_asked(&record);
         if all_of_them || concerns || record.client == client.key {
             views.push(view(tables, time_ms, record)?);
         }
@@ -171,7 +176,7 @@ fn missing(tables: &impl Tables, record: &ProposalRecord) -> Result<BTreeMap<Nam
     let (yes, _) = count(tables, &mut record.clone())?;
     let mut missing = BTreeMap::new();
     for approval in &record.approvals {
-        let lacks = approval.needed.saturating_sub(yes.get(approval).copied().unwrap_or_default());
+        let lacks = yes.lacks(approval);
         if lacks > 0 {
             let most = missing.entry(approval.group.clone()).or_default();
             *most = lacks.max(*most);

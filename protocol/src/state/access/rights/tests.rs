@@ -20,7 +20,7 @@ use crate::testing::{create_key, identity, name, node, plan};
 const KEY: &str = "team/one";
 
 /// At least one for each row of the table.
-fn commands() -> Vec<Command> {
+pub(crate) fn commands() -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
     commands.extend(crate::api::backup::tests::commands());
     commands.extend(crate::schemes::evaluate::tests::commands());
@@ -61,6 +61,10 @@ fn tenancy() -> Vec<Command> {
         ClientCommand::RemoveGrants { name: name("app"), grants: [].into(), data_grants: [].into() }.into(),
         ClientCommand::ListUsers(name(KEY)).into(),
         ClientCommand::ShowOverlap(name("app")).into(),
+        ClientCommand::Suspend(name("app")).into(),
+        ClientCommand::Resume([name("app")].into()).into(),
+        ClientCommand::ListSuspended.into(),
+        ClientCommand::ListRemoved(None).into(),
         SigningCommand::SetEarlier(None).into(),
         SigningCommand::ShowEarlier.into(),
         SigningCommand::LiftBans(node(1)).into(),

@@ -19,8 +19,7 @@ use crate::sharing::escrow::dealing::Recipients;
 use crate::state::access::policy::{Approval, Asker, Circumstances, KeyFacts};
 use crate::state::audit::history::root_at;
 use crate::state::backup::custody::{self, CustodyRecord};
-use crate::state::backup::increment::{Increment, Secrets};
-use crate::state::backup::restore::steps;
+use crate::state::backup::increment::{Format, Increment, Secrets};
 use crate::state::backup::snapshot::{Snapshot, is_kept};
 use crate::state::backup::{coverage, journal};
 use crate::state::records::{self, KeyRecord, VersionRecord};
@@ -256,30 +255,41 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// Inner: `too_large` if the snapshot is too large to restore, and `wrong_state` if it would drop a hold of a restore.
     /// Outer: [`StoreFault`].
     pub fn snapshot_page(&self, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        if let Err(refusal) = steps::admit_released_format(self.tables)? {
+        if let Err(refusal) = Format::First.admit(self.tables)? {
             return Ok(Err(refusal));
         }
         self.page(&encode(&self.snapshot()?.0), page)
     }
 
-    /// A page of a full snapshot for the backup service, or of the changes after an entry.
+    /// A page of a full snapshot for the backup service, or of the changes after an entry, in the first format.
     ///
     /// # Errors
-    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes or the page would drop a hold of a restore.
+    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes or the page would drop a restriction.
     /// Outer: [`StoreFault`].
     pub fn increment_page(&self, since: Option<u64>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        if let Err(refusal) = steps::admit_released_format(self.tables)? {
-            return Ok(Err(refusal));
-        }
-        self.page_of(self.increment(since)?.map(|increment| Increment { additions: None, ..increment }), page)
+        self.page_in(Format::First, since, page)
     }
 
     /// Like [`Self::increment_page`], with the additions of state version 4.
     ///
     /// # Errors
-    /// Inner: `too_large`, or `wrong_state` if the journal lacks those changes. Outer: [`StoreFault`].
+    /// As [`Self::increment_page`].
     pub fn extended_page(&self, since: Option<u64>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
-        self.page_of(self.increment(since)?, page)
+        self.page_in(Format::Second, since, page)
+    }
+
+    /// Like [`Self::increment_page`], in any format.
+    #[doc(hidden)]
+    pub fn page_in(
+        &self,
+        format: Format,
+        since: Option<u64>,
+        page: u8,
+    ) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
+        if let Err(refusal) = format.admit(self.tables)? {
+            return Ok(Err(refusal));
+        }
+        self.page_of(self.increment(since)?.map(|increment| increment.in_format(format)), page)
     }
 
     fn page_of(&self, increment: Option<Increment>, page: u8) -> Result<Result<SnapshotPage, Refusal>, StoreFault> {
@@ -296,15 +306,18 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
     /// # Errors
     /// Inner: `wrong_state` if they differ. Outer: [`StoreFault`].
     pub fn check_increment(&self, manifest: &IncrementManifest) -> Result<Result<(), Refusal>, StoreFault> {
-        let may_strip = steps::admit_released_format(self.tables)?.is_ok();
-        let agrees = manifest.origin == Origin::of(self.tables)?
+        let is_of_this_state = manifest.origin == Origin::of(self.tables)?
             && manifest.membership == records::cluster(self.tables)?.membership
-            && manifest.since <= Some(manifest.origin.index)
-            && self.increment(manifest.since)?.is_some_and(|increment| {
-                increment.digest() == manifest.increment
-                    || (may_strip && Increment { additions: None, ..increment }.digest() == manifest.increment)
-            });
-        Ok(agreement(agrees))
+            && manifest.since <= Some(manifest.origin.index);
+        let found = if is_of_this_state { self.increment(manifest.since)? } else { None };
+        let Some(mut increment) = found else { return Ok(agreement(false)) };
+        for format in [Format::Third, Format::Second, Format::First] {
+            increment = increment.in_format(format);
+            if format.admit(self.tables)?.is_ok() && increment.digest() == manifest.increment {
+                return Ok(agreement(true));
+            }
+        }
+        Ok(agreement(false))
     }
 
     fn increment(&self, since: Option<u64>) -> Result<Option<Increment>, StoreFault> {
@@ -354,7 +367,7 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         {
             return Ok(true);
         }
-        Ok(steps::admit_released_format(self.tables)?.is_ok() && Snapshot::of(self.tables, keys)?.digest() == *digest)
+        Ok(Format::First.admit(self.tables)?.is_ok() && Snapshot::of(self.tables, keys)?.digest() == *digest)
     }
 
     /// The shortest staleness bound among some keys, in milliseconds.

@@ -77,7 +77,9 @@ pub(super) fn load(
         };
         drop(bytes);
         let is_valid = |(snapshot, more): &(Snapshot, Supplement)| {
-            more.digest_with(snapshot) == digest && (rules.has_restore_steps || more.additions.is_empty())
+            more.digest_with(snapshot) == digest
+                && (rules.has_restore_steps || more.additions.is_empty())
+                && (rules.remembers_removed_clients || more.clients.is_empty())
         };
         let Some((snapshot, supplement)) = decoded.ok().filter(is_valid) else {
             return refuse(ErrorCode::InvalidArgument, "the uploaded snapshot is incomplete or malformed");

@@ -17,7 +17,9 @@ use crate::model::secret::SecretPath;
 use crate::model::settings::Setting;
 use crate::state::access::delegation;
 use crate::state::backup::additions::{Leases, NextCustodians};
+use crate::state::backup::increment::take_later_settings;
 use crate::state::backup::snapshot::Snapshot;
+use crate::state::backup::statuses::ClientStatuses;
 use crate::state::backup::tenancy::Tenancy;
 use crate::state::cluster::settings;
 use crate::state::handler::Execution;
@@ -58,8 +60,10 @@ pub struct Supplement {
     pub secret_metadata: BTreeMap<SecretPath, SecretMetadata>,
     /// What only a cluster at state version 4 takes.
     pub additions: SupplementAdditions,
+    /// What only a cluster at state version 5 takes.
+    pub clients: ClientStatuses,
 }
-wire_extended!(Supplement { 0xff => additions; keys, settings, lost_names, tenancy, secret_metadata });
+wire_extended!(Supplement { 0xff => additions, 0xfe => clients; keys, settings, lost_names, tenancy, secret_metadata });
 
 /// The part of a supplement that came with state version 4.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -133,6 +137,13 @@ impl Supplement {
         *self == Self::default()
     }
 
+    /// Leaves out what state version 4 lacks, if that widens no access. Returns whether it could.
+    pub fn fit_to_version_4(&mut self) -> bool {
+        self.clients.removed.clear();
+        self.additions.steps.extend(take_later_settings(&mut self.settings));
+        self.clients.suspended.is_empty()
+    }
+
     /// The digest by which a restore names a snapshot with this supplement.
     #[must_use]
     pub fn digest_with(&self, snapshot: &Snapshot) -> Digest {
@@ -156,6 +167,7 @@ impl Supplement {
         if !Rules::of(cx.cluster.state_version)?.has_restore_steps {
             return Ok(());
         }
+        self.clients.import(tables)?;
         self.additions.steps.extend(required_backups.then_some(RestoreStep::BackupRequire));
         self.additions.import(tables, cx.cluster)
     }

@@ -28,7 +28,7 @@ fn remove(client: &str, role: Role) -> ClientCommand {
 
 impl Cluster {
     /// With the client `app`, which manages and signs with every key.
-    fn with_signer() -> (Self, KeyId) {
+    pub(super) fn with_signer() -> (Self, KeyId) {
         let (mut cluster, key) = Self::with_session();
         for role in [Role::Signer, Role::KeyAdmin] {
             cluster

@@ -50,6 +50,11 @@ impl Backup {
         import_with(&self.archive, &snapshot, &supplement, begin)
     }
 
+    /// These dealings, with a later state of their cluster.
+    pub(super) fn with_state(self, cluster: &Cluster, state: Increment) -> Self {
+        Self { origin: Origin::of(&cluster.world.tables).unwrap(), state, ..self }
+    }
+
     /// As a file of the first format would be restored.
     fn restore_snapshot(&self, begin: Begin) -> Cluster {
         let mut supplement = Supplement::default();
@@ -72,7 +77,7 @@ impl Cluster {
         Backup { archive, origin: manifest.origin, state: increment }
     }
 
-    fn state_file(&self) -> StateFile {
+    pub(super) fn state_file(&self) -> StateFile {
         let tables = &self.world.tables;
         let increment = Increment::full(tables, Secrets::OfIncludedKeys).unwrap();
         let origin = Origin::of(tables).unwrap();

@@ -1,0 +1,32 @@
+//! What the cluster remembers of the clients that it has shut out.
+
+use crate::base::id::Name;
+use crate::base::identity::PublicKey;
+
+/// The suspension of a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Suspension {
+    /// The client.
+    pub client: Name,
+    /// The administrator that suspended it.
+    pub by: Name,
+    /// When, in milliseconds since 1970.
+    pub since_ms: u64,
+}
+crate::wire_struct!(Suspension { client, by, since_ms });
+
+/// An identity of a client that was removed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RemovedClient {
+    /// The identity.
+    pub key: PublicKey,
+    /// The name that the client had.
+    pub name: Name,
+    /// Who asked for the removal.
+    pub by: Name,
+    /// When it was removed, in milliseconds since 1970.
+    pub removed_ms: u64,
+}
+crate::wire_struct!(RemovedClient { key, name, by, removed_ms });

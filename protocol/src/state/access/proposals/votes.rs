@@ -1,0 +1,127 @@
+//! Whose votes count on a proposal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ProposalRecord, Voice};
+use crate::base::id::Name;
+use crate::base::identity::PublicKey;
+use crate::base::table::{StoreFault, Tables, read};
+use crate::format::schema::replicated as schema;
+use crate::model::tenant::Tenant;
+use crate::state::access::policy::Approval;
+use crate::state::access::principals::acts_for;
+use crate::state::access::rights::may_vote;
+use crate::state::access::suspensions;
+use crate::state::keys::ceremonies;
+use crate::state::records;
+
+/// A client's part in one proposal. The default has none.
+#[derive(Default)]
+pub(super) struct Voter {
+    /// The groups through which it votes.
+    groups: BTreeSet<Name>,
+    is_requester: bool,
+    is_suspended: bool,
+    /// Whether the proposal [is left to consent](is_left_to_consent), and this client can give that.
+    pub(super) may_consent: bool,
+}
+
+impl Voter {
+    /// A removed client and a session have no part. A tenant's client has one only if the proposal is about that tenant.
+    pub(super) fn of(tables: &impl Tables, key: &PublicKey, record: &ProposalRecord) -> Result<Self, StoreFault> {
+        // The votes of a former identity would let one client count twice.
+        let Some(client) = records::client_of(tables, key)?.filter(|now| now.key == *key) else {
+            return Ok(Self::default());
+        };
+        let mut groups: BTreeSet<Name> = read(tables, &schema::groups(&client.name))?.unwrap_or_default();
+        let is_in_tenant = Tenant::of_groups(&groups).next().is_some();
+        if is_in_tenant && !may_vote(tables, &client.name, &groups, Some(&record.request.unverified_body()?))? {
+            groups.clear();
+        }
+        let is_requester = acts_for(tables, &record.client, key)?;
+        let may_consent = is_left_to_consent(record)?
+            && !is_requester
+            && (client.is_administrator() || suspensions::is_approver(tables, &groups)?);
+        Ok(Self { groups, is_requester, is_suspended: suspensions::is_suspended(tables, &client.name)?, may_consent })
+    }
+
+    /// Whether its vote counts towards a rule.
+    pub(super) fn counts_for(&self, approval: &Approval) -> bool {
+        self.groups.contains(&approval.group) && (approval.requester_counts || !self.is_requester)
+    }
+
+    /// Whether the proposal asks for the vote of this client, or of one of its groups.
+    pub(super) fn is_asked(&self, record: &ProposalRecord) -> bool {
+        self.may_consent || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
+    }
+
+    /// Of a suspended client, only the approval of a remedy counts.
+    fn is_heard(&self, record: &ProposalRecord, voice: Voice) -> Result<bool, StoreFault> {
+        Ok(!self.is_suspended || (voice != Voice::Against && record.is_remedy()?))
+    }
+}
+
+/// The number of votes for, or against, that count towards each rule.
+#[derive(Default)]
+pub(super) struct Tally(BTreeMap<Approval, u8>);
+
+impl Tally {
+    fn add(&mut self, approval: &Approval) {
+        let number = self.0.entry(approval.clone()).or_default();
+        *number = number.saturating_add(1);
+    }
+
+    /// How many more votes a rule needs.
+    pub(super) fn lacks(&self, approval: &Approval) -> u8 {
+        approval.needed.saturating_sub(self.0.get(approval).copied().unwrap_or_default())
+    }
+
+    pub(super) fn meets(&self, approval: &Approval) -> bool {
+        self.lacks(approval) == 0
+    }
+}
+
+/// Whether a proposal waits only because its requester was suspended. One other administrator or approver decides it.
+pub(super) fn is_left_to_consent(record: &ProposalRecord) -> Result<bool, StoreFault> {
+    Ok(record.approvals.is_empty() && ceremonies::of_request(&record.request)?.is_none())
+}
+
+/// Counts the votes for and against a proposal, and drops those that no longer count. The votes of ceremony
+/// participants are kept without a group.
+pub(super) fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result<(Tally, Tally), StoreFault> {
+    let mut yes = Tally::default();
+    let mut no = Tally::default();
+    let ceremony = ceremonies::of_request(&record.request)?;
+    for (participant, spoken) in std::mem::take(&mut record.confirmations) {
+        if !suspensions::is_suspended(tables, &participant)? {
+            record.confirmations.insert(participant, spoken);
+        }
+    }
+    for (client, voice) in std::mem::take(&mut record.voices) {
+        let voter = Voter::of(tables, &client, record)?;
+        if !voter.is_heard(record, voice)? {
+            continue;
+        }
+        if voter.may_consent || ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
+            record.voices.insert(client, voice);
+        }
+        for approval in record.approvals.iter().filter(|approval| voter.counts_for(approval)) {
+            match voice {
+                Voice::Against => no.add(approval),
+                // The second-factor rule was added after this vote.
+                Voice::For if approval.second_factor => continue,
+                Voice::For | Voice::Confirmed => yes.add(approval),
+            }
+            record.voices.insert(client, voice);
+        }
+    }
+    Ok((yes, no))
+}
+
+/// Whether somebody other than a suspended requester has approved, after [`count`]. It is true if the requester is active:
+/// then a rule may let it approve alone.
+pub(super) fn has_second_person(tables: &impl Tables, record: &ProposalRecord) -> Result<bool, StoreFault> {
+    let Some(requester) = records::client_of(tables, &record.client)? else { return Ok(true) };
+    let is_second = |(client, voice): (&PublicKey, &Voice)| *client != requester.key && *voice != Voice::Against;
+    Ok(!suspensions::is_suspended(tables, &requester.name)? || record.voices.iter().any(is_second))
+}

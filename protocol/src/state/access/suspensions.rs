@@ -1,0 +1,149 @@
+//! Suspended clients (`docs/spec/approval.md`).
+//!
+//! One administrator suspends at once, so a thief can do it too, and first. A suspended client therefore keeps just the
+//! rights that shut a thief out again, and cannot use them alone.
+
+use std::collections::BTreeSet;
+
+use super::policy::Policies;
+use super::principals::{self, Owner};
+use super::{clients, consents, delegation, login_roles, policies, proposals};
+use crate::base::date::rfc3339;
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::Name;
+use crate::base::limits;
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
+use crate::base::wire::decode;
+use crate::command::request::{Action, ClientCommand, Command};
+use crate::format::schema::replicated as schema;
+use crate::model::client_status::Suspension;
+use crate::model::settings::Setting;
+use crate::state::cluster::settings;
+use crate::state::handler::Execution;
+use crate::state::records::{self, ClientRecord};
+use crate::state::{Stop, refuse};
+
+pub(crate) fn of(tables: &impl Tables, client: &Name) -> Result<Option<Suspension>, StoreFault> {
+    read(tables, &schema::suspension(client))
+}
+
+pub(crate) fn is_suspended(tables: &impl Tables, client: &Name) -> Result<bool, StoreFault> {
+    Ok(of(tables, client)?.is_some())
+}
+
+pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Suspension>, StoreFault> {
+    rows(tables, schema::SUSPENSIONS).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+/// Refuses a suspended client.
+pub(crate) fn check_active(tables: &impl Tables, client: &ClientRecord) -> Result<(), Stop> {
+    let Some(Suspension { client, by, since_ms }) = of(tables, &client.name)? else { return Ok(()) };
+    let message = format!("client `{client}` is suspended, by `{by}` at {}", rfc3339(since_ms));
+    Err(Refusal::new(ErrorCode::PermissionDenied, message).into())
+}
+
+/// Whether a command removes a client or ends a suspension: the changes that a suspended client can help to make.
+pub(crate) const fn is_remedy(command: &Command) -> bool {
+    matches!(command, Command::Action(Action::RemoveClient { .. }) | Command::Client(ClientCommand::Resume(_)))
+}
+
+/// Refuses a suspended client, except for the commands that stay open to it. Those still need their usual rights.
+pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, command: &Command) -> Result<(), Stop> {
+    let stays_open = match command {
+        Command::Action(Action::ListMembers { .. } | Action::ListProposals) => true,
+        // Their proposal decides.
+        Command::Action(Action::Approve { .. } | Action::Withdraw { .. }) => true,
+        Command::Client(ClientCommand::Suspend(_) | ClientCommand::ListSuspended) => client.is_administrator(),
+        _ => is_remedy(command) && client.is_administrator(),
+    };
+    if stays_open { Ok(()) } else { check_active(tables, client) }
+}
+
+/// Whether a change must wait for somebody else's consent, even if no rule asks for approvals.
+pub(crate) fn needs_consent(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    command: &Command,
+) -> Result<bool, StoreFault> {
+    Ok(is_remedy(command) && is_suspended(tables, &client.name)?)
+}
+
+/// Whether one of these groups approves under some rule.
+pub(super) fn is_approver(tables: &impl Tables, groups: &BTreeSet<Name>) -> Result<bool, StoreFault> {
+    Ok(!groups.is_empty() && Policies::of(tables)?.approving_groups().any(|group| groups.contains(group)))
+}
+
+/// Whether a command takes away what an approver or administrator votes or acts with, and so is also decided as
+/// `remove from group`.
+pub(super) fn disarms(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
+    let (Command::Action(Action::RemoveClient { name } | Action::RemoveCredential { client: name, .. })
+    | Command::Client(ClientCommand::SetIdentity { name, .. })) = command
+    else {
+        return Ok(false);
+    };
+    if !settings::is_enabled(tables, Setting::ClientSuspension)? {
+        return Ok(false);
+    }
+    let target: Option<ClientRecord> = read(tables, &schema::client(name))?;
+    let is_administrators_factor = matches!(command, Command::Action(Action::RemoveCredential { .. }))
+        && target.is_some_and(|target| target.is_administrator());
+    Ok(is_administrators_factor || is_approver(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?)
+}
+
+/// Suspends a client. Its sessions end, and so does what it has proposed or approved, apart from remedies.
+pub(super) fn suspend(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name) -> Result<(), Stop> {
+    if !settings::is_enabled(tables, Setting::ClientSuspension)? {
+        let message =
+            "suspending is off: remove the client, or run `symbolon cluster settings --enable client-suspension`";
+        return refuse(ErrorCode::WrongState, message);
+    }
+    let client = clients::named(tables, name)?;
+    if cx.client.name == *name {
+        return refuse(ErrorCode::InvalidArgument, "an administrator cannot suspend itself: another one must");
+    }
+    if is_suspended(tables, name)? {
+        return refuse(ErrorCode::AlreadyExists, format!("client `{name}` is suspended already"));
+    }
+    let suspension = Suspension { client: name.clone(), by: cx.client.name.clone(), since_ms: cx.cluster.time_ms };
+    tables.put(schema::suspension(name), &suspension);
+    proposals::expire_on_suspension(tables, cx.cluster.time_ms, &client)?;
+    consents::forget(tables, &read(tables, &schema::groups(name))?.unwrap_or_default())?;
+    login_roles::move_broker(tables, cx.index, &client.key, &client.key)?;
+    principals::end_sessions(tables, cx, &Owner::client(&client))?;
+    Ok(delegation::end_sessions(tables, cx.index, name)?)
+}
+
+pub(super) fn resume(tables: &mut Transaction<'_>, names: &BTreeSet<Name>) -> Result<(), Stop> {
+    let mut has_ended_any = false;
+    for name in names {
+        has_ended_any |= end(tables, name)?;
+    }
+    if has_ended_any { Ok(()) } else { refuse(ErrorCode::WrongState, "none of these clients is suspended") }
+}
+
+/// Ends a client's suspension, and returns whether it had one. Otherwise it writes nothing.
+pub(super) fn end(tables: &mut Transaction<'_>, name: &Name) -> Result<bool, StoreFault> {
+    let was_suspended = is_suspended(tables, name)?;
+    if was_suspended {
+        tables.remove(schema::suspension(name));
+    }
+    Ok(was_suspended)
+}
+
+/// Refuses a state whose only administrator is suspended, with nobody who could consent to the end of that.
+pub(super) fn check_resumable(tables: &impl Tables) -> Result<(), Stop> {
+    let administrators = tables.scan(schema::ADMINISTRATORS, b"", limits::ADMINISTRATORS)?;
+    let [(_, only)] = administrators.as_slice() else { return Ok(()) };
+    let Some(only) = records::client_of(tables, &decode(only).map_err(StoreFault::from)?)? else { return Ok(()) };
+    if !is_suspended(tables, &only.name)? {
+        return Ok(());
+    }
+    for (name, groups) in policies::group_page(tables, "", usize::MAX)?.0 {
+        if name != only.name && is_approver(tables, &groups)? && super::rights::may_vote(tables, &name, &groups, None)?
+        {
+            return Ok(());
+        }
+    }
+    let message = format!("afterwards nobody could end the suspension of `{}`, the only administrator", only.name);
+    refuse(ErrorCode::LastAdministrator, message)
+}
