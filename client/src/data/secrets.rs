@@ -227,6 +227,12 @@ impl Client {
         self.query_majority("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await
     }
 
+    /// [`Client::secret_details`] by one node's word, only to be shown in the reply to a write.
+    #[doc(hidden)]
+    pub async fn details_after_write(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
+        Ok(self.query_one("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await?.for_display())
+    }
+
     /// Sets or removes labels at a path, and replaces its rules if any are given. It needs state version 3.
     ///
     /// # Errors
@@ -456,7 +462,9 @@ impl Client {
             self.shared_queries().forget(&question);
             let has_conflict = is_conflict(&error);
             // A concurrent write can also split the voters, if one of them is down.
-            if is_confirmed || !(may_be_false(&error) || error.code() == ErrorCode::NoQuorum) {
+            if error.code() == ErrorCode::NoQuorum {
+                retries.pause(error.clone()).await?;
+            } else if is_confirmed || !may_be_false(&error) {
                 retries.after(error.clone()).await?;
             }
             let request = self.prepare(fetch.clone())?;
@@ -499,8 +507,13 @@ struct Retries(u32);
 impl Retries {
     /// Waits for a random, growing time after a conflict, and passes any other error on.
     async fn after(&mut self, error: Error) -> Result<(), Error> {
+        if is_conflict(&error) { self.pause(error).await } else { Err(error) }
+    }
+
+    /// Waits likewise after any error, or returns it once the retries are used up.
+    async fn pause(&mut self, error: Error) -> Result<(), Error> {
         self.0 += 1;
-        if !is_conflict(&error) || self.0 > CONFLICT_RETRIES {
+        if self.0 > CONFLICT_RETRIES {
             return Err(error);
         }
         let jitter_ms = rand_core::RngCore::next_u32(&mut OsRng) % (20 * self.0);

@@ -105,7 +105,7 @@ fn a_generation_that_failed_names_who_was_at_fault() {
     }
     let error = is_certified(&key, KeyVersion::FIRST, &trust).unwrap_err();
     assert_eq!(error.code(), ErrorCode::GenerationFailed);
-    assert!(error.message().contains("unresponsive of node2"), "{error}");
+    assert!(error.message().contains("unresponsive (node2)"), "{error}");
     assert_eq!(error.details().get("culprits"), Some(&Detail::List(vec!["node2".to_owned()])));
     assert!(is_certified(&verified(50, KeyState::Active), KeyVersion::FIRST, &trust).unwrap());
 }

@@ -26,7 +26,6 @@ use crate::keys::shares::reshare::awaited;
 use crate::transport::barrier::Enforcement;
 use crate::transport::call::order::Ordered;
 use crate::transport::client::Client;
-use crate::transport::link::load::SLOW;
 use crate::trust::{Trust, VerifiedKey};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -287,8 +286,7 @@ impl Client {
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
         let (key, version) = self.generated(name, ordered, id, started).await?;
-        // A majority's view retires the old version in this process. The rotation stands without it.
-        let _ = self.with_deadline(self.deadline().min(SLOW)).peek_key(name).await;
+        self.trust().note_rotation(key.view.id, version);
         Ok(Created { key, version, request_id: id, enforcement })
     }
 

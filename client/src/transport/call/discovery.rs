@@ -7,9 +7,9 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::limits;
-use symbolon_protocol::membership::Membership;
+use symbolon_protocol::membership::{Followed, Membership};
 use symbolon_protocol::request::Action;
-use symbolon_protocol::state::view::MembersView;
+use symbolon_protocol::state::view::{DepartedView, MembersView};
 use symbolon_rpc::v1;
 
 use crate::base::error::Error;
@@ -131,7 +131,8 @@ impl Client {
     }
 
     /// Like [`Client::list_members`], with a majority's word on who is and was a member. Their health is still one node's.
-    /// While a new voter has not started there may be no majority. The members must then be those that this client has verified.
+    /// While a new voter has not started there may be no majority. The members and former members must then be
+    /// those that this client has verified.
     ///
     /// # Errors
     /// What the table has for reads.
@@ -145,9 +146,8 @@ impl Client {
         };
         let asking = self.with_deadline(self.deadline().min(PROBE_TIMEOUT));
         let confirmed = asking.read_majority("list of members", ListMembers, prepared, essence).await;
-        let is_verified = first.members.iter().map(|one| (&one.id, &one.member)).eq(&self.members().members);
         match confirmed {
-            Err(error) if error.is_retryable() && is_verified => Ok(first),
+            Err(error) if error.is_retryable() && agrees_with_chain(&first, &self.trust().followed()) => Ok(first),
             confirmed => Ok(read("list of members", &confirmed?.view)?),
         }
     }
@@ -174,6 +174,19 @@ impl Client {
         let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is no member"));
         self.members().members.get(&id).cloned().ok_or_else(unknown)
     }
+}
+
+/// Whether a view has exactly the members and the former members of the verified chain.
+fn agrees_with_chain(view: &MembersView, chain: &Followed) -> bool {
+    let newest = chain.newest();
+    let has_left = |DepartedView { id, name, version, .. }: &DepartedView| {
+        let member_at = |version: u64| chain.at(version)?.members.get(id);
+        let last = version.checked_sub(1).and_then(member_at);
+        last.is_some_and(|member| member.name == *name) && member_at(*version).is_none()
+    };
+    view.members.iter().map(|one| (&one.id, &one.member)).eq(&newest.members)
+        && view.departed.iter().map(|gone| &gone.id).eq(newest.departed.keys())
+        && view.departed.iter().all(has_left)
 }
 
 /// The error for a name that no member has.

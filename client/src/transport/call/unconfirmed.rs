@@ -38,6 +38,8 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
             "show delegation",
         ],
     ),
+    // Labels and dates in the reply to a write.
+    (Freshness::Current, &["show secret"]),
     // What the holders check when it is used.
     (Freshness::Current, &["fetch secret", "prepare secret"]),
     (Freshness::Any, &["show key"]),

@@ -1,15 +1,18 @@
 //! What one node may answer alone, such as its status, must not steer a change.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use symbolon_client::{Client, Config, Name, PlanOptions};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::readiness::ProblemView;
-use symbolon_protocol::state::view::{MembersView, StatusView};
+use symbolon_protocol::state::view::{DepartedView, MembersView, StatusView};
 use symbolon_protocol::wire::encode;
 use symbolon_rpc::v1::SignReply;
 use symbolon_tests::Shell;
-use symbolon_tests::liar::{Conduct, Lies};
+use symbolon_tests::liar::{Conduct, KeyLie, Lies, SignLie};
+use tokio::runtime::Runtime;
 
 use super::{LIAR, Scene, Seat};
 
@@ -94,4 +97,51 @@ fn a_replayed_signature_of_the_version_before_is_not_taken() {
     assert_eq!(fooled.ok(sign).json()["version"], 1);
     honest.ok("symbolon key rotate release");
     assert_eq!(fooled.ok(sign).json()["version"], 2);
+}
+
+#[test]
+fn a_process_takes_no_replayed_signature_after_its_own_rotation() {
+    let scene = Scene::start(Seat::Follower);
+    scene.honest().ok(&["key", "create", "release"]);
+    let name = Name::new("release").unwrap();
+    let mut config = Config::new(scene.cluster.genesis().clone(), scene.cluster.administrator());
+    config.endpoints = scene.endpoints();
+    Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(config).await.unwrap();
+        let before = client.show_key(&name).await.unwrap().view;
+        let certificate = encode(before.versions[0].certificate.as_ref().unwrap());
+        let first = Arc::new(OnceLock::new());
+        let replaying = || -> SignLie {
+            let first = Arc::clone(&first);
+            let certificate = certificate.clone();
+            Box::new(move |_, reply| {
+                first.get_or_init(|| SignReply { certificate: certificate.clone().into(), ..reply }).clone()
+            })
+        };
+        scene.liar.tell(Lies { sign: Some(replaying()), ..Lies::default() });
+        assert_eq!(client.starting_at(0).sign(&name, b"message").await.unwrap().version.get(), 1);
+        let plan = client.plan(&name, &PlanOptions::default()).await.unwrap();
+        client.rotate_key(&name, plan, None).await.unwrap();
+        let key: KeyLie = Box::new(move |_| before.clone());
+        scene.liar.tell(Lies { sign: Some(replaying()), key: Some(key), ..Lies::default() });
+        assert_eq!(client.starting_at(0).sign(&name, b"message").await.unwrap().version.get(), 2);
+    });
+}
+
+fn with_false_predecessor(view: &mut MembersView) {
+    let [first, second, ..] = view.members.as_slice() else { panic!("{view:?}") };
+    let name = second.member.name.clone();
+    view.departed.push(DepartedView { id: first.id, name, version: 1, time_ms: 0, leaked: 0, open: 0 });
+}
+
+#[test]
+fn a_false_former_member_is_not_taken_while_the_liar_splits_the_voters() {
+    let mut scene = Scene::start(Seat::Leader);
+    let mut config = Config::new(scene.cluster.genesis().clone(), scene.cluster.administrator());
+    config.endpoints = scene.endpoints();
+    config.deadline = Duration::from_secs(1);
+    scene.cluster.stop(2);
+    scene.liar.tell(Lies { members: Some(with_false_predecessor), ..Lies::default() });
+    let members = Runtime::new().unwrap().block_on(async { Client::connect(config).await?.confirmed_members().await });
+    assert!(members.as_ref().is_err_and(symbolon_client::Error::is_retryable), "{members:?}");
 }

@@ -247,7 +247,11 @@ impl Secret<'_> {
             result => result?.version,
         };
         // The write is done, and a writer need not be allowed to see it.
-        let details = self.details().await.ok().filter(|details| details.record.is_some());
+        let details = match self.backend.is_upgraded().await {
+            Ok(true) => client.details_after_write(&self.path).await.ok(),
+            _ => self.details().await.ok(),
+        };
+        let details = details.filter(|details| details.record.is_some());
         let time = rfc3339_ms(now_ms());
         let plain = json!({"version": version, "created_time": time, "deletion_time": "", "destroyed": false, "custom_metadata": null});
         data(details.zip(version).map_or(plain, |(details, version)| numbered(&details, version))).map(Some)

@@ -1,6 +1,7 @@
 //! Taking a node out of the keys that need it, so that it can leave: `member remove --drain` and `member replace`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeFrom;
 use std::time::{Duration, Instant};
 
 use symbolon_client::degraded::awaited;
@@ -50,6 +51,7 @@ impl Drain<'_> {
     /// Moves its shares until no key needs the node, and removes it.
     pub(super) async fn leave(&self) -> Done<MembershipChange> {
         let mut told = 0;
+        let mut turns = 0..;
         loop {
             let mut left = Unfinished::new();
             self.move_versions(self.from, &mut left).await?;
@@ -57,7 +59,7 @@ impl Drain<'_> {
                 self.move_predecessors(&mut left).await?;
                 return Err(self.report(&left).await);
             }
-            if !self.is_unneeded(&mut told).await? {
+            if !self.is_unneeded(&mut told, &mut turns).await? {
                 continue;
             }
             match leave(self.client, self.from, false, self.limit).await {
@@ -264,11 +266,11 @@ impl Drain<'_> {
     }
 
     /// Waits for a while until no key needs the node: holders have erased so many of the old shares that they are no key.
-    async fn is_unneeded(&self, told: &mut u64) -> Done<bool> {
+    async fn is_unneeded(&self, told: &mut u64, turns: &mut RangeFrom<usize>) -> Done<bool> {
         let begun = Instant::now();
-        // Each time at the next node, so that none can prolong the wait.
-        for turn in (0..).take_while(|_| begun.elapsed() < AGAIN) {
-            let members = self.client.starting_at(turn).list_members().await?.members;
+        // Each time at the next endpoint, so that none can prolong the wait.
+        while begun.elapsed() < AGAIN {
+            let members = self.client.starting_at(turns.next().unwrap_or_default()).list_members().await?.members;
             let needed = members.iter().find(|member| member.id == self.from).map_or(0, |member| member.needed);
             if needed == 0 {
                 return Ok(true);

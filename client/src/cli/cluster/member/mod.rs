@@ -383,7 +383,7 @@ fn nodes(view: &MembersView) -> impl Iterator<Item = (NodeId, &Name)> {
 async fn await_member(context: &Context, client: &Client, id: NodeId, limit: &Limit) -> Done {
     let mut turn = 0;
     loop {
-        // Each time at the next node, so that none can prolong the wait.
+        // Each time at the next endpoint, so that none can prolong the wait.
         let view = client.starting_at(turn).list_members().await?;
         let there = view.members.iter().any(|member| member.id == id && member.reachable && member.applied.is_some());
         if there && view.settled {
