@@ -310,14 +310,19 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
             && manifest.membership == records::cluster(self.tables)?.membership
             && manifest.since <= Some(manifest.origin.index);
         let found = if is_of_this_state { self.increment(manifest.since)? } else { None };
-        let Some(mut increment) = found else { return Ok(agreement(false)) };
-        for format in [Format::Third, Format::Second, Format::First] {
+        let Some(increment) = found else { return Ok(agreement(false)) };
+        Ok(agreement(self.has_digest(increment, &manifest.increment, Format::First)?))
+    }
+
+    /// Whether an increment has a digest in some format, from `oldest` on, that drops no restriction.
+    fn has_digest(&self, mut increment: Increment, digest: &Digest, oldest: Format) -> Result<bool, StoreFault> {
+        for format in [Format::Third, Format::Second, Format::First].into_iter().filter(|format| *format >= oldest) {
             increment = increment.in_format(format);
-            if format.admit(self.tables)?.is_ok() && increment.digest() == manifest.increment {
-                return Ok(agreement(true));
+            if format.admit(self.tables)?.is_ok() && increment.digest() == *digest {
+                return Ok(true);
             }
         }
-        Ok(agreement(false))
+        Ok(false)
     }
 
     fn increment(&self, since: Option<u64>) -> Result<Option<Increment>, StoreFault> {
@@ -360,10 +365,10 @@ impl<'a, T: Tables> OpenBackup<'a, T> {
         Ok(agreement(agrees))
     }
 
-    /// Whether this is the digest of the state in a backup file of either format.
+    /// Whether this is the digest of the state in a backup file of any format.
     fn is_file_content(&self, digest: &Digest, keys: impl Iterator<Item = KeyId>) -> Result<bool, StoreFault> {
         if Rules::in_force(self.tables)?.has_restore_steps
-            && Increment::full(self.tables, Secrets::OfIncludedKeys)?.digest() == *digest
+            && self.has_digest(Increment::full(self.tables, Secrets::OfIncludedKeys)?, digest, Format::Second)?
         {
             return Ok(true);
         }
