@@ -148,5 +148,5 @@ fn give_every_key_a_waiting_time(sh: &Shell) {
     assert_eq!(["fixed", "plain", "plain/hmac"].map(days), [7, 30, 30]);
 
     // An operator cannot read the policies, one of which may hide a key.
-    await_open_steps(sh, "--identity operator", "visibility");
+    await_open_steps(sh, "--identity operator", "shutting_out visibility");
 }

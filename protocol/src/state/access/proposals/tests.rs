@@ -117,7 +117,7 @@ fn groups_and_roles_count_as_they_are_at_the_end() {
     world.change(dismiss("second"));
     assert_eq!(by(&mut world, 100, approve.clone()), Err(ErrorCode::WrongState));
     assert!(is_there(&world, "guest"));
-    assert_eq!(state(&world, proposal), ProposalState::Expired);
+    assert_eq!(waiting_commands(&world.tables, records::cluster(&world.tables).unwrap().time_ms).unwrap(), []);
 }
 
 #[test]
