@@ -230,7 +230,10 @@ impl Client {
     /// [`Client::secret_details`] by one node's word, only to be shown in the reply to a write.
     #[doc(hidden)]
     pub async fn details_after_write(&self, path: &SecretPath) -> Result<SecretDetails, Error> {
-        Ok(self.query_one("secret", self.prepare(SecretCommand::ShowDetails(path.clone()))?).await?.for_display())
+        // Under a name of its own, so that every other `show secret` takes a majority.
+        let request =
+            Prepared { name: "show written secret", ..self.prepare(SecretCommand::ShowDetails(path.clone()))? };
+        Ok(self.query_one("secret", request).await?.for_display())
     }
 
     /// Sets or removes labels at a path, and replaces its rules if any are given. It needs state version 3.
@@ -452,7 +455,7 @@ impl Client {
         let (Fetched::New(v1::QueryReply { mut answer, .. }) | Fetched::Reused(mut answer)) =
             self.shared_queries().get(&question, self.deadline() / 10, query).await?;
         let mut retries = Retries::default();
-        let mut is_confirmed = false;
+        let mut source = Source::OneNode;
         loop {
             let (sealed, more) = parse(&answer)?;
             let error = match self.unwrap_secret(sealed, version.is_none()).await {
@@ -461,19 +464,14 @@ impl Client {
             };
             self.shared_queries().forget(&question);
             let has_conflict = is_conflict(&error);
-            // A concurrent write can also split the voters, if one of them is down.
-            if error.code() == ErrorCode::NoQuorum {
-                retries.pause(error.clone()).await?;
-            } else if is_confirmed || !may_be_false(&error) {
-                retries.after(error.clone()).await?;
-            }
+            retries.after_read(error.clone(), source).await?;
             let request = self.prepare(fetch.clone())?;
             let confirmed = self.read_majority("secret", Query::of, request, |reply| Ok(reply.answer.clone())).await?;
             if !has_conflict && confirmed.answer == answer {
                 return Err(error);
             }
             answer = confirmed.answer;
-            is_confirmed = true;
+            source = Source::Majority;
         }
     }
 
@@ -500,6 +498,13 @@ fn is_conflict(error: &Error) -> bool {
     error.code() == ErrorCode::WrongState && error.details().contains_key(CONFLICT) && !error.may_take_effect()
 }
 
+/// Who has supplied a secret's ciphertext.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    OneNode,
+    Majority,
+}
+
 /// Counts the conflicts of one operation.
 #[derive(Default)]
 struct Retries(u32);
@@ -508,6 +513,16 @@ impl Retries {
     /// Waits for a random, growing time after a conflict, and passes any other error on.
     async fn after(&mut self, error: Error) -> Result<(), Error> {
         if is_conflict(&error) { self.pause(error).await } else { Err(error) }
+    }
+
+    /// Like [`Self::after`], when a ciphertext did not open. One node's ciphertext may have been false.
+    async fn after_read(&mut self, error: Error, source: Source) -> Result<(), Error> {
+        match source {
+            // A concurrent write can split the voters, if one of them is down.
+            _ if error.code() == ErrorCode::NoQuorum => self.pause(error).await,
+            Source::OneNode if may_be_false(&error) => Ok(()),
+            Source::OneNode | Source::Majority => self.after(error).await,
+        }
     }
 
     /// Waits likewise after any error, or returns it once the retries are used up.
@@ -519,5 +534,22 @@ impl Retries {
         let jitter_ms = rand_core::RngCore::next_u32(&mut OsRng) % (20 * self.0);
         tokio::time::sleep(Duration::from_millis(jitter_ms.into())).await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_outlasts_repeated_split_votes_but_not_a_majoritys_refusal() {
+        let error = |code| Error::new(code, "it did not open");
+        let mut retries = Retries::default();
+        assert!(retries.after_read(error(ErrorCode::NotFound), Source::OneNode).await.is_ok());
+        assert!(retries.after_read(error(ErrorCode::NotFound), Source::Majority).await.is_err());
+        for _ in 0..CONFLICT_RETRIES {
+            assert!(retries.after_read(error(ErrorCode::NoQuorum), Source::Majority).await.is_ok());
+        }
+        assert!(retries.after_read(error(ErrorCode::NoQuorum), Source::Majority).await.is_err());
     }
 }

@@ -221,14 +221,10 @@ impl Client {
 
     /// Whether a version has signed in place of the current one. `key` may be one node's word, so a majority decides.
     async fn is_replaced(&self, key: &VerifiedKey, version: KeyVersion) -> Result<bool, Error> {
-        let rotated = self.trust().rotated_beyond(&key.view.id, version);
-        if matches!(self.signing_version(), VersionSelector::Number(_))
-            || key.view.current.max(rotated) <= Some(version)
-        {
+        if matches!(self.signing_version(), VersionSelector::Number(_)) || key.view.current <= Some(version) {
             return Ok(false);
         }
         Box::pin(self.peek_key(&key.view.name)).await?;
-        rotated.into_iter().for_each(|rotated| self.trust().settle_rotation(&key.view.id, rotated));
         Ok(self.trust().newest_version(&key.view.id) > Some(version))
     }
 

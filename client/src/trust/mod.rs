@@ -75,8 +75,6 @@ pub struct Trust {
     memory: Option<PathBuf>,
     /// Digests of certificate cores that were proved.
     proven: Mutex<HashSet<Digest>>,
-    /// The versions that this process has made by rotation, while an earlier one may pass for current.
-    rotated_to: Mutex<std::collections::BTreeMap<KeyId, KeyVersion>>,
     /// What was proved of each key.
     public_keys: Mutex<HashMap<KeyId, ProvenKey>>,
     /// Whether a change is believed only with its proof.
@@ -110,22 +108,10 @@ impl Trust {
         let followed = Arc::new(Mutex::new(followed));
         let membership = AtomicU64::new(seen);
         let proven = Mutex::default();
-        let rotated_to = Mutex::default();
         let public_keys = Mutex::default();
         let demands_proofs = AtomicBool::new(read(PROOFS_FILE).is_some());
         let newest_proved = Mutex::default();
-        Self {
-            cluster,
-            genesis,
-            followed,
-            membership,
-            memory,
-            proven,
-            rotated_to,
-            public_keys,
-            demands_proofs,
-            newest_proved,
-        }
+        Self { cluster, genesis, followed, membership, memory, proven, public_keys, demands_proofs, newest_proved }
     }
 
     /// The cluster.
@@ -406,24 +392,6 @@ impl Trust {
     /// The newest version of a key that is known to have been active. No earlier one serves new data.
     pub(crate) fn newest_version(&self, key: &KeyId) -> Option<KeyVersion> {
         lock(&self.public_keys).get(key)?.newest
-    }
-
-    /// Notes that this process has rotated a key. That the version is active is still one node's word.
-    pub(crate) fn note_rotation(&self, key: KeyId, version: KeyVersion) {
-        lock(&self.rotated_to).insert(key, version);
-    }
-
-    /// The version to which this process has rotated a key, if it is later than `version`.
-    pub(crate) fn rotated_beyond(&self, key: &KeyId, version: KeyVersion) -> Option<KeyVersion> {
-        lock(&self.rotated_to).get(key).copied().filter(|rotated| *rotated > version)
-    }
-
-    /// Forgets a rotation once a majority has shown the key, unless a later one was noted meanwhile.
-    pub(crate) fn settle_rotation(&self, key: &KeyId, version: KeyVersion) {
-        let mut rotated_to = lock(&self.rotated_to);
-        if rotated_to.get(key) == Some(&version) {
-            rotated_to.remove(key);
-        }
     }
 
     fn remember(&self, digest: Digest) {

@@ -5,6 +5,7 @@ mod conduct;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use symbolon_protocol::fresh::Report;
 use symbolon_protocol::genesis::Genesis;
@@ -59,6 +60,8 @@ pub struct Lies {
     pub pieces: Option<fn(&mut Vec<Piece>)>,
     /// In the list of members.
     pub members: Option<fn(&mut MembersView)>,
+    /// How long it takes to list the members.
+    pub members_delay: Duration,
     /// In the report of a change.
     pub report: Option<fn(&mut Report)>,
     /// Refuses to list the members.
@@ -227,6 +230,8 @@ impl Symbolon for Proxy {
         if self.telling.lies.lock().expect("a sound lie").withholds_members {
             return Err(Status::unavailable("the members are withheld"));
         }
+        let delay = self.telling.lies.lock().expect("a sound lie").members_delay;
+        tokio::time::sleep(delay).await;
         let reply = self.honest().list_members(request.into_inner()).await?.into_inner();
         let view = falsified(&reply.view, self.telling.lies.lock().expect("a sound lie").members);
         Ok(Response::new(view.map_or(reply, |view| ListMembersReply { view: view.into() })))

@@ -285,8 +285,9 @@ impl Client {
         let mut ordered = self.order_version(prepared, key, name).await.map_err(suggest_degraded)?;
         self.key_cache().remove(name);
         let enforcement = ordered.enforcement.take();
+        // One node could pass a staged version off as active. A majority's answer also retires the old version in this process.
+        ordered.key = None;
         let (key, version) = self.generated(name, ordered, id, started).await?;
-        self.trust().note_rotation(key.view.id, version);
         Ok(Created { key, version, request_id: id, enforcement })
     }
 
@@ -334,6 +335,7 @@ impl Client {
     ) -> Result<VerifiedKey, Error> {
         let failed = |error| request.into_iter().fold(error, Error::of_request);
         let unfinished = |error| request.into_iter().fold(failed(error), Error::after_commit);
+        let mut pause = Duration::ZERO;
         loop {
             if let Some(found) = seen.filter(|found| found.view.id == key)
                 && is_certified(&found, version, self.trust()).map_err(failed)?
@@ -347,7 +349,8 @@ impl Client {
                 let error = Error::new(ErrorCode::DeadlineExceeded, message).with_hint(hint);
                 return Err(unfinished(self.explain_staged(name, error).await));
             }
-            tokio::time::sleep(POLL_INTERVAL.min(left)).await;
+            tokio::time::sleep(pause.min(left)).await;
+            pause = POLL_INTERVAL;
             seen = match self.with_deadline(left).peek_settled(name).await {
                 Ok(found) => Some(found),
                 // The node that is asked may not have applied the request yet.

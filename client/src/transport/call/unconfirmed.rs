@@ -39,7 +39,7 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
         ],
     ),
     // Labels and dates in the reply to a write.
-    (Freshness::Current, &["show secret"]),
+    (Freshness::Current, &["show written secret"]),
     // What the holders check when it is used.
     (Freshness::Current, &["fetch secret", "prepare secret"]),
     (Freshness::Any, &["show key"]),

@@ -31,12 +31,22 @@ fn with_shares_everywhere(view: &mut MembersView) {
     view.members.iter_mut().for_each(|member| member.needed = 1);
 }
 
-#[test]
-fn a_false_list_of_members_stalls_no_drain() {
+fn drain_despite_a_false_list(members_delay: Duration) {
     let scene = Scene::start(Seat::Follower);
     let fooled = Shell::new(&scene.cluster.cli().endpoints(&scene.endpoints()));
-    scene.liar.tell(Lies { members: Some(with_shares_everywhere), ..Lies::default() });
-    fooled.ok("symbolon member remove node2 --drain --wait 30s");
+    scene.liar.tell(Lies { members: Some(with_shares_everywhere), members_delay, ..Lies::default() });
+    fooled.ok("symbolon member remove node2 --drain --wait 40s");
+}
+
+#[test]
+fn a_false_list_of_members_stalls_no_drain() {
+    drain_despite_a_false_list(Duration::ZERO);
+}
+
+/// Each answer takes longer than a drain waits before it looks through the keys again.
+#[test]
+fn a_slow_false_list_of_members_stalls_no_drain() {
+    drain_despite_a_false_list(Duration::from_millis(5_100));
 }
 
 #[test]
@@ -144,4 +154,25 @@ fn a_false_former_member_is_not_taken_while_the_liar_splits_the_voters() {
     scene.liar.tell(Lies { members: Some(with_false_predecessor), ..Lies::default() });
     let members = Runtime::new().unwrap().block_on(async { Client::connect(config).await?.confirmed_members().await });
     assert!(members.as_ref().is_err_and(symbolon_client::Error::is_retryable), "{members:?}");
+}
+
+#[test]
+fn a_rotation_returns_the_key_that_a_majority_shows() {
+    let scene = Scene::start(Seat::Follower);
+    scene.honest().ok(&["key", "create", "orders", "--purpose", "encrypt"]);
+    let name = Name::new("orders").unwrap();
+    let mut config = Config::new(scene.cluster.genesis().clone(), scene.cluster.administrator());
+    config.endpoints = scene.endpoints();
+    Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(config).await.unwrap();
+        let plan = client.plan(&name, &PlanOptions::default()).await.unwrap();
+        // It is honest until the new version exists, so that it is the node that gets the request.
+        let key: KeyLie = Box::new(|mut key| {
+            key.tags.extend((key.versions.len() > 1).then(|| ("by".to_owned(), "the liar".to_owned())));
+            key
+        });
+        scene.liar.tell(Lies { key: Some(key), ..Lies::default() });
+        let rotated = client.starting_at(0).rotate_key(&name, plan, None).await.unwrap();
+        assert_eq!((rotated.key.view.current, rotated.key.view.tags.len()), (Some(rotated.version), 0));
+    });
 }
