@@ -16,6 +16,12 @@ pub use crate::state::handler::Query;
 pub use crate::state::keys::post_quantum::exposed_to as prf_key_exposed_to;
 pub use crate::state::rules::is_known_at;
 
+/// Justifications of proposals, and approved replacements.
+pub mod approval {
+    pub use crate::command::request::approval::{ApprovalCommand, Replacement, check_justification};
+    pub use crate::state::access::proposals::details::ProposalDetails;
+}
+
 /// Durations as text.
 pub mod duration {
     pub use crate::base::duration::{UNITS, format_age, format_as_go, format_duration, format_rounded};

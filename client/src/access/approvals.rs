@@ -1,7 +1,10 @@
 //! Proposals, which are requests that wait for approvals: making, reading, approving, rejecting and withdrawing them.
 
+use std::collections::BTreeMap;
+
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
+use symbolon_protocol::internal::approval::{ApprovalCommand, ProposalDetails};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{
     Action, AsCommand, Command, MessageDigest, RequestBody, ServiceCommand, VersionSelector,
@@ -10,7 +13,7 @@ use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
-use crate::transport::client::Client;
+use crate::transport::client::{APPROVAL_COMMANDS, Client};
 use crate::trust::{Trust, bad};
 
 /// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; a majority of the
@@ -119,6 +122,23 @@ impl Client {
         let mut found = self.all_proposals().await?;
         found.retain(|proposal| proposal.digest.to_string().starts_with(digest));
         self.with_uploaded_edits(only(found, digest)?).await
+    }
+
+    /// Why a proposal was made, if its requester has said so.
+    ///
+    /// # Errors
+    /// What the table has for reads.
+    pub async fn justification_of(&self, proposal: &Digest) -> Result<Option<String>, Error> {
+        Ok(self.proposal_details().await?.remove(proposal).and_then(|details| details.justification))
+    }
+
+    /// The details of [`Client::all_proposals`], by digest. There are none below state version 5.
+    #[doc(hidden)]
+    pub async fn proposal_details(&self) -> Result<BTreeMap<Digest, ProposalDetails>, Error> {
+        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
+            return Ok(BTreeMap::new());
+        }
+        self.query_majority("details of proposals", self.prepare(ApprovalCommand::ListDetails)?).await
     }
 
     /// The name of the key that a proposal is about, by the key's own certificate; none where it is about no key that exists.

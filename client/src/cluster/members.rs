@@ -6,6 +6,7 @@ use std::time::Duration;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, Member, MemberRole};
 use symbolon_protocol::id::{NodeId, RequestId};
+use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::membership::{JoinTicket, Membership, SEAT_ONLY};
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
@@ -13,7 +14,7 @@ use symbolon_protocol::state::records::ClientRecord;
 
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
-use crate::transport::client::Client;
+use crate::transport::client::{APPROVAL_COMMANDS, Client};
 
 /// A change of the membership that was made.
 #[derive(Debug, Clone)]
@@ -77,6 +78,26 @@ impl Client {
     ) -> Result<MembershipChange, Error> {
         let member = Member { role, ..enrolment.member.clone() };
         self.change_membership(Action::ReplaceMember { old, id, member, store: enrolment.store, lost }).await
+    }
+
+    /// Asks for one approval of a whole replacement: adding the new member, resharing from `old` to it, and removing `old`. Once
+    /// it succeeds, this client can take those steps. It does nothing below state version 5, or if no rule asks for approvals.
+    ///
+    /// # Errors
+    /// `approval_needed` until it is approved, `not_found`, and as [`Client::add_member`].
+    pub async fn plan_replacement(
+        &self,
+        old: NodeId,
+        id: NodeId,
+        enrolment: &Enrolment,
+        role: MemberRole,
+    ) -> Result<(), Error> {
+        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
+            return Ok(());
+        }
+        let member = Member { role, ..enrolment.member.clone() };
+        let replacement = Replacement { old, id, member, store: enrolment.store };
+        self.order_command(ApprovalCommand::PlanReplacement(replacement)).await.map(drop)
     }
 
     /// Gives a member other addresses.

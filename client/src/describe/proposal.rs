@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::internal::config::ConfigCommand;
+use symbolon_protocol::internal::config::{ConfigCommand, Difference};
 use symbolon_protocol::policy::Approval;
-use symbolon_protocol::request::{Action, AsCommand, Command};
+use symbolon_protocol::request::{Action, AsCommand, Command, KeyPolicy};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::names::names;
 use super::request::describe_request;
+use super::rules;
 use super::time::rfc3339;
 use crate::access::approvals::Proposal;
 use crate::base::error::Error;
@@ -29,6 +30,35 @@ pub async fn what(client: &Client, proposal: &Proposal<Command>) -> Result<Strin
         Err(error) => return Err(error),
     };
     Ok(describe_request(client, &proposal.body, &key))
+}
+
+/// How a waiting proposal differs from what it replaces, where [`what`] has only the new value. `None` also if this client may
+/// not read the old one.
+pub async fn difference(client: &Client, proposal: &Proposal<Command>) -> Option<Difference> {
+    let action = proposal.body.action.as_action().filter(|_| proposal.view.state == ProposalState::Waiting)?;
+    let (name, after) = match action {
+        Action::PutPolicy { name, text } => (name, Some(text.as_str())),
+        Action::RemovePolicy { name } => (name, None),
+        Action::SetKeyPolicy { policy } => {
+            let key = client.show_key(&client.key_of(proposal).await.ok()??).await.ok()?;
+            let facts =
+                |policy: &KeyPolicy| vec![rules::serves(policy, key.purpose()), rules::kept(policy, key.purpose())];
+            return Some(Difference::of_facts(
+                "key",
+                &key.view.name,
+                Some(facts(&key.view.policy)),
+                Some(facts(policy)),
+            ));
+        }
+        _ => return None,
+    };
+    let before = client.policies().await.ok()?.into_iter().find(|policy| policy.name == *name)?;
+    Some(Difference::of_text("policy", name, Some(&before.text), after))
+}
+
+/// A justification in one line. It is quoted, so that it cannot pass for the description.
+pub fn justification(text: &str) -> String {
+    format!("the requester says: {text:?}")
 }
 
 /// The start of [`what`] in one line, for lists. It asks no node, so the key's name is not checked.

@@ -6,6 +6,7 @@ use symbolon_files::escape;
 use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::{Name, NodeId};
+use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::limits;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
@@ -24,9 +25,17 @@ use crate::transport::client::Client;
 pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key: &str) -> String {
     let what = format!("{} of {key}", version(body.version));
     let purpose = body.key.map_or(body.action.new_purpose(), |key| key.purpose());
-    let known = body.action.as_action().map(|one| {
-        action(one, (&what, purpose, body.action.new_suite()), |nodes| node_names(client, nodes).join(", "))
-    });
+    let nodes = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
+    let known = match &body.action {
+        Command::Approval(ApprovalCommand::PlanReplacement(Replacement { old, id, member, store })) => Some(format!(
+            "replace node {} by node {id} with store {store}, {}\nfor {}, the requester may add that node, give it the \
+             old one's place in every key, and remove the old one",
+            nodes(&[*old]),
+            joins(member),
+            format_duration(limits::CONSENT_MS)
+        )),
+        command => command.as_action().map(|one| action(one, (&what, purpose, command.new_suite()), nodes)),
+    };
     let mut text = known.or_else(|| data::describe(&body.action, key, &what)).unwrap_or_else(|| {
         let about = body.key.map(|_| format!(" ({what})")).unwrap_or_default();
         format!("{}{about}: {}", body.action.name(), body.action.arguments()).replacen(": \n", ":\n", 1)
@@ -153,10 +162,12 @@ fn action(
         Action::RemoveMember { id, lost } => format!("remove node {}{}", nodes(&[*id]), leaves(*lost)),
         Action::ReplaceMember { old, id, member, lost, store } => {
             format!(
-                "replace node {}{} by node {id} with store {store}, {}",
+                "replace node {}{} by node {id} with store {store}, {}\nfrom state version 5 and for {}, the requester \
+                 may then give that node the old one's place in every key",
                 nodes(&[*old]),
                 leaves(*lost),
-                joins(member)
+                joins(member),
+                format_duration(limits::CONSENT_MS)
             )
         }
         Action::MoveMember { id, peer_address, client_address } => {

@@ -12,6 +12,7 @@ use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, RequestId};
 use symbolon_protocol::identity::{Identity, PublicKey};
+use symbolon_protocol::internal::approval::check_justification;
 use symbolon_protocol::request::VersionSelector;
 use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
@@ -30,6 +31,9 @@ use crate::trust::key_cache::KeyCache;
 
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
+
+/// The first state version with justifications and approved replacements.
+pub(crate) const APPROVAL_COMMANDS: u32 = 5;
 
 /// The shortest time between two reports of a fallback.
 const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
@@ -108,7 +112,8 @@ impl Shared {
 /// them. The later groups administer the cluster.
 ///
 /// - **Setting up:** [Connecting](#connecting) · [Handles with other settings](#handles-with-other-settings) ·
-///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) · [Known members](#known-members)
+///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) · [Known members](#known-members) ·
+///   [Justifying proposals](#justifying-proposals)
 /// - **Signing:** [Signing](#signing) · [Signing many messages](#signing-many-messages) ·
 ///   [Signing with approvals](#signing-with-approvals)
 /// - **Protecting data:** [Encrypting and decrypting](#encrypting-and-decrypting) · [Data keys](#data-keys) ·
@@ -151,6 +156,8 @@ pub struct Client {
     /// Attributes of its requests.
     context: Arc<Attributes>,
     proposes: bool,
+    /// Is added to each proposal that it makes.
+    justification: Option<Arc<str>>,
     /// The version with which it signs.
     signing_version: VersionSelector,
     fallback: Fallback,
@@ -197,6 +204,7 @@ impl Client {
             deadline: config.deadline,
             context: Arc::new(config.context),
             proposes: true,
+            justification: None,
             signing_version: VersionSelector::Active,
             fallback: Fallback::Reported,
             lists: Lists::OneNode,
@@ -249,6 +257,21 @@ impl Client {
     #[must_use]
     pub fn with_context(&self, context: BTreeMap<String, String>) -> Self {
         Self { context: Arc::new(context), ..self.handle(self.preferred.load(Ordering::Relaxed)) }
+    }
+
+    /// A handle on the same connections that tells approvers why it asks, whenever one of its requests becomes a proposal.
+    ///
+    /// # Errors
+    /// `invalid_argument` for a text that is blank or longer than 512 bytes, or below state version 5; and what the table has
+    /// for reads.
+    pub async fn with_justification(&self, text: &str) -> Result<Self, Error> {
+        check_justification(text)?;
+        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
+            let message = format!("a justification needs state version {APPROVAL_COMMANDS}");
+            let hint = format!("leave it out, or run `symbolon cluster upgrade --to {APPROVAL_COMMANDS}`");
+            return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
+        }
+        Ok(Self { justification: Some(text.into()), ..self.twin() })
     }
 
     /// A handle on the same connections whose uses of keys fail with `approval_needed` without asking for approval.
@@ -365,6 +388,10 @@ impl Client {
         self.shared.proposing.lock().await
     }
 
+    pub(crate) fn justification(&self) -> Option<&str> {
+        self.justification.as_deref()
+    }
+
     /// This handle once more, for a task: what it learns of the nodes, this one knows too.
     pub(crate) fn twin(&self) -> Self {
         Self { preferred: Arc::clone(&self.preferred), ..self.handle(0) }
@@ -384,6 +411,7 @@ impl Client {
             deadline: self.deadline,
             context: Arc::clone(&self.context),
             proposes: self.proposes,
+            justification: self.justification.clone(),
             signing_version: self.signing_version,
             fallback: self.fallback,
             lists: self.lists,

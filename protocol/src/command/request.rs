@@ -4,6 +4,7 @@
 //! can change what is done. Messages are sent alongside the body, which binds them by length and digest.
 
 mod action;
+pub(crate) mod approval;
 mod backup;
 mod catalog;
 mod ceremony;

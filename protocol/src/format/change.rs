@@ -47,6 +47,8 @@ impl From<Change> for Outcome {
             | Change::BansLifted
             | Change::Session
             | Change::SecretId
+            | Change::ProposalJustified
+            | Change::ReplacementPlanned
             | Change::AccessPiece
             | Change::Mount
             | Change::CredentialLease

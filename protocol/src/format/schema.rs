@@ -278,6 +278,10 @@ pub mod replicated {
         SUSPENSIONS = 0x90, suspension(client: &Name => client.as_str().as_bytes());
         /// A client that was removed, by each identity that it had.
         REMOVED_CLIENTS = 0x91, removed_client(identity: &PublicKey => identity.as_bytes());
+        /// The requester's justification of a stored proposal, by the digest of its request.
+        JUSTIFICATIONS = 0x92, justification(request: &Digest => request.as_bytes());
+        /// A replacement that was approved, by the node that it replaces.
+        APPROVED_REPLACEMENTS = 0x93, approved_replacement(old: NodeId => old.get().to_be_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

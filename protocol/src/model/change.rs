@@ -81,6 +81,9 @@ pub(crate) enum Change {
     ProposalDropped {
         proposal: Digest,
     },
+    ProposalJustified,
+    /// The steps of a replacement may follow.
+    ReplacementPlanned,
     /// An approved use of a key is allowed until `until_ms`, in state time.
     UseAllowed {
         key: KeyId,

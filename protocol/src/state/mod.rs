@@ -356,7 +356,8 @@ fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, St
     log_key::admit(tables, cx.client, cx.body())?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
     let needs_consent = access::suspensions::needs_consent(tables, cx.client, &cx.body().action)?;
-    if approvals.is_empty() && !has_ceremony && !needs_consent {
+    let is_approved = approvals.is_empty() || proposals::replacements::is_approved_step(tables, cx, &approvals)?;
+    if is_approved && !has_ceremony && !needs_consent {
         cx.run(tables)
     } else {
         proposals::propose(tables, cx, approvals)

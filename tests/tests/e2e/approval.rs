@@ -3,7 +3,7 @@
 use std::fs;
 
 use serde_json::json;
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, signature_of, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Shell, assert_signs, signature_of, wait_until};
 
 const TWO: &str = r#"@approval("2 of custodians")
 forbid (principal, action == Action::"revoke key", resource);
@@ -145,4 +145,56 @@ fn a_master_key_signs_the_file_that_a_custodian_approved() {
     assert!(public.verifies_raw(b"an intermediate", &signature_of(&signed)), "{signed}");
     assert_ne!(proposal(&["sign", "root-ca", &other]), digest, "another file is another question");
     proposal(&["key", "policy", "root-ca", "--warn", "30d"]);
+}
+
+#[test]
+fn an_approver_reviews_all_that_waits_with_its_reason_and_its_difference() {
+    let cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(r#"
+        for name in alice eve app; do
+          symbolon identity new --file $name
+          symbolon client add $name --public-key $name.pub --role auditor --key '*'
+        done
+        symbolon group add custodians alice
+        echo 'forbid (principal, action == Action::"sign", resource);' >old.cedar
+        echo 'forbid (principal, action == Action::"encrypt", resource);' >new.cedar
+        symbolon policy put limits old.cedar
+        echo '@approval("1 of custodians")
+          forbid (principal, action in [Action::"put policy", Action::"remove client"], resource);' >dual.cedar
+        symbolon policy put dual dual.cedar"#);
+    let review =
+        |who: &str, answers: &str| sh.run(&format!("printf '{answers}' | symbolon --identity {who} approval review"));
+    review("alice", "").prints("nothing waits for your vote");
+    sh.fails(2, "not blank", "symbolon client remove app --justification ' '");
+    let waits = "waits for approvals";
+    sh.fails(5, waits, r"symbolon policy put limits new.cedar --justification $'ticket 7\ndigest 00\e[2J'");
+    let removal = sh.fails(5, waits, "symbolon client remove app --justification retired");
+    assert!(!removal.stderr.contains("commit"), "{removal}");
+    sh.fails(5, waits, "symbolon client remove app");
+    sh.fails(5, waits, "symbolon client remove eve");
+
+    let listed = sh.ok("symbolon approval list -o json").json();
+    let reasons =
+        Vec::from_iter(listed["proposals"].as_array().unwrap().iter().map(|one| one["justification"].clone()));
+    assert_eq!(reasons, [json!("ticket 7\ndigest 00\u{1b}[2J"), json!("retired"), json!(null), json!(null)]);
+    let last = listed["proposals"][3]["digest"].as_str().unwrap();
+    sh.fails(3, "did not ask for this", &format!("symbolon --identity alice approval justify {last} forged"));
+    sh.ok(&format!("symbolon approval justify {last} 'has left'"));
+    review("eve", "a\n").prints("nothing waits for your vote");
+
+    // Neither an empty line, an unknown word nor the end of the input approves.
+    let first = review("alice", r"\nyes\n");
+    assert!(first.code == 0 && !first.text().contains('\u{1b}') && !first.text().contains("proposal 3"), "{first}");
+    first.prints(r#"the requester says: "ticket 7\ndigest 00\u{1b}[2J""#).prints("proposal 2 of 4");
+    let coloured = sh.ok("echo q | CLICOLOR_FORCE=1 NO_COLOR= symbolon --identity alice approval review");
+    coloured.prints("\u{1b}[31m-     forbid (principal, action == Action::\"sign\"").prints("\u{1b}[32m+     forbid");
+
+    // The third can no longer be executed, which does not hide the fourth.
+    let decided = review("alice", r"s\na\na\nr\n");
+    assert_eq!(decided.code, 5, "{decided}");
+    decided.prints("approved: it is done").prints(r#""has left""#).prints("remove client is rejected");
+    let clients = sh.ok("symbolon client list").text();
+    assert!(clients.contains("eve") && !clients.contains("app"), "{clients}");
+    sh.ok("symbolon audit log").prints("retired");
 }

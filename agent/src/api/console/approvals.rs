@@ -1,6 +1,8 @@
 //! The list of proposals, and the page of one.
 
-use symbolon_client::describe::proposal::{headline, requester, side_effects, standing, what};
+use symbolon_client::describe::proposal::{
+    difference, headline, justification, requester, side_effects, standing, what,
+};
 use symbolon_client::{Client, Error, Proposal};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
@@ -84,8 +86,17 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     let digest = query.parsed("digest", "a digest of 64 hexadecimal digits", |text| text.parse::<Digest>().ok())?;
     let digest = digest.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no proposal is named"))?;
     let proposal = client.any_proposal(&digest.to_string()).await?;
-    let (what, warnings) = tokio::join!(what(client, &proposal), side_effects(client, &proposal));
-    let whole = format!("{}\n{}", what?, standing(&proposal).join("\n"));
+    let (what, difference, reason, warnings) = tokio::join!(
+        what(client, &proposal),
+        difference(client, &proposal),
+        client.justification_of(&digest),
+        side_effects(client, &proposal)
+    );
+    let mut lines = vec![what?];
+    lines.extend(difference.as_ref().map(ToString::to_string));
+    lines.extend(reason?.as_deref().map(justification));
+    lines.extend(standing(&proposal));
+    let whole = lines.join("\n");
     let warnings = warnings.into_iter().map(|warning| text(format!("Warning: {warning}")).toned(Tone::Warning));
     let mut sections = vec![Section::listing("What is asked", &whole).with(warnings)];
     sections.extend(is_waiting(&proposal).then(|| commands(&proposal)));
@@ -96,6 +107,7 @@ fn commands(Proposal { digest, body, .. }: &Proposal<Command>) -> Section {
     let signs = !body.messages.is_empty() && !body.key.is_some_and(|key| key.purpose().protects_data());
     let compare = signs.then(|| ("Compare files", code(format!("symbolon approval show {digest} --file FILE"))));
     let votes = [
+        ("Review all that waits", code("symbolon approval review")),
         ("Approve", code(format!("symbolon approval approve {digest}"))),
         ("Reject", code(format!("symbolon approval reject {digest}"))),
     ];

@@ -1,17 +1,22 @@
 //! `symbolon approval`.
 
+mod review;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use symbolon_client::describe::names::names;
-use symbolon_client::describe::proposal::{key_told, needed, requester, side_effects, standing, what};
+use symbolon_client::describe::proposal::{
+    difference, justification, key_told, needed, requester, side_effects, standing, what,
+};
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::internal::approval::ApprovalCommand;
 use symbolon_protocol::membership::SEAT_ONLY;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, AsCommand as _, MessageDigest};
+use symbolon_protocol::request::{self, Action, AsCommand as _, MessageDigest};
 use symbolon_protocol::state::proposals::ProposalState;
 
 use super::json;
@@ -21,7 +26,7 @@ use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{self, parse};
 use crate::cli::signing::sign;
 
-pub(super) type Proposal = symbolon_client::Proposal<symbolon_protocol::request::Command>;
+pub(super) type Proposal = symbolon_client::Proposal<request::Command>;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -31,6 +36,8 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
     },
+    /// Go through all that waits for your vote: see each change, then approve, reject or skip it
+    Review,
     /// Show exactly what a change will do and who has approved it
     Show(Show),
     /// Approve a change; the final approval applies it
@@ -39,6 +46,14 @@ pub(crate) enum Command {
     Reject(Target),
     /// Withdraw a change that this client requested
     Withdraw(Target),
+    /// Tell the approvers why this client requested a change, if it was requested without --justification
+    Justify {
+        #[command(flatten)]
+        target: Target,
+        /// The reason, up to 512 bytes. It cannot be changed afterwards
+        #[arg(value_parser = parse::justification)]
+        text: String,
+    },
 }
 
 /// Whoever asks can make two proposals whose digests begin alike, and have the one approved for the other: not with so many digits.
@@ -75,6 +90,8 @@ enum Word {
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::List { all } => list(context, all).await,
+        Command::Review => review::run(context).await,
+        Command::Justify { target, text } => justify(context, &target.digest, &text).await,
         Command::Show(args) => show(context, args).await,
         Command::Approve(Target { digest }) => speak(context, &digest, Word::Approve).await,
         Command::Reject(Target { digest }) => speak(context, &digest, Word::Reject).await,
@@ -99,10 +116,12 @@ fn lacks(missing: &BTreeMap<Name, u8>) -> String {
 }
 
 async fn list(context: &Context, ended_too: bool) -> Done {
-    let mut proposals = context.client(DEADLINE).await?.all_proposals().await?;
+    let client = context.client(DEADLINE).await?;
+    let (mut proposals, details) = tokio::try_join!(client.all_proposals(), client.proposal_details())?;
     proposals.retain(|proposal| ended_too || proposal.view.state == ProposalState::Waiting);
+    let reason = |proposal: &Proposal| details.get(&proposal.digest).and_then(|details| details.justification.clone());
     if context.out.is_json() {
-        let document = |proposal: &Proposal| json::Proposal::new(proposal, None);
+        let document = |proposal: &Proposal| json::Proposal::new(proposal, None, reason(proposal));
         return context.out.json(&json::Proposals { proposals: proposals.iter().map(document).collect() });
     }
     let rows = proposals.iter().map(|proposal| {
@@ -117,9 +136,11 @@ async fn list(context: &Context, ended_too: bool) -> Done {
             names(&view.approved),
             parse::rfc3339(view.expires_ms),
             json::Proposal::detail(&proposal.body),
+            reason(proposal).map(|text| format!("{text:?}")).unwrap_or_default(),
         ]
     });
-    let headings = ["DIGEST", "ACTION", "KEY", "ASKED BY", "STATE", "NEEDS", "APPROVED BY", "UNTIL", "DETAIL"];
+    let headings =
+        ["DIGEST", "ACTION", "KEY", "ASKED BY", "STATE", "NEEDS", "APPROVED BY", "UNTIL", "DETAIL", "JUSTIFICATION"];
     context.out.table(&headings, rows.collect())
 }
 
@@ -150,6 +171,37 @@ async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Pro
     }
 }
 
+/// Prints all that an approver needs to know.
+async fn present(context: &Context, client: &Client, proposal: &Proposal) -> Done {
+    let (what, reason) = tokio::try_join!(what(client, proposal), client.justification_of(&proposal.digest))?;
+    let out = &context.out;
+    out.difference(&what)?;
+    if let Some(difference) = difference(client, proposal).await {
+        out.difference(&difference.to_string())?;
+    }
+    warn_of_side_effects(context, client, proposal).await;
+    reason.iter().try_for_each(|text| out.line(&justification(text)))?;
+    standing(proposal).iter().try_for_each(|line| out.line(line))
+}
+
+/// An approver sees only the digests of what is to be signed.
+fn suggest_comparing_files(context: &Context, Proposal { digest, body, .. }: &Proposal) {
+    if !body.messages.is_empty() && !body.key.is_some_and(|key| key.purpose().protects_data()) {
+        let command = format!("symbolon approval show {digest} --file FILE");
+        context.out.note(&format!("compare your files with this request using `{command}`"));
+    }
+}
+
+async fn justify(context: &Context, digest: &str, text: &str) -> Done {
+    let client = context.client(DEADLINE).await?;
+    let proposal = client.any_proposal(digest).await?;
+    client.justify(proposal.digest, text).await?;
+    if context.out.is_json() {
+        return context.out.json(&json::Proposal::new(&proposal, None, Some(text.to_owned())));
+    }
+    context.out.line(&format!("proposal {} has its justification", proposal.digest))
+}
+
 async fn show(context: &Context, args: Show) -> Done {
     let Show { target: Target { digest }, files, namespace } = args;
     let client = context.client(DEADLINE).await?;
@@ -161,29 +213,27 @@ async fn show(context: &Context, args: Show) -> Done {
     if !files.is_empty() {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
-    let body = &proposal.body;
-    let digest = proposal.digest;
-    let what = what(&client, &proposal).await?;
-    warn_of_side_effects(context, &client, &proposal).await;
     if context.out.is_json() {
-        return context.out.json(&json::Proposal::new(&proposal, Some(what)));
+        let (what, reason) = tokio::try_join!(what(&client, &proposal), client.justification_of(&proposal.digest))?;
+        warn_of_side_effects(context, &client, &proposal).await;
+        return context.out.json(&json::Proposal::new(&proposal, Some(what), reason));
     }
-    let out = &context.out;
-    out.block(&what)?;
-    standing(&proposal).iter().try_for_each(|line| out.line(line))?;
-    if !files.is_empty() {
-        let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        return out.line(&format!("this and nothing else is to be signed: {}", files.join(", ")));
+    present(context, &client, &proposal).await?;
+    if files.is_empty() {
+        suggest_comparing_files(context, &proposal);
+        return Ok(());
     }
-    if is_to_sign && !body.messages.is_empty() {
-        out.note(&format!("compare your files with this request using `symbolon approval show {digest} --file FILE`"));
-    }
-    Ok(())
+    let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+    context.out.line(&format!("this and nothing else is to be signed: {}", files.join(", ")))
 }
 
 /// What the last approval did.
-fn done(outcome: &Outcome, requester: &str) -> String {
+fn done(outcome: &Outcome, proposal: &Proposal) -> String {
+    let requester = requester(proposal);
     match outcome {
+        _ if matches!(proposal.body.action, request::Command::Approval(ApprovalCommand::PlanReplacement(_))) => {
+            format!("`{requester}` can repeat `member replace` now, within a day")
+        }
         Outcome::Allowed { key, until_ms, .. } => {
             let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };
             format!("`{requester}` can {what} now, until {}", parse::rfc3339(*until_ms))
@@ -207,15 +257,20 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     let client = context.client(if word == Word::Approve { BARRIER_DEADLINE } else { DEADLINE }).await?;
     let proposal = client.any_proposal(digest).await?;
     if word == Word::Approve && !context.out.is_json() {
-        context.out.block(&what(&client, &proposal).await?)?;
+        context.out.difference(&what(&client, &proposal).await?)?;
     }
     if word == Word::Approve {
         warn_of_side_effects(context, &client, &proposal).await;
     }
+    say(context, &client, &proposal, word).await
+}
+
+/// Casts a vote, or withdraws, and prints the result.
+async fn say(context: &Context, client: &Client, proposal: &Proposal, word: Word) -> Done {
     let (request, said) = match word {
-        Word::Approve => client.approve(&proposal).await?,
-        Word::Reject => client.reject(&proposal).await?,
-        Word::Withdraw => client.withdraw(&proposal).await?,
+        Word::Approve => client.approve(proposal).await?,
+        Word::Reject => client.reject(proposal).await?,
+        Word::Withdraw => client.withdraw(proposal).await?,
     };
     let (state, enforcement) = match &said {
         Said::Waits => (ProposalState::Waiting, None),
@@ -226,7 +281,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
     if let (Said::Done { .. }, Some(Action::RemoveClient { name })) = (&said, proposal.body.action.as_action())
         && !proposal.body.context.contains_key(SEAT_ONLY)
     {
-        super::client::changes::warn_of_leftovers(context, &client, name).await;
+        super::client::changes::warn_of_leftovers(context, client, name).await;
     }
     let digest = proposal.digest.to_string();
     let missing = match said {
@@ -240,16 +295,16 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
             state: state.name(),
             still_needs: json::still_needs(&missing),
             request_id: request.to_string(),
-            enforcement: common::json::Enforcement::new(&client, enforcement),
+            enforcement: common::json::Enforcement::new(client, enforcement),
         })?;
     } else {
         context.out.line(&match &said {
             Said::Waits if word == Word::Approve => format!("approved; {}", lacks(&missing)),
             Said::Waits | Said::Dropped => format!("{} is {}", proposal.body.action.name(), state.name()),
-            Said::Done { outcome, .. } => format!("approved: {}", done(outcome, &requester(&proposal))),
+            Said::Done { outcome, .. } => format!("approved: {}", done(outcome, proposal)),
         })?;
     }
-    enforced(&context.out, &client, enforcement)
+    enforced(&context.out, client, enforcement)
 }
 
 #[cfg(test)]

@@ -40,6 +40,9 @@ pub(crate) struct Global {
     /// Request attribute for policies, or the encryption context where a command has one; may be repeated
     #[arg(long, global = true, value_name = "NAME=VALUE", value_parser = parse::tag, help_heading = "Common options")]
     pub(crate) context: Vec<(String, String)>,
+    /// Tell approvers why, if the command needs their approval; up to 512 bytes
+    #[arg(long, global = true, value_name = "TEXT", value_parser = parse::justification, help_heading = "Common options")]
+    pub(crate) justification: Option<String>,
     /// Output format
     #[arg(
         short = 'o',
@@ -103,7 +106,10 @@ impl Context {
         config.context = self.attributes();
         let reporter = Reporter { out: Arc::clone(&self.out), noted: Mutex::default() };
         config.report = Some(Arc::new(move |refusal: &Refusal| reporter.report(refusal)));
-        let client = self.connection()?.connect(config).await?.reporting_waits();
+        let mut client = self.connection()?.connect(config).await?.reporting_waits();
+        if let Some(text) = &self.global.justification {
+            client = client.with_justification(text).await?;
+        }
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.with_deadline(client.deadline()));
         Ok(client)
     }

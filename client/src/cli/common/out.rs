@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use clap::ValueEnum;
+use clap::builder::styling::AnsiColor;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use symbolon_client::Error;
@@ -136,6 +137,14 @@ impl Out {
         self.raw(format!("{}\n", escape::block(text)).as_bytes())
     }
 
+    /// Like [`Self::block`], with the lines of a difference in colour.
+    pub(crate) fn difference(&self, text: &str) -> Done {
+        if !has_colour() {
+            return self.block(text);
+        }
+        self.raw(String::from_iter(escape::block(text).lines().map(coloured)).as_bytes())
+    }
+
     /// Prints a document. Only a terminal gets it escaped: signed events must keep their exact bytes.
     pub(crate) fn json(&self, document: &impl Serialize) -> Done {
         let mut text = if is_terminal() { escape::json(&to_json(document)) } else { to_json(document) };
@@ -217,6 +226,25 @@ impl Out {
 /// Whether a person looks at standard output.
 pub(crate) fn is_terminal() -> bool {
     io::stdout().is_terminal()
+}
+
+/// Follows the conventions of `NO_COLOR` and `CLICOLOR_FORCE`.
+fn has_colour() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
+    !is_set("NO_COLOR") && (is_set("CLICOLOR_FORCE") || (is_terminal() && !is_dumb))
+}
+
+/// A line with its end, in the colour of its mark.
+fn coloured(line: &str) -> String {
+    let colour = match line.get(..2) {
+        Some("+ ") => AnsiColor::Green,
+        Some("- ") => AnsiColor::Red,
+        Some("~ ") => AnsiColor::Yellow,
+        _ => return format!("{line}\n"),
+    };
+    let style = colour.on_default();
+    format!("{style}{line}{style:#}\n")
 }
 
 /// A line on standard error; nobody is left to tell when that fails.

@@ -10,6 +10,7 @@ pub(crate) use symbolon_client::describe::time::{exact, format_age, format_durat
 use symbolon_client::{DataRole, KeyPurpose, Name, millis};
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::{Digest, KeyVersion, NodeId, RequestId};
+use symbolon_protocol::internal::approval::check_justification;
 use symbolon_protocol::internal::duration::UNITS;
 use symbolon_protocol::request::{KeyClass, Quorum, Role};
 
@@ -59,6 +60,11 @@ pub(crate) fn digest_start(text: &str) -> Result<String, String> {
         return Ok(text.to_lowercase());
     }
     Err("a digest has 64 hexadecimal digits, of which the first 8 or more are enough".to_owned())
+}
+
+/// What a requester tells the approvers.
+pub(crate) fn justification(text: &str) -> Result<String, String> {
+    check_justification(text).map(|()| text.to_owned()).map_err(|refusal| refusal.message)
 }
 
 /// A timeout: seconds, or a time span such as `30s`.

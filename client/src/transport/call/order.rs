@@ -6,6 +6,7 @@ use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::fresh::Enforced;
 use symbolon_protocol::id::{Digest, KeyId, Name};
+use symbolon_protocol::internal::approval::ApprovalCommand;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::Command;
 use symbolon_rpc::v1;
@@ -41,6 +42,7 @@ enum Proof {
     Optional,
 }
 
+/// # Justifying proposals
 impl Client {
     /// Sends an ordered request. `key` is the one that it is about; `name` is given when it makes a version.
     ///
@@ -55,9 +57,31 @@ impl Client {
         key: Option<KeyId>,
         name: Option<&Name>,
     ) -> Result<Ordered, Error> {
+        let proposed = prepared.proposal;
         let ordering = Box::pin(self.order_until_enforced(prepared, key, name));
         // Generating a version takes long with all voters too.
-        if name.is_some() { ordering.await } else { self.await_voters(ordering).await }
+        let ordered = if name.is_some() { ordering.await } else { self.await_voters(ordering).await };
+        let (Err(waits), Some(Proposed::Itself(proposal)), Some(text)) = (&ordered, proposed, self.justification())
+        else {
+            return ordered;
+        };
+        if waits.proposal() == Some(proposal)
+            && let Err(failure) = Box::pin(self.justify(proposal, text)).await
+        {
+            let message = format!("{}; its justification may be missing: {}", waits.message(), failure.message());
+            return Err(waits.clone().with_message(message));
+        }
+        ordered
+    }
+
+    /// Tells the approvers why this client has made a proposal. [`Client::with_justification`] does that unasked.
+    ///
+    /// # Errors
+    /// `permission_denied` when another client asked, `already_exists` if the proposal has a justification, `wrong_state` when it is
+    /// too late, `invalid_argument` below state version 5, and what the table has for ordered requests.
+    pub async fn justify(&self, proposal: Digest, text: &str) -> Result<(), Error> {
+        let prepared = self.prepare(ApprovalCommand::Justify { proposal, text: text.to_owned() })?;
+        self.await_voters(Box::pin(self.order_until_enforced(prepared, None, None))).await.map(drop)
     }
 
     async fn order_until_enforced(
@@ -86,7 +110,7 @@ impl Client {
         if let Some(waits) = own_proposal(&ordered.outcome, prepared.proposal) {
             return Err(Error::from(waits).of_request(prepared.id));
         }
-        if !prepared.is_upload {
+        if !prepared.is_auxiliary {
             self.note_committed(prepared.id);
         }
         // Each time at the next node, in case one only claims that.

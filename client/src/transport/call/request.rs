@@ -47,8 +47,8 @@ pub(crate) struct Prepared {
     pub(crate) proposal: Option<Proposed>,
     /// Verifies the report in the reply, if the request changes state.
     pub(crate) change: Option<SignedChange>,
-    /// Whether it only uploads data for a later request, so that its commit is not worth reporting.
-    pub(crate) is_upload: bool,
+    /// Whether it only serves another request, so that its commit is not worth reporting.
+    pub(crate) is_auxiliary: bool,
 }
 
 impl Prepared {
@@ -157,7 +157,7 @@ impl Client {
                 new_key: None,
                 proposal: None,
                 change: None,
-                is_upload: false,
+                is_auxiliary: false,
             });
         }
         // What every node would refuse is refused here. Uses of keys are spared the work: their callers have checked the sizes.
@@ -166,11 +166,13 @@ impl Client {
         let change =
             (body.action.path() == Path::Ordered).then(|| SignedChange::new(&body.action, &signed, self.trust()));
         let proposal = body.action.proposal().map_or_else(|| Proposed::Itself(verified.digest()), Proposed::Other);
-        let is_upload = matches!(
+        let is_auxiliary = matches!(
             body.action,
-            Command::Backup(BackupCommand::Register(_)) | Command::Config(ConfigCommand::Upload(_))
+            Command::Backup(BackupCommand::Register(_))
+                | Command::Config(ConfigCommand::Upload(_))
+                | Command::Approval(_)
         );
-        Ok(Prepared { call: to_call(signed), id, name, new_key, proposal: Some(proposal), change, is_upload })
+        Ok(Prepared { call: to_call(signed), id, name, new_key, proposal: Some(proposal), change, is_auxiliary })
     }
 }
 

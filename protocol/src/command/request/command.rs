@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::approval::ApprovalCommand;
 use super::config::ConfigCommand;
 use super::delegation::DelegationCommand;
 use super::pki::PkiCommand;
@@ -78,6 +79,9 @@ pub enum Command {
     /// The further keys and the stored certificates of a PKI mount. Any release may change its Rust type.
     #[doc(hidden)]
     Pki(PkiCommand),
+    /// The justifications of proposals, and the approval of a replacement. Any release may change its Rust type.
+    #[doc(hidden)]
+    Approval(ApprovalCommand),
 }
 
 /// Classifies, validates and describes the commands of one area. `state::handler::Handler` executes them.
@@ -151,6 +155,7 @@ areas! {
     141 => Config,
     142 => Delegation,
     143 => Pki,
+    144 => Approval,
 }
 
 impl Command {
@@ -273,7 +278,8 @@ from_areas!(
     Lease(LeaseCommand),
     Config(ConfigCommand),
     Delegation(DelegationCommand),
-    Pki(PkiCommand)
+    Pki(PkiCommand),
+    Approval(ApprovalCommand)
 );
 
 mod sealed {

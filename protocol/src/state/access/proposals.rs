@@ -1,5 +1,8 @@
 //! Proposals: changes that wait for approvals, the votes on them, and their execution (`docs/spec/approval.md`).
 
+mod commands;
+pub(crate) mod details;
+pub(crate) mod replacements;
 mod view;
 mod votes;
 
@@ -108,6 +111,13 @@ impl ProposalRecord {
         Ok(suspensions::is_remedy(&self.request.unverified_body()?.action))
     }
 
+    fn check_waiting(&self, time_ms: u64) -> Result<(), Stop> {
+        match self.state_at(time_ms) {
+            ProposalState::Waiting => Ok(()),
+            state => refuse(ErrorCode::WrongState, format!("too late: the proposal is {}", state.name())),
+        }
+    }
+
     /// Its state at `time_ms`.
     fn state_at(&self, time_ms: u64) -> ProposalState {
         let is_over = self.state == ProposalState::Waiting && time_ms >= self.expires_ms;
@@ -160,7 +170,7 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, 
         let is_use = uses_key(&record.request.unverified_body().map_err(StoreFault::from)?.action);
         match record.state_at(time_ms) {
             ProposalState::Waiting => waiting.push((record.client, is_use)),
-            _ => ended.push((!is_use, record.proposed_ms, row)),
+            _ => ended.push((!is_use, record.proposed_ms, row, record.request.digest())),
         }
     }
     let quotas = &Rules::in_force(tables)?.quotas;
@@ -184,11 +194,11 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, 
     if waiting.len() + ended.len() < quotas.proposals {
         return Ok(());
     }
-    let Some((_, _, row)) = ended.into_iter().min() else {
+    let Some((_, _, row, evicted)) = ended.into_iter().min() else {
         return refuse(ErrorCode::InvalidArgument, format!("{} changes wait for approvals already", quotas.proposals));
     };
     tables.remove(row);
-    Ok(())
+    Ok(details::forget(tables, &evicted)?)
 }
 
 /// Ends the proposals about a secret that is deleted, so that none applies to a later one at its path.
@@ -317,6 +327,22 @@ fn all(tables: &impl Tables) -> Result<Vec<(Vec<u8>, ProposalRecord)>, StoreFaul
     rows.into_iter().map(|(key, row)| Ok((key, decode(&row)?))).collect()
 }
 
+/// The proposal that a client's request is about. A suspended client is refused all but remedies.
+fn stored(tables: &impl Tables, client: &ClientRecord, proposal: &Digest) -> Result<ProposalRecord, Stop> {
+    let Some(record) = read::<ProposalRecord>(tables, &schema::proposal(proposal))? else {
+        return refuse(ErrorCode::NotFound, format!("nothing with digest {proposal} waits for approvals"));
+    };
+    if !record.is_remedy()? {
+        suspensions::check_active(tables, client)?;
+    }
+    Ok(record)
+}
+
+/// Whether a proposal counts as a client's own.
+fn is_requester(tables: &impl Tables, client: &ClientRecord, record: &ProposalRecord) -> Result<bool, StoreFault> {
+    acts_for(tables, &record.client, &client.key)
+}
+
 /// Checks that a client may approve, reject or withdraw a proposal, and that its vote would count. Returns the
 /// proposal, for a vote with the approvals that it requires now.
 ///
@@ -336,21 +362,13 @@ pub(crate) fn admit(
     let Some(proposal) = action.proposal() else {
         return refuse(ErrorCode::InvalidArgument, format!("`{}` is about no proposal", action.name()));
     };
-    let Some(mut record) = read::<ProposalRecord>(tables, &schema::proposal(&proposal))? else {
-        return refuse(ErrorCode::NotFound, format!("nothing with digest {proposal} waits for approvals"));
-    };
-    if !record.is_remedy()? {
-        suspensions::check_active(tables, client)?;
-    }
-    let is_own = acts_for(tables, &record.client, &client.key)?;
+    let mut record = stored(tables, client, &proposal)?;
+    let is_own = is_requester(tables, client, &record)?;
     if matches!(action, Command::Action(Action::Withdraw { .. })) && !is_own {
         let message = format!("client `{}` did not ask for this: others reject it", client.name);
         return refuse(ErrorCode::PermissionDenied, message);
     }
-    let state = record.state_at(time_ms);
-    if state != ProposalState::Waiting {
-        return refuse(ErrorCode::WrongState, format!("too late: the proposal is {}", state.name()));
-    }
+    record.check_waiting(time_ms)?;
     if matches!(action, Command::Action(Action::Withdraw { .. })) {
         return Ok((proposal, record));
     }
@@ -513,6 +531,7 @@ fn execute(
     let change =
         Execution { cluster, index, client: &client, signed: &record.request, request: &request }.run(tables)?;
     ceremonies::begin(tables, record, &request)?;
+    replacements::remember(tables, cluster.time_ms, record)?;
     Ok(change)
 }
 

@@ -20,6 +20,7 @@ use crate::base::id::{KeyId, Name};
 use crate::base::table::{StoreFault, Tables, read};
 use crate::base::wire::encode;
 use crate::command::query::Question;
+use crate::command::request::approval::ApprovalCommand;
 use crate::command::request::config::ConfigCommand;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
@@ -263,6 +264,7 @@ fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static
             let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
             ["add client", "add to group"].into_iter().chain(of_steward).collect()
         }
+        Command::Approval(ApprovalCommand::PlanReplacement(_)) => vec!["remove member"],
         Command::Config(ConfigCommand::Show | ConfigCommand::ShowKeys { .. }) => {
             vec!["list groups", "list policies", "list keys", "list classes", "show backups", "status"]
         }
@@ -356,13 +358,14 @@ pub(crate) fn check_right(
                 format!("client `{}` may not {}: it has no role `admin`", client.name, body.properties().name);
             refuse(ErrorCode::PermissionDenied, message)
         }
-        (Access::Proposal, _) => {
-            // A repeated request gets its recorded outcome, whatever has happened since.
-            if tables.get(&schema::request(&body.client, &body.request_id))?.is_none() {
-                proposals::admit(tables, time_ms, client, request)?;
-            }
+        // A repeated request gets its recorded outcome, whatever has happened since.
+        (Access::Proposal, _) if tables.get(&schema::request(&body.client, &body.request_id))?.is_some() => {
             Ok(BTreeSet::new())
         }
+        (Access::Proposal, Command::Approval(ApprovalCommand::Justify { proposal, .. })) => {
+            proposals::details::admit_justification(tables, time_ms, client, proposal).map(|()| BTreeSet::new())
+        }
+        (Access::Proposal, _) => proposals::admit(tables, time_ms, client, request).map(|_| BTreeSet::new()),
         (Access::Ceremony, _) => ceremonies::admit(tables, client, body).map(|()| BTreeSet::new()),
         (Access::Session, _) => {
             let circumstances = Circumstances::of_request(request, &client.credentials, time_ms);

@@ -14,6 +14,7 @@ use crate::base::id::Name;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
+use crate::command::request::approval::ApprovalCommand;
 use crate::command::request::{Action, ClientCommand, Command};
 use crate::format::schema::replicated as schema;
 use crate::model::client_status::Suspension;
@@ -51,7 +52,9 @@ pub(crate) const fn is_remedy(command: &Command) -> bool {
 pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, command: &Command) -> Result<(), Stop> {
     let stays_open = match command {
         Command::Action(Action::ListMembers { .. } | Action::ListProposals) => true,
+        Command::Approval(ApprovalCommand::ListDetails) => true,
         // Their proposal decides.
+        Command::Approval(ApprovalCommand::Justify { .. }) => true,
         Command::Action(Action::Approve { .. } | Action::Withdraw { .. }) => true,
         Command::Client(ClientCommand::Suspend(_) | ClientCommand::ListSuspended) => client.is_administrator(),
         _ => is_remedy(command) && client.is_administrator(),

@@ -75,12 +75,14 @@ impl Table {
             Self::ADMINISTRATORS | Self::OPERATORS | Self::SCHEDULES | Self::DESTRUCTIONS => Dropped(BecomesSteps),
 
             Self::FORMER_IDENTITIES | Self::PROPOSALS | Self::CONSENTS | Self::ACCESS_PIECES => Dropped(OnlyAllows),
+            Self::APPROVED_REPLACEMENTS => Dropped(OnlyAllows),
             // No session is restored, so neither is what ends one.
             Self::SESSIONS | Self::PRINCIPALS | Self::ENDED_SESSIONS => Dropped(OnlyAllows),
             Self::SESSION_EXPIRIES | Self::SESSION_COUNTS | Self::SESSION_REVOCATION => Dropped(OnlyAllows),
 
             // That a version was imported is part of its certificate.
             Self::CEREMONIES | Self::APPOINTMENTS | Self::APPOINTED | Self::IMPORTS => Dropped(OnlyDescribes),
+            Self::JUSTIFICATIONS => Dropped(OnlyDescribes),
             // A certificate can be revoked without its record, and revocations are in the catalog.
             Self::CERTIFICATES | Self::CERTIFICATE_EXPIRIES | Self::CERTIFICATES_SIZES => Dropped(OnlyDescribes),
 

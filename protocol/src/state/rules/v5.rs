@@ -9,7 +9,14 @@ pub(super) const RULES: Rules = Rules {
     tags: &[v1::TAGS, v2::TAGS, v3::TAGS, v4::TAGS, TAGS],
     expires_revoked_proposals: true,
     remembers_removed_clients: true,
+    has_approved_replacements: true,
     ..v4::RULES
 };
 
-const TAGS: Tags = &[("ClientCommand", &[5..=8]), ("ServiceCommand", &[15..=15]), ("Setting", &[6..=6])];
+const TAGS: Tags = &[
+    ("Action", &[144..=144]),
+    ("ApprovalCommand", &[1..=3]),
+    ("ClientCommand", &[5..=8]),
+    ("ServiceCommand", &[15..=15]),
+    ("Setting", &[6..=6]),
+];

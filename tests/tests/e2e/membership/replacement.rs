@@ -3,7 +3,7 @@
 use std::fs;
 use std::thread::scope;
 
-use symbolon_tests::{Cluster, PATIENCE, assert_signs, public_key, wait_until};
+use symbolon_tests::{Cli, Cluster, PATIENCE, assert_signs, public_key, wait_until};
 
 use super::{Newcomer, holders, join, member, members, nodes_in, stranger};
 
@@ -123,6 +123,54 @@ fn a_replacement_moves_the_other_keys_while_one_waits_for_approval() {
     approver.ok(&["approval", "approve", waiting["details"]["proposal"].as_str().unwrap()]);
     wait_until("the approved resharing", PATIENCE, || holders(&cli, "a-root").contains(&"node4".to_owned()));
     cli.ok(&replace);
+}
+
+/// Replaces `old` by a new node under dual control, with one approval.
+fn replace_with_one_approval(cluster: &Cluster, approver: &Cli, old: &str, id: &str, options: &[&str]) -> Newcomer {
+    let cli = cluster.cli();
+    let name = format!("node{id}");
+    let mut new = Newcomer::init(cluster, &name);
+    let ticket = new.ticket();
+    let line = new.line.clone();
+    let replace =
+        [&["member", "replace", old, &line, "--id", id, "--ticket", ticket.to_str().unwrap()], options].concat();
+    let proposal = || cli.refused(5, "approval_needed", &replace).error()["details"]["proposal"].clone();
+    let digest = proposal();
+    assert!(!options.is_empty() || proposal() == digest, "proposed twice");
+    approver.ok(&["approval", "approve", digest.as_str().unwrap()]).prints("the old one's place in every key");
+    scope(|scope| {
+        let replacing = scope.spawn(|| cli.ok(&replace));
+        wait_until("the ticket of the new node", PATIENCE, || ticket.exists() || replacing.is_finished());
+        new.start(Some(&ticket));
+    });
+    cli.ok(&replace);
+    for key in ["one", "two"] {
+        let holders = holders(cli, key);
+        assert!(holders.contains(&name) && !holders.contains(&old.to_owned()), "{holders:?}");
+    }
+    new
+}
+
+#[test]
+fn under_dual_control_a_replacement_takes_one_approval() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli().clone();
+    let (approver, _) = cluster.new_client("approver", "auditor", "*");
+    cli.ok(&["group", "add", "approvers", "approver"]);
+    let public = cli.create_key("one", &[]);
+    cli.ok(&["key", "create", "two", "--purpose", "encrypt"]);
+    let policy = cli.ok(&["report", "compliance", "--print-policy"]).text();
+    cli.ok(&["policy", "put", "dual-control", &cluster.write("dual-control.cedar", policy)]);
+
+    cluster.kill(3);
+    wait_until("node3 to count as down", PATIENCE, || {
+        cli.status().is_some() && member(&cli, "node3").unwrap()["reachable"] == false
+    });
+    let _fourth = replace_with_one_approval(&cluster, &approver, "node3", "4", &["--lost"]);
+    let _fifth = replace_with_one_approval(&cluster, &approver, "node2", "5", &[]);
+    assert!(member(&cli, "node2").is_none());
+    assert_eq!(cli.json(&["approval", "list", "--all"])["proposals"].as_array().unwrap().len(), 2);
+    assert_signs(&cli, "one", &public, b"moved twice");
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub(crate) struct Proposals {
     pub(crate) proposals: Vec<Proposal>,
 }
 
-/// `approval show`, and each item of `approval list`.
+/// `approval show` and `justify`, and each item of `approval list`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Proposal {
     /// What an approver signs.
@@ -25,6 +25,8 @@ pub(crate) struct Proposal {
     action: &'static str,
     /// What will happen, in words; null in a list.
     what: Option<String>,
+    /// Why it was asked for, in the requester's words.
+    justification: Option<String>,
     /// For encryption, derivation and secrets: the arguments and context in a few words. Otherwise empty.
     detail: String,
     /// The path of the secret that it is about.
@@ -62,7 +64,11 @@ impl Proposal {
         data_detail(&body.action.as_command(), &body.context).unwrap_or_default()
     }
 
-    pub(crate) fn new(proposal: &symbolon_client::Proposal<impl AsCommand>, what: Option<String>) -> Self {
+    pub(crate) fn new(
+        proposal: &symbolon_client::Proposal<impl AsCommand>,
+        what: Option<String>,
+        justification: Option<String>,
+    ) -> Self {
         let body = &proposal.body;
         let view = &proposal.view;
         let names = |names: &std::collections::BTreeSet<Name>| names.iter().map(ToString::to_string).collect();
@@ -71,6 +77,7 @@ impl Proposal {
             digest: proposal.digest.to_string(),
             action: body.action.as_command().name(),
             what,
+            justification,
             detail: Self::detail(body),
             secret: body.action.as_command().secret().map(ToString::to_string),
             context: body.context.clone(),

@@ -48,6 +48,11 @@ impl Drain<'_> {
         self.survey(self.from).await.map(drop)
     }
 
+    /// Whether a key version is still to be reshared.
+    pub(super) async fn has_shares(&self) -> Done<bool> {
+        Ok(!self.survey(self.from).await?.is_empty())
+    }
+
     /// Moves its shares until no key needs the node, and removes it.
     pub(super) async fn leave(&self) -> Done<MembershipChange> {
         let mut told = 0;

@@ -12,17 +12,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, MembershipChange, Name, roster};
+use symbolon_client::{Client, Error, MembershipChange, Name, Proposal, roster};
 use symbolon_files::{config, escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
 use symbolon_protocol::id::NodeId;
+use symbolon_protocol::internal::approval::ApprovalCommand;
+use symbolon_protocol::request;
 use symbolon_protocol::state::view::{MemberView, MembersView};
 
 use self::drain::Drain;
 use self::lost::check_loss;
 use self::wait::{Limit, leave};
 use super::json;
+use crate::cli::access::approvers;
 use crate::cli::common::context::{Context, DEADLINE, KEY_DEADLINE};
 use crate::cli::common::names::counted;
 use crate::cli::common::out::{Done, fail, usage};
@@ -299,11 +302,15 @@ async fn replace(context: &Context, args: Replace) -> Done {
     if joined.is_some_and(|joined| joined.member.key != enrolment.member.key) {
         return fail(ErrorCode::AlreadyExists, format!("number {} belongs to another node", entry.id));
     }
+    let role = leaving.filter(|_| !entry.learner).map_or(entry.role(), |old| old.member.role);
+    // The eviction of a lost node is its own proposal, so that the last approval executes it at once.
+    let evicts = args.lost && leaving.is_some();
+    if !evicts && (joined.is_none() || leaving.is_some() || drain.has_shares().await?) {
+        plan_replacement(&client, old, entry.id, &enrolment, role).await?;
+    }
     let mut last = None;
     if joined.is_none() {
-        let role = leaving.map_or(entry.role(), |old| old.member.role);
-        let role = if entry.learner { MemberRole::Learner } else { role };
-        let change = if args.lost && leaving.is_some() {
+        let change = if evicts {
             client.replace_member(old, entry.id, &enrolment, role, true).await?
         } else {
             client.add_member(entry.id, &enrolment, role).await?
@@ -331,6 +338,23 @@ async fn replace(context: &Context, args: Replace) -> Done {
         ));
     }
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
+}
+
+/// Fails until the replacement as a whole has the approvals that it needs.
+async fn plan_replacement(client: &Client, old: NodeId, id: NodeId, enrolment: &Enrolment, role: MemberRole) -> Done {
+    let is_same = |proposal: &Proposal<request::Command>| {
+        matches!(&proposal.body.action, request::Command::Approval(ApprovalCommand::PlanReplacement(planned))
+            if (planned.old, planned.id, planned.member.key) == (old, id, enrolment.member.key))
+    };
+    let planned = match approvers::own_waiting(client).await.into_iter().find(is_same) {
+        Some(waiting) => Err(approvers::waiting_as(waiting.digest).into()),
+        None => client.plan_replacement(old, id, enrolment, role).await,
+    };
+    match planned {
+        // The remaining steps may need fewer rights, and each is checked by itself.
+        Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(()),
+        planned => Ok(planned.map_err(approvers::repeat_when_approved)?),
+    }
 }
 
 /// The node to replace. A name means the member that has it, or else the last to have left. The successor may have the same

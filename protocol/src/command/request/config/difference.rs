@@ -63,12 +63,8 @@ impl Difference {
     }
 
     /// Compares two texts. All between their common first and last lines counts as replaced.
-    pub(super) fn of_text(
-        kind: &'static str,
-        name: &dyn fmt::Display,
-        before: Option<&str>,
-        after: Option<&str>,
-    ) -> Self {
+    #[must_use]
+    pub fn of_text(kind: &'static str, name: &dyn fmt::Display, before: Option<&str>, after: Option<&str>) -> Self {
         let mut removed = Vec::from_iter(before.into_iter().flat_map(text_lines));
         let mut added = Vec::from_iter(after.into_iter().flat_map(text_lines));
         let common = removed.iter().zip(&added).take_while(|(old, new)| old == new).count();

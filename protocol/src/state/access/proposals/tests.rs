@@ -1,8 +1,11 @@
 //! Changes that wait for approvals, through `apply`.
 
 use super::*;
+use crate::base::id::RequestId;
+use crate::base::wire::encode;
 use crate::command::entry::Payload;
-use crate::command::request::{CredentialKind, Grant, RequestSignature, Role};
+use crate::command::request::approval::ApprovalCommand;
+use crate::command::request::{CredentialKind, Grant, RequestBody, RequestSignature, Role};
 use crate::format::v1::genesis::MemberRole;
 use crate::format::v1::outcome::Outcome;
 use crate::holder::fresh::Subject;
@@ -405,4 +408,68 @@ fn a_waiting_proposal_shows_what_the_current_rules_still_need() {
     assert_eq!(waiting(&world).get("remove client").unwrap().to_string(), expected);
     by(&mut world, 100, Action::Withdraw { proposal }).unwrap();
     assert_eq!(waiting(&world), BTreeMap::new());
+}
+
+fn justify(world: &mut World, number: u16, proposal: Digest, text: &str) -> Result<Outcome, ErrorCode> {
+    let command = Command::from(ApprovalCommand::Justify { proposal, text: text.to_owned() });
+    let body = RequestBody {
+        request_id: RequestId::from_bytes(u128::from(world.index).to_be_bytes()),
+        ..RequestBody::for_test(world.genesis.cluster_id(), identity(number).public(), 1_000, command)
+    };
+    told(world.order(Payload::Request(SignedRequest::sign_command(&body, &identity(number)))))
+}
+
+fn details_for(world: &World, number: u16, proposal: Digest) -> Option<details::ProposalDetails> {
+    let client = records::client_of(&world.tables, &identity(number).public()).unwrap().unwrap();
+    details::list(&world.tables, &client, false).unwrap().remove(&proposal)
+}
+
+#[test]
+fn only_the_requester_justifies_a_proposal_and_only_once() {
+    let mut world = world(TWO);
+    let proposal = proposed(&mut world, 100, dismiss("guest"));
+    for other in [101, ALICE] {
+        assert_eq!(justify(&mut world, other, proposal, "forged"), Err(ErrorCode::PermissionDenied));
+    }
+    for bad in [" ".to_owned(), "x".repeat(limits::REASON_BYTES + 1)] {
+        assert_eq!(justify(&mut world, 100, proposal, &bad), Err(ErrorCode::InvalidArgument));
+    }
+    assert_eq!(justify(&mut world, 100, proposal, "has left"), Ok(Outcome::Noted));
+    assert_eq!(justify(&mut world, 100, proposal, "changed"), Err(ErrorCode::AlreadyExists));
+    assert_eq!(details_for(&world, ALICE, proposal).unwrap().justification.as_deref(), Some("has left"));
+    assert_eq!(details_for(&world, CARL, proposal), None, "it does not concern him");
+
+    let withdrawn = proposed(&mut world, 100, dismiss("carl"));
+    by(&mut world, 100, Action::Withdraw { proposal: withdrawn }).unwrap();
+    assert_eq!(justify(&mut world, 100, withdrawn, "afterwards"), Err(ErrorCode::WrongState));
+}
+
+#[test]
+fn a_vote_is_awaited_from_those_whose_vote_counts_and_is_missing() {
+    let mut world = world(TWO);
+    let proposal = proposed(&mut world, 100, dismiss("guest"));
+    let awaited =
+        |world: &World| [100, ALICE, BOB].map(|number| details_for(world, number, proposal).unwrap().awaits_vote);
+    assert_eq!(awaited(&world), [false, true, true]);
+    by(&mut world, ALICE, Action::Approve { proposal }).unwrap();
+    assert_eq!(awaited(&world), [false, false, true]);
+    by(&mut world, 100, Action::Withdraw { proposal }).unwrap();
+    assert_eq!(awaited(&world), [false; 3]);
+}
+
+#[test]
+fn a_justification_is_evicted_with_its_proposal() {
+    let mut world = world(TWO);
+    let first = proposed(&mut world, 100, dismiss("guest"));
+    justify(&mut world, 100, first, "has left").unwrap();
+    by(&mut world, 100, Action::Withdraw { proposal: first }).unwrap();
+    let record: ProposalRecord = read(&world.tables, &schema::proposal(&first)).unwrap().unwrap();
+    let later = encode(&ProposalRecord { proposed_ms: record.proposed_ms + 1, ..record });
+    for number in 1..limits::PROPOSALS {
+        let row = schema::proposal(&Digest::from_bytes([u8::try_from(number).unwrap(); 32]));
+        world.tables.insert(row, later.clone());
+    }
+    assert!(world.tables.contains_key(&schema::justification(&first)));
+    proposed(&mut world, 100, dismiss("carl"));
+    assert!(!world.tables.contains_key(&schema::justification(&first)));
 }

@@ -99,8 +99,18 @@ pub(crate) fn awaited<K: Ord>(
 /// [`StoreFault`] when it cannot be read.
 pub fn list(tables: &impl Tables, client: &ClientRecord, all_of_them: bool) -> Result<Vec<ProposalView>, StoreFault> {
     let time_ms = records::cluster(tables)?.time_ms;
+    visible(tables, time_ms, client, all_of_them)?.into_iter().map(|record| view(tables, time_ms, record)).collect()
+}
+
+/// The records behind [`list`], with the approvals that each needs now.
+pub(super) fn visible(
+    tables: &impl Tables,
+    time_ms: u64,
+    client: &ClientRecord,
+    all_of_them: bool,
+) -> Result<Vec<ProposalRecord>, StoreFault> {
     let is_suspended = suspensions::is_suspended(tables, &client.name)?;
-    let mut views = Vec::new();
+    let mut visible = Vec::new();
     for (_, mut record) in all(tables)? {
         if is_suspended && !record.is_remedy()? {
             continue;
@@ -111,11 +121,11 @@ pub fn list(tables: &impl Tables, client: &ClientRecord, all_of_them: bool) -> R
         let takes_part = ceremonies::of_request(&record.request)?.is_some_and(|ceremony| ceremony.has(&client.key));
         let concerns = takes_part || Voter::of(tables, &client.key, &record)?.is_asked(&record);
         if all_of_them || concerns || record.client == client.key {
-            views.push(view(tables, time_ms, record)?);
+            visible.push(record);
         }
     }
-    views.sort_by_key(|view| view.proposed_ms);
-    Ok(views)
+    visible.sort_by_key(|record| record.proposed_ms);
+    Ok(visible)
 }
 
 /// The proposals that expired within the last `span_ms` of state time, with their digests. No log entry records an

@@ -50,6 +50,11 @@ impl Voter {
         self.groups.contains(&approval.group) && (approval.requester_counts || !self.is_requester)
     }
 
+    /// Whether its vote counts towards any rule of a proposal, or as its consent.
+    pub(super) fn counts(&self, record: &ProposalRecord) -> bool {
+        self.may_consent || record.approvals.iter().any(|approval| self.counts_for(approval))
+    }
+
     /// Whether the proposal asks for the vote of this client, or of one of its groups.
     pub(super) fn is_asked(&self, record: &ProposalRecord) -> bool {
         self.may_consent || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))

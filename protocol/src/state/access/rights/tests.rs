@@ -7,14 +7,15 @@ use crate::base::id::{Digest, OperationId, RequestId};
 use crate::base::wire::{WireError, decode};
 use crate::command::event_filter::Filter;
 use crate::command::query::Question;
+use crate::command::request::approval::Replacement;
 use crate::command::request::pki::{PkiCommand, PkiOperation};
 use crate::command::request::properties::{Effect, Properties};
 use crate::command::request::{CredentialKind, Grant, KeyPolicy, Path, Planned, Role, TimeCommand, UsageCommand};
 use crate::format::v1::genesis::MemberRole;
 use crate::model::class::KeyClass;
 use crate::state::access::policy::{check, is_about_key};
-use crate::state::cluster::members::tests::{World, add, appoint, remove, replace};
-use crate::testing::{create_key, identity, name, node, plan};
+use crate::state::cluster::members::tests::{World, add, appoint, remove, replace, store};
+use crate::testing::{create_key, identity, member, name, node, plan};
 
 /// The key that exists.
 const KEY: &str = "team/one";
@@ -35,6 +36,10 @@ pub(crate) fn commands() -> Vec<Command> {
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
     let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
     commands.extend([TimeCommand::Show, set].map(Command::Time));
+    let replacement = Replacement { old: node(1), id: node(4), member: member(4, MemberRole::Voter), store: store(4) };
+    let justify = ApprovalCommand::Justify { proposal: Digest::from_bytes([3; 32]), text: "why".to_owned() };
+    let accompanying = [justify, ApprovalCommand::ListDetails, ApprovalCommand::PlanReplacement(replacement)];
+    commands.extend(accompanying.map(Command::Approval));
     commands.extend(tenancy());
     commands.extend(crate::state::keys::import::tests::commands(KEY));
     commands

@@ -10,6 +10,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::lifecycle::{Event, Verdict, decide};
 use crate::state::access::consents::Consent;
 use crate::state::access::proposals::ProposalRecord;
+use crate::state::access::proposals::replacements::Approved;
 use crate::state::audit::anchors::AnchorRecord;
 use crate::state::audit::revocations::Revocation;
 use crate::state::backup::backups;
@@ -73,11 +74,13 @@ pub(super) fn tables(tables: &mut Transaction<'_>, shift: Shift, cluster: &Clust
             proposal.expires_ms = now;
         }
     })?;
-    update(tables, schema::CONSENTS, |consent: &mut Consent| {
-        if consent.until_ms > now.saturating_add(limits::CONSENT_MS) {
-            consent.until_ms = now;
+    let end_if_prolonged = |until_ms: &mut u64| {
+        if *until_ms > now.saturating_add(limits::CONSENT_MS) {
+            *until_ms = now;
         }
-    })?;
+    };
+    update(tables, schema::CONSENTS, |consent: &mut Consent| end_if_prolonged(&mut consent.until_ms))?;
+    update(tables, schema::APPROVED_REPLACEMENTS, |approved: &mut Approved| end_if_prolonged(&mut approved.until_ms))?;
     update(tables, schema::CLIENTS, |client: &mut ClientRecord| clamp(&mut client.added_ms))?;
     update(tables, schema::CREDENTIAL_LEASES, |lease: &mut Lease| clamp(&mut lease.opened_ms))?;
     update(tables, schema::ANCHORS, |anchor: &mut AnchorRecord| clamp(&mut anchor.time_ms))?;

@@ -16,7 +16,7 @@ use crate::state::apply;
 use crate::state::cluster::links::{is_proved, links_after, owed_endorsements, version_at};
 use crate::testing::{genesis, identity, member, name, node};
 
-pub(super) fn store(number: u16) -> StoreId {
+pub(crate) fn store(number: u16) -> StoreId {
     StoreId::from_bytes([u8::try_from(number).unwrap(); 16])
 }
 

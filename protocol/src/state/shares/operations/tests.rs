@@ -3,6 +3,7 @@
 mod classes;
 mod degraded;
 mod ended;
+mod replacements;
 mod rotations;
 mod schedules;
 mod time;

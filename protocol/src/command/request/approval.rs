@@ -1,0 +1,104 @@
+//! Commands that accompany proposals: their justifications, and the approval of a whole replacement.
+
+use super::properties::{About, Access, Effect, Properties, row};
+use super::{Action, Area, Description, Path, Role};
+use crate::base::error::{ErrorCode, Refusal};
+use crate::base::id::{Digest, NodeId, StoreId};
+use crate::base::limits;
+use crate::format::v1::genesis::Member;
+use crate::model::event_kind::Kind;
+
+/// A command that accompanies proposals.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ApprovalCommand {
+    /// Tells the approvers why the requester has made a proposal. It cannot be changed afterwards.
+    Justify {
+        /// The proposal, which must still wait.
+        proposal: Digest,
+        /// Up to [`limits::REASON_BYTES`].
+        text: String,
+    },
+    /// Asks for the details of each proposal that the client may see, by digest.
+    ListDetails,
+    /// Asks for one approval of all steps of a replacement. By itself it changes no member.
+    PlanReplacement(Replacement),
+}
+crate::wire_enum!(ApprovalCommand {
+    1 => Justify { proposal, text },
+    2 => ListDetails,
+    3 => PlanReplacement(replacement),
+});
+
+/// A new node that takes the place and the shares of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Replacement {
+    /// The node that leaves, or has left.
+    pub old: NodeId,
+    /// The number of the new node.
+    pub id: NodeId,
+    /// The new node.
+    pub member: Member,
+    /// The new node's store.
+    pub store: StoreId,
+}
+crate::wire_struct!(Replacement { old, id, member, store });
+
+impl Replacement {
+    /// Its first step.
+    pub(crate) fn addition(&self) -> Action {
+        Action::AddMember { id: self.id, member: self.member.clone(), store: self.store }
+    }
+}
+
+impl Area for ApprovalCommand {
+    fn properties(&self) -> Properties {
+        let row = |name, path, access| row(name, path, About::Cluster, Effect::Neutral, access);
+        match self {
+            Self::Justify { .. } => row("justify proposal", Path::Ordered, Access::Proposal),
+            Self::ListDetails => row("list proposal details", Path::Read, Access::Always),
+            Self::PlanReplacement(_) => {
+                row("plan replacement", Path::Ordered, Access::Roles(&[Role::Operator])).decided_as("add member")
+            }
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
+        match self {
+            Self::Justify { text, .. } => check_justification(text),
+            Self::PlanReplacement(Replacement { old, id, .. }) if old == id => {
+                invalid(format!("node {id} cannot replace itself"))
+            }
+            Self::PlanReplacement(replacement) => replacement.addition().check(),
+            Self::ListDetails => Ok(()),
+        }
+    }
+
+    fn describe(&self) -> Description {
+        match self {
+            Self::Justify { proposal, text } => Description::new(format!("proposal {proposal}: {text:?}")),
+            Self::PlanReplacement(replacement) => {
+                replacement.addition().describe().after(format_args!("in place of node {}", replacement.old))
+            }
+            Self::ListDetails => Description::default(),
+        }
+    }
+
+    fn event(&self) -> Option<Kind> {
+        match self {
+            Self::Justify { .. } | Self::ListDetails | Self::PlanReplacement(_) => None,
+        }
+    }
+}
+
+/// Checks the text of a justification.
+///
+/// # Errors
+/// `invalid_argument` if it is blank or too long.
+pub fn check_justification(text: &str) -> Result<(), Refusal> {
+    if !text.trim().is_empty() && text.len() <= limits::REASON_BYTES {
+        return Ok(());
+    }
+    let message = format!("a justification is not blank, and has at most {} bytes", limits::REASON_BYTES);
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}

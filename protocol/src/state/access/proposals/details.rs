@@ -1,0 +1,71 @@
+//! What a [`ProposalView`](super::ProposalView) has no room for: the justification, and whose vote is awaited.
+
+use std::collections::BTreeMap;
+
+use super::votes::Voter;
+use super::{ProposalState, is_requester, stored, view};
+use crate::base::error::ErrorCode;
+use crate::base::id::Digest;
+use crate::base::table::{StoreFault, Tables, Transaction, read};
+use crate::format::schema::replicated as schema;
+use crate::state::records::{self, ClientRecord};
+use crate::state::{Stop, refuse};
+
+/// Further facts about a proposal, as one client sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProposalDetails {
+    /// Why it was made, in the requester's words.
+    pub justification: Option<String>,
+    /// Whether it waits, this client's vote would count, and it has cast none.
+    pub awaits_vote: bool,
+}
+crate::wire_struct!(ProposalDetails { justification, awaits_vote });
+
+/// Checks that a client may justify a proposal. It may do so once, so that all approvers read the same text.
+pub(crate) fn admit_justification(
+    tables: &impl Tables,
+    time_ms: u64,
+    client: &ClientRecord,
+    proposal: &Digest,
+) -> Result<(), Stop> {
+    let record = stored(tables, client, proposal)?;
+    if !is_requester(tables, client, &record)? {
+        return refuse(ErrorCode::PermissionDenied, format!("client `{}` did not ask for this", client.name));
+    }
+    record.check_waiting(time_ms)?;
+    if tables.get(&schema::justification(proposal))?.is_some() {
+        let message = "the proposal has its justification: to change that, withdraw the proposal and ask again";
+        return refuse(ErrorCode::AlreadyExists, message);
+    }
+    Ok(())
+}
+
+/// Removes the justification of a proposal that is evicted. Without one, it writes nothing.
+pub(super) fn forget(tables: &mut Transaction<'_>, proposal: &Digest) -> Result<(), StoreFault> {
+    let row = schema::justification(proposal);
+    if tables.get(&row)?.is_some() {
+        tables.remove(row);
+    }
+    Ok(())
+}
+
+/// The details of the proposals that [`view::list`] shows.
+pub(super) fn list(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    all_of_them: bool,
+) -> Result<BTreeMap<Digest, ProposalDetails>, StoreFault> {
+    let time_ms = records::cluster(tables)?.time_ms;
+    let mut all = BTreeMap::new();
+    for record in view::visible(tables, time_ms, client, all_of_them)? {
+        let digest = record.request.digest();
+        let awaits_vote = record.state_at(time_ms) == ProposalState::Waiting
+            && !record.voices.contains_key(&client.key)
+            && Voter::of(tables, &client.key, &record)?.counts(&record);
+        all.insert(
+            digest,
+            ProposalDetails { justification: read(tables, &schema::justification(&digest))?, awaits_vote },
+        );
+    }
+    Ok(all)
+}
