@@ -18,6 +18,7 @@ use crate::model::event_kind::Kind;
 use crate::model::lifecycle::KeyState;
 use crate::model::origin::KeyOrigin;
 use crate::sharing::generate::Vote;
+use crate::state::access::principals::label_of;
 use crate::state::access::proposals::ProposalRecord;
 use crate::state::records::{self, Appointment, KeyRecord, VersionRecord};
 
@@ -89,8 +90,14 @@ pub fn told_by(tables: &impl Tables, record: &Record) -> Result<Option<Event>, S
         details.insert(PURPOSE.to_owned(), Detail::Text(purpose.to_string()));
     }
     if let Some(AppliedRequest { body, done }) = &asked {
-        let client = crate::state::principals::label_of(tables, &body.client)?;
-        says = format!("{says} by {client}");
+        let client = label_of(tables, &body.client)?;
+        if matches!(body.action, Command::Action(Action::Approve { .. })) && done != body {
+            let requester = label_of(tables, &done.client)?;
+            says = format!("{says} by {requester}, approved by {client}");
+            details.insert("requester".to_owned(), Detail::Text(requester));
+        } else {
+            says = format!("{says} by {client}");
+        }
         let description = done.describe();
         let detail = match &done.action {
             Command::Config(ConfigCommand::Apply(change)) => change.outline(),

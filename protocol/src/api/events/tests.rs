@@ -106,7 +106,11 @@ fn a_change_that_waits_is_told_when_it_is_asked_for_and_when_it_is_made() {
     let Some(Detail::Text(proposal)) = asked.details.get("proposal") else { panic!("{asked:?}") };
     let proposal = proposal.parse().unwrap();
     let made = ask(&mut world, 101, Action::Approve { proposal }).unwrap();
-    assert_eq!((made.kind, made.text()), (Kind::ClientChanged, "remove client guest by second".to_owned()));
+    assert_eq!(
+        (made.kind, made.text()),
+        (Kind::ClientChanged, "remove client guest by root, approved by second".to_owned())
+    );
+    assert_eq!(made.details.get("requester"), Some(&Detail::Text("root".to_owned())));
 }
 
 #[test]
