@@ -64,6 +64,13 @@ pub mod envelope {
     pub use crate::schemes::evaluate::envelope::*;
 }
 
+/// The search of usage logs.
+pub mod search {
+    pub use crate::command::usage_search::{Identified, LISTED_IDS, RecordPosition, UsageFilter, UsageMatches};
+    pub use crate::model::actor::{Actor, Tenure, actor_at};
+    pub use crate::state::audit::actors::tenures;
+}
+
 /// Multiparty sessions as state machines without I/O.
 pub mod session {
     pub use crate::schemes::multiparty::dkls23::{

@@ -9,3 +9,4 @@ pub(crate) mod record;
 pub mod request;
 pub(crate) mod statement;
 pub mod usage;
+pub(crate) mod usage_search;

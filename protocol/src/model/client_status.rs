@@ -26,7 +26,9 @@ pub struct RemovedClient {
     pub name: Name,
     /// Who asked for the removal.
     pub by: Name,
+    /// When it was registered, in milliseconds since 1970.
+    pub added_ms: u64,
     /// When it was removed, in milliseconds since 1970.
     pub removed_ms: u64,
 }
-crate::wire_struct!(RemovedClient { key, name, by, removed_ms });
+crate::wire_struct!(RemovedClient { key, name, by, added_ms, removed_ms });

@@ -1,5 +1,6 @@
 //! The typed model: suites, key kinds, lifecycle states, payload rules and changes.
 
+pub(crate) mod actor;
 pub(crate) mod change;
 pub(crate) mod class;
 pub(crate) mod client_status;

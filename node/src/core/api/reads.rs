@@ -28,7 +28,7 @@ use symbolon_protocol::wire::encode;
 
 use super::admission::{Admission, Admitted, Read, marked_stale};
 use super::backups::BackupQueries;
-use crate::core::audit::{Audit, AuditQueries, UsageTrimmer};
+use crate::core::audit::{Audit, AuditQueries, UsageSearch, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
 use crate::core::context::{NodeContext, OrStop as _};
 use crate::core::dealing::Dealing;
@@ -55,6 +55,7 @@ pub(crate) struct Reads<P: Platform> {
     attempts: Arc<Attempts<P>>,
     imports: Arc<Imports<P>>,
     queries: Arc<AuditQueries<P>>,
+    search: Arc<UsageSearch<P>>,
     trimmer: Arc<UsageTrimmer<P>>,
     usage: Arc<UsageRecorder<P>>,
     doctor: Arc<Doctor<P>>,
@@ -82,6 +83,7 @@ impl<P: Platform> Reads<P> {
             attempts: Arc::clone(&dealing.attempts),
             imports: Arc::clone(&dealing.imports),
             queries: Arc::clone(&audit.queries),
+            search: Arc::clone(&audit.search),
             trimmer: Arc::clone(&audit.trimmer),
             usage: Arc::clone(&holder.usage),
             doctor: Arc::clone(&health.doctor),
@@ -239,6 +241,9 @@ impl<P: Platform> Reads<P> {
         match &query.request.body().action {
             &Command::Usage(UsageCommand::Read { from, limit }) => {
                 Ok(encode(&self.trimmer.records(from, limit).await?))
+            }
+            Command::Usage(UsageCommand::Search { from, filter }) => {
+                Ok(encode(&self.search.page(*from, *filter.clone()).await?))
             }
             Command::Usage(UsageCommand::Summarise(key)) => {
                 Ok(encode(&self.usage.counter.summary(key).await.or_stop(&self.cx)?))

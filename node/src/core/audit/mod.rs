@@ -9,6 +9,7 @@ mod notary;
 mod queries;
 mod replay;
 mod rows;
+mod search;
 mod trimmer;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ pub(crate) use self::history::History;
 pub(crate) use self::maintenance::AuditMaintenance;
 pub(crate) use self::notary::Notary;
 pub(crate) use self::queries::AuditQueries;
+pub(crate) use self::search::UsageSearch;
 pub(crate) use self::trimmer::UsageTrimmer;
 use super::consensus::Consensus;
 use super::holder::Holder;
@@ -55,6 +57,7 @@ pub(crate) struct Audit<P: Platform> {
     pub(crate) trimmer: Arc<UsageTrimmer<P>>,
     pub(crate) maintenance: Arc<AuditMaintenance<P>>,
     pub(crate) queries: Arc<AuditQueries<P>>,
+    pub(crate) search: Arc<UsageSearch<P>>,
 }
 
 impl<P: Platform> Audit<P> {
@@ -68,6 +71,6 @@ impl<P: Platform> Audit<P> {
         let trimmer = UsageTrimmer::new(consensus, holder, auditing);
         let maintenance = AuditMaintenance::new(consensus, trimmer.clone(), history.clone(), notary.clone(), auditing);
         let queries = AuditQueries::new(consensus, holder, &history, &notary, auditing);
-        Self { history, notary, trimmer, maintenance, queries }
+        Self { history, notary, trimmer, maintenance, queries, search: UsageSearch::new(consensus, holder) }
     }
 }

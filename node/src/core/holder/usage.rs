@@ -39,6 +39,9 @@ const LOG_KEY_RESERVE_BYTES: u64 = 64 << 20;
 /// Number and hash of a record.
 pub(crate) type End = (u64, Digest);
 
+/// Number and encoding of a record.
+pub(crate) type Row = (u64, Vec<u8>);
+
 pub(crate) fn record_key(sequence: u64) -> Vec<u8> {
     numbered_key(RECORD, sequence)
 }
@@ -132,6 +135,15 @@ impl<S: Store> UsageLog<S> {
 
     pub(crate) fn record(&self, sequence: u64) -> Result<Option<UsageRecord>, StoreFault> {
         Ok(self.store.get(Column::Usage, &record_key(sequence))?.map(|bytes| decode(&bytes)).transpose()?)
+    }
+
+    /// Those of the records `first..=last` that the store has.
+    pub(crate) fn encoded_records(&self, first: u64, last: u64) -> Result<Vec<Row>, StoreFault> {
+        let limit = usize::try_from(last.saturating_sub(first)).unwrap_or(0).saturating_add(1);
+        let rows = self.store.scan(Column::Usage, &[RECORD], &record_key(first.saturating_sub(1)), limit)?;
+        let numbered =
+            rows.into_iter().filter_map(|(key, bytes)| Some((u64::from_be_bytes(*key.last_chunk()?), bytes)));
+        Ok(numbered.take_while(|(sequence, _)| *sequence <= last).collect())
     }
 
     /// Rebuilds the replay window from the newest records.
@@ -359,4 +371,4 @@ fn size_of<S: Store>(store: &S) -> Result<u64, StoreFault> {
 
 #[cfg(test)]
 #[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
-pub(super) mod tests;
+pub(in crate::core) mod tests;

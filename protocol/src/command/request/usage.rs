@@ -1,12 +1,14 @@
-//! Reading, summarising and trimming a node's usage log.
+//! Reading, searching, summarising and trimming a node's usage log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, Command, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::KeyId;
+use crate::base::identity::PublicKey;
 use crate::command::usage::UsageRecord;
+use crate::command::usage_search::{LISTED_IDS, UsageFilter, check_limit};
 use crate::format::v1::anchor::Anchor;
 use crate::model::event_kind::Kind;
 
@@ -26,8 +28,30 @@ pub enum UsageCommand {
     Trim(Anchor),
     /// Asks how often each client used a key at the asked node. The answer is a [`UsageSummary`].
     Summarise(KeyId),
+    /// Searches a stretch of the asked node's log. Any release may change its Rust type.
+    #[doc(hidden)]
+    Search {
+        /// The number of the first record to search.
+        from: u64,
+        /// Which records.
+        filter: Box<UsageFilter>,
+    },
+    /// Asks for the names behind the identities and key ids of usage records. Any release may change its Rust type.
+    #[doc(hidden)]
+    Identify {
+        /// Those that signed requests.
+        identities: BTreeSet<PublicKey>,
+        /// Those that requests named.
+        keys: BTreeSet<KeyId>,
+    },
 }
-crate::wire_enum!(UsageCommand { 1 => Read { from, limit }, 2 => Trim(anchor), 3 => Summarise(key) });
+crate::wire_enum!(UsageCommand {
+    1 => Read { from, limit },
+    2 => Trim(anchor),
+    3 => Summarise(key),
+    4 => Search { from, filter },
+    5 => Identify { identities, keys },
+});
 
 impl UsageCommand {
     /// The most records in one answer.
@@ -127,10 +151,10 @@ impl Area for UsageCommand {
     fn properties(&self) -> Properties {
         let about = About::Cluster;
         let effect = Effect::Neutral;
+        let read = |name| row(name, Path::Read, about, effect, Access::Roles(&[Role::Auditor])).decided_as("audit");
         match self {
-            Self::Read { .. } | Self::Summarise(_) => {
-                row("read usage log", Path::Read, about, effect, Access::Roles(&[Role::Auditor])).decided_as("audit")
-            }
+            Self::Read { .. } | Self::Summarise(_) | Self::Search { .. } => read("read usage log"),
+            Self::Identify { .. } => read("identify requesters"),
             Self::Trim(_) => row("trim usage log", Path::Ordered, about, effect, Access::Roles(&[])),
         }
     }
@@ -140,6 +164,10 @@ impl Area for UsageCommand {
             Self::Read { limit, .. } if !(1..=Self::MAX_RECORDS).contains(limit) => {
                 Err(Refusal::new(ErrorCode::InvalidArgument, format!("a page has 1 to {} records", Self::MAX_RECORDS)))
             }
+            Self::Search { filter, .. } => filter.check(),
+            Self::Identify { identities, keys } => {
+                check_limit("identities or keys", identities.len().max(keys.len()), LISTED_IDS)
+            }
             Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => Ok(()),
         }
     }
@@ -148,6 +176,8 @@ impl Area for UsageCommand {
         Description::new(match self {
             Self::Read { from, limit } => format!("{limit} records from {from}"),
             Self::Summarise(key) => format!("the uses of key {key}"),
+            Self::Search { from, .. } => format!("a search from record {from}"),
+            Self::Identify { .. } => String::new(),
             Self::Trim(end) => format!("node {}, up to record {} with hash {}", end.node, end.sequence, end.digest),
         })
     }
@@ -155,7 +185,7 @@ impl Area for UsageCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Trim(_) => Some(Kind::ClusterChanged),
-            Self::Read { .. } | Self::Summarise(_) => None,
+            Self::Read { .. } | Self::Summarise(_) | Self::Search { .. } | Self::Identify { .. } => None,
         }
     }
 }

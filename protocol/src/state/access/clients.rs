@@ -87,7 +87,7 @@ pub(crate) fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Na
         // They would come back to life if its identity were registered again.
         proposals::expire_of_client(tables, cx.cluster.time_ms, &client)?;
         for key in identities::former_keys(tables, name)?.into_iter().chain([client.key]) {
-            removals::remember(tables, cx, name, key);
+            removals::remember(tables, cx, &client, key);
         }
     }
     suspensions::end(tables, name)?;

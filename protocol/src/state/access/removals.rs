@@ -1,6 +1,5 @@
 //! The identities of removed clients. They name a client in old records, and let tools warn before one returns.
 
-use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
@@ -8,6 +7,7 @@ use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
 use crate::model::client_status::RemovedClient;
 use crate::state::handler::Execution;
+use crate::state::records::ClientRecord;
 
 /// The last removal of a client that had an identity. The identity may have been registered again since.
 ///
@@ -28,7 +28,13 @@ pub(super) fn page(tables: &impl Tables, after: Option<&PublicKey>) -> Result<Ve
 }
 
 /// Records that this request removes a client with this identity.
-pub(super) fn remember(tables: &mut Transaction<'_>, cx: &Execution<'_>, name: &Name, key: PublicKey) {
-    let record = RemovedClient { key, name: name.clone(), by: cx.client.name.clone(), removed_ms: cx.cluster.time_ms };
+pub(super) fn remember(tables: &mut Transaction<'_>, cx: &Execution<'_>, client: &ClientRecord, key: PublicKey) {
+    let record = RemovedClient {
+        key,
+        name: client.name.clone(),
+        by: cx.client.name.clone(),
+        added_ms: client.added_ms,
+        removed_ms: cx.cluster.time_ms,
+    };
     tables.put(schema::removed_client(&key), &record);
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::actors;
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
-use crate::base::wire::decode;
+use crate::base::wire::{decode, encode};
 use crate::command::request::UsageCommand;
 use crate::format::schema::replicated as schema;
 use crate::format::v1::anchor::Anchor;
@@ -53,7 +54,9 @@ impl Handler for UsageCommand {
         let cluster = cx.cluster;
         let end = match self {
             Self::Trim(end) => end,
-            Self::Read { .. } | Self::Summarise(_) => return cx.not_ordered(),
+            Self::Read { .. } | Self::Summarise(_) | Self::Search { .. } | Self::Identify { .. } => {
+                return cx.not_ordered();
+            }
         };
         check_signed(tables, cluster, end)?;
         let Anchor { node, sequence, digest, .. } = *end;
@@ -65,17 +68,18 @@ impl Handler for UsageCommand {
         Ok(Change::UsageLogTrimmed)
     }
 
-    fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
+    fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         match self {
+            Self::Identify { identities, keys } => Ok(encode(&actors::identify(tables, identities, keys)?)),
             // The node reads its own log.
-            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => cx.not_from_tables(),
+            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) | Self::Search { .. } => cx.not_from_tables(),
         }
     }
 
     fn on_restore(&self, _: &mut Updater<'_>, _: &Executed<'_>) {
         match self {
             // Usage logs stay with their nodes.
-            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) => {}
+            Self::Read { .. } | Self::Trim(_) | Self::Summarise(_) | Self::Search { .. } | Self::Identify { .. } => {}
         }
     }
 }

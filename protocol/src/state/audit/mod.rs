@@ -1,5 +1,6 @@
-//! The history tree, the log key, usage anchors and revocations.
+//! The history tree, the log key, usage anchors, the actors in usage records, and revocations.
 
+pub(crate) mod actors;
 pub mod anchors;
 pub mod history;
 pub mod log_key;

@@ -13,6 +13,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::client_status::{RemovedClient, Suspension};
 use crate::state::access::{removals, suspensions};
 use crate::state::handler::Executed;
+use crate::state::records::ClientRecord;
 
 /// The clients that a cluster has shut out.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -83,8 +84,10 @@ pub(crate) fn follow_suspension(updater: &mut Updater<'_>, cx: &Executed<'_>, na
 /// Carries over a removal from after the backup, before the snapshot loses that client.
 pub(crate) fn follow_removal(updater: &mut Updater<'_>, cx: &Executed<'_>, name: &Name) {
     let by = requester(updater, cx);
-    let key = updater.snapshot.clients.iter().find(|saved| saved.record.name == *name).map(|saved| saved.record.key);
-    let removed = key.map(|key| (key, RemovedClient { key, name: name.clone(), by, removed_ms: cx.time_ms }));
+    let client = updater.snapshot.clients.iter().map(|saved| &saved.record).find(|client| client.name == *name);
+    let removed = client.map(|&ClientRecord { key, added_ms, .. }| {
+        (key, RemovedClient { key, name: name.clone(), by, added_ms, removed_ms: cx.time_ms })
+    });
     updater.change_supplement(|saved| {
         saved.clients.suspended.remove(name);
         saved.clients.removed.extend(removed);

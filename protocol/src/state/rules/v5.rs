@@ -19,4 +19,5 @@ const TAGS: Tags = &[
     ("ClientCommand", &[5..=8]),
     ("ServiceCommand", &[15..=15]),
     ("Setting", &[6..=6]),
+    ("UsageCommand", &[4..=5]),
 ];

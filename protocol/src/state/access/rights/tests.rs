@@ -34,6 +34,8 @@ pub(crate) fn commands() -> Vec<Command> {
         (1, crate::command::usage::NO_RECORD),
     );
     commands.extend([UsageCommand::Read { from: 0, limit: 1 }, UsageCommand::Trim(end)].map(Command::Usage));
+    commands.push(UsageCommand::Search { from: 0, filter: Box::default() }.into());
+    commands.push(UsageCommand::Identify { identities: [].into(), keys: [].into() }.into());
     let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
     commands.extend([TimeCommand::Show, set].map(Command::Time));
     let replacement = Replacement { old: node(1), id: node(4), member: member(4, MemberRole::Voter), store: store(4) };
