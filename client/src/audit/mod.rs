@@ -5,6 +5,7 @@
 //! - [`archive`]: archives of a node's usage log, and trimming it.
 //! - [`offline`]: files with proofs, verified with the key of the log alone.
 //! - [`revocations`]: the signed list of revoked key versions.
+//! - [`search`]: one search of all uses, in the usage logs of all nodes and in archives.
 //! - [`stores`]: whether the stores of all nodes are as the nodes wrote them.
 //! - [`uses`]: recent uses of keys, from all nodes.
 
@@ -14,6 +15,7 @@ pub mod offline;
 mod log;
 
 pub(crate) mod events;
+pub mod search;
 pub mod uses;
 
 pub mod revocations;

@@ -1,6 +1,7 @@
 //! Recent uses of keys, merged from the usage logs of all nodes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
@@ -9,6 +10,7 @@ use symbolon_protocol::id::{KeyId, Name};
 use symbolon_protocol::limits;
 use symbolon_protocol::request::{UsageCommand, UsageSummary};
 
+use super::search::UseDetails;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
@@ -56,6 +58,23 @@ impl Client {
             requests.into_values().filter(|line| Some(line.view.time_ms) >= truncated_at_ms).collect();
         lines.sort_by_key(|line| line.view.time_ms);
         Ok(RecentUses { lines, truncated_at_ms, unread })
+    }
+
+    /// What the records of one node with these numbers were about. It is empty if the node predates release 0.3.0.
+    #[doc(hidden)]
+    pub async fn use_details(&self, node: &Name, numbers: Range<u64>) -> Result<BTreeMap<u64, UseDetails>, Error> {
+        let link = self.link_to(node).await?;
+        let mut details = BTreeMap::new();
+        let mut next = numbers.start;
+        // A cluster at state version 1 would refuse the read, and record that. Earlier releases do not tell their version.
+        while next < numbers.end && link.state_version() >= 2 {
+            let records = self.usage_records(&link, next, numbers.end - next).await?.records;
+            next = if records.is_empty() { numbers.end } else { next.saturating_add(records.len() as u64) };
+            details.extend(
+                records.iter().filter_map(|record| Some((record.sequence, UseDetails::of(&record.command()?)))),
+            );
+        }
+        Ok(details)
     }
 
     /// The sum of all nodes' counts of a key's uses, and the nodes that did not answer. Needs state version 3.

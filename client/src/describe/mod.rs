@@ -2,6 +2,7 @@
 //!
 //! `proposal` is what an approver reads. It is made of `request` and `data`, which say what a command does, and `side_effects`.
 
+mod csv;
 mod data;
 pub mod names;
 pub mod payload;
@@ -11,5 +12,6 @@ mod request;
 pub mod rules;
 pub mod side_effects;
 pub mod time;
+pub mod uses;
 
 pub use self::request::credential;

@@ -135,7 +135,7 @@ impl Shared {
 /// - **The cluster:** [Status](#status) · [Readiness and health](#readiness-and-health) · [Diagnosis](#diagnosis) ·
 ///   [Proofs against nodes](#proofs-against-nodes) · [Managing members](#managing-members) ·
 ///   [Cluster settings](#cluster-settings) · [Cluster time](#cluster-time) · [Upgrading](#upgrading)
-/// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Uses of keys](#uses-of-keys) ·
+/// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Searching all uses](#searching-all-uses) · [Uses of keys](#uses-of-keys) ·
 ///   [The revocation list](#the-revocation-list) · [Archiving usage logs](#archiving-usage-logs) ·
 ///   [Examining stores](#examining-stores)
 /// - **Backup:** [Custodians](#custodians) · [Including keys in backups](#including-keys-in-backups) ·

@@ -53,6 +53,7 @@ mod restore;
 mod routine;
 mod rsa;
 mod rules;
+mod search;
 mod second_factor;
 mod secrets;
 mod setup;

@@ -69,7 +69,7 @@ pub(super) fn failed(message: String) -> Error {
 }
 
 /// Checks records in order, for both writing and reading.
-struct Chain {
+pub(in crate::audit) struct Chain {
     node: NodeId,
     first: u64,
     next: u64,
@@ -78,11 +78,11 @@ struct Chain {
 }
 
 impl Chain {
-    const fn new(node: NodeId, first: u64) -> Self {
+    pub(in crate::audit) const fn new(node: NodeId, first: u64) -> Self {
         Self { node, first, next: first, hashes: None }
     }
 
-    fn add(&mut self, record: &UsageRecord) -> Result<(), Error> {
+    pub(in crate::audit) fn add(&mut self, record: &UsageRecord) -> Result<(), Error> {
         let (previous, last) = self.hashes.unwrap_or((record.previous, record.previous));
         if record.sequence != self.next {
             return Err(failed(format!("record {} is missing: record {} follows", self.next, record.sequence)));
@@ -170,36 +170,10 @@ impl UsageArchive {
     /// `invalid_argument` for another kind of file, `wrong_cluster`, `verification_failed` for an archive that was altered
     /// or cut short, and `local_file` if reading fails.
     pub fn verify(input: impl BufRead, trust: &Trust) -> Result<Self, Error> {
-        let mut lines = Lines { input, number: 0 };
-        let header = match lines.next::<Header>() {
-            Err(error) if error.code() == ErrorCode::LocalFile => return Err(error),
-            header => header.ok().flatten().filter(|header| header.format == FORMAT),
-        };
-        let Some((node, header)) = header.and_then(|header| Some((NodeId::new(header.node_id)?, header))) else {
-            return Err(Error::new(ErrorCode::InvalidArgument, "it is not a usage log archive")
-                .with_hint("give a file that `symbolon audit archive create` wrote, uncompressed and in UTF-8"));
-        };
-        if header.cluster != trust.cluster().to_string() {
-            return Err(Error::new(ErrorCode::WrongCluster, "it is an archive of another cluster"));
-        }
-        let mut chain = Chain::new(node, header.first);
+        let mut reader = ArchiveReader::open(input, trust)?;
         loop {
-            match lines.next()? {
-                Some(Line::Record(line)) => {
-                    let record = lines.decode(&line.record)?;
-                    if RecordLine::new(&record) != line {
-                        return Err(failed(format!("line {} does not match its record", lines.number)));
-                    }
-                    chain.add(&record)?;
-                }
-                Some(Line::End { anchor }) => {
-                    let archive = chain.finish(trust, &lines.decode(&anchor)?)?;
-                    return match lines.next::<serde_json::Value>()? {
-                        None => Ok(archive),
-                        Some(_) => Err(failed(format!("line {} follows the node's signature", lines.number))),
-                    };
-                }
-                None => return Err(failed("it ends before the node's signature".to_owned())),
+            if let ArchiveItem::End(archive) = reader.next(trust)? {
+                return Ok(archive);
             }
         }
     }
@@ -237,9 +211,68 @@ impl UsageArchive {
     }
 }
 
+/// Reads an archive record by record. Only its end shows that the node signed them.
+pub(in crate::audit) struct ArchiveReader<R> {
+    lines: Lines<R>,
+    chain: Chain,
+}
+
+pub(in crate::audit) enum ArchiveItem {
+    Record(UsageRecord),
+    End(UsageArchive),
+}
+
+impl<R: BufRead> ArchiveReader<R> {
+    pub(in crate::audit) fn open(input: R, trust: &Trust) -> Result<Self, Error> {
+        let mut lines = Lines { input, number: 0, bytes: 0 };
+        let header = match lines.next::<Header>() {
+            Err(error) if error.code() == ErrorCode::LocalFile => return Err(error),
+            header => header.ok().flatten().filter(|header| header.format == FORMAT),
+        };
+        let Some((node, header)) = header.and_then(|header| Some((NodeId::new(header.node_id)?, header))) else {
+            return Err(Error::new(ErrorCode::InvalidArgument, "it is not a usage log archive")
+                .with_hint("give a file that `symbolon audit archive create` wrote, uncompressed and in UTF-8"));
+        };
+        if header.cluster != trust.cluster().to_string() {
+            return Err(Error::new(ErrorCode::WrongCluster, "it is an archive of another cluster"));
+        }
+        Ok(Self { lines, chain: Chain::new(node, header.first) })
+    }
+
+    pub(in crate::audit) const fn node(&self) -> NodeId {
+        self.chain.node
+    }
+
+    pub(in crate::audit) const fn bytes_read(&self) -> u64 {
+        self.lines.bytes
+    }
+
+    pub(in crate::audit) fn next(&mut self, trust: &Trust) -> Result<ArchiveItem, Error> {
+        let Self { lines, chain } = self;
+        match lines.next()? {
+            Some(Line::Record(line)) => {
+                let record = lines.decode(&line.record)?;
+                if RecordLine::new(&record) != line {
+                    return Err(failed(format!("line {} does not match its record", lines.number)));
+                }
+                chain.add(&record).map(|()| ArchiveItem::Record(record))
+            }
+            Some(Line::End { anchor }) => {
+                let archive = chain.finish(trust, &lines.decode(&anchor)?)?;
+                match lines.next::<serde_json::Value>()? {
+                    None => Ok(ArchiveItem::End(archive)),
+                    Some(_) => Err(failed(format!("line {} follows the node's signature", lines.number))),
+                }
+            }
+            None => Err(failed("it ends before the node's signature".to_owned())),
+        }
+    }
+}
+
 struct Lines<R> {
     input: R,
     number: u64,
+    bytes: u64,
 }
 
 impl<R: BufRead> Lines<R> {
@@ -250,6 +283,7 @@ impl<R: BufRead> Lines<R> {
             let read = (&mut self.input).take(LINE_BYTES).read_until(b'\n', &mut line);
             let read = read.map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot read it: {error}")))?;
             self.number += 1;
+            self.bytes += read as u64;
             if read as u64 == LINE_BYTES {
                 return Err(failed(format!("line {} exceeds the limit of {LINE_BYTES} bytes", self.number)));
             }

@@ -1,6 +1,6 @@
 //! Archiving a node's usage log, and trimming it afterwards.
 
-mod file;
+pub(super) mod file;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name, NodeId};
 use symbolon_protocol::request::{UsageCommand, UsageRecords};
 use symbolon_protocol::usage::UsageRecord;
+use symbolon_protocol::wire::Wire;
 
 pub use self::file::UsageArchive;
 use self::file::{ArchiveWriter, failed};
@@ -106,9 +107,13 @@ impl Client {
         Ok(anchors.filter(|(of, _)| *of == node).map(|(_, anchor)| (anchor.sequence, anchor.digest)).collect())
     }
 
-    async fn usage_records(&self, link: &Link, from: u64, wanted: u64) -> Result<UsageRecords, Error> {
+    pub(super) async fn usage_records(&self, link: &Link, from: u64, wanted: u64) -> Result<UsageRecords, Error> {
         let limit = u32::try_from(wanted).unwrap_or(u32::MAX).min(UsageCommand::MAX_RECORDS);
-        let prepared = self.prepare(UsageCommand::Read { from, limit })?;
+        self.ask_usage_log(link, UsageCommand::Read { from, limit }).await
+    }
+
+    pub(super) async fn ask_usage_log<A: Wire>(&self, link: &Link, command: UsageCommand) -> Result<A, Error> {
+        let prepared = self.prepare(command)?;
         let reply = self.ask_at(link, Query::of, &prepared, self.deadline()).await;
         let page = reply.and_then(|reply| read("page of usage records", &reply.for_check().answer));
         page.map_err(|refusal| Error::from(refusal).of_request(prepared.id))

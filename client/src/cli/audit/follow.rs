@@ -7,6 +7,7 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use symbolon_client::describe::uses::Details;
 use symbolon_protocol::error::ErrorCode;
 
 use super::json::UsageEntry;
@@ -48,8 +49,16 @@ struct Line<'a> {
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 enum Content {
-    Use(UsageEntry),
+    Use(Box<Record>),
     Gap(Gap),
+}
+
+#[derive(Serialize)]
+struct Record {
+    #[serde(flatten)]
+    entry: UsageEntry,
+    #[serde(flatten)]
+    details: Details,
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Done {
@@ -66,11 +75,15 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         departed: BTreeSet::new(),
     });
     let mut logs = Logs::new(saved.cursors.clone(), history);
+    logs.reads_details = true;
     logs.departed.clone_from(&saved.departed);
     loop {
         for item in logs.next(&client, &context.out).await? {
             let content = match item {
-                Item::Record(line) => Content::Use(UsageEntry::new(&client, &line)),
+                Item::Record(line, details) => Content::Use(Box::new(Record {
+                    entry: UsageEntry::new(&client, &line),
+                    details: details.as_deref().map(Details::from).unwrap_or_default(),
+                })),
                 Item::Gap(gap) => {
                     context.out.warn_now(&gap.to_string());
                     Content::Gap(gap)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use symbolon_client::{Client, Name, now_ms};
+use symbolon_files::escape;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{LogLine, Page, UsageLine};
 use symbolon_protocol::error::ErrorCode;
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     /// End time (exclusive)
     #[arg(long, value_name = "DATE", value_parser = parse::when)]
     until: Option<When>,
-    /// Show this node's usage log instead: the client, key and decision for each use of a key
+    /// Show this node's usage log instead; `audit search` merges those of all nodes
     #[arg(long, value_name = "NODE", value_parser = parse::name, conflicts_with = "all")]
     node: Option<Name>,
     /// Only requests refused by the cluster or by individual nodes
@@ -65,6 +66,13 @@ impl Args {
             nodes: self.all,
             refused: self.refused,
         }
+    }
+    /// The command that finds the uses by the same client, and of the same key.
+    fn search(&self) -> String {
+        let flag = |client: &str| if client.contains(':') { "--subject" } else { "--client" };
+        let client = self.client.as_deref().map(|client| format!(" {} {}", flag(client), escape::shell(client)));
+        let key = self.key.as_ref().map(|key| format!(" --key {key}"));
+        format!("symbolon audit search{}{}", client.unwrap_or_default(), key.unwrap_or_default())
     }
     fn wanted(&self) -> usize {
         if self.limit == 0 { usize::MAX } else { self.limit }
@@ -166,10 +174,10 @@ pub(crate) async fn run(context: &Context, mut args: Args) -> Done {
     }
     let shown = shown::<LogLine>(context, &client, &args).await?;
     if let (true, Some(action)) = (shown.is_empty(), &args.action) {
-        let advice = "see the ACTION column for valid names; to list uses of keys, use --node NODE";
+        let advice = "see the ACTION column for valid names; `symbolon audit search` lists uses of keys";
         context.out.note(&format!("no entry has the action `{action}`: {advice}"));
     } else if (args.client.is_some() || args.key.is_some()) && !context.out.is_json() {
-        context.out.note("this shows only changes: each node's usage log has the uses of keys, with --node NODE");
+        context.out.note(&format!("this shows only changes: `{}` lists the uses of keys and secrets", args.search()));
     }
     let entry = |line: &LogLine| json::LogEntry::new(&client, &line.record, line.client.as_ref(), line.key.as_ref());
     finish(context, &args, &json::Log { entries: shown.iter().map(entry).collect() })

@@ -1,6 +1,6 @@
 //! The audit and monitoring commands: `audit`, `events`, `monitor`, `report`, `request` and `revocations`.
 //!
-//! `symbolon audit`, the log of everything that was ordered, is defined here. Its subcommands are in [`log`], [`follow`], [`archive`],
+//! `symbolon audit`, the log of everything that was ordered, is defined here. Its subcommands are in [`log`], [`search`], [`follow`], [`archive`],
 //! [`proofs`], [`stores`] and [`witness`].
 
 mod archive;
@@ -14,6 +14,7 @@ pub(super) mod proofs;
 pub(super) mod report;
 pub(super) mod request;
 pub(super) mod revocations;
+mod search;
 mod stores;
 mod usage_logs;
 mod witness;
@@ -39,6 +40,11 @@ pub(crate) enum Command {
     Key,
     /// Show committed entries, newest last
     Log(log::Args),
+    /// Find who used which key or secret, in all nodes' usage logs and in archives
+    ///
+    /// Prints one row for each request, oldest first, and says which nodes and periods it could not see. Exits with 4 if uses
+    /// may be missing, and with 6 if a log or an archive does not verify.
+    Search(search::Args),
     /// Print every use of a key as a JSON line, from all nodes' usage logs, and keep following them
     Follow(follow::Args),
     /// Write an inclusion proof for an entry, verifiable with only the public log key
@@ -71,6 +77,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
         Command::Init(args) => init(context, args).await,
         Command::Key => key(context).await,
         Command::Log(args) => log::run(context, args).await,
+        Command::Search(args) => search::run(context, args).await,
         Command::Follow(args) => follow::run(context, args).await,
         Command::Prove(args) => proofs::prove(context, args).await,
         Command::Checkpoint(args) => proofs::checkpoint(context, args).await,

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use symbolon_client::audit::search::UseDetails;
 use symbolon_client::{Client, Error, Name};
 use symbolon_files::input;
 use symbolon_protocol::audit::event::Filter;
@@ -32,7 +33,8 @@ const FILE_BYTES: u64 = 512 << 20;
 pub(super) type Cursors = BTreeMap<u16, u64>;
 
 pub(super) enum Item {
-    Record(UsageLine),
+    /// With its details, if [`Logs::reads_details`] is set and the node can tell them.
+    Record(UsageLine, Option<Box<UseDetails>>),
     Gap(Gap),
 }
 
@@ -78,12 +80,23 @@ struct Log {
 }
 
 impl Log {
-    async fn fill(&mut self, client: &Client, node: &Name, history: u64) {
+    async fn fill(&mut self, client: &Client, node: &Name, history: u64, reads_details: bool) {
         if !self.buffer.is_empty() || self.failure.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY) {
             return;
         }
-        match self.read(client, node, history).await {
-            Ok(page) => self.accept(node, page),
+        let read = async {
+            let page = self.read(client, node, history).await?;
+            let ends = page.lines.first().zip(page.lines.last()).filter(|_| reads_details);
+            let details = match ends {
+                Some((first, last)) => {
+                    client.use_details(node, first.sequence..last.sequence.saturating_add(1)).await?
+                }
+                None => BTreeMap::new(),
+            };
+            Ok((page, details))
+        };
+        match read.await {
+            Ok((page, details)) => self.accept(node, page, details),
             Err(error) => {
                 self.has_more = false;
                 self.failure = Some((Instant::now(), error));
@@ -102,13 +115,19 @@ impl Log {
     }
 
     /// Buffers a page, with a gap wherever its numbers do not continue.
-    fn accept(&mut self, node: &Name, UsagePage { lines, next, last }: UsagePage) {
+    fn accept(
+        &mut self,
+        node: &Name,
+        UsagePage { lines, next, last }: UsagePage,
+        mut details: BTreeMap<u64, UseDetails>,
+    ) {
         self.has_more = next > self.next && !lines.is_empty();
         self.failure = None;
         for line in lines {
             self.skip_to(node, line.sequence);
             self.next = Some(line.sequence.saturating_add(1));
-            self.buffer.push_back(Item::Record(line));
+            let details = details.remove(&line.sequence).map(Box::new);
+            self.buffer.push_back(Item::Record(line, details));
         }
         self.skip_to(node, next.unwrap_or(last.saturating_add(1)));
     }
@@ -124,7 +143,7 @@ impl Log {
     /// Where to resume, so that everything in the buffer comes again.
     fn cursor(&self) -> Option<u64> {
         match self.buffer.front() {
-            Some(Item::Record(line)) => Some(line.sequence),
+            Some(Item::Record(line, _)) => Some(line.sequence),
             Some(Item::Gap(Gap { cause: GapCause::Rewound, to, .. })) => to.map(|to| to + 1),
             Some(Item::Gap(gap)) => Some(gap.from),
             None => self.next,
@@ -136,6 +155,8 @@ pub(super) struct Logs {
     logs: BTreeMap<(NodeId, Name), Log>,
     /// How many earlier records are read of a node without a cursor. None reads its log from the first record.
     pub(super) history: Option<u64>,
+    /// Whether records come with their details, which takes a second call for each page.
+    pub(super) reads_details: bool,
     /// The cursors of nodes that are not known to be members, or to have left.
     unclaimed: Cursors,
     /// The nodes whose departure has been reported.
@@ -150,6 +171,7 @@ impl Logs {
         Self {
             logs: BTreeMap::new(),
             history,
+            reads_details: false,
             unclaimed: resumed,
             departed: BTreeSet::new(),
             listed: None,
@@ -161,9 +183,10 @@ impl Logs {
     pub(super) async fn next(&mut self, client: &Client, out: &Out) -> Done<Vec<Item>> {
         let mut items = self.follow_membership(client).await;
         let history = self.history;
+        let reads_details = self.reads_details;
         let fills = self.logs.iter_mut().map(|((_, node), log)| {
             log.next = log.next.or(history.is_none().then_some(1));
-            log.fill(client, node, history.unwrap_or_default())
+            log.fill(client, node, history.unwrap_or_default(), reads_details)
         });
         join_all(fills).await;
         self.report_failures(out)?;
@@ -225,7 +248,7 @@ impl Logs {
             return None;
         }
         let buffers = self.logs.values_mut().map(|log| &mut log.buffer).filter(|buffer| !buffer.is_empty());
-        let time_ms = |item: &Item| if let Item::Record(line) = item { line.view.time_ms } else { 0 };
+        let time_ms = |item: &Item| if let Item::Record(line, _) = item { line.view.time_ms } else { 0 };
         buffers.min_by_key(|buffer| buffer.front().map(time_ms))?.pop_front()
     }
 
@@ -293,7 +316,11 @@ mod tests {
     fn a_log_that_does_not_continue_has_a_gap_which_a_restart_repeats() {
         for (last, gap) in [(9, None), (14, Some((10, 14, GapCause::Trimmed))), (6, Some((7, 9, GapCause::Rewound)))] {
             let mut log = Log { next: Some(10), ..Log::default() };
-            log.accept(&Name::new("node1").unwrap(), UsagePage { lines: Vec::new(), next: None, last });
+            log.accept(
+                &Name::new("node1").unwrap(),
+                UsagePage { lines: Vec::new(), next: None, last },
+                BTreeMap::new(),
+            );
             assert_eq!(log.cursor(), Some(10));
             let found =
                 log.buffer.pop_front().and_then(|item| if let Item::Gap(gap) = item { Some(gap) } else { None });

@@ -51,6 +51,14 @@ impl Meter {
         }
     }
 
+    /// Hides the bar while something else is printed.
+    pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// A callback that counts one item of a step for each call.
     pub(crate) fn counter(&self, step: &'static str, due: usize) -> impl FnMut() {
         let mut done = 0;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use symbolon_client::audit::search::UseFilter;
 use symbolon_client::delegation::Delegations;
 use symbolon_client::pki::PkiMount;
 use symbolon_client::secrets::SecretPath;
@@ -116,6 +117,18 @@ async fn swallow_changes(scene: &Scene, scale: Scale, random: &mut Random) {
     }
 }
 
+/// Who has used which key, according to a search.
+async fn users_of_keys(client: &Client) -> Result<BTreeSet<(String, Option<Name>)>, symbolon_client::Error> {
+    let mut filter = UseFilter::default();
+    filter.action = Some("seal secret".to_owned());
+    let mut search = client.search_uses(&filter, &[]).await?;
+    let mut users = BTreeSet::new();
+    while let Some(uses) = search.next_batch().await? {
+        users.extend(uses.into_iter().map(|one| (one.who(), one.key)));
+    }
+    Ok(users)
+}
+
 /// The answer to one confirmed read, as text; `None` after the last. The `witness` looks up the keys that reads are about.
 async fn read(client: &Client, witness: &Client, number: usize) -> Option<String> {
     macro_rules! reads {
@@ -181,6 +194,7 @@ async fn read(client: &Client, witness: &Client, number: usize) -> Option<String
         client.permitted(actions, "release"),
         client.settings(),
         client.tenants(),
+        users_of_keys(client),
     }
 }
 

@@ -51,9 +51,7 @@ pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -
     for change in changes.iter().rev() {
         change.undo.iter().try_for_each(|command| context.out.line(&format!("  {command}    # {}", change.index)))?;
     }
-    context
-        .out
-        .note(&format!("uses of keys are not changes: `symbolon audit log --client {name} --node NODE` lists them"));
+    context.out.note(&format!("uses of keys are not changes: `symbolon audit search --client {name}` lists them"));
     Ok(())
 }
 

@@ -102,8 +102,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         let mut has_news = false;
         for item in logs.next(&monitor.client, monitor.out).await? {
             match item {
-                Item::Record(line) if requests.is_new(&line) => has_news |= monitor.examine(&line).await?,
-                Item::Record(_) => {}
+                Item::Record(line, _) if requests.is_new(&line) => has_news |= monitor.examine(&line).await?,
+                Item::Record(..) => {}
                 Item::Gap(gap) => monitor.out.warn_now(&gap.to_string()),
             }
         }
