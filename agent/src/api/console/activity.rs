@@ -78,13 +78,12 @@ pub(super) async fn audit(client: &Client, query: &Query) -> Page {
 }
 
 async fn search(client: &Client, query: &Query) -> Result<Section, Error> {
-    let time = |name| query.parsed(name, "a date, or a time such as 2027-01-31T12:00:00Z", time_ms);
     let filter = Filter {
         key: query.name("key")?,
         client: query.get("client").map(str::to_owned),
         action: query.get("action").map(str::to_owned),
-        since_ms: time("since")?.unwrap_or(0),
-        until_ms: time("until")?.unwrap_or(u64::MAX),
+        since_ms: query.time_ms("since")?.unwrap_or(0),
+        until_ms: query.time_ms("until")?.unwrap_or(u64::MAX),
         nodes: false,
         refused: query.get("refused").is_some_and(|answer| answer != "no"),
     };
@@ -100,12 +99,11 @@ async fn search(client: &Client, query: &Query) -> Result<Section, Error> {
         let columns = &["Index", "Time", "Client", "Action", "On", "Detail", "Outcome"];
         (Section::table("Changes", columns, page.lines.iter().map(change_row), empty), page.next)
     };
-    Ok(section.with(next.map(|next| query.link("Older records", "/audit", ("from", &next.to_string())))))
-}
-
-fn time_ms(text: &str) -> Option<u64> {
-    let time: jiff::Timestamp = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).ok()?;
-    time.as_millisecond().try_into().ok()
+    let older = next.map(|next| query.link("Older records", "/audit", ("from", &next.to_string())));
+    let same_search = ["key", "client", "since", "until"].map(|name| Some((name, query.get(name)?)));
+    let uses =
+        text("Search the uses of keys and secrets on all nodes").linked("/uses", same_search.into_iter().flatten());
+    Ok(section.with(older).with([uses]))
 }
 
 fn change_row(line: &LogLine) -> [Cell; 7] {
@@ -119,7 +117,7 @@ fn change_row(line: &LogLine) -> [Cell; 7] {
 }
 
 fn use_row(UsageLine { sequence, view, key }: &UsageLine) -> [Cell; 7] {
-    let outcome = if view.granted { text("granted") } else { text(&view.reason).toned(Tone::Bad) };
+    let outcome = text(&view.reason).toned(if view.granted { Tone::Plain } else { Tone::Bad });
     [
         text(sequence),
         date(view.time_ms),

@@ -19,6 +19,7 @@ mod sessions;
 mod settings;
 mod sign_in;
 mod time;
+mod uses;
 
 use std::time::Duration;
 
@@ -75,6 +76,9 @@ impl http::Api for Api {
         let bearer = bearer.ok_or_else(|| Failure::new(401, "give a token as the password, with any user name"))?;
         let client = &bearer.backend.client().with_deadline(DEADLINE);
         let query = &Query::parse(request.uri().query().unwrap_or_default());
+        if request.path() == "/export-uses" {
+            return uses::export(client, query).await.map(secure);
+        }
         let health = client.health().shared();
         let (page, health) = tokio::join!(page(client, request.path(), query, health.clone()), health);
         let mut page = page.ok_or_else(|| Failure::new(404, "there is no such page"))?;
@@ -112,6 +116,7 @@ async fn page(
         "/acl-policy" => owners::policy(client, query).boxed(),
         "/backups" => backups::page(client).boxed(),
         "/events" => activity::events(client, query).boxed(),
+        "/uses" => uses::page(client, query).boxed(),
         "/audit" => activity::audit(client, query).boxed(),
         "/settings" => settings::page(client, health).boxed(),
         _ => return None,

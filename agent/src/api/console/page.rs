@@ -10,7 +10,7 @@ use super::chart::Chart;
 use super::form::Field;
 use super::time::utc;
 
-const NAVIGATION: [(&str, &str); 11] = [
+const NAVIGATION: [(&str, &str); 12] = [
     ("/", "Overview"),
     ("/approvals", "Approvals"),
     ("/keys", "Keys"),
@@ -20,6 +20,7 @@ const NAVIGATION: [(&str, &str); 11] = [
     ("/owners", "Owners"),
     ("/backups", "Backups"),
     ("/events", "Events"),
+    ("/uses", "Uses"),
     ("/audit", "Audit"),
     ("/settings", "Settings"),
 ];

@@ -38,6 +38,14 @@ impl Query {
         self.parsed(parameter, "a name", |value| Name::new(value).ok())
     }
 
+    /// A date or a time, in milliseconds since 1970.
+    pub(super) fn time_ms(&self, parameter: &str) -> Result<Option<u64>, Error> {
+        self.parsed(parameter, "a date, or a time such as 2027-01-31T12:00:00Z", |text| {
+            let time: jiff::Timestamp = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse()).ok()?;
+            time.as_millisecond().try_into().ok()
+        })
+    }
+
     /// The parameter `name`, without which a page about one `what` has nothing to show.
     pub(super) fn subject(&self, what: &str) -> Result<Name, Error> {
         self.name("name")?.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, format!("no {what} is named")))
