@@ -252,6 +252,7 @@ pub fn run_until(path: &Path, ticket: Option<&Path>, task: Task) -> Result<(), S
             retention_days: loaded.config.audit.retention_days,
             usage_log_keep_mib: loaded.config.audit.usage_log_keep_mib,
         },
+        has_metrics: loaded.config.metrics.listen.is_some(),
         free: Default::default(),
     };
     let no_threads = |error| format!("cannot start threads: {error}");

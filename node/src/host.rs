@@ -28,6 +28,8 @@ pub struct Host {
     pub protections: Vec<Protection>,
     /// Its settings for sealing and audit retention.
     pub safeguards: Safeguards,
+    /// Whether it serves metrics.
+    pub has_metrics: bool,
     /// When the disk was last asked what is free, and its answer.
     pub free: Mutex<Option<(Instant, u64)>>,
 }
@@ -42,6 +44,7 @@ impl Host {
         let mut checks =
             vec![slot_file(&self.slots), judge_files(open_files(), self.connections.saturating_add(OWN_FILES))];
         checks.extend(self.protections.iter().map(protection).chain(self.safeguards.to_checks()));
+        checks.push(Check::ok("metrics", if self.has_metrics { "on" } else { "off" }));
         checks
     }
 

@@ -41,6 +41,7 @@ pub mod config {
         AccessState, AtomicChange, ClientAccess, ClientEntry, ConfigCommand, Delta, Difference, Edit, Line, Mark, Piece,
     };
     pub use crate::state::configuration::{Configuration, KeyConfiguration};
+    pub use crate::state::forecast::{Forecast, Needs};
 }
 
 /// Owners, their records and their delegated sessions.

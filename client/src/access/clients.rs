@@ -1,6 +1,6 @@
 //! Registered clients: their identities, roles and second credentials.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use symbolon_protocol::error::ErrorCode;
@@ -19,6 +19,9 @@ use crate::transport::barrier::Enforcement;
 use crate::transport::client::Client;
 use crate::transport::link::rpc::ListClients;
 use crate::trust::{bad, page_end, read};
+
+/// The identities that fit one request.
+const IDENTIFIED_AT_ONCE: usize = 64;
 
 /// A page of clients.
 #[derive(Debug, Clone)]
@@ -101,6 +104,20 @@ impl Client {
                 return Ok(all);
             }
         }
+    }
+
+    /// The registered clients that have or had some identities. Below state version 5 it finds none.
+    #[doc(hidden)]
+    pub async fn identify_clients(&self, keys: &[PublicKey]) -> Result<BTreeMap<PublicKey, Name>, Error> {
+        let mut names = BTreeMap::new();
+        if keys.is_empty() || self.state_version_at_least_2().await? < 5 {
+            return Ok(names);
+        }
+        for keys in keys.chunks(IDENTIFIED_AT_ONCE) {
+            let request = self.prepare(ClientCommand::Identify(keys.iter().copied().collect()))?;
+            names.append(&mut self.query_majority("clients of some identities", request).await?);
+        }
+        Ok(names)
     }
 
     /// A page of clients.

@@ -378,8 +378,8 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Core<C, T, S, E> {
     }
 
     /// The encoded answer to an audit query.
-    pub async fn audit(&self, request: &SignedRequest) -> Result<Vec<u8>, Refusal> {
-        self.0.api.reads.query_audit(request).await
+    pub async fn audit(&self, read: impl Into<Read<'_>>) -> Result<Vec<u8>, Refusal> {
+        self.0.api.reads.query_audit(read.into()).await
     }
 
     /// The cluster as this node sees it; answered even without a quorum.

@@ -462,8 +462,10 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
     }
     async fn audit(&self, request: Request<Call>) -> Result<Response<AuditReply>, Status> {
         let place = self.enter()?;
+        let freshness = freshness_of(request.get_ref())?;
         let (request, _share) = self.take(request)?;
-        let answer = self.note(&place, "audit", &request, self.core.audit(&request).await)?;
+        let read = Read { request: &request, freshness };
+        let answer = self.note(&place, "audit", &request, self.core.audit(read).await)?;
         Ok(Response::new(AuditReply { answer: answer.into() }))
     }
 

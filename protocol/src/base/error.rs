@@ -109,7 +109,7 @@ error_table! {
     /// It already exists.
     AlreadyExists = 12, "already_exists", Caller, 6, 5, false, "there is nothing to do if this is what you wanted; otherwise choose a value that is not in use";
     /// The state of the key does not allow this.
-    WrongState = 13, "wrong_state", Caller, 9, 5, false, "check the state with `symbolon key show KEY`";
+    WrongState = 13, "wrong_state", Caller, 9, 5, false, "look at the state of what the message names: `symbolon key show KEY` for a key, `symbolon approval list --all` for a proposal";
     /// No administrator who can change policies would be left.
     LastAdministrator = 14, "last_administrator", Caller, 9, 5, false, "keep one administrator who can change policies: register another, narrow the rule, or add clients to the approving group";
     /// Another share operation of this key is not finished.

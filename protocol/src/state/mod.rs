@@ -12,6 +12,7 @@ pub mod catalog;
 pub(crate) mod cluster;
 pub(crate) mod configuration;
 mod counters;
+pub(crate) mod forecast;
 pub(crate) mod handler;
 pub(crate) mod keys;
 pub mod leases;

@@ -14,7 +14,7 @@ use symbolon_tests::metrics::{ask, serve_metrics};
 use symbolon_tests::{Cluster, PATIENCE, assert_signs, eventually, public_key, wait_until};
 
 /// What every node looks at; scripts rely on the names.
-const CHECKS: [&str; 27] = [
+const CHECKS: [&str; 28] = [
     "applied",
     "audit_retention",
     "backup",
@@ -28,6 +28,7 @@ const CHECKS: [&str; 27] = [
     "leader",
     "members",
     "memory_lock",
+    "metrics",
     "open_files",
     "peers",
     "ports",

@@ -223,8 +223,8 @@ impl<P: Platform> Reads<P> {
         self.doctor.examine().await
     }
 
-    pub(crate) async fn query_audit(&self, request: &SignedRequest) -> Result<Vec<u8>, Refusal> {
-        let query = self.admit(request).await?;
+    pub(crate) async fn query_audit(&self, read: Read<'_>) -> Result<Vec<u8>, Refusal> {
+        let query = self.admit(read).await?;
         let Some(Action::Audit(question)) = query.action() else { return Err(wrong_call()) };
         self.queries.answer(question).await
     }

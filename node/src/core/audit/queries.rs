@@ -171,11 +171,9 @@ impl<P: Platform> AuditQueries<P> {
         let detail = data_detail(&body.action, &body.context);
         let mut reason = match record.refused {
             Some(code) => format!("{code}: {}", record.reason),
-            None if record.used.is_none() => "granted by its own state".to_owned(),
-            None if detail.is_some() => {
-                "granted by its own state; a partial result was sealed to the client".to_owned()
-            }
-            None => "granted by its own state; a signature share was made".to_owned(),
+            None if record.used.is_none() => "permitted".to_owned(),
+            None if detail.is_some() => "permitted; a partial result was sealed to the client".to_owned(),
+            None => "permitted; a signature share was made".to_owned(),
         };
         // The view is released and has no field for it.
         let detail = detail.unwrap_or_else(|| with_attributes("", &body.context));

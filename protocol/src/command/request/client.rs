@@ -44,6 +44,8 @@ pub enum ClientCommand {
     ListSuspended,
     /// Asks for a page of the [removed clients](super::RemovedClient), after this identity.
     ListRemoved(Option<PublicKey>),
+    /// Asks which clients have or had these identities, and for a map of their names. Removed clients are left out.
+    Identify(BTreeSet<PublicKey>),
 }
 crate::wire_enum!(ClientCommand {
     1 => SetIdentity { name, key, overlap_ms },
@@ -54,6 +56,7 @@ crate::wire_enum!(ClientCommand {
     6 => Resume(names),
     7 => ListSuspended,
     8 => ListRemoved(after),
+    9 => Identify(keys),
 });
 
 impl ClientCommand {
@@ -77,6 +80,7 @@ impl Area for ClientCommand {
             Self::ShowOverlap(_) => read("show overlap").decided_as("list clients"),
             Self::ListSuspended => read("list suspended clients").decided_as("list clients"),
             Self::ListRemoved(_) => read("list removed clients").decided_as("list clients"),
+            Self::Identify(_) => read("identify clients").decided_as("list clients"),
         }
     }
 
@@ -90,7 +94,9 @@ impl Area for ClientCommand {
                 invalid("no role is named".to_owned())
             }
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) | Self::ShowOverlap(_) => Ok(()),
-            Self::Suspend(_) | Self::Resume(_) | Self::ListSuspended | Self::ListRemoved(_) => Ok(()),
+            Self::Suspend(_) | Self::Resume(_) | Self::ListSuspended | Self::ListRemoved(_) | Self::Identify(_) => {
+                Ok(())
+            }
         }
     }
 
@@ -111,7 +117,7 @@ impl Area for ClientCommand {
                 let names = Vec::from_iter(names.iter().map(|name| format!("`{name}`")));
                 Description::new(format!("all rights return to {}", names.join(", ")))
             }
-            Self::ListSuspended | Self::ListRemoved(_) => Description::default(),
+            Self::ListSuspended | Self::ListRemoved(_) | Self::Identify(_) => Description::default(),
             Self::ListUsers(key) => Description::new(format!("key `{key}`")),
             Self::ShowOverlap(name) => Description::new(format!("client `{name}`")),
         }
@@ -122,7 +128,11 @@ impl Area for ClientCommand {
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::Suspend(_) | Self::Resume(_) => {
                 Some(Kind::ClientChanged)
             }
-            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => None,
+            Self::ListUsers(_)
+            | Self::ShowOverlap(_)
+            | Self::ListSuspended
+            | Self::ListRemoved(_)
+            | Self::Identify(_) => None,
         }
     }
 }

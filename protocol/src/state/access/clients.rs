@@ -193,7 +193,11 @@ impl Handler for ClientCommand {
             }
             Self::Suspend(name) => suspensions::suspend(tables, cx, name).map(|()| name)?,
             Self::Resume(names) => return suspensions::resume(tables, names).map(|()| Change::AllAccess),
-            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => {
+            Self::ListUsers(_)
+            | Self::ShowOverlap(_)
+            | Self::ListSuspended
+            | Self::ListRemoved(_)
+            | Self::Identify(_) => {
                 return cx.not_ordered();
             }
         };
@@ -209,6 +213,7 @@ impl Handler for ClientCommand {
             }
             Self::ListSuspended => Ok(encode(&suspensions::all(tables)?)),
             Self::ListRemoved(after) => Ok(encode(&removals::page(tables, after.as_ref())?)),
+            Self::Identify(keys) => Ok(encode(&identities::identify(tables, keys)?)),
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::Suspend(_) | Self::Resume(_) => {
                 cx.not_from_tables()
             }
@@ -241,7 +246,11 @@ impl Handler for ClientCommand {
             }
             // It gives rights back, so the client stays suspended.
             Self::Resume(_) => return,
-            Self::ListUsers(_) | Self::ShowOverlap(_) | Self::ListSuspended | Self::ListRemoved(_) => return,
+            Self::ListUsers(_)
+            | Self::ShowOverlap(_)
+            | Self::ListSuspended
+            | Self::ListRemoved(_)
+            | Self::Identify(_) => return,
         };
         updater.report(change);
     }

@@ -3,6 +3,8 @@
 //! One stays valid for an overlap. After that it signs nothing, but still names the client in the schedules, proposals
 //! and records that it made.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{clients, consents, delegation, login_roles, seats};
 use crate::base::error::ErrorCode;
 use crate::base::id::Name;
@@ -47,6 +49,18 @@ pub(super) fn last_overlap_end(tables: &impl Tables, client: &Name) -> Result<u6
 /// The identity that a client has now, given any that it had. Any other identity is returned unchanged.
 pub(crate) fn current(tables: &impl Tables, key: &PublicKey) -> Result<PublicKey, StoreFault> {
     Ok(records::client_of(tables, key)?.map_or(*key, |client| client.key))
+}
+
+/// The clients that have or had some identities.
+pub(super) fn identify(
+    tables: &impl Tables,
+    keys: &BTreeSet<PublicKey>,
+) -> Result<BTreeMap<PublicKey, Name>, StoreFault> {
+    let mut names = BTreeMap::new();
+    for key in keys {
+        names.extend(read(tables, &schema::client_name(key))?.map(|name| (*key, name)));
+    }
+    Ok(names)
 }
 
 /// Refuses a request that a former identity signed, where records must name the client's current one.

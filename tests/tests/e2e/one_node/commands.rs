@@ -178,6 +178,7 @@ async fn read(client: &Client, witness: &Client, number: usize) -> Option<String
         client.configuration(),
         client.suspended_clients(),
         client.removed_clients(),
+        client.identify_clients(&[client.identity()]),
         client.login_role(&jobs),
         client.login_roles(),
         client.subjects(&admin),

@@ -72,6 +72,7 @@ fn tenancy() -> Vec<Command> {
         ClientCommand::Resume([name("app")].into()).into(),
         ClientCommand::ListSuspended.into(),
         ClientCommand::ListRemoved(None).into(),
+        ClientCommand::Identify([key].into()).into(),
         SigningCommand::SetEarlier(None).into(),
         SigningCommand::ShowEarlier.into(),
         SigningCommand::LiftBans(node(1)).into(),

@@ -143,6 +143,19 @@ impl World {
         SignedRequest::sign(&body, &identity(by))
     }
 
+    /// Enables suspensions, and suspends a client.
+    pub(crate) fn suspend(&mut self, client: &str) {
+        use crate::command::request::{ClientCommand, Command, SettingsCommand};
+        let enable = [crate::model::settings::Setting::ClientSuspension].into();
+        let setting = SettingsCommand::Change { enable, disable: [].into() };
+        for command in [Command::from(setting), ClientCommand::Suspend(name(client)).into()] {
+            self.requests += 1;
+            let mut body = RequestBody::for_test(self.genesis.cluster_id(), identity(100).public(), 1_000, command);
+            body.request_id = RequestId::from_bytes([self.requests; 16]);
+            self.submit(SignedRequest::sign_command(&body, &identity(100))).unwrap();
+        }
+    }
+
     /// A request of an administrator.
     pub(crate) fn ask(&mut self, action: Action) -> Outcome {
         let request = self.signed(100, action);

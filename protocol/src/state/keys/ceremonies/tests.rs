@@ -79,6 +79,20 @@ fn a_key_is_made_when_everybody_has_confirmed_the_plan_and_it_is_run() {
 }
 
 #[test]
+fn the_confirmation_of_a_suspended_participant_does_not_count() {
+    let mut world = world();
+    let approve = Action::Approve { proposal: planned(&mut world) };
+    for number in [ALICE, BOB] {
+        say(&mut world, number, approve.clone()).unwrap();
+    }
+    world.suspend("bob");
+    assert_eq!(say(&mut world, BOB, approve.clone()), Err(ErrorCode::PermissionDenied));
+    let run = world.signed(100, approve);
+    let refusal = world.submit(run).unwrap_err();
+    assert_eq!(refusal.details.get("missing"), Some(&Detail::List(vec!["bob".to_owned()])));
+}
+
+#[test]
 fn policies_have_their_say_as_well() {
     let mut world = world();
     world.ask(Action::AddToGroup { group: name("officers"), clients: [name("carl")].into() });

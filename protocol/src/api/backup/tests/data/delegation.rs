@@ -330,6 +330,19 @@ fn what_ends_a_session_ends_it_for_good_and_reaches_the_holders() {
 }
 
 #[test]
+fn the_tokens_of_a_suspended_owner_end_for_good() {
+    let (mut cluster, key) = Cluster::with_owner();
+    cluster.ask_about(OWNER, None, create(NEXT, &["app"], true)).unwrap();
+    cluster.allow_suspension();
+    assert_eq!([TOKEN, NEXT].map(|by| cluster.signs(by, key)), [Ok(()); 2]);
+    for command in [suspensions::suspend("platform"), suspensions::resume(&["platform"])] {
+        cluster.ask(command).unwrap();
+        assert_eq!([TOKEN, NEXT].map(|by| cluster.signs(by, key)), [Err(UnknownClient); 2]);
+    }
+    cluster.use_secret_id(1, THIRD).unwrap();
+}
+
+#[test]
 fn a_created_token_does_not_return_with_the_role() {
     let (mut cluster, _) = Cluster::with_owner();
     cluster.ask_about(OWNER, None, create(NEXT, &["app"], false)).unwrap();

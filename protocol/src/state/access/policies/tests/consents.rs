@@ -188,6 +188,15 @@ fn what_a_group_approved_is_gone_with_each_that_leaves_it() {
 }
 
 #[test]
+fn what_a_group_approved_is_gone_when_a_member_is_suspended() {
+    let mut bench = Bench::new(TWO);
+    bench.approved();
+    assert_eq!(bench.signs(|_| ()), Ok(()));
+    bench.world.suspend("alice");
+    assert_eq!(bench.signs(|_| ()), Err(ErrorCode::ApprovalNeeded));
+}
+
+#[test]
 fn what_a_group_approved_is_gone_when_a_member_changes_its_identity() {
     let mut bench = Bench::new(TWO);
     bench.approved();
