@@ -166,6 +166,7 @@ fn a_stale_plan_and_a_lockout_are_refused(sh: &Shell) {
         r#"[policies.lock]
         text = 'forbid (principal, action, resource);'"#,
     );
+    sh.run(PLAN).prints("will fail: after this no administrator");
     sh.fails(5, "last_administrator", &format!("{APPLY} -o json"));
     sh.run("symbolon --identity late key list").exits(3);
     fs::write(sh.path("cluster.toml"), good).unwrap();
@@ -179,6 +180,9 @@ fn an_operator_gets_a_new_identity(sh: &Shell) {
     edit(sh, &first, &second);
     sh.ok(&format!("{APPLY} --prune; {PLAN}; symbolon --identity olga2 member list"));
     sh.run("symbolon --identity olga member list").exits(3);
+    edit(sh, &second, &first);
+    sh.fails(2, "this identity of client `olga` was replaced", PLAN).says("clients.olga.public_key");
+    edit(sh, &first, &second);
 }
 
 fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
@@ -209,32 +213,69 @@ fn a_lying_node_is_outvoted(cluster: &mut Cluster, sh: &Shell) {
     });
 }
 
+fn fill_in_example(cluster: &Cluster, sh: &Shell, example: &str, clients: &[&str]) {
+    fs::copy(workspace().join(format!("deploy/config/{example}.toml")), sh.path("cluster.toml")).unwrap();
+    sh.ok("for name in carol dave erin; do symbolon custodian new $name; done");
+    sh.fails(2, "`cluster`: this is not the id", PLAN);
+    edit(sh, "CLUSTER_ID", &cluster.genesis().cluster_id().to_string());
+    for client in clients {
+        edit(sh, &format!("{}_KEY", client.to_uppercase()), &public_key(sh, client));
+    }
+}
+
+#[test]
+fn the_example_for_one_team_guards_its_defaults_and_its_clients() {
+    let mut cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    fill_in_example(&cluster, &sh, "one-team", &["alice", "bob", "olga", "backup", "shop"]);
+    let _service =
+        sh.spawn("until symbolon --identity backup backup run --dir folder 2>>service.log; do sleep 0.3; done");
+    sh.ok(APPLY);
+    let whole = sh.read("cluster.toml");
+
+    sh.ok("symbolon backup exclude orders; symbolon key policy secrets --min-deletion-wait 1h
+           symbolon cluster settings --disable backup-require --enable key-import");
+    let plan = sh.run(PLAN).exits(5).text();
+    for restored in ["backup = true", r#"min_deletion_wait = "7d""#, "backup-require = true", "key-import = false"] {
+        assert!(plan.contains(&format!("+     {restored}")), "{plan}");
+    }
+    sh.fails(
+        5,
+        "states: settings.backup-require, keys.orders.backup",
+        r"sed '/^backup-require/d; /^backup =/d' cluster.toml >lax.toml; symbolon config plan lax.toml",
+    );
+
+    fs::write(sh.path("cluster.toml"), whole.split("# The agent on").next().unwrap()).unwrap();
+    sh.fails(2, "would take access away: - client admin, - client shop", &format!("{APPLY} --prune"));
+    sh.ok("symbolon --identity shop key show orders");
+    append(&sh, &format!("[clients.admin]\npublic_key = '{}'\nroles = ['admin']", cluster.administrator().public()));
+    let reviewed = sh.run(&format!("{PLAN} --prune -o json")).json()["digest"].as_str().unwrap().to_owned();
+    sh.ok(&format!("{APPLY} --prune --plan {reviewed}"));
+    sh.run("symbolon --identity shop key show orders").exits(3);
+
+    append(&sh, "[keys.oders]\nrules.rotate_every = '6m'");
+    cluster.stop(3);
+    wait_until("the node to be missed", PATIENCE, || sh.run(PLAN).text().contains("these are down: node3"));
+    sh.run(PLAN).says("the file lacks the cluster's `orders`").says("for months, write 180d");
+    sh.fails(4, "bring the named nodes back; then run this command again", APPLY);
+}
+
 #[test]
 fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() {
     let cluster = Cluster::start(3);
     let sh = Shell::new(cluster.cli());
-    fs::copy(workspace().join("deploy/config/several-teams.toml"), sh.path("cluster.toml")).unwrap();
-    sh.ok("for name in carol dave erin; do symbolon custodian new $name; done");
-    sh.fails(2, "line 4, `cluster`", PLAN);
-    edit(&sh, "CLUSTER_ID", &cluster.genesis().cluster_id().to_string());
-    for client in ["alice", "bob", "olga", "backup", "billing", "agent"] {
-        edit(&sh, &format!("{}_KEY", client.to_uppercase()), &public_key(&sh, client));
-    }
-
-    sh.fails(5, "wait for a backup service", APPLY);
+    fill_in_example(&cluster, &sh, "several-teams", &["alice", "bob", "olga", "backup", "billing", "agent"]);
+    sh.fails(5, "wait for a backup service", &format!("{APPLY} --wait 0s"));
     sh.fails(5, "not_found", "symbolon key show shop/orders -o json");
     let _service = sh.spawn("exec symbolon --identity backup backup run --dir folder 2>service.log");
-    wait_until("the keys to be created", PATIENCE, || {
-        let applied = sh.run(APPLY);
-        assert!(applied.code == 0 || applied.stderr.contains("wait for a backup service"), "{applied}");
-        applied.code == 0
-    });
+    sh.ok(APPLY);
     wait_until("nothing to be missing", PATIENCE, || sh.run("symbolon doctor --production").code == 0);
     sh.ok("echo card | symbolon --identity billing encrypt payments/cards >sealed; symbolon config show | symbolon config plan -");
     sh.run("echo card | symbolon --identity billing encrypt shop/orders").exits(3);
 
     let protected = sh.read("cluster.toml");
     edit(&sh, "deletion_lock = true", "deletion_lock = false");
+    sh.run(PLAN).prints("it needs approvals: 1 of approvers");
     sh.fails(5, "waits for approvals", &format!("{APPLY} --loosen"));
     sh.ok(&format!("symbolon approval withdraw {}", waiting_proposals(&sh)[0]));
     fs::write(sh.path("cluster.toml"), format!("{protected}[clients.bob]\n")).unwrap();
@@ -261,7 +302,8 @@ fn the_example_for_several_teams_waits_for_its_service_and_then_for_approvers() 
     sh.fails(5, "waits for approvals", APPLY);
 
     append(&sh, &client(201));
-    let plan = sh.run(PLAN).exits(5).text();
+    let plan = sh.run(PLAN).exits(5).prints("the step with the 201 changes above needs approvals").text();
+    assert!(!plan.contains("will fail"), "{plan}");
     sh.fails(5, "withdrew proposal", APPLY);
     let [proposal] = &waiting_proposals(&sh)[..] else { panic!("not one proposal") };
     let shown = sh.ok(&format!("symbolon --identity olga approval show {proposal}")).text();

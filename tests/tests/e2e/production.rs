@@ -143,16 +143,12 @@ fn deploy(machines: &mut Machines) {
 fn go_to_production(machines: &mut Machines) {
     let commands = typed(PRODUCTION);
     let mut counts = BTreeMap::<&str, usize>::new();
-    let mut is_applied = false;
     for typed @ Typed { machine, command } in &commands {
         *counts.entry(machine).or_default() += 1;
         let run = || machines.sh.run(&machines.script(machine, command));
         if command.contains("config plan") {
             run().exits(5).prints("+ client olga").prints("+ key orders");
-        } else if command.contains("config apply") && !std::mem::replace(&mut is_applied, true) {
-            let first = run();
-            assert!(first.code == 0 || first.stderr.contains("wait for a backup service"), "{first}");
-        } else if command.contains("config apply") || command.contains("doctor") {
+        } else if command.contains("doctor") {
             machines.repeat(typed);
         } else {
             let printed = run().exits(0).text();
@@ -177,6 +173,7 @@ fn three_empty_hosts_reach_production_as_the_pages_say() {
     deploy(&mut machines);
     machines.sh.run(&machines.script("alice", "symbolon doctor --production")).exits(4).prints("no custodians");
     go_to_production(&mut machines);
+    machines.sh.ok(&machines.script("alice", "symbolon doctor --production")).prints("still recommended: sealing");
 
     machines.sh.ok(&machines.script("bob", "symbolon config plan ../alice/cluster.toml"));
     machines.sh.ok(&machines.script("olga", "symbolon member list"));

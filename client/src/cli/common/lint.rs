@@ -5,6 +5,18 @@ use std::collections::BTreeSet;
 use clap::ArgMatches;
 use symbolon_protocol::payload::Pattern;
 
+/// The time spans that are usually months long, as options and as fields of the cluster's file.
+const LONG_SPANS: [&str; 6] =
+    ["rotate_every", "refresh_every", "max_age", "min_deletion_wait", "earlier_versions_sign", "expire_after"];
+/// Nobody counts more in months.
+const MONTHS: u32 = 36;
+
+/// The warning for a time span such as `6m`, where months are likely meant.
+pub(crate) fn minutes_for_months(field: &str, span: &str) -> Option<String> {
+    let count = span.strip_suffix('m')?.parse().ok().filter(|count| (1..=MONTHS).contains(count))?;
+    LONG_SPANS.contains(&field).then(|| format!("{field} is {span}, in minutes: for months, write {}d", count * 30))
+}
+
 /// Checks every `NAME=VALUE` and pattern argument of a command, whichever flag it belongs to.
 pub(crate) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
     // These refuse a repeated name of their encryption context.
@@ -15,6 +27,8 @@ pub(crate) fn warnings(mut matches: &ArgMatches) -> Vec<String> {
     let mut values = Vec::new();
     let mut warnings = Vec::new();
     for id in matches.ids().map(clap::Id::as_str) {
+        let texts = matches.try_get_raw(id).ok().flatten().into_iter().flatten();
+        warnings.extend(texts.filter_map(|text| minutes_for_months(id, text.to_str()?)));
         let mut names = BTreeSet::new();
         for (name, value) in of_type::<(String, String)>(matches, id) {
             values.push(format!("{name}={value}"));

@@ -91,7 +91,7 @@ fn check_references(state: &AccessState, present: &AccessState) -> Checked<()> {
     Ok(())
 }
 
-fn public_key(text: &str) -> Result<PublicKey, String> {
+pub(super) fn public_key(text: &str) -> Result<PublicKey, String> {
     if text.ends_with("_KEY") {
         let hint = "put in the public key that `symbolon connect` or `symbolon identity show` printed";
         return Err(format!("this is a placeholder: {hint}"));

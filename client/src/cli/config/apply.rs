@@ -1,7 +1,7 @@
 //! Takes the steps of a plan, and stops at the first that must wait.
 
 use std::mem::discriminant;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::describe::proposal::requester;
@@ -18,13 +18,16 @@ use symbolon_protocol::request::{
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::proposals::ProposalState;
 
-use super::plan::{NewKey, Plan, Step, Work};
+use super::plan::{Change, NewKey, Plan, Work};
 use crate::cli::access::approvers;
 use crate::cli::common::context::Context;
 use crate::cli::common::enforcement::enforced;
 use crate::cli::common::holders::warn_if_fragile;
 use crate::cli::common::out::{Done, Stop, first_of};
 use crate::cli::common::parse::rfc3339;
+
+/// Between two looks for the report of a backup service.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The waiting proposals of the caller that concern a plan.
 #[derive(Default)]
@@ -64,16 +67,17 @@ impl Waiting {
     }
 }
 
-pub(super) async fn run(context: &Context, client: &Client, plan: &Plan) -> Done {
+/// `wait` is how long new keys wait for a backup service.
+pub(super) async fn run(context: &Context, client: &Client, plan: &Plan, wait: Duration) -> Done {
     let Waiting { asked, replaced } = Waiting::read(context, client, plan).await?;
     for proposal in &replaced {
-        client.withdraw(proposal).await?;
+        client.withdraw(proposal).await.map_err(|error| explain(error.into(), &[]))?;
         context.out.warn(&format!("withdrew proposal {}, which this file replaces", proposal.digest));
     }
     for step in &plan.steps {
-        take(context, client, &step.work, &asked).await.map_err(|stop| explain(stop, step))?;
+        take(context, client, &step.work, &asked, wait).await.map_err(|stop| explain(stop, &step.changes))?;
         if !step.changes.is_empty() {
-            context.out.note(&format!("done: {}", headings(step)));
+            context.out.note(&format!("done: {}", headings(&step.changes)));
         }
     }
     Ok(())
@@ -127,22 +131,37 @@ fn created(body: &RequestBody<Command>) -> Option<&str> {
     }
 }
 
-fn headings(step: &Step) -> String {
-    first_of(step.changes.iter().map(|change| change.difference.heading()))
+fn headings(changes: &[Change]) -> String {
+    first_of(changes.iter().map(|change| change.difference.heading()))
 }
 
-/// Says where `apply` has stopped, and that it continues from there.
-fn explain(stop: Stop, step: &Step) -> Stop {
+/// Says where `apply` has stopped, and how it goes on from there.
+fn explain(stop: Stop, changes: &[Change]) -> Stop {
     let Stop::Error(error) = &stop else { return stop };
-    let next = match error.code() {
-        ErrorCode::LastAdministrator | ErrorCode::InvalidArgument => "correct the file, and apply it again",
-        _ => "run this command again, and it continues",
-    };
-    let hint = match step.changes.is_empty() {
-        true => format!("{}; then {next}", error.hint()),
-        false => format!("{}. Stopped at: {}; {next}", error.hint(), headings(step)),
-    };
+    let place = if changes.is_empty() { String::new() } else { format!("stopped at: {}; ", headings(changes)) };
+    let hint = format!("{place}{}", advice(error));
     stop.with_hint(&hint)
+}
+
+/// What to do about an error. Its own hint is written for a single command, whose flags `apply` lacks and which may not be
+/// safe to repeat.
+fn advice(error: &Error) -> String {
+    const AGAIN: &str = "run this command again, and it continues";
+    if let Some(proposal) = error.proposal() {
+        return format!("{}; then {AGAIN}", Error::from(approvers::waiting_as(proposal)).hint());
+    }
+    match error.code() {
+        ErrorCode::RosterUnreachable => format!("bring the named nodes back; then {AGAIN}"),
+        ErrorCode::TooLarge => "apply the change in several parts".to_owned(),
+        ErrorCode::LastAdministrator | ErrorCode::InvalidArgument => {
+            format!("{}; then apply the file again", error.hint())
+        }
+        ErrorCode::WrongState | ErrorCode::NotFound | ErrorCode::AlreadyExists if !error.has_own_hint() => {
+            format!("the cluster may have changed meanwhile: review `symbolon config plan`; then {AGAIN}")
+        }
+        _ if error.may_take_effect() => format!("this step may be done already: {AGAIN}"),
+        _ => format!("{}; then {AGAIN}", error.hint()),
+    }
 }
 
 impl Work {
@@ -184,7 +203,7 @@ impl NewKey {
     }
 }
 
-async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Proposal<Command>]) -> Done {
+async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Proposal<Command>], wait: Duration) -> Done {
     if let Some(proposal) = waiting.iter().find(|proposal| work.is_asked_in(&proposal.body)) {
         return Err(approvers::waiting_as(proposal.digest).into());
     }
@@ -212,16 +231,26 @@ async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Propos
             Ok(client.set_custodians(custody.threshold.get(), custodians, delay).await?)
         }
         Work::AwaitCustodians(custody) => await_custodians(client, custody).await,
-        Work::AwaitService if client.configuration().await?.has_backup_service => Ok(()),
-        Work::AwaitService => {
-            let message =
-                "the keys wait for a backup service, because the setting `backup-require` is on and none has run";
-            let hint = "check that `symbolon backup run` is running, as a client that the file gives the role `backup`";
-            Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into())
-        }
+        Work::AwaitService => await_service(context, client, wait).await,
         Work::CreateLogKey => Ok(client.create_log_key(&PlanOptions::default()).await.map(drop)?),
         Work::CreateKey(key) => create(context, client, key).await,
     }
+}
+
+/// A service that an earlier step has registered takes some seconds to start again, and to write.
+async fn await_service(context: &Context, client: &Client, wait: Duration) -> Done {
+    let begun = Instant::now();
+    context.out.note("waiting for the backup service to report");
+    while !client.configuration().await?.has_backup_service {
+        if begun.elapsed() >= wait {
+            let message =
+                "the keys wait for a backup service, because the setting `backup-require` is on and none has run";
+            let hint = "check that `symbolon backup run` is running, as a client that the file gives the role `backup`";
+            return Err(Error::new(ErrorCode::WrongState, message).with_hint(hint).into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn await_custodians(client: &Client, custody: &Custody) -> Done {
@@ -258,4 +287,22 @@ async fn create(context: &Context, client: &Client, key: &NewKey) -> Done {
         client.set_earlier_signing(name, *earlier).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_protocol::id::Digest;
+
+    use super::*;
+
+    #[test]
+    fn advice_fits_this_command() {
+        let staged = Error::from(approvers::waiting_as(Digest::from_bytes([1; 32]))).with_hint("do not repeat this");
+        let down = Error::new(ErrorCode::RosterUnreachable, "node3 is down").with_hint("add --allow-degraded");
+        let raced = Error::new(ErrorCode::WrongState, "plan again");
+        for (error, wanted) in [(staged, "approval approve"), (down, "bring the named"), (raced, "config plan")] {
+            let advice = advice(&error);
+            assert!(advice.contains(wanted) && !advice.contains(error.hint()), "{advice}");
+        }
+    }
 }

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::settings::Setting;
-use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name, RemovedClient, Suspension};
+use symbolon_client::{ClassRules, Client, Error, KeyPolicy, KeyPurpose, Name, RemovedClient, Suspension, now_ms};
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::ClusterId;
+use symbolon_protocol::id::{ClusterId, NodeId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::request::Role;
 use symbolon_protocol::state::log_key::LOG_KEY;
+use symbolon_protocol::state::records::ClusterRecord;
 
 use super::access;
 use super::file::{self, Defaults, EDITION, File, Rules};
@@ -24,6 +25,8 @@ use crate::cli::common::parse::format_duration;
 /// All that a plan compares a file with.
 pub(super) struct Cluster {
     pub(super) id: ClusterId,
+    pub(super) name: Name,
+    pub(super) state_version: u32,
     pub(super) configuration: Configuration,
     pub(super) keys: BTreeMap<Name, KeyConfiguration>,
     pub(super) membership: Membership,
@@ -33,6 +36,8 @@ pub(super) struct Cluster {
     pub(super) removed: Vec<RemovedClient>,
     /// The clients that are suspended. The file neither states nor ends that.
     pub(super) suspended: Vec<Suspension>,
+    /// Those of the file's identities that a client had before its current one, with that client.
+    pub(super) replaced: BTreeMap<PublicKey, Name>,
 }
 
 impl Cluster {
@@ -50,13 +55,43 @@ impl Cluster {
         let suspended = client.suspended_clients().await?;
         Ok(Self {
             id: client.trust().cluster(),
+            name: client.trust().genesis().name.clone(),
+            state_version: client.state_version().await?,
             configuration,
             keys,
             membership,
             caller: client.identity(),
             removed,
             suspended,
+            replaced: BTreeMap::new(),
         })
+    }
+
+    /// Like [`Cluster::read`], with what the cluster remembers of the identities in a file.
+    pub(super) async fn read_for(client: &Client, file: &File) -> Done<Self> {
+        let mut cluster = Self::read(client).await?;
+        let current = BTreeSet::from_iter(cluster.configuration.access.clients.values().map(|client| client.key));
+        let stated = file.clients.values().filter_map(|client| access::public_key(&client.public_key).ok());
+        let others = Vec::from_iter(stated.filter(|key| !current.contains(key)));
+        cluster.replaced = client.without_fallback().identify_clients(&others).await?;
+        Ok(cluster)
+    }
+
+    /// Its record in the replicated state, as far as decisions depend on it.
+    pub(super) fn record(&self) -> ClusterRecord {
+        ClusterRecord {
+            cluster: self.id,
+            name: self.name.clone(),
+            state_version: self.state_version,
+            membership: self.membership.version,
+            time_ms: now_ms(),
+            started: true,
+            checkpoint_entries: 0,
+        }
+    }
+
+    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
+        self.membership.members.keys().copied().collect()
     }
 
     /// Whether it has no key but the log key, and so gets the defaults of a new cluster.

@@ -25,6 +25,8 @@ pub(super) struct File {
     pub(super) edition: u32,
     /// The cluster's id, which `symbolon status` prints.
     pub(super) cluster: String,
+    /// Whether `apply --prune` removes something only if `--plan` names the plan. It guards against a file that is cut short.
+    pub(super) prune_needs_plan: Option<bool>,
     /// Tenants. Each owns the keys and secrets whose names begin with its name and a slash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) tenants: Vec<String>,

@@ -1,6 +1,9 @@
 //! The JSON view of `config plan` and `config apply`.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
+use symbolon_client::Name;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::config as protocol;
 
@@ -18,6 +21,10 @@ pub(super) struct Plan<'a> {
     drift: Vec<Difference<'a>>,
     /// Why the changes cannot be made without `--prune`.
     conflicts: &'a [String],
+    /// The client for which approvals and obstacles are foreseen. Null without changes.
+    requester: Option<&'a str>,
+    /// Why steps would fail, or wait for ever.
+    obstacles: BTreeSet<&'a str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -28,6 +35,13 @@ struct Change<'a> {
     widens: &'a [String],
     /// Whether it takes `--loosen`.
     loosens: bool,
+    /// Changes with the same number are made together, after the same approvals.
+    step: usize,
+    /// The approvals that its step needs, such as `1 of approvers`.
+    approvals: Vec<String>,
+    /// Those that the backup of its key needs afterwards.
+    backup_approvals: Vec<String>,
+    second_factor: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -48,10 +62,17 @@ struct Line<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(plan: &'a plan::Plan, digest: Digest, applied: bool) -> Self {
-        let changes = plan.changes().map(|plan::Change { difference, widens, loosens }| Change {
-            difference: Difference::new(difference),
-            widens,
-            loosens: *loosens,
+        let steps = plan.steps.iter().filter(|step| !step.changes.is_empty()).zip(1..);
+        let changes = steps.flat_map(|(step, number)| {
+            step.changes.iter().map(move |plan::Change { difference, widens, loosens }| Change {
+                difference: Difference::new(difference),
+                widens,
+                loosens: *loosens,
+                step: number,
+                approvals: step.outlook.approvals.iter().map(ToString::to_string).collect(),
+                backup_approvals: step.outlook.backup_approvals.iter().map(ToString::to_string).collect(),
+                second_factor: step.outlook.needs_second_factor,
+            })
         });
         Self {
             digest: digest.to_string(),
@@ -59,6 +80,8 @@ impl<'a> Plan<'a> {
             changes: changes.collect(),
             drift: plan.drift.iter().map(Difference::new).collect(),
             conflicts: &plan.conflicts,
+            requester: plan.requester.as_ref().map(Name::as_str),
+            obstacles: plan.steps.iter().flat_map(|step| &step.outlook.obstacles).map(String::as_str).collect(),
         }
     }
 }

@@ -17,7 +17,9 @@ mod source;
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Subcommand;
 use symbolon_client::describe::side_effects;
@@ -26,11 +28,12 @@ use symbolon_client::{Client, DataGrant, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::internal::config::{ClientAccess, ClientEntry, Delta, Edit};
+use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::{Action, Command as Request, TenantCommand};
 
 use self::apply::Waiting;
 use self::cluster::Cluster;
-use self::plan::{Change, Plan, Work};
+use self::plan::{Change, Circumstances, Plan, Step, Work};
 use self::source::Source;
 use crate::cli::access::tenancy;
 use crate::cli::common::clients::removal;
@@ -53,7 +56,7 @@ pub(crate) enum Command {
     /// Show how the cluster differs from a file
     ///
     /// Exits with 0 if the cluster is as the file states, with 5 if it is not, and with 2 if the file is wrong. It
-    /// changes nothing.
+    /// changes nothing, and says which approvals each step will need.
     Plan(Options),
     /// Make the cluster match a file
     ///
@@ -65,6 +68,9 @@ pub(crate) enum Command {
         /// Refuse unless the plan still has this digest, which `config plan` prints
         #[arg(long, value_name = "DIGEST", value_parser = parse::digest)]
         plan: Option<Digest>,
+        /// How long new keys wait for the first report of a backup service
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse::duration)]
+        wait: Duration,
     },
     /// Print the file's JSON Schema, for editors
     Schema,
@@ -89,7 +95,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     match command {
         Command::Show { out } => show(context, out.as_deref()).await,
         Command::Plan(options) => plan(context, &options).await,
-        Command::Apply { options, plan } => apply(context, &options, plan).await,
+        Command::Apply { options, plan, wait } => apply(context, &options, plan, wait).await,
         Command::Schema => context.out.block(&serde_json::to_string_pretty(&file::schema()).map_err(internal)?),
     }
 }
@@ -119,16 +125,28 @@ struct Planned {
     client: Client,
     plan: Plan,
     digest: Digest,
+    /// The file's `prune_needs_plan`.
+    prune_needs_plan: bool,
 }
 
 async fn planned(context: &Context, options: &Options) -> Done<Planned> {
     let source = Source::read(&options.file)?;
     let stated = source.parse()?;
     let client = context.client(KEY_DEADLINE).await?;
-    let cluster = Cluster::read(&client).await?;
-    let plan = Plan::new(&stated, &cluster, options.prune).map_err(|problem| source.locate(problem))?;
+    let cluster = Cluster::read_for(&client, &stated.file).await?;
+    let mut plan = Plan::new(&stated, &cluster, options.prune).map_err(|problem| source.locate(problem))?;
+    let creates_keys = plan.works().any(|work| matches!(work, Work::CreateKey(_) | Work::CreateLogKey));
+    // Not everybody who may plan may ask for the status.
+    let reachable = if creates_keys { client.reachable_members().await.ok() } else { None };
+    let reachable = reachable.unwrap_or_else(|| cluster.nodes());
+    plan.foresee(&cluster, &Circumstances { attributes: context.attributes(), reachable });
     if !context.out.is_json() {
         print(context, &plan)?;
+    }
+    let is_caller =
+        |name: &&Name| cluster.configuration.access.clients.get(*name).is_some_and(|one| one.key == cluster.caller);
+    if let Some(other) = plan.requester.as_ref().filter(|name| !is_caller(name)) {
+        context.out.note(&format!("approvals and failures are shown as if administrator `{other}` applied this"));
     }
     plan.warnings.iter().for_each(|warning| context.out.warn(warning));
     for (name, removed) in &plan.readmitted {
@@ -137,15 +155,48 @@ async fn planned(context: &Context, options: &Options) -> Done<Planned> {
     for work in plan.works() {
         warn_of(context, &client, work).await;
     }
-    Ok(Planned { digest: plan.digest(&cluster), client, plan })
+    let prune_needs_plan = stated.file.prune_needs_plan == Some(true);
+    if !plan.pruned.is_empty() && stated.file.prune_needs_plan.is_none() {
+        context.out.warn(&format!(
+            "--prune takes all that the file lacks, even if the file is cut short: {}. `prune_needs_plan = true` in its \
+             first lines guards against that",
+            pruned(&plan)
+        ));
+    }
+    Ok(Planned { digest: plan.digest(&cluster), client, plan, prune_needs_plan })
+}
+
+fn pruned(plan: &Plan) -> String {
+    first_of(plan.pruned.iter().map(|difference| difference.heading()))
+}
+
+/// The lines that say what a step will need.
+fn outlook(Step { changes, outlook, .. }: &Step) -> Vec<String> {
+    let step = match changes.len() {
+        0 | 1 => "it".to_owned(),
+        count => format!("the step with the {count} changes above"),
+    };
+    let needs = |what: &str, approvals: &BTreeSet<Approval>| {
+        let rules = Vec::from_iter(approvals.iter().map(Approval::to_string)).join("; ");
+        (!approvals.is_empty()).then(|| format!("{what} needs approvals: {rules}"))
+    };
+    (needs(&step, &outlook.approvals).into_iter())
+        .chain(needs("its backup", &outlook.backup_approvals))
+        .chain(outlook.needs_second_factor.then(|| format!("{step} needs --second-factor")))
+        .chain(outlook.obstacles.iter().map(|obstacle| format!("will fail: {obstacle}")))
+        .map(|line| format!("!     {line}"))
+        .collect()
 }
 
 fn print(context: &Context, plan: &Plan) -> Done {
     let mut lines = Vec::new();
-    for Change { difference, widens, loosens } in plan.changes() {
-        lines.push(difference.to_string());
-        lines.extend(widens.iter().map(|how| format!("!     widens access: {how}")));
-        lines.extend(loosens.then(|| "!     removes or changes a restriction: takes --loosen".to_owned()));
+    for step in &plan.steps {
+        for Change { difference, widens, loosens } in &step.changes {
+            lines.push(difference.to_string());
+            lines.extend(widens.iter().map(|how| format!("!     widens access: {how}")));
+            lines.extend(loosens.then(|| "!     removes or changes a restriction: takes --loosen".to_owned()));
+        }
+        lines.extend(outlook(step));
     }
     if !plan.drift.is_empty() {
         lines.push("\nDrift: the cluster has this, and the file does not. It stays unless you add --prune.".to_owned());
@@ -201,7 +252,7 @@ fn warn_of_lost_owner(context: &Context, Delta { name, before, after }: &Delta<C
 }
 
 async fn plan(context: &Context, options: &Options) -> Done {
-    let Planned { client, plan, digest } = planned(context, options).await?;
+    let Planned { client, plan, digest, .. } = planned(context, options).await?;
     let Waiting { asked, replaced } = Waiting::read(context, &client, &plan).await?;
     for proposal in asked {
         context
@@ -250,8 +301,8 @@ fn check_allowed(plan: &Plan, options: &Options) -> Done {
     }
 }
 
-async fn apply(context: &Context, options: &Options, expected: Option<Digest>) -> Done {
-    let Planned { client, plan, digest } = planned(context, options).await?;
+async fn apply(context: &Context, options: &Options, expected: Option<Digest>, wait: Duration) -> Done {
+    let Planned { client, plan, digest, prune_needs_plan } = planned(context, options).await?;
     if expected.is_some_and(|expected| expected != digest) {
         let stale = Error::new(ErrorCode::WrongState, "the cluster or the file has changed since that plan");
         let hint =
@@ -259,7 +310,13 @@ async fn apply(context: &Context, options: &Options, expected: Option<Digest>) -
         return Err(stale.with_hint(hint).into());
     }
     check_allowed(&plan, options)?;
-    apply::run(context, &client, &plan).await?;
+    if prune_needs_plan && expected.is_none() && !plan.pruned.is_empty() {
+        return usage(
+            format!("the file has `prune_needs_plan`, and --prune would take access away: {}", pruned(&plan)),
+            &format!("nothing was changed; if the file is complete and that is meant, add --plan {digest}"),
+        );
+    }
+    apply::run(context, &client, &plan, wait).await?;
     if !plan.drift.is_empty() {
         let kept = first_of(plan.drift.iter().map(|drift| format!("{} {}", drift.kind, drift.name)));
         context.out.warn(&format!("access that the file lacks still works; --prune removes it: {kept}"));

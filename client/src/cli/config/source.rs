@@ -118,7 +118,7 @@ fn syntax_hint(message: &str) -> &'static str {
     } else if message.contains("unquoted key") {
         r#"quote a name that has a dot or a slash: [keys."shop/orders"]"#
     } else {
-        "`symbolon config schema` describes every field; `edition`, `cluster` and `tenants` go above the first table"
+        "`symbolon config schema` describes every field; `edition`, `cluster`, `tenants` and `prune_needs_plan` go above the first table"
     }
 }
 

@@ -1,5 +1,6 @@
 //! Files and their plans, against the replicated state in memory.
 
+mod foresight;
 mod machine;
 mod random;
 

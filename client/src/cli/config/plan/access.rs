@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::Name;
 use symbolon_client::tenants::Tenant;
-use symbolon_protocol::internal::config::{AccessState, AtomicChange, ClientAccess, Delta, Difference, Edit};
+use symbolon_protocol::internal::config::{
+    AccessState, AtomicChange, ClientAccess, ClientEntry, Delta, Difference, Edit,
+};
 use symbolon_protocol::internal::widening::{Gain, Grantee};
+use symbolon_protocol::membership::Membership;
 use symbolon_protocol::request::Role;
 
 use super::drift::{self, Gains};
@@ -16,9 +19,6 @@ use crate::cli::config::access::from_file;
 use crate::cli::config::cluster::Cluster;
 use crate::cli::config::file::File;
 use crate::cli::config::source::{Checked, Place};
-
-/// The group that the built-in policies ask for approvals.
-const BUILT_IN_APPROVERS: &str = "custodians";
 
 pub(super) struct AccessSteps {
     pub(super) steps: Vec<Step>,
@@ -31,7 +31,7 @@ pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan
     let present = &cluster.configuration.access;
     let stated = from_file(file, present)?;
     plan.warnings.extend(policies::check(file, &stated, cluster)?);
-    check_identities(present, &stated)?;
+    check_identities(cluster, &stated)?;
     let mut removed = BTreeMap::from_iter(cluster.removed.iter().map(|removed| (removed.key, removed)));
     present.clients.values().for_each(|registered| _ = removed.remove(&registered.key));
     for (name, client) in &stated.clients {
@@ -43,6 +43,9 @@ pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan
         return Place::of("clients").refuse("no client would have the role `admin`");
     }
     plan.drift = target.edits_to(&stated).iter().map(Edit::difference).collect();
+    if prune {
+        plan.pruned = drift::with_drift(&stated, present).edits_to(&stated).iter().map(Edit::difference).collect();
+    }
     if !plan.drift.is_empty() && target != *present {
         plan.conflicts = conflicts(present, &stated, &target)?;
     }
@@ -54,24 +57,38 @@ pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan
         let (change, pieces) = Place::of("clients").admit(AtomicChange::between(&base, &result))?;
         let effects = Effects::new(&base, &result)?;
         let changes = edits.iter().map(|edit| effects.of(edit)).collect();
-        steps.push(Step { work: Work::Access { change, pieces }, changes });
+        steps.push(Step::of_several(Work::Access { change, pieces }, changes));
     }
     steps.extend(after);
     for change in steps.iter_mut().flat_map(|step| &mut step.changes) {
         mark_renaming(change, present, &target);
     }
+    plan.target = target;
     Ok(AccessSteps { steps, resignation })
 }
 
-/// The cluster remembers the former identity of a client that stays, and gives it to no other.
-fn check_identities(present: &AccessState, stated: &AccessState) -> Checked<()> {
-    let staying = present.clients.iter().filter(|(name, _)| stated.clients.contains_key(*name));
+/// The cluster remembers the former identities of a client that stays, and gives them to nobody. Nor does it give a client
+/// the identity of a node.
+fn check_identities(cluster: &Cluster, stated: &AccessState) -> Checked<()> {
+    let present = &cluster.configuration.access.clients;
+    let staying = present.iter().filter(|(name, _)| stated.clients.contains_key(*name));
     let owners = BTreeMap::from_iter(staying.map(|(name, client)| (client.key, name)));
-    for (name, client) in &stated.clients {
-        if let Some(owner) = owners.get(&client.key).filter(|owner| **owner != name) {
-            let place = Place::of("clients").at(name).at("public_key");
-            return place.refuse(format!("this is the identity of client `{owner}`: make a new one"));
-        }
+    let Membership { members, departed, .. } = &cluster.membership;
+    let of_nodes = BTreeSet::from_iter(members.values().map(|member| &member.key).chain(departed.values()));
+    for (name, ClientEntry { key, .. }) in &stated.clients {
+        let problem = if let Some(owner) = owners.get(key).filter(|owner| **owner != name) {
+            format!("this is the identity of client `{owner}`: make a new one")
+        } else if let Some(owner) = cluster.replaced.get(key) {
+            format!(
+                "this identity of client `{owner}` was replaced, and never works again: `symbolon client list` shows its \
+                 current one"
+            )
+        } else if of_nodes.contains(key) && present.get(name).is_some_and(|old| old.key != *key) {
+            "this is the identity of a node: make a new one".to_owned()
+        } else {
+            continue;
+        };
+        return Place::of("clients").at(name).at("public_key").refuse(problem);
     }
     Ok(())
 }
@@ -140,11 +157,13 @@ struct Effects<'a> {
     base: &'a AccessState,
     result: &'a AccessState,
     gains: Gains,
+    /// The groups that a policy may ask for approvals afterwards.
+    approving: BTreeSet<Name>,
 }
 
 impl<'a> Effects<'a> {
     fn new(base: &'a AccessState, result: &'a AccessState) -> Checked<Self> {
-        Ok(Self { base, result, gains: drift::gains(base, result)? })
+        Ok(Self { base, result, gains: drift::gains(base, result)?, approving: policies::approving_groups(result)? })
     }
 
     fn of(&self, edit: &Edit) -> Change {
@@ -158,7 +177,8 @@ impl<'a> Effects<'a> {
                     .widens
                     .extend(before.filter(|old| old.key != after.key).map(|_| "another key acts as it".to_owned()));
                 let joined = |group: &&Name| before.is_none_or(|old| !old.access.groups.contains(*group));
-                let approving = after.access.groups.iter().filter(joined).filter(|group| self.may_approve(group));
+                let approving =
+                    after.access.groups.iter().filter(joined).filter(|group| self.approving.contains(*group));
                 change.widens.extend(approving.map(|group| format!("it can approve for group `{group}`")));
             }
             Edit::LoginRole(Delta { name, before, after: Some(after) }) => {
@@ -215,11 +235,5 @@ impl<'a> Effects<'a> {
             };
             change.widens.push(gain.to_string());
         }
-    }
-
-    /// Whether a policy may ask this group for approvals.
-    fn may_approve(&self, group: &Name) -> bool {
-        let rule = format!(" of {group}");
-        group.as_str() == BUILT_IN_APPROVERS || self.result.policies.values().any(|text| text.contains(&rule))
     }
 }

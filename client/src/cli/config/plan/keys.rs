@@ -29,7 +29,7 @@ use crate::cli::config::source::{Checked, Place};
 use crate::cli::keys::rules::PolicyOptions;
 
 /// The waiting time of a new key in edition 1.
-const DELETION_WAIT_MS: u64 = 7 * DAY_MS;
+pub(super) const DELETION_WAIT_MS: u64 = 7 * DAY_MS;
 
 #[derive(Default)]
 pub(super) struct KeySteps {

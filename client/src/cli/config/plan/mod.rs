@@ -4,8 +4,10 @@
 //! access changes, and loosens after it.
 
 mod access;
+mod doubts;
 mod drift;
 mod keys;
+mod outlook;
 mod policies;
 mod settings;
 mod stewards;
@@ -15,11 +17,12 @@ use sha2::{Digest as _, Sha256};
 use symbolon_client::{CreateOptions, EarlierSigning, KeyPolicy, Name, PlanOptions, RemovedClient};
 use symbolon_protocol::backup::custodian::{Custodian, Custody};
 use symbolon_protocol::id::{ClusterId, Digest, KeyId};
-use symbolon_protocol::internal::config::{AtomicChange, Difference, Piece};
+use symbolon_protocol::internal::config::{AccessState, AtomicChange, Difference, Piece};
 use symbolon_protocol::kind::KeyKind;
 use symbolon_protocol::request::Command;
 use symbolon_protocol::state::records::ClientRecord;
 
+pub(super) use self::outlook::{Circumstances, Outlook};
 use super::cluster::Cluster;
 use super::source::{Checked, Place, Stated};
 
@@ -29,6 +32,12 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The removals that `--prune` would add.
     pub(super) drift: Vec<Difference>,
+    /// The removals that `--prune` has added.
+    pub(super) pruned: Vec<Difference>,
+    /// The client for which the outlooks of the steps hold.
+    pub(super) requester: Option<Name>,
+    /// The access after the last step.
+    target: AccessState,
     /// Why the steps cannot be taken while that drift stays.
     pub(super) conflicts: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -41,6 +50,8 @@ pub(super) struct Plan {
 pub(super) struct Step {
     pub(super) work: Work,
     pub(super) changes: Vec<Change>,
+    /// Empty before [`Plan::foresee`].
+    pub(super) outlook: Outlook,
 }
 
 /// A difference, and what it means for access.
@@ -101,15 +112,19 @@ impl Change {
 
 impl Step {
     fn new(work: Work, change: Change) -> Self {
-        Self { work, changes: vec![change] }
+        Self::of_several(work, vec![change])
+    }
+
+    fn of_several(work: Work, changes: Vec<Change>) -> Self {
+        Self { work, changes, outlook: Outlook::default() }
     }
 
     fn order(command: impl Into<Command>, key: Option<KeyId>, change: Change) -> Self {
         Self::new(Work::Order { command: command.into(), key }, change)
     }
 
-    const fn wait(work: Work) -> Self {
-        Self { work, changes: Vec::new() }
+    fn wait(work: Work) -> Self {
+        Self::of_several(work, Vec::new())
     }
 }
 
@@ -150,6 +165,7 @@ impl Plan {
             Vec::from_iter(access.resignation),
         ];
         plan.steps = order.into_iter().flatten().collect();
+        plan.warnings.extend(doubts::about(&plan, file, cluster)?);
         Ok(plan)
     }
 

@@ -8,7 +8,8 @@ use symbolon_files::escape::excerpt;
 use symbolon_protocol::internal::config::AccessState;
 use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use symbolon_protocol::limits::POLICY_BYTES;
-use symbolon_protocol::policy::{self, Approval};
+use symbolon_protocol::policy::{self, Approval, Policies};
+use symbolon_protocol::state::policies::PolicyRecord;
 
 use crate::cli::access::policy::comparisons;
 use crate::cli::common::parse;
@@ -57,6 +58,18 @@ pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Che
     }
     warnings.dedup();
     Ok(warnings)
+}
+
+/// The groups that the stored and the built-in policies ask for approvals.
+pub(super) fn approving_groups(state: &AccessState) -> Checked<BTreeSet<Name>> {
+    let record = |(name, text): (&Name, &String)| PolicyRecord {
+        name: name.clone(),
+        text: text.clone(),
+        put_by: name.clone(),
+        put_ms: 0,
+    };
+    let policies = Place::of("policies").check(Policies::read(&Vec::from_iter(state.policies.iter().map(record))))?;
+    Ok(policies.approving_groups().cloned().collect())
 }
 
 fn compile(text: &str, place: &Place) -> Checked<BTreeSet<Approval>> {

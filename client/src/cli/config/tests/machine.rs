@@ -53,6 +53,11 @@ fn member(number: u8) -> Member {
     }
 }
 
+pub(super) fn plan(cluster: &Cluster, text: &str, prune: bool) -> Done<Plan> {
+    let source = Source::new(Path::new("cluster.toml"), text.to_owned());
+    Plan::new(&source.parse()?, cluster, prune).map_err(|problem| source.locate(problem))
+}
+
 pub(super) struct Machine {
     genesis: Genesis,
     tables: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -156,18 +161,20 @@ impl Machine {
         let query = Query { client: &client, body: &self.body(ConfigCommand::Show), now_ms: TIME_MS };
         Cluster {
             id: self.genesis.cluster_id(),
+            name: self.genesis.name.clone(),
+            state_version: STATE_VERSION,
             configuration: decode(&query.answer(&self.tables).unwrap().unwrap()).unwrap(),
             keys: BTreeMap::new(),
             membership: members::membership(&self.tables).unwrap(),
             caller,
             removed: Vec::new(),
             suspended: Vec::new(),
+            replaced: BTreeMap::new(),
         }
     }
 
     pub(super) fn plan(&self, text: &str, prune: bool) -> Done<Plan> {
-        let source = Source::new(Path::new("cluster.toml"), text.to_owned());
-        Plan::new(&source.parse()?, &self.cluster(), prune).map_err(|problem| source.locate(problem))
+        plan(&self.cluster(), text, prune)
     }
 
     /// What `config show` prints.
