@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use symbolon_protocol::audit::question::LogPage;
 use symbolon_protocol::fresh::Report;
 use symbolon_protocol::genesis::Genesis;
 use symbolon_protocol::identity::Identity;
@@ -58,6 +59,8 @@ pub struct Lies {
     pub key_rules: Option<fn(&mut Vec<KeyConfiguration>)>,
     /// In the uploaded edits of a proposal.
     pub pieces: Option<fn(&mut Vec<Piece>)>,
+    /// In each page of the history.
+    pub history: Option<fn(&mut LogPage)>,
     /// In the list of members.
     pub members: Option<fn(&mut MembersView)>,
     /// How long it takes to list the members.
@@ -261,7 +264,12 @@ impl Symbolon for Proxy {
         self.conduct(&call, self.honest().read_policies(call.clone())).await.map(Response::new)
     }
     async fn audit(&self, request: Request<Call>) -> Answer<AuditReply> {
-        Ok(Response::new(self.honest().audit(request.into_inner()).await?.into_inner()))
+        let mut reply = self.honest().audit(request.into_inner()).await?.into_inner();
+        if let Some(answer) = falsified(&reply.answer, self.telling.lies.lock().expect("a sound lie").history) {
+            reply.answer = answer.into();
+            self.telling.told.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(Response::new(reply))
     }
     async fn show_blame(&self, request: Request<Call>) -> Answer<BlameReply> {
         Ok(Response::new(self.honest().show_blame(request.into_inner()).await?.into_inner()))

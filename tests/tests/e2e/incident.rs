@@ -3,7 +3,8 @@
 use symbolon_client::encryption::EncryptOptions;
 use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_tests::{Cluster, PATIENCE, Shell, wait_until};
+use symbolon_tests::liar::{Liar, Lies};
+use symbolon_tests::{Cluster, PATIENCE, Shell, eventually, wait_until};
 use tokio::runtime::Runtime;
 
 const SET_UP: &str = r#"
@@ -113,4 +114,45 @@ fn holders_refuse_a_suspended_client_that_asks_no_node_first() {
         sh.ok("symbolon client suspend app");
         assert_eq!(uses().await, [Err(ErrorCode::PermissionDenied); 2]);
     });
+}
+
+#[test]
+fn the_changes_of_a_client_are_confirmed_and_each_kind_can_be_undone() {
+    let mut cluster = Cluster::start(3);
+    let sh = Shell::new(cluster.cli());
+    sh.ok(SET_UP);
+    sh.ok("symbolon key policy orders --deletion-lock on; symbolon cluster settings --enable client-suspension
+           export SYMBOLON_IDENTITY=bob
+           for value in forged again; do echo $value | symbolon secret put shop/db; done
+           symbolon key policy orders --deletion-lock off; symbolon backup exclude orders; symbolon client remove app
+           symbolon cluster settings --enable key-import
+           symbolon client add backdoor --public-key backdoor.pub --role decrypter --key orders");
+    sh.ok("symbolon client suspend bob");
+    sh.fails(5, "not a suspended client: typo", "symbolon client resume bob typo");
+
+    cluster.stop(3);
+    let liar = Liar::start(cluster.genesis(), &cluster.identity(3), &cluster.endpoint(1));
+    liar.tell(Lies { history: Some(|page| page.lines.clear()), ..Lies::default() });
+    let endpoints = [3, 1, 2].map(|node| cluster.endpoint(node)).join(",");
+    let changes = eventually("the liar to be asked", PATIENCE, || {
+        let changes = sh.ok(&format!("symbolon --endpoints {endpoints} client changes bob")).text();
+        assert!(changes.lines().any(|row| row.contains("  backdoor  ") && row.ends_with("done")), "{changes}");
+        (liar.told() > 0).then_some(changes)
+    });
+    let undo = Vec::from_iter(changes.lines().filter_map(|line| Some(line.split_once("  # ")?.0.trim())));
+    let readmit = format!("symbolon client add app --public-key {} --role EARLIER_ROLE", sh.read("app.pub").trim());
+    let expected = [
+        "symbolon client remove backdoor",
+        "symbolon cluster settings --disable key-import",
+        &readmit,
+        "symbolon backup include orders",
+        "symbolon key policy orders --deletion-lock on",
+        "symbolon secret rollback shop/db --version 1 --grace 0s",
+    ];
+    assert_eq!(undo, expected);
+    drop(liar);
+    cluster.rejoin(3);
+    sh.ok(&undo.join("\n").replace("EARLIER_ROLE", "signer --key release"));
+    assert_eq!(sh.ok("symbolon secret get shop/db").text(), "order");
+    assert!(!sh.ok("symbolon client changes bob").text().contains("Still in effect"));
 }

@@ -84,7 +84,7 @@ impl Client {
     }
 
     /// A request as a call that only a node that has caught up answers.
-    pub(super) fn current(&self, request: Prepared) -> v1::Call {
+    pub(crate) fn current(&self, request: Prepared) -> v1::Call {
         let named = |(proved_index, leaf): (u64, Digest)| v1::Current {
             proved_index,
             proved_leaf: Bytes::copy_from_slice(leaf.as_bytes()),

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use symbolon_client::{Client, Error, Name, now_ms};
-use symbolon_protocol::audit::event::Filter;
-use symbolon_protocol::audit::question::{LogLine, Page};
+use symbolon_protocol::audit::event::{Event, Filter};
+use symbolon_protocol::audit::question::LogLine;
 use symbolon_protocol::entry::Payload;
-use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::outcome::Outcome;
+use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SecretCommand};
 
 use self::undo::Present;
 use crate::cli::access::json::{ClientChange, ClientChanges};
@@ -34,16 +34,17 @@ pub(crate) struct Args {
 
 pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    let mut changes = find(&client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
+    let made = made_by(&client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
+    let mut changes = described(&client, &made).await?;
     changes.reverse();
     if context.out.is_json() {
         return context.out.json(&ClientChanges { client: name, changes });
     }
-    let rows = changes.iter().map(|ClientChange { index, time, action, key, detail, outcome, .. }| {
-        let key = key.as_deref().unwrap_or("-");
-        [&index.to_string(), time.as_str(), action, key, detail, outcome].map(str::to_owned).into()
+    let rows = changes.iter().map(|ClientChange { index, time, action, key, named, detail, outcome, .. }| {
+        let on = key.as_deref().or(named.as_deref()).unwrap_or("-");
+        [&index.to_string(), time.as_str(), action, on, detail, outcome].map(str::to_owned).into()
     });
-    context.out.table(&["INDEX", "TIME", "ACTION", "KEY", "DETAIL", "OUTCOME"], rows.collect())?;
+    context.out.table(&["INDEX", "TIME", "ACTION", "ON", "DETAIL", "OUTCOME"], rows.collect())?;
     if changes.iter().any(|change| !change.undo.is_empty()) {
         context.out.line("")?;
         context.out.line("Still in effect. Undo what was not meant:")?;
@@ -57,7 +58,12 @@ pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -
 
 /// Names what outlasts a client that has just been removed.
 pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: &Name) {
-    let found = tokio::time::timeout(SEARCH, find(client, name.as_str(), 0)).await;
+    let find = async {
+        let mut made = made_by(client, name.as_str(), 0).await?;
+        made.retain(|made| !is_routine(&made.command));
+        described(client, &made).await
+    };
+    let found = tokio::time::timeout(SEARCH, find).await;
     let changes = found.into_iter().flatten().flatten();
     let leftovers = changes.flat_map(|ClientChange { action, time, undo, .. }| {
         undo.into_iter()
@@ -70,50 +76,60 @@ pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: 
     ));
 }
 
-/// The requests of a client that were not refused, newest first.
-async fn find(client: &Client, name: &str, since_ms: u64) -> Result<Vec<ClientChange>, Error> {
-    let filter = Filter {
-        key: None,
-        client: Some(name.to_owned()),
-        action: None,
-        since_ms,
-        until_ms: u64::MAX,
-        nodes: false,
-        refused: false,
-    };
-    let mut present = Present::new(client);
+/// Whether a change is of the kind that an honest client leaves many of, and that gives nobody access.
+fn is_routine(command: &Command) -> bool {
+    match command {
+        Command::Secret(command) => !matches!(command, SecretCommand::Share { .. }),
+        Command::Action(action) => matches!(action, Action::SetKeyPolicy { .. } | Action::RemoveClient { .. }),
+        Command::Deletion(command) => matches!(command, DeletionCommand::SetRules { .. }),
+        Command::Backup(command) => matches!(command, BackupCommand::Include { .. }),
+        _ => matches!(command, Command::Signing(_)),
+    }
+}
+
+/// A request that was executed or proposed.
+struct Made {
+    line: LogLine,
+    command: Command,
+    is_proposal: bool,
+}
+
+/// The requests of a client that were not refused, oldest first.
+async fn made_by(client: &Client, name: &str, since_ms: u64) -> Result<Vec<Made>, Error> {
+    let filter = Filter { client: Some(name.to_owned()), since_ms, ..Filter::default() };
     let mut requests = BTreeSet::new();
-    let mut named = BTreeSet::new();
-    let mut changes = Vec::new();
-    let mut next = Some(u64::MAX);
-    while let Some(from) = next {
-        let page = client.audit_log(Page { from, down: true, limit: PAGE_ITEMS }, &filter).await?;
-        next = page.next.filter(|next| *next < from);
-        for LogLine { record, key, .. } in page.lines {
-            let Some(entry) = record.entry() else { continue };
-            let Payload::Request(request) = entry.payload else { continue };
-            let Ok(body) = request.unverified_body() else { continue };
-            let outcome = match record.outcome {
-                Outcome::Refused(_) => continue,
-                Outcome::Waiting { proposal } if proposal == request.digest() => "proposed",
-                _ => "done",
-            };
-            // A request can be in the log twice.
-            if !requests.insert(request.digest()) {
-                continue;
-            }
-            let mut undo = present.undo(&body.action, key.as_ref()).await?;
-            undo.retain(|command| named.insert(command.clone()));
-            changes.push(ClientChange {
-                index: record.index,
-                time: rfc3339(entry.time_ms),
-                action: body.action.name(),
-                key: key.as_ref().map(Name::to_string),
-                detail: symbolon_protocol::audit::event::Event::of(&record).detail,
-                outcome,
-                undo,
-            });
+    let mut made = Vec::new();
+    for line in client.confirmed_audit_log(&filter).await? {
+        let Some(Payload::Request(request)) = line.record.entry().map(|entry| entry.payload) else { continue };
+        let Ok(body) = request.unverified_body() else { continue };
+        // A request can be in the log twice.
+        if !matches!(line.record.outcome, Outcome::Refused(_)) && requests.insert(request.digest()) {
+            let is_proposal = line.record.outcome == Outcome::Waiting { proposal: request.digest() };
+            made.push(Made { line, command: body.action, is_proposal });
         }
+    }
+    Ok(made)
+}
+
+/// The same requests with the commands that undo them, newest first.
+async fn described(client: &Client, made: &[Made]) -> Result<Vec<ClientChange>, Error> {
+    let mut present = Present::new(client, made.iter().map(|made| &made.command));
+    let mut suggested = BTreeSet::new();
+    let mut changes = Vec::new();
+    for Made { line, command, is_proposal } in made.iter().rev() {
+        let mut undo = present.undo(command, line).await?;
+        undo.retain(|command| suggested.insert(command.clone()));
+        let Event { time_ms, action, named, detail, .. } = Event::of(&line.record);
+        changes.push(ClientChange {
+            index: line.record.index,
+            time: rfc3339(time_ms.unwrap_or_default()),
+            action,
+            key: line.key.as_ref().map(Name::to_string),
+            named: named.as_ref().map(Name::to_string),
+            detail,
+            outcome: if *is_proposal { "proposed" } else { "done" },
+            undo,
+        });
     }
     Ok(changes)
 }

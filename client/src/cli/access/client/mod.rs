@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use symbolon_client::describe::time::format_rounded;
 use symbolon_client::tenants::Tenant;
-use symbolon_client::{Client, Error, Name, Proposal};
+use symbolon_client::{Client, Error, Name, Proposal, Suspension};
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
@@ -401,11 +401,23 @@ async fn list(context: &Context) -> Done {
         let data = data.get(&client.name).into_iter().flatten().map(|grant| (grant.role.name(), &grant.pattern));
         let roles = plain.chain(data).map(|(role, pattern)| common::clients::held(role, pattern));
         let suspension = suspended.iter().filter(|suspension| suspension.client == client.name);
-        let suspension = suspension.map(|one| format!("SUSPENDED by {} at {}", one.by, parse::rfc3339(one.since_ms)));
-        let grants: Vec<String> = suspension.chain(roles).chain(tenant).collect();
+        let grants: Vec<String> = suspension.map(described_suspension).chain(roles).chain(tenant).collect();
         vec![client.name.to_string(), client.key.to_string(), grants.join(", ")]
     });
-    context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.collect())
+    // A restore brings back a suspension before its client.
+    let unconfirmed =
+        suspended.iter().filter(|one| clients.iter().all(|client| client.name != one.client)).map(|one| {
+            vec![
+                one.client.to_string(),
+                "-".to_owned(),
+                format!("{}, awaits `restore confirm`", described_suspension(one)),
+            ]
+        });
+    context.out.table(&["NAME", "PUBLIC KEY", "ROLES"], rows.chain(unconfirmed).collect())
+}
+
+fn described_suspension(Suspension { by, since_ms, .. }: &Suspension) -> String {
+    format!("SUSPENDED by {by} at {}", parse::rfc3339(*since_ms))
 }
 
 async fn list_removed(context: &Context) -> Done {

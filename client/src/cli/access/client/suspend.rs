@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use symbolon_client::{Error, Name};
+use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::request::{ClientCommand, Command};
 
@@ -40,9 +40,25 @@ pub(super) async fn suspend(context: &Context, name: &Name) -> Done {
     change::changed(context, &client, name, &change, &format!("client {name} is suspended"))
 }
 
+/// The cluster passes over a name that is not suspended, which would hide a typing error.
+async fn check_suspended(client: &Client, names: &BTreeSet<Name>) -> Done {
+    let suspended = match client.suspended_clients().await {
+        // A policy can permit resuming without listing.
+        Err(error) if error.code() == ErrorCode::PermissionDenied => return Ok(()),
+        listed => BTreeSet::from_iter(listed?.into_iter().map(|suspension| suspension.client)),
+    };
+    let others = names - &suspended;
+    if others.is_empty() {
+        return Ok(());
+    }
+    let error = Error::new(ErrorCode::WrongState, format!("not a suspended client: {}", first_of(others.iter())));
+    Err(error.with_hint("nothing was changed; `symbolon client list` shows who is suspended").into())
+}
+
 pub(super) async fn resume(context: &Context, Resume { names, by }: Resume) -> Done {
     let client = context.client(DEADLINE).await?;
     let mut names = BTreeSet::from_iter(names);
+    check_suspended(&client, &names).await?;
     let mut left = 0;
     if let Some(by) = by {
         let all = client.suspended_clients().await?.into_iter().filter(|suspension| suspension.by == by);

@@ -107,6 +107,8 @@ pub(crate) struct ClientChange {
     pub(crate) time: String,
     pub(crate) action: &'static str,
     pub(crate) key: Option<String>,
+    /// The key, client or member that the request itself names.
+    pub(crate) named: Option<String>,
     pub(crate) detail: String,
     /// `done`, or `proposed` for what others had to approve.
     pub(crate) outcome: &'static str,

@@ -1,42 +1,92 @@
 //! The commands that undo a change, if the cluster still is as that change left it.
 //!
-//! The present state decides, so it does not matter whether a proposal was approved or the change was undone since.
+//! The present state decides, so it does not matter whether a proposal was approved or the change was undone since. A word in
+//! capitals stands for what the cluster no longer knows.
 
-use symbolon_client::{Client, Error, Name};
-use symbolon_files::escape::shell;
+mod access;
+mod keys;
+mod owners;
+mod secrets;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use symbolon_client::delegation::Delegations;
+use symbolon_client::secrets::SecretPath;
+use symbolon_client::{Client, DataGrant, Error, Name, RemovedClient};
+use symbolon_protocol::audit::question::LogLine;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::identity::PublicKey;
-use symbolon_protocol::internal::config::{AccessState, ClientEntry, ConfigCommand, Configuration, Delta, Edit};
+use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
+use symbolon_protocol::internal::delegation::DelegationCommand;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{
-    Action, BackupCommand, ClientCommand, Command, DeletionCommand, GrantCommand, LoginCommand, SecretCommand,
-    TenantCommand,
-};
+use symbolon_protocol::request::{Action, ClientCommand, Command, DeletionCommand, SecretCommand};
+use symbolon_protocol::state::secrets::SecretRecord;
+use tokio::sync::OnceCell;
+
+/// The first state version whose configuration can be read.
+const HAS_CONFIGURATION: u32 = 4;
 
 /// The cluster's present state, read when it is first needed.
 pub(super) struct Present<'a> {
     client: &'a Client,
-    configuration: Option<Configuration>,
+    /// The path, generation and version of each secret that the same client has written.
+    written: BTreeSet<(&'a SecretPath, u64, u32)>,
+    configuration: OnceCell<Configuration>,
+    keys: OnceCell<Vec<KeyConfiguration>>,
+    removed: OnceCell<Vec<RemovedClient>>,
+    secrets: BTreeMap<SecretPath, Option<SecretRecord>>,
 }
 
 impl<'a> Present<'a> {
-    pub(super) const fn new(client: &'a Client) -> Self {
-        Self { client, configuration: None }
+    /// `commands` are all that will be undone.
+    pub(super) fn new(client: &'a Client, commands: impl Iterator<Item = &'a Command>) -> Self {
+        let written = commands.filter_map(|command| match command {
+            Command::Secret(SecretCommand::Put { secret, .. }) => {
+                Some((&secret.path, secret.generation, secret.version))
+            }
+            _ => None,
+        });
+        Self {
+            client,
+            written: written.collect(),
+            configuration: OnceCell::new(),
+            keys: OnceCell::new(),
+            removed: OnceCell::new(),
+            secrets: BTreeMap::new(),
+        }
     }
 
-    /// `key` is the name of the key that the command's request is about.
-    pub(super) async fn undo(&mut self, command: &Command, key: Option<&Name>) -> Result<Vec<String>, Error> {
-        let commands = match (command, key) {
-            (
-                Command::Action(Action::DestroyKey { .. }) | Command::Deletion(DeletionCommand::Delete { .. }),
-                Some(key),
-            ) => Vec::from_iter(
-                self.has_version(key, KeyState::Destroying).await?.then(|| format!("key undelete {key}")),
-            ),
-            (Command::Action(Action::SuspendKey), Some(key)) => {
+    /// `line` is the command's entry in the history.
+    pub(super) async fn undo(&mut self, command: &Command, line: &LogLine) -> Result<Vec<String>, Error> {
+        let commands = match (command, &line.key) {
+            (Command::Delegation(command), _) => {
+                let undo = self.undo_record(command).await?;
+                return Ok(Vec::from_iter(undo.map(|arguments| format!("vault {arguments}"))));
+            }
+            (Command::Secret(command), _) => Vec::from_iter(self.undo_secret(command).await?),
+            (Command::Action(Action::RemoveClient { name }), _) => {
+                Vec::from_iter(self.undo_removal(name, line.client.as_ref()).await?)
+            }
+            (Command::Client(ClientCommand::Suspend(name)), _) => {
+                let is_suspended = self.client.suspended_clients().await?.iter().any(|one| one.client == *name);
+                Vec::from_iter(is_suspended.then(|| format!("client resume {name}")))
+            }
+            (_, Some(key)) => self.undo_on_key(command, key).await?,
+            (_, None) => access::undo_rules(command, self.configuration().await?),
+        };
+        Ok(commands.iter().map(|command| format!("symbolon {command}")).collect())
+    }
+
+    async fn undo_on_key(&self, command: &Command, key: &Name) -> Result<Vec<String>, Error> {
+        Ok(match command {
+            Command::Action(Action::DestroyKey { .. }) | Command::Deletion(DeletionCommand::Delete { .. }) => {
+                Vec::from_iter(
+                    self.has_version(key, KeyState::Destroying).await?.then(|| format!("key undelete {key}")),
+                )
+            }
+            Command::Action(Action::SuspendKey) => {
                 Vec::from_iter(self.has_version(key, KeyState::Suspended).await?.then(|| format!("key resume {key}")))
             }
-            (Command::Action(Action::ScheduleKey { at_ms, planned }), Some(key)) => {
+            Command::Action(Action::ScheduleKey { at_ms, planned }) => {
                 let schedules = self.client.peek_key(key).await?.view.schedules;
                 // Those of a removed client do not run.
                 let waiting = schedules
@@ -44,22 +94,55 @@ impl<'a> Present<'a> {
                     .filter(|one| (one.at_ms, &one.planned) == (*at_ms, planned) && one.client.is_some());
                 waiting.map(|one| format!("key schedule {key} --cancel {}", one.number)).collect()
             }
-            (Command::Client(ClientCommand::Suspend(name)), _) => {
-                let is_suspended = self.client.suspended_clients().await?.iter().any(|one| one.client == *name);
-                Vec::from_iter(is_suspended.then(|| format!("client resume {name}")))
+            _ => {
+                let rules = self.keys().await?.iter().find(|rules| rules.name == *key && !rules.is_deleted);
+                rules.map(|rules| keys::undo_rules(command, rules)).unwrap_or_default()
             }
-            (Command::Secret(SecretCommand::Share { path, client, until_ms }), _)
-                if *until_ms > symbolon_client::now_ms() =>
-            {
-                vec![format!("secret share {} --with {client} --revoke", shell(path.as_str()))]
-            }
-            (Command::Action(_) | Command::Backup(_) | Command::Client(_) | Command::Config(_), _)
-            | (Command::Grant(_) | Command::Login(_) | Command::Tenant(_), _) => {
-                undo_rules(command, self.configuration().await?)
-            }
-            _ => Vec::new(),
+        })
+    }
+
+    async fn undo_removal(&self, name: &Name, by: Option<&Name>) -> Result<Option<String>, Error> {
+        if self.configuration().await?.access.clients.contains_key(name) {
+            return Ok(None);
+        }
+        let removed = self.removed.get_or_try_init(|| self.client.removed_clients()).await?;
+        let identities = Vec::from_iter(removed.iter().filter(|one| one.name == *name && Some(&one.by) == by));
+        let key = match identities.as_slice() {
+            [] => return Ok(None),
+            [only] => only.key.to_string(),
+            // The others had been replaced, perhaps because they were stolen.
+            _ => "EARLIER_KEY".to_owned(),
         };
-        Ok(commands.iter().map(|command| format!("symbolon {command}")).collect())
+        Ok(Some(format!("client add {name} --public-key {key} --role EARLIER_ROLE")))
+    }
+
+    async fn undo_secret(&mut self, command: &SecretCommand) -> Result<Option<String>, Error> {
+        let Some(path) = command.path() else { return Ok(None) };
+        if !self.secrets.contains_key(path) {
+            let record = match self.client.show_secret(path).await {
+                Err(error) if error.code() == ErrorCode::PermissionDenied => return Ok(None),
+                Err(error) if error.code() == ErrorCode::NotFound => None,
+                shown => Some(shown?.record),
+            };
+            self.secrets.insert(path.clone(), record);
+        }
+        let now = self.secrets.get(path).and_then(Option::as_ref);
+        let is_suspect = |version| now.is_some_and(|now| self.written.contains(&(path, now.generation, version)));
+        Ok(secrets::undo(command, now, is_suspect))
+    }
+
+    async fn undo_record(
+        &self,
+        DelegationCommand { owner, operation }: &DelegationCommand,
+    ) -> Result<Option<String>, Error> {
+        let Some(id) = owners::record_of(operation) else { return Ok(None) };
+        // An owner's records end with it.
+        let Some(entry) = self.configuration().await?.access.clients.get(owner) else { return Ok(None) };
+        if !entry.access.data_grants.contains(&DataGrant::delegator()) {
+            return Ok(None);
+        }
+        let records = Delegations::new(self.client.with_deadline(self.client.deadline()), owner.clone());
+        Ok(owners::undo(operation, records.get(&id).await?.map(|stored| stored.record).as_ref()))
     }
 
     async fn has_version(&self, key: &Name, state: KeyState) -> Result<bool, Error> {
@@ -69,108 +152,27 @@ impl<'a> Present<'a> {
         }
     }
 
-    async fn configuration(&mut self) -> Result<&Configuration, Error> {
-        let configuration = match self.configuration.take() {
-            Some(known) => known,
-            None if self.client.state_version().await? < 4 => Configuration::default(),
-            None => self.client.configuration().await?,
-        };
-        Ok(self.configuration.insert(configuration))
-    }
-}
-
-fn undo_rules(command: &Command, Configuration { access, custody, .. }: &Configuration) -> Vec<String> {
-    let undo = match command {
-        Command::Backup(BackupCommand::SetCustodians(set)) => match custody {
-            Some(record) if record.next.as_ref().is_some_and(|(_, next)| next == set) => {
-                Some("custodian cancel".to_owned())
+    async fn configuration(&self) -> Result<&Configuration, Error> {
+        let read = async || {
+            if self.client.state_version().await? < HAS_CONFIGURATION {
+                return Ok(Configuration::default());
             }
-            Some(record) if record.current == *set => Some("custodian set --threshold NUMBER FILE...".to_owned()),
-            _ => None,
-        },
-        Command::Action(Action::AddToGroup { group, clients }) => {
-            let is_member =
-                |name: &&Name| access.clients.get(*name).is_some_and(|one| one.access.groups.contains(group));
-            return clients.iter().filter(is_member).map(|name| format!("group remove {group} {name}")).collect();
-        }
-        Command::Action(Action::PutPolicy { name, text }) => {
-            (access.policies.get(name) == Some(text)).then(|| format!("policy put {name} EARLIER_FILE"))
-        }
-        Command::Config(ConfigCommand::Upload(piece)) => return undo_edits(&piece.edits, access),
-        Command::Config(ConfigCommand::Apply(change)) => return undo_edits(&change.last.edits, access),
-        Command::Login(command) => undo_login(command, access),
-        _ => undo_client(command, access),
-    };
-    Vec::from_iter(undo)
-}
-
-/// The client with this name, if it has this identity.
-fn registered<'a>(access: &'a AccessState, name: &Name, key: &PublicKey) -> Option<&'a ClientEntry> {
-    access.clients.get(name).filter(|client| client.key == *key)
-}
-
-fn undo_client(command: &Command, access: &AccessState) -> Option<String> {
-    match command {
-        Command::Action(Action::AddClient { name, key, grant }) => {
-            let held = &registered(access, name, key)?.access;
-            let is_only_role = held.grants.len() + held.data_grants.len() == 1;
-            held.grants.contains(grant).then(|| match is_only_role || grant.role.is_steward() {
-                true => format!("client remove {name}"),
-                false => format!("client remove-role {name} --role {} --key {}", grant.role, shell(&grant.keys)),
-            })
-        }
-        Command::Grant(GrantCommand::Add { name, key, grant }) => {
-            let held = &registered(access, name, key)?.access;
-            let is_only_role = held.grants.len() + held.data_grants.len() == 1;
-            let option = if grant.role.name().starts_with("secret-") { "--secret" } else { "--key" };
-            held.data_grants.contains(grant).then(|| match is_only_role {
-                true => format!("client remove {name}"),
-                false => format!("client remove-role {name} --role {} {option} {}", grant.role, shell(&grant.pattern)),
-            })
-        }
-        Command::Tenant(TenantCommand::AddClient { name, key, .. }) => {
-            registered(access, name, key).map(|_| format!("client remove {name}"))
-        }
-        Command::Client(ClientCommand::SetIdentity { name, key, .. }) => {
-            registered(access, name, key).map(|_| format!("client set-identity {name} --public-key NEW_KEY"))
-        }
-        Command::Action(Action::AddCredential { client, key, .. }) => {
-            access.clients.get(client).map(|_| format!("client credential remove {client} --public-key {key}"))
-        }
-        _ => None,
+            Ok(Configuration { settings: self.client.settings().await?, ..self.client.configuration().await? })
+        };
+        self.configuration.get_or_try_init(read).await
     }
-}
 
-fn undo_login(command: &LoginCommand, access: &AccessState) -> Option<String> {
-    match command {
-        LoginCommand::PutRole { role, .. } => {
-            (access.login_roles.get(&role.name) == Some(role)).then(|| format!("login-role remove {}", role.name))
-        }
-        LoginCommand::SetSecretId { role, subject, hash: Some(_) } => {
-            access.login_roles.get(role).map(|_| format!("login-role secret-id --remove -- {role} {}", shell(subject)))
-        }
-        LoginCommand::AddBroker { name, key } => registered(access, name, key).map(|_| format!("client remove {name}")),
-        LoginCommand::AssignBroker { role, client } => {
-            let is_broker = access.login_roles.get(role)?.brokers.contains(client);
-            is_broker.then(|| format!("login-role add {role} --replace EARLIER_OPTIONS"))
-        }
-        _ => None,
+    /// None if a policy hides one of them.
+    async fn keys(&self) -> Result<&Vec<KeyConfiguration>, Error> {
+        let read = async || {
+            if self.client.state_version().await? < HAS_CONFIGURATION {
+                return Ok(Vec::new());
+            }
+            match self.client.key_configurations().await {
+                Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(Vec::new()),
+                keys => keys,
+            }
+        };
+        self.keys.get_or_try_init(read).await
     }
-}
-
-fn undo_edits(edits: &[Edit], access: &AccessState) -> Vec<String> {
-    let undo = |edit: &Edit| match edit {
-        Edit::Client(delta) => undo_delta("client", delta, access.clients.get(&delta.name)),
-        Edit::LoginRole(delta) => undo_delta("login-role", delta, access.login_roles.get(&delta.name)),
-        Edit::Policy(delta) => undo_delta("policy", delta, access.policies.get(&delta.name)),
-        Edit::AddTenant(_) | Edit::RemoveTenant(_) => None,
-    };
-    edits.iter().filter_map(undo).collect()
-}
-
-fn undo_delta<T: PartialEq>(noun: &str, Delta { name, before, after }: &Delta<T>, now: Option<&T>) -> Option<String> {
-    (now == after.as_ref()).then(|| match before {
-        None => format!("{noun} remove {name}"),
-        Some(_) => "config apply EARLIER_FILE --prune".to_owned(),
-    })
 }
