@@ -1,6 +1,7 @@
 """The SSH engine: its guide with a real sshd, `vault login -method=oidc`, a comparison with Vault, and rights."""
 
 import getpass
+import json
 import os
 import re
 import time
@@ -392,6 +393,17 @@ def test_a_key_that_no_backup_holds_draws_a_warning(site, name):
     assert f"run `symbolon backup include {name}/ca`" in ca.warnings("config/ca", key_ref=f"{name}/ca")
     ca.ok("DELETE", "config/ca")
     assert not ca.warnings("config/ca", generate_signing_key=True)
+
+
+@pytest.mark.parametrize(
+    ("engine", "path", "fields"),
+    [("ssh", "config/ca", {"generate_signing_key": True}), ("pki", "root/generate/internal", {"common_name": "Root"})],
+)
+def test_a_generated_ca_key_waits_a_week_before_deletion(site, name, engine, path, fields):
+    site.admin.enable(engine, name).write(path, **fields)
+    key = re.search(rf"{name}/ca-\w+", site.cluster.cli("key", "list"))[0]
+    shown = json.loads(site.cluster.cli("key", "show", key, "-o", "json"))
+    assert shown["deletion"]["min_wait_seconds"] == 7 * 86_400
 
 
 def test_the_key_is_rotated_suspended_and_deleted(site, ca):

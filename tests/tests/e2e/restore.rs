@@ -64,6 +64,8 @@ fn the_commands_in_the_status_close_every_step() {
            symbolon key create release --backup; symbolon key rotate release
            symbolon key schedule release revoke --version 1 --at 30d --reason \"it's old\"
            symbolon key create deleted --purpose derive; symbolon key delete deleted --confirm deleted
+           symbolon key create trimmed --purpose encrypt; symbolon key rotate trimmed
+           symbolon key delete trimmed --confirm trimmed --version 1
            symbolon backup create --out keys.backup");
     let (new, sh) = successor(old, &sh, 3);
     sh.ok(&apply(&new, "keys.backup", "")).prints("symbolon restore confirm --all --operator olga");
@@ -78,7 +80,9 @@ fn the_commands_in_the_status_close_every_step() {
     for words in ["`olga`", "`hybrid`", "`loose`", "scheduled action", "is valid again"] {
         sh.ok(&command_for(&sh, words));
     }
-    sh.ok(&format!("symbolon key delete deleted --confirm deleted; {ONCE}"));
+    assert_eq!(command_for(&sh, "`deleted`"), "symbolon key delete deleted --confirm deleted");
+    assert_eq!(command_for(&sh, "`trimmed`"), "symbolon key delete trimmed --confirm trimmed --version 1");
+    sh.ok(&format!("{}; {}; {ONCE}", command_for(&sh, "`deleted`"), command_for(&sh, "`trimmed`")));
     wait_until("no step to be left", PATIENCE, || steps(&sh).is_empty());
     sh.ok("symbolon restore status --check; symbolon sign hybrid plain --out signature");
 }
@@ -109,6 +113,41 @@ fn a_strict_restore_of_an_earlier_state_confirms_what_was_withdrawn_only_by_name
     assert!(command_for(&sh, "key `paused` was suspended").contains("restore dismiss"), "it stays a step");
     sh.ok("symbolon sign paused plain --out signature");
     sh.fails(5, "suspended", "symbolon sign stolen plain --out other");
+}
+
+#[test]
+fn an_export_says_nothing_about_later_withdrawals_and_one_from_before_the_backup_is_refused() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon audit init; symbolon audit export --out early; symbolon key create release --backup
+           symbolon cluster settings --enable client-suspension; symbolon client suspend job
+           symbolon backup create --out keys.backup; symbolon audit export --out late; symbolon key revoke release --reason stolen");
+    sh.ok("for node in node1 node2 node3; do symbolon audit log --node $node; done")
+        .prints("  node node")
+        .prints("  granted  ");
+    sh.fails(5, "suspended", "symbolon backup create --old-format --out old.backup");
+    let (new, sh) = successor(old, &sh, 3);
+    sh.fails(6, "before the snapshot", &format!("{} --history early", apply(&new, "keys.backup", "")));
+    sh.ok("symbolon restore apply alice.handover bob.handover --history late").prints("is valid again");
+    sh.ok("symbolon client list | grep ^job").prints("SUSPENDED by admin").prints("awaits `restore confirm`");
+    sh.ok("symbolon restore confirm --all").prints("is valid again");
+}
+
+#[test]
+fn the_backup_of_a_restored_master_key_is_a_step_until_it_is_approved() {
+    let old = Cluster::start(3);
+    let sh = prepared(&old);
+    sh.ok("symbolon identity new --file dana; symbolon client add dana --public-key dana.pub --role auditor --key '*'
+           symbolon group add custodians dana; symbolon key create root --class master --backup");
+    let waiting = "symbolon approval list -o json | grep -oE '\"digest\":\"[0-9a-f]+' | cut -c11-";
+    sh.ok(&format!("{ONCE} || symbolon --identity dana approval approve $({waiting}); {ONCE}"));
+    let (new, sh) = successor(old, &sh, 3);
+    sh.ok(&apply(&new, "folder", ""));
+    let once = ONCE.replace("folder", "next");
+    sh.ok("symbolon restore confirm --all; symbolon restore dismiss --all");
+    sh.fails(5, "not written", &once);
+    sh.fails(5, "steps to do", "symbolon restore status --check");
+    sh.ok(&format!("{} --identity dana; {once}; symbolon restore status --check", command_for(&sh, "`root`")));
 }
 
 #[test]

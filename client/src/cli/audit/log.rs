@@ -122,7 +122,7 @@ impl Line for LogLine {
 
 impl Line for UsageLine {
     const HEADINGS: &'static [&'static str] =
-        &["NUMBER", "TIME", "CLIENT", "ACTION", "KEY", "SHARE", "COORDINATOR", "REQUEST", "WHY"];
+        &["NUMBER", "TIME", "CLIENT", "ACTION", "KEY", "DECISION", "COORDINATOR", "REQUEST", "WHY"];
     async fn page(client: &Client, args: &Args, page: Page) -> Done<(Vec<Self>, Option<u64>, u64)> {
         let Some(node) = &args.node else { return usage("no node was given", "name one with --node") };
         let filter = args.filter();
@@ -136,10 +136,10 @@ impl Line for UsageLine {
         vec![
             entry.number.to_string(),
             entry.time,
-            entry.client,
+            requester(client, &entry.client),
             entry.action,
             entry.key.unwrap_or_else(|| "-".to_owned()),
-            String::from(if entry.granted { "left" } else { "refused" }),
+            String::from(if entry.granted { "granted" } else { "refused" }),
             entry.coordinator,
             entry.request_id,
             entry.reason,
@@ -148,6 +148,13 @@ impl Line for UsageLine {
     fn json(&self, client: &Client) -> impl serde::Serialize {
         json::UsageEntry::new(client, self)
     }
+}
+
+/// Who asked, according to a usage record. That has only the identity of a node, which asks for the signatures of checkpoints.
+pub(super) fn requester(client: &Client, recorded: &str) -> String {
+    let membership = client.members();
+    let node = membership.members.values().find(|member| member.key.to_string() == recorded);
+    node.map_or_else(|| recorded.to_owned(), |member| format!("node {}", member.name))
 }
 
 pub(crate) async fn run(context: &Context, mut args: Args) -> Done {

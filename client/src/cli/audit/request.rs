@@ -1,11 +1,12 @@
 //! `symbolon request explain`.
 
 use clap::Subcommand;
-use symbolon_client::{Error, NodeExplanation};
+use symbolon_client::{Client, Error, NodeExplanation};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::RequestId;
 
 use super::json;
+use super::log::requester;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, fail};
 use crate::cli::common::{self, parse};
@@ -55,10 +56,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
     if context.out.is_json() {
         return context.out.json(&json::Explained { request_id: id.to_string(), nodes });
     }
-    context.out.table(&["NODE", "TIME", "ACTION", "CLIENT", "COORDINATOR", "SHARE", "WHY"], rows(&nodes))
+    context.out.table(&["NODE", "TIME", "ACTION", "CLIENT", "COORDINATOR", "DECISION", "WHY"], rows(&client, &nodes))
 }
 
-fn rows(nodes: &[json::NodeExplained]) -> Vec<Vec<String>> {
+fn rows(client: &Client, nodes: &[json::NodeExplained]) -> Vec<Vec<String>> {
     let dash = || "-".to_owned();
     let mut rows = Vec::new();
     for node in nodes {
@@ -67,9 +68,9 @@ fn rows(nodes: &[json::NodeExplained]) -> Vec<Vec<String>> {
                 node.node.clone(),
                 record.time.clone(),
                 record.action.clone(),
-                record.client.clone(),
+                requester(client, &record.client),
                 record.coordinator.clone(),
-                String::from(if record.granted { "left" } else { "refused" }),
+                String::from(if record.granted { "granted" } else { "refused" }),
                 record.reason.clone(),
             ]);
         }

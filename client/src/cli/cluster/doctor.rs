@@ -1,5 +1,6 @@
 //! `symbolon doctor`.
 
+mod hosts;
 mod production;
 mod shutting_out;
 
@@ -15,7 +16,7 @@ use crate::cli::common::out::{Done, Stop};
 
 /// The keys that are examined without `--production`, so that a health check stays quick.
 const QUICK_KEYS: usize = 256;
-const NOT_CHECKED: &str = "seals, zones, dual control and the verification of backups are not checked: \
+const NOT_CHECKED: &str = "zones, dual control, alerts and the verification of backups are not checked: \
                            see `symbolon report compliance --standard pci-dss`";
 
 #[derive(Debug, clap::Args)]
@@ -40,7 +41,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     // In an outage these questions would only delay and bury its cause.
     if args.production || document.is_healthy() {
         let key_limit = if args.production { usize::MAX } else { QUICK_KEYS };
-        document.production = Some(json::Production::new(&production::checks(&client, key_limit).await));
+        let required = production::checks(&client, key_limit).await;
+        document.production = Some(json::Production::new(&required, &hosts::recommendations(&examined)));
     }
     let out = &context.out;
     if out.is_json() {
@@ -67,7 +69,7 @@ fn rows(document: &json::Doctor, all: bool) -> Vec<Vec<String>> {
     let cluster = document.production.as_ref().map(|production| json::NodeExamined {
         node: "(cluster)".to_owned(),
         error: None,
-        checks: production.checks.clone(),
+        checks: [&production.checks[..], &production.recommended].concat(),
     });
     let mut rows = Vec::new();
     let mut advised = BTreeSet::new();

@@ -230,7 +230,9 @@ pub(super) async fn run(context: &Context, args: Confirm) -> Done {
             }
         }
     }
-    document.steps = client.restore_steps().await?.map(|steps| steps::documents(&steps, Stage::Finished));
+    if let Some(steps) = client.restore_steps().await? {
+        document.steps = Some(steps::documents(&client, &steps, Stage::Finished).await);
+    }
     show(context, &document)?;
     let hint = "the restore is finished nevertheless; `symbolon restore status` has the command for this step";
     failure.map_or(Ok(()), |error| Err(error.with_hint(hint).into()))

@@ -28,13 +28,18 @@ pub(super) async fn run(context: &Context, check: bool) -> Done {
 pub(super) async fn document(client: &Client, view: &RestoreView) -> Done<json::Restore> {
     // The steps are complete only once the import has ended.
     let steps = client.restore_steps().await?;
-    let left = steps.as_ref().filter(|_| view.record.stage != Stage::Importing);
+    let left = match &steps {
+        Some(steps) if view.record.stage != Stage::Importing => {
+            Some(steps::documents(client, steps, view.record.stage).await)
+        }
+        _ => None,
+    };
     let owners = steps.as_ref().map(|steps| steps.waiting_owners.clone()).unwrap_or_default();
     // A restored policy may hide this from the administrators.
     let custody = client.backups(0).await.ok().and_then(|overview| overview.custody);
     Ok(json::Restore {
         strict: steps.as_ref().is_some_and(|steps| steps.is_strict),
-        steps: left.map(|left| steps::documents(left, view.record.stage)),
+        steps: left,
         next_custody: json::Custodians::new(custody.as_ref()).next,
         ..json::Restore::new(view, &owners)
     })

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use symbolon_client::backup::{LostSchedule, RestoreStep, RestoreSteps, RevertedFor};
-use symbolon_client::{Client, Error, Name, now_ms};
+use symbolon_client::{Client, Error, Name, Proposal, now_ms};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::request::{Planned, Role, VersionSelector};
+use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::request::{Command, Planned, Role, ServiceCommand, VersionSelector};
+use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::restore::Stage;
 
 use crate::cli::backup::json;
@@ -232,14 +234,57 @@ const fn rank(step: &RestoreStep) -> u8 {
     }
 }
 
-pub(super) fn documents(steps: &RestoreSteps, stage: Stage) -> Vec<json::Step> {
+/// The open steps, and the approvals that backups wait for.
+pub(super) async fn documents(client: &Client, steps: &RestoreSteps, stage: Stage) -> Vec<json::Step> {
     let mut open = Vec::from_iter(&steps.open);
     open.sort_by_cached_key(|step| (rank(step), step.to_string()));
-    let document = |step: &RestoreStep| {
-        let Advice { kind, command, note } = advice(step, steps, stage);
-        json::Step { id: id(step), kind, what: step.to_string(), command, note: Some(note).filter(|it| !it.is_empty()) }
+    let mut documents = Vec::new();
+    for step in open {
+        let Advice { kind, mut command, mut note } = advice(step, steps, stage);
+        if let RestoreStep::Deletion(key) = step
+            && let Ok(exact) = deletion(client, key).await
+        {
+            command = exact;
+            note = format!("`symbolon key undelete {key}` cancels instead");
+        }
+        let note = Some(note).filter(|it| !it.is_empty());
+        documents.push(json::Step { id: id(step), kind, what: step.to_string(), command, note });
+    }
+    if stage == Stage::Finished {
+        documents.extend(backup_approvals(client).await);
+    }
+    documents
+}
+
+/// The commands that give a key's restored deletions their dates. A restored policy may hide the key.
+async fn deletion(client: &Client, name: &Name) -> Result<String, Error> {
+    let key = client.peek_key(name).await?;
+    let delete = format!("symbolon key delete {name} --confirm {name}");
+    if client.deletion_status(&key).await?.deleted.is_some() {
+        return Ok(delete);
+    }
+    let undated = key.view.versions.iter().filter(|one| one.state == KeyState::Destroying && one.destroy_ms.is_none());
+    Ok(Vec::from_iter(undated.map(|version| format!("{delete} --version {}", version.number))).join(" && "))
+}
+
+/// A step for each key that has no backup in this cluster yet, because the service waits for an approval. The cluster does not
+/// record these, since its own step ends with the service's first write.
+async fn backup_approvals(client: &Client) -> Vec<json::Step> {
+    let exposures = client.backup_status(usize::MAX).await.map(|status| status.exposures).unwrap_or_default();
+    let proposals = client.all_proposals().await.unwrap_or_default();
+    let step = |Proposal { digest, body, view, .. }: &Proposal<Command>| {
+        let Command::Service(ServiceCommand::BeginFor(key)) = &body.action else { return None };
+        // A staged version is newer than the restore.
+        let is_unwritten = exposures.get(key).is_some_and(|one| one.written.is_empty() && one.staged.is_none());
+        (view.state == ProposalState::Waiting && is_unwritten).then(|| json::Step {
+            id: digest.to_string().chars().take(ID_DIGITS).collect(),
+            kind: "backup_approval",
+            what: format!("key `{key}` has no backup until that is approved"),
+            command: format!("symbolon approval approve {digest}"),
+            note: Some("as one of its approvers; this step cannot be dismissed".to_owned()),
+        })
     };
-    open.into_iter().map(document).collect()
+    proposals.iter().filter_map(step).collect()
 }
 
 pub(super) fn show(context: &Context, steps: &[json::Step]) -> Done {

@@ -1,7 +1,7 @@
 //! The steps that a production cluster needs, and that a client can check (`docs/operating/monitoring.md`).
 //!
 //! A step is here if keys, data, the history or control of the cluster can be lost without it, wherever the cluster runs.
-//! What depends on the site, such as seals and zones, is for `report compliance`.
+//! What depends on the site is [recommended](super::hosts), or left to `report compliance`.
 
 use std::collections::BTreeMap;
 

@@ -25,6 +25,7 @@ const RECOVERY: [&str; 6] =
     ["dismiss", "remove client", "remove from group", "add client", "put policy", "remove policy"];
 
 /// Why a stolen identity could stay.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Gap {
     /// This administrator needs nobody for an action of [`TAKEOVER`].
     Alone { administrator: Name, action: &'static str },
@@ -148,4 +149,50 @@ fn is_within_reach(decision: &Decision, requester: &Person, voters: &[&Person]) 
 
 fn unreadable(fault: &StoreFault) -> Error {
     Error::new(ErrorCode::Unsupported, format!("the policies cannot be read: {fault}"))
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use symbolon_protocol::request::Grant;
+    use symbolon_protocol::state::policies::PolicyRecord;
+
+    use super::*;
+
+    fn name(text: &str) -> Name {
+        Name::new(text).unwrap()
+    }
+
+    /// The gap among two administrators and a third approver, if `add client` has a rule of its own.
+    fn gap(add_client: &str) -> Option<Gap> {
+        let others = TAKEOVER.iter().filter(|action| **action != "add client");
+        let others = Vec::from_iter(others.map(|action| format!("Action::\"{action}\""))).join(", ");
+        let text = format!(r#"@approval("1 of all") forbid (principal, action in [{others}], resource); {add_client}"#);
+        let policies = Policies::read(&[PolicyRecord { name: name("p"), text, put_by: name("ann"), put_ms: 0 }]);
+        let person = |(called, role)| {
+            let grants = [Grant { role, keys: "*".to_owned() }].into();
+            Person { asker: Asker { name: name(called), groups: [name("all")].into(), grants }, has_factor: false }
+        };
+        let all = [("ann", Role::Admin), ("bob", Role::Admin), ("dana", Role::Auditor)].map(person).into();
+        People { all, policies: policies.unwrap(), cluster: Subject::Cluster(name("test")) }.gap().unwrap()
+    }
+
+    #[test]
+    fn an_administrator_who_can_ever_add_an_accomplice_alone_is_a_gap() {
+        let rule = |approval: &str, condition: &str| {
+            format!(
+                r#"@approval("{approval}") forbid (principal, action == Action::"add client", resource){condition};"#
+            )
+        };
+        assert_eq!(gap(&rule("1 of all", "")), None);
+        assert_eq!(gap(&rule("2 of all, requester counts", "")), None);
+        for (policy, administrator) in [
+            (String::new(), "ann"),
+            (rule("1 of all, requester counts", ""), "ann"),
+            (rule("1 of all", r#" unless { principal == Client::"bob" }"#), "bob"),
+            (rule("1 of all", " when { context.weekday > 5 }"), "ann"),
+        ] {
+            assert_eq!(gap(&policy), Some(Gap::Alone { administrator: name(administrator), action: "add client" }));
+        }
+    }
 }

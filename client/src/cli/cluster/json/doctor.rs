@@ -29,6 +29,8 @@ pub(crate) struct Production {
     /// Whether every check is `ok`.
     pub(crate) complete: bool,
     pub(crate) checks: Vec<Finding>,
+    /// What is recommended and missing. It does not count for `complete`.
+    pub(crate) recommended: Vec<Finding>,
 }
 
 /// What one node says of itself.
@@ -83,18 +85,26 @@ impl Doctor {
 }
 
 impl Production {
-    pub(crate) fn new(checks: &[Check]) -> Self {
+    pub(crate) fn new(checks: &[Check], recommended: &[Check]) -> Self {
         Self {
             complete: checks.iter().all(|check| check.level == Level::Ok),
             checks: checks.iter().map(Finding::from).collect(),
+            recommended: recommended.iter().map(Finding::from).collect(),
         }
     }
     /// All of it in one line.
     pub(crate) fn summary(&self) -> String {
-        let open = self.checks.iter().filter(|check| check.level != Level::Ok.name());
-        match Vec::from_iter(open.map(|check| check.name.as_str())).as_slice() {
-            [] => "every production step is done".to_owned(),
-            names => format!("production steps still open: {}", names.join(", ")),
+        let open = |findings: &[Finding]| {
+            let open = findings.iter().filter(|check| check.level != Level::Ok.name());
+            Vec::from_iter(open.map(|check| check.name.as_str())).join(", ")
+        };
+        match (open(&self.checks).as_str(), open(&self.recommended).as_str()) {
+            ("", "") => "every production step is done".to_owned(),
+            ("", recommended) => format!("the required production steps are done; still recommended: {recommended}"),
+            (required, "") => format!("production steps still open: {required}"),
+            (required, recommended) => {
+                format!("production steps still open: {required}; also recommended: {recommended}")
+            }
         }
     }
 }
