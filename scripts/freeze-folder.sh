@@ -47,6 +47,13 @@ trap 'rm -rf "$files"' EXIT
   symbolon tenant add acme
   symbolon login-role add hosts --method approle --broker admin --tenant acme --grant 'encrypter=*'
   symbolon client subjects admin alice@example.com
+  symbolon cluster settings --enable client-suspension
+  for name in suspect former; do
+    symbolon identity new --file $name
+    symbolon client add $name --public-key $name.pub --role decrypter --key data
+  done
+  symbolon client suspend suspect
+  symbolon client remove former
   symbolon key schedule data rotate --at 300d
   symbolon custodian new carol
   symbolon custodian set --threshold 2 ./*.custodian

@@ -32,9 +32,10 @@ approved() {
   fails "$@" -o json 2>proposed.json
   symbolon approval approve "$(value proposal <proposed.json)" --identity approver
 }
+enrol() { symbolond init --dir new --name new --peer 127.0.0.1:$((BASE_PORT + 60)) --client 127.0.0.1:$((BASE_PORT + 61)) >enrolment; }
 # replace NODE [ARGUMENTS...] : by a new one.
 replace() {
-  symbolond init --dir new --name new --peer 127.0.0.1:$((BASE_PORT + 60)) --client 127.0.0.1:$((BASE_PORT + 61)) >enrolment
+  [[ -e enrolment ]] || enrol
   cp "$SYMBOLON_GENESIS" new/genesis
   symbolon member replace "$1" enrolment --id 6 --ticket ticket "${@:2}" &
   local replacing=$!
@@ -505,6 +506,29 @@ first_format() {
   save 18-first-format
 }
 
+# The rules of state version 5: suspensions, a justified removal, and a replacement that takes one approval.
+incident() {
+  local name
+  start_cluster 3
+  symbolon audit init
+  symbolon key create release
+  symbolon cluster settings --enable client-suspension
+  for name in thief approver; do symbolon identity new --file $name; done
+  symbolon client add thief --public-key thief.pub --role admin
+  symbolon client add approver --public-key approver.pub --role auditor --key '*'
+  symbolon group add approvers admin thief approver
+  symbolon report compliance --print-policy | symbolon policy put dual-control -
+  fails client remove approver --identity thief
+  symbolon client suspend admin --identity thief
+  symbolon client suspend thief
+  approved client remove thief --justification stolen
+  approved client resume admin
+  enrol
+  approved member replace node3 enrolment --id 6
+  replace node3
+  save 19-incident
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -512,7 +536,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format incident)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -179,11 +179,11 @@ fn a_strict_restore_of_a_first_format_file_holds_deletion_until_it_is_lifted() {
     sh.ok(&format!("{}; {}; {delete}", command_for(&sh, "approvals"), command_for(&sh, "deleting")));
 }
 
-#[test]
-fn the_frozen_file_and_folder_of_the_second_format_restore() {
+/// Restores the file and the folder of a fixture from `freeze-folder.sh`, and runs `check` on each new cluster.
+fn restore_frozen(fixture: &str, check: fn(&Shell)) {
     let new = Cluster::start(3);
     let files = Shell::new(new.cli());
-    files.ok(&format!("tar -xzf {}; chmod 600 *.key", workspace().join("tests/fixtures/backup-v2.tar.gz").display()));
+    files.ok(&format!("tar -xzf {}; chmod 600 *.key", workspace().join("tests/fixtures").join(fixture).display()));
     let mut last = Some(new);
     for from in ["keys.backup", "folder"] {
         let (new, sh) = successor(last.take().unwrap(), &files, 3);
@@ -194,6 +194,20 @@ fn the_frozen_file_and_folder_of_the_second_format_restore() {
         assert_eq!(sh.ok("symbolon restore confirm --all >&2; symbolon decrypt text.age").text(), "text");
         sh.ok("symbolon tenant list").prints("acme");
         assert_eq!(sh.ok("symbolon key show data -o json").json()["scheduled"][0]["action"], "rotate");
+        check(&sh);
         last = Some(new);
     }
+}
+
+#[test]
+fn the_frozen_file_and_folder_of_the_second_format_restore() {
+    restore_frozen("backup-v2.tar.gz", |_| {});
+}
+
+#[test]
+fn the_frozen_file_and_folder_of_the_third_format_restore() {
+    restore_frozen("backup-v3.tar.gz", |sh| {
+        sh.fails(3, "is suspended, by `admin`", "chmod 600 suspect; symbolon --identity suspect decrypt text.age");
+        sh.ok("symbolon client list --removed").prints("former");
+    });
 }

@@ -13,12 +13,11 @@ use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, Config, Question};
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::error::{ErrorCode, Refusal};
-use symbolon_protocol::id::{Digest, Name, NodeId, StoreId};
+use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::Identity;
-use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
 use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, RecordId};
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{ClientCommand, Command, RequestBody};
+use symbolon_protocol::request::{Command, RequestBody};
 use symbolon_tests::liar::{Conduct, OUTCOMES};
 use symbolon_tests::{Random, Shell, workspace};
 use tokio::runtime::Runtime;
@@ -58,24 +57,18 @@ fn unconfirmed_names() -> BTreeSet<String> {
 }
 
 /// One request of each name, from the logs that have every ordered command.
-fn changes(scene: &Scene) -> BTreeMap<&'static str, RequestBody<Command>> {
-    let applied = replay_all("log-0.4.0").into_iter().filter(|record| !matches!(record.outcome, Outcome::Refused(_)));
+fn changes() -> BTreeMap<&'static str, RequestBody<Command>> {
+    let applied = ["log-0.4.0", "log-v5"]
+        .into_iter()
+        .flat_map(replay_all)
+        .filter(|record| !matches!(record.outcome, Outcome::Refused(_)));
     let body = |payload| if let Payload::Request(request) = payload { request.unverified_body().ok() } else { None };
     let mut bodies = Vec::from_iter(applied.filter_map(|record| body(record.entry()?.payload)));
-    // Those logs remove only two kinds of an owner's records, and end at state version 4.
+    // Those logs remove only two kinds of an owner's records.
     let name = Name::new("any").unwrap();
     for id in [RecordId::Policy(name.clone()), RecordId::Mount(name.clone())] {
         let action = DelegationCommand { owner: name.clone(), operation: Delegation::Remove(id) }.into();
         bodies.push(RequestBody { action, key: None, ..bodies[0].clone() });
-    }
-    for action in [ClientCommand::Suspend(name.clone()), ClientCommand::Resume([name].into())] {
-        bodies.push(RequestBody { action: action.into(), key: None, ..bodies[0].clone() });
-    }
-    let member = scene.cluster.genesis().members.values().next().unwrap().clone();
-    let [old, id] = [1, 4].map(|number| NodeId::new(number).unwrap());
-    let plan = ApprovalCommand::PlanReplacement(Replacement { old, id, member, store: StoreId::from_bytes([4; 16]) });
-    for action in [ApprovalCommand::Justify { proposal: Digest::from_bytes([1; 32]), text: "why".to_owned() }, plan] {
-        bodies.push(RequestBody { action: action.into(), key: None, ..bodies[0].clone() });
     }
     bodies.into_iter().map(|body| (body.action.name(), body)).collect()
 }
@@ -93,7 +86,7 @@ async fn connect(scene: &Scene, identity: Identity, endpoints: Vec<String>) -> (
 /// The cluster knows no such client, so the truth about each change is that it was not made.
 async fn swallow_changes(scene: &Scene, scale: Scale, random: &mut Random) {
     let (stranger, _) = connect(scene, Identity::from_seed(&[7; 32]), scene.endpoints()).await;
-    let mut changes = changes(scene);
+    let mut changes = changes();
     changes.retain(|name, _| !name.starts_with(PLANNED_USE));
     let drawn = BTreeMap::from_iter(changes.keys().map(|name| (*name, random.below(OUTCOMES as u64))));
     for number in 0..OUTCOMES {

@@ -18,7 +18,7 @@ use symbolon_tests::Shell;
 use super::{Lines, assert_recorded, fixture};
 
 /// The tags of `Command` that select an area, with the type whose tag follows.
-const AREAS: [(u8, &str); 21] = [
+const AREAS: [(u8, &str); 22] = [
     (120, "BackupCommand"),
     (121, "TimeCommand"),
     (123, "UsageCommand"),
@@ -40,6 +40,7 @@ const AREAS: [(u8, &str); 21] = [
     (139, "ImportCommand"),
     (140, "LeaseCommand"),
     (141, "ConfigCommand"),
+    (144, "ApprovalCommand"),
 ];
 
 type Tags = &'static [(&'static str, &'static [RangeInclusive<u8>])];
@@ -88,6 +89,9 @@ const VERSION_4: Tags = &[
     ("PkiOperation", &[1..=4]),
     ("RestoreCommand", &[15..=15, 17..=18]),
 ];
+
+/// The ordered commands that state version 5 adds.
+const VERSION_5: Tags = &[("ClientCommand", &[5..=6]), ("ApprovalCommand", &[1..=1, 3..=3])];
 
 fn each(tags: Tags) -> BTreeSet<(&'static str, u8)> {
     tags.iter().flat_map(|(name, ranges)| ranges.iter().cloned().flatten().map(|tag| (*name, tag))).collect()
@@ -200,4 +204,10 @@ fn the_logs_of_release_0_4_0_replay_to_their_frozen_roots_and_have_every_command
     // The client of 0.4.0 always loads a snapshot with a supplement, which has the steps of the restore.
     all.remove(&("RestoreCommand", 5));
     assert_eq!(&found ^ &all, BTreeSet::new(), "in the logs or in the tables, but not in both");
+}
+
+#[test]
+fn version_5_logs_replay_to_their_frozen_roots_and_have_every_new_command() {
+    let found: BTreeSet<_> = replay_all("log-v5").iter().flat_map(tags).collect();
+    assert_eq!(&(&(&found - &each(VERSION_2)) - &each(VERSION_3)) - &each(VERSION_4), each(VERSION_5));
 }
