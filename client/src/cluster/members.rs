@@ -80,8 +80,9 @@ impl Client {
         self.change_membership(Action::ReplaceMember { old, id, member, store: enrolment.store, lost }).await
     }
 
-    /// Asks for one approval of a whole replacement: adding the new member, resharing from `old` to it, and removing `old`. Once
-    /// it succeeds, this client can take those steps. It does nothing below state version 5, or if no rule asks for approvals.
+    /// Asks for one approval of a whole replacement. Once that succeeds, this client can take its steps: [`Client::add_member`], the
+    /// resharings and [`Client::remove_member`]; or for a `lost` node, [`Client::replace_member`] and the resharings. It does nothing
+    /// below state version 5, or if no rule asks for approvals.
     ///
     /// # Errors
     /// `approval_needed` until it is approved, `not_found`, and as [`Client::add_member`].
@@ -91,12 +92,15 @@ impl Client {
         id: NodeId,
         enrolment: &Enrolment,
         role: MemberRole,
+        lost: bool,
     ) -> Result<(), Error> {
         if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
             return Ok(());
         }
-        let member = Member { role, ..enrolment.member.clone() };
-        let replacement = Replacement { old, id, member, store: enrolment.store };
+        // A node that has joined may have moved since.
+        let joined = self.members().members.get(&id).filter(|joined| joined.key == enrolment.member.key).cloned();
+        let member = joined.unwrap_or_else(|| Member { role, ..enrolment.member.clone() });
+        let replacement = Replacement { old, id, member, store: enrolment.store, lost };
         self.order_command(ApprovalCommand::PlanReplacement(replacement)).await.map(drop)
     }
 

@@ -18,6 +18,10 @@ use crate::transport::client::Client;
 
 /// What exactly will happen, in one or more lines.
 pub async fn what(client: &Client, proposal: &Proposal<Command>) -> Result<String, Error> {
+    if matches!(proposal.body.action, Command::Approval(_)) {
+        // The description says whether the new node has joined.
+        client.confirmed_members().await?;
+    }
     let id = proposal.body.key.map(|id| id.to_string()).unwrap_or_default();
     let key = match client.key_of(proposal).await {
         Ok(Some(name)) => format!("key `{name}`"),

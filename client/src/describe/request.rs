@@ -27,13 +27,7 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     let purpose = body.key.map_or(body.action.new_purpose(), |key| key.purpose());
     let nodes = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
     let known = match &body.action {
-        Command::Approval(ApprovalCommand::PlanReplacement(Replacement { old, id, member, store })) => Some(format!(
-            "replace node {} by node {id} with store {store}, {}\nfor {}, the requester may add that node, give it the \
-             old one's place in every key, and remove the old one",
-            nodes(&[*old]),
-            joins(member),
-            format_duration(limits::CONSENT_MS)
-        )),
+        Command::Approval(ApprovalCommand::PlanReplacement(planned)) => Some(replacement(client, planned)),
         command => command.as_action().map(|one| action(one, (&what, purpose, command.new_suite()), nodes)),
     };
     let mut text = known.or_else(|| data::describe(&body.action, key, &what)).unwrap_or_else(|| {
@@ -83,6 +77,19 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
         ));
     }
     text
+}
+
+fn replacement(client: &Client, Replacement { old, id, member, store, lost }: &Replacement) -> String {
+    let has_joined = client.members().members.contains_key(id);
+    let (standing, addition) = if has_joined { (", which is a member already,", "") } else { ("", "add that node, ") };
+    format!(
+        "replace {}{}, by node {id}{standing} with store {store}, {}\n\
+         for {}, the requester may {addition}remove the old one, and give the new one its place in every key",
+        client.node_name(*old),
+        leaves(*lost),
+        joins(member),
+        format_duration(limits::CONSENT_MS)
+    )
 }
 
 fn version(version: VersionSelector) -> String {
@@ -162,12 +169,10 @@ fn action(
         Action::RemoveMember { id, lost } => format!("remove node {}{}", nodes(&[*id]), leaves(*lost)),
         Action::ReplaceMember { old, id, member, lost, store } => {
             format!(
-                "replace node {}{} by node {id} with store {store}, {}\nfrom state version 5 and for {}, the requester \
-                 may then give that node the old one's place in every key",
+                "replace node {}{} by node {id} with store {store}, {}",
                 nodes(&[*old]),
                 leaves(*lost),
-                joins(member),
-                format_duration(limits::CONSENT_MS)
+                joins(member)
             )
         }
         Action::MoveMember { id, peer_address, client_address } => {

@@ -232,7 +232,7 @@ fn done(outcome: &Outcome, proposal: &Proposal) -> String {
     let requester = requester(proposal);
     match outcome {
         _ if matches!(proposal.body.action, request::Command::Approval(ApprovalCommand::PlanReplacement(_))) => {
-            format!("`{requester}` can repeat `member replace` now, within a day")
+            format!("no member has changed yet: `{requester}` must repeat `member replace`, within a day")
         }
         Outcome::Allowed { key, until_ms, .. } => {
             let what = if key.purpose().protects_data() { "repeat the command" } else { "have it signed" };

@@ -40,13 +40,20 @@ pub struct Replacement {
     pub member: Member,
     /// The new node's store.
     pub store: StoreId,
+    /// Whether the old node is lost, and so leaves at once, with its shares.
+    pub lost: bool,
 }
-crate::wire_struct!(Replacement { old, id, member, store });
+crate::wire_struct!(Replacement { old, id, member, store, lost });
 
 impl Replacement {
-    /// Its first step.
-    pub(crate) fn addition(&self) -> Action {
-        Action::AddMember { id: self.id, member: self.member.clone(), store: self.store }
+    /// The step with which the new node joins.
+    pub(crate) fn first_step(&self) -> Action {
+        let Self { old, id, member, store, lost } = self.clone();
+        if lost {
+            Action::ReplaceMember { old, id, member, store, lost }
+        } else {
+            Action::AddMember { id, member, store }
+        }
     }
 }
 
@@ -56,8 +63,9 @@ impl Area for ApprovalCommand {
         match self {
             Self::Justify { .. } => row("justify proposal", Path::Ordered, Access::Proposal),
             Self::ListDetails => row("list proposal details", Path::Read, Access::Always),
-            Self::PlanReplacement(_) => {
-                row("plan replacement", Path::Ordered, Access::Roles(&[Role::Operator])).decided_as("add member")
+            Self::PlanReplacement(replacement) => {
+                let verb = replacement.first_step().properties().verb;
+                row("plan replacement", Path::Ordered, Access::Roles(&[Role::Operator])).decided_as(verb)
             }
         }
     }
@@ -69,7 +77,7 @@ impl Area for ApprovalCommand {
             Self::PlanReplacement(Replacement { old, id, .. }) if old == id => {
                 invalid(format!("node {id} cannot replace itself"))
             }
-            Self::PlanReplacement(replacement) => replacement.addition().check(),
+            Self::PlanReplacement(replacement) => replacement.first_step().check(),
             Self::ListDetails => Ok(()),
         }
     }
@@ -77,8 +85,9 @@ impl Area for ApprovalCommand {
     fn describe(&self) -> Description {
         match self {
             Self::Justify { proposal, text } => Description::new(format!("proposal {proposal}: {text:?}")),
+            Self::PlanReplacement(replacement) if replacement.lost => replacement.first_step().describe(),
             Self::PlanReplacement(replacement) => {
-                replacement.addition().describe().after(format_args!("in place of node {}", replacement.old))
+                replacement.first_step().describe().after(format_args!("in place of node {}", replacement.old))
             }
             Self::ListDetails => Description::default(),
         }

@@ -269,6 +269,7 @@ pub(super) fn expire_of_client(
     time_ms: u64,
     client: &ClientRecord,
 ) -> Result<(), StoreFault> {
+    replacements::forget(tables, &client.key)?;
     expire(tables, time_ms, |tables, record| Ok(identities::current(tables, &record.client)? == client.key))
 }
 
@@ -279,6 +280,7 @@ pub(super) fn expire_on_suspension(
     time_ms: u64,
     client: &ClientRecord,
 ) -> Result<(), StoreFault> {
+    replacements::forget(tables, &client.key)?;
     expire(tables, time_ms, |tables, record| match record.request.unverified_body()?.action {
         Command::Client(ClientCommand::Resume(names)) if names.contains(&client.name) => Ok(true),
         command if suspensions::is_remedy(&command) && record.client == client.key => Ok(false),
@@ -338,11 +340,6 @@ fn stored(tables: &impl Tables, client: &ClientRecord, proposal: &Digest) -> Res
     Ok(record)
 }
 
-/// Whether a proposal counts as a client's own.
-fn is_requester(tables: &impl Tables, client: &ClientRecord, record: &ProposalRecord) -> Result<bool, StoreFault> {
-    acts_for(tables, &record.client, &client.key)
-}
-
 /// Checks that a client may approve, reject or withdraw a proposal, and that its vote would count. Returns the
 /// proposal, for a vote with the approvals that it requires now.
 ///
@@ -363,7 +360,8 @@ pub(crate) fn admit(
         return refuse(ErrorCode::InvalidArgument, format!("`{}` is about no proposal", action.name()));
     };
     let mut record = stored(tables, client, &proposal)?;
-    let is_own = is_requester(tables, client, &record)?;
+    let is_own = acts_for(tables, &record.client, &client.key)?
+        || (record.client == client.key && Rules::in_force(tables)?.lets_sessions_withdraw);
     if matches!(action, Command::Action(Action::Withdraw { .. })) && !is_own {
         let message = format!("client `{}` did not ask for this: others reject it", client.name);
         return refuse(ErrorCode::PermissionDenied, message);

@@ -264,7 +264,7 @@ fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static
             let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
             ["add client", "add to group"].into_iter().chain(of_steward).collect()
         }
-        Command::Approval(ApprovalCommand::PlanReplacement(_)) => vec!["remove member"],
+        Command::Approval(ApprovalCommand::PlanReplacement(replacement)) if !replacement.lost => vec!["remove member"],
         Command::Config(ConfigCommand::Show | ConfigCommand::ShowKeys { .. }) => {
             vec!["list groups", "list policies", "list keys", "list classes", "show backups", "status"]
         }

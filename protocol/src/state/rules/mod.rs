@@ -123,8 +123,8 @@ pub(crate) struct Rules {
     pub(crate) expires_revoked_proposals: bool,
     /// Whether a removed client is remembered and its proposals end, and a restore takes suspended and removed clients.
     pub(crate) remembers_removed_clients: bool,
-    /// Whether the approvals of a replacement count for its steps.
-    pub(crate) has_approved_replacements: bool,
+    /// Whether a session can withdraw a proposal of its own principal.
+    pub(crate) lets_sessions_withdraw: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.

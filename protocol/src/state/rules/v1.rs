@@ -57,7 +57,7 @@ pub(super) const RULES: Rules = Rules {
     has_stored_certificates: false,
     expires_revoked_proposals: false,
     remembers_removed_clients: false,
-    has_approved_replacements: false,
+    lets_sessions_withdraw: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

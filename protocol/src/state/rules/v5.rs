@@ -9,7 +9,7 @@ pub(super) const RULES: Rules = Rules {
     tags: &[v1::TAGS, v2::TAGS, v3::TAGS, v4::TAGS, TAGS],
     expires_revoked_proposals: true,
     remembers_removed_clients: true,
-    has_approved_replacements: true,
+    lets_sessions_withdraw: true,
     ..v4::RULES
 };
 

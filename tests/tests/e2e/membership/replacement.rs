@@ -136,8 +136,8 @@ fn replace_with_one_approval(cluster: &Cluster, approver: &Cli, old: &str, id: &
         [&["member", "replace", old, &line, "--id", id, "--ticket", ticket.to_str().unwrap()], options].concat();
     let proposal = || cli.refused(5, "approval_needed", &replace).error()["details"]["proposal"].clone();
     let digest = proposal();
-    assert!(!options.is_empty() || proposal() == digest, "proposed twice");
-    approver.ok(&["approval", "approve", digest.as_str().unwrap()]).prints("the old one's place in every key");
+    assert_eq!(proposal(), digest, "proposed twice");
+    approver.ok(&["approval", "approve", digest.as_str().unwrap()]).prints("its place in every key");
     scope(|scope| {
         let replacing = scope.spawn(|| cli.ok(&replace));
         wait_until("the ticket of the new node", PATIENCE, || ticket.exists() || replacing.is_finished());

@@ -1,11 +1,12 @@
 //! `symbolon approval review`: shows each proposal that waits for this client's vote, and asks what to do.
 
-use std::io::{self, BufRead as _, Read as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
 use symbolon_protocol::state::proposals::ProposalState;
+use tokio::sync::mpsc;
 
 use super::{Proposal, Word, present, say, suggest_comparing_files};
 use crate::cli::common::context::{Context, is_outage};
@@ -14,6 +15,8 @@ use crate::cli::common::out::{Done, Stop, usage};
 
 /// The longest answer that is read.
 const ANSWER_BYTES: u64 = 256;
+/// The most lines that are read before their question.
+const TYPED_AHEAD_LINES: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Answer {
@@ -45,10 +48,11 @@ pub(super) async fn run(context: &Context) -> Done {
     if awaiting.is_empty() {
         return context.out.line("nothing waits for your vote");
     }
+    let mut answers = Answers::start();
     let mut result = Ok(());
     for (number, digest) in (1..).zip(&awaiting) {
         context.out.line(&format!("proposal {number} of {}", awaiting.len()))?;
-        match review(context, &client, digest).await {
+        match review(context, &client, digest, &mut answers).await {
             Ok(Answer::Quit) => break,
             Ok(Answer::Vote(_) | Answer::Skip) => {}
             // One proposal that cannot be executed must not hide the others.
@@ -74,7 +78,7 @@ async fn awaiting_vote(client: &Client) -> Done<Vec<Digest>> {
     Ok(proposals.iter().filter(is_awaited).map(|proposal| proposal.digest).collect())
 }
 
-async fn review(context: &Context, client: &Client, digest: &Digest) -> Done<Answer> {
+async fn review(context: &Context, client: &Client, digest: &Digest, answers: &mut Answers) -> Done<Answer> {
     // Read again, since others vote meanwhile.
     let proposal = client.any_proposal(&digest.to_string()).await?;
     if proposal.view.state != ProposalState::Waiting {
@@ -83,31 +87,44 @@ async fn review(context: &Context, client: &Client, digest: &Digest) -> Done<Ans
     }
     present(context, client, &proposal).await?;
     suggest_comparing_files(context, &proposal);
-    let answer = ask(context).await?;
+    let answer = answers.ask(context).await?;
     if let Answer::Vote(word) = answer {
         say(context, client, &proposal, word).await?;
     }
     Ok(answer)
 }
 
-/// Asks until the answer is understood. The end of the input means to quit.
-async fn ask(context: &Context) -> Done<Answer> {
-    loop {
-        context.out.prompt("[a]pprove, [r]eject, [s]kip or [q]uit? (default: skip)");
-        // On another thread, so that the connections stay alive while a person thinks.
-        let line = tokio::task::spawn_blocking(read_line).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        let line = line.map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot read an answer: {error}")))?;
-        if let Some(answer) = line.as_deref().map_or(Some(Answer::Quit), Answer::parse) {
-            return Ok(answer);
+/// The lines of standard input. A thread reads them, so that the connections stay alive while a person thinks.
+struct Answers(mpsc::Receiver<io::Result<String>>);
+
+impl Answers {
+    fn start() -> Self {
+        let (sender, receiver) = mpsc::channel(TYPED_AHEAD_LINES);
+        std::thread::spawn(move || std::iter::from_fn(read_line).try_for_each(|line| sender.blocking_send(line)));
+        Self(receiver)
+    }
+
+    /// Asks until the answer is understood. The end of the input means to quit.
+    async fn ask(&mut self, context: &Context) -> Done<Answer> {
+        // What a person typed before the question must not approve something unread.
+        while io::stdin().is_terminal() && self.0.try_recv().is_ok() {}
+        loop {
+            context.out.prompt("[a]pprove, [r]eject, [s]kip or [q]uit? (default: skip)");
+            let Some(line) = self.0.recv().await else { return Ok(Answer::Quit) };
+            let line =
+                line.map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot read an answer: {error}")))?;
+            if let Some(answer) = Answer::parse(&line) {
+                return Ok(answer);
+            }
         }
     }
 }
 
-fn read_line() -> io::Result<Option<String>> {
+fn read_line() -> Option<io::Result<String>> {
     let mut line = String::new();
-    match io::stdin().lock().take(ANSWER_BYTES).read_line(&mut line)? as u64 {
-        0 => Ok(None),
-        ANSWER_BYTES => Err(io::Error::other(format!("it has {ANSWER_BYTES} bytes or more"))),
-        _ => Ok(Some(line)),
+    match io::stdin().lock().take(ANSWER_BYTES).read_line(&mut line).map(|bytes| bytes as u64) {
+        Ok(0) => None,
+        Ok(ANSWER_BYTES) => Some(Err(io::Error::other(format!("it has {ANSWER_BYTES} bytes or more")))),
+        read => Some(read.map(|_| line)),
     }
 }

@@ -16,7 +16,7 @@ use symbolon_client::{Client, Error, MembershipChange, Name, Proposal, roster};
 use symbolon_files::{config, escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::internal::approval::ApprovalCommand;
 use symbolon_protocol::request;
 use symbolon_protocol::state::view::{MemberView, MembersView};
@@ -303,10 +303,18 @@ async fn replace(context: &Context, args: Replace) -> Done {
         return fail(ErrorCode::AlreadyExists, format!("number {} belongs to another node", entry.id));
     }
     let role = leaving.filter(|_| !entry.learner).map_or(entry.role(), |old| old.member.role);
-    // The eviction of a lost node is its own proposal, so that the last approval executes it at once.
     let evicts = args.lost && leaving.is_some();
-    if !evicts && (joined.is_none() || leaving.is_some() || drain.has_shares().await?) {
-        plan_replacement(&client, old, entry.id, &enrolment, role).await?;
+    if joined.is_none() || leaving.is_some() || drain.has_shares().await? {
+        // Once the old node has left, a new one joins by a plain addition.
+        let lost = evicts || (args.lost && joined.is_some());
+        let planned = match waiting_plan(&client, old, entry.id, &enrolment, lost).await {
+            Some(waiting) => Err(approvers::waiting_as(waiting).into()),
+            None => client.plan_replacement(old, entry.id, &enrolment, role, lost).await,
+        };
+        // The remaining steps may need fewer rights, and each is checked by itself.
+        if !planned.as_ref().is_err_and(|error| error.code() == ErrorCode::PermissionDenied) {
+            planned.map_err(approvers::repeat_when_approved)?;
+        }
     }
     let mut last = None;
     if joined.is_none() {
@@ -340,21 +348,13 @@ async fn replace(context: &Context, args: Replace) -> Done {
     moved.and(done(context, &client, enrolment.member.name.as_str(), last.as_ref(), Some(ticket)))
 }
 
-/// Fails until the replacement as a whole has the approvals that it needs.
-async fn plan_replacement(client: &Client, old: NodeId, id: NodeId, enrolment: &Enrolment, role: MemberRole) -> Done {
+/// The proposal that an earlier run has made for this replacement, if it still waits.
+async fn waiting_plan(client: &Client, old: NodeId, id: NodeId, enrolment: &Enrolment, lost: bool) -> Option<Digest> {
     let is_same = |proposal: &Proposal<request::Command>| {
         matches!(&proposal.body.action, request::Command::Approval(ApprovalCommand::PlanReplacement(planned))
-            if (planned.old, planned.id, planned.member.key) == (old, id, enrolment.member.key))
+            if (planned.old, planned.id, planned.member.key, planned.lost) == (old, id, enrolment.member.key, lost))
     };
-    let planned = match approvers::own_waiting(client).await.into_iter().find(is_same) {
-        Some(waiting) => Err(approvers::waiting_as(waiting.digest).into()),
-        None => client.plan_replacement(old, id, enrolment, role).await,
-    };
-    match planned {
-        // The remaining steps may need fewer rights, and each is checked by itself.
-        Err(error) if error.code() == ErrorCode::PermissionDenied => Ok(()),
-        planned => Ok(planned.map_err(approvers::repeat_when_approved)?),
-    }
+    approvers::own_waiting(client).await.into_iter().find(is_same).map(|proposal| proposal.digest)
 }
 
 /// The node to replace. A name means the member that has it, or else the last to have left. The successor may have the same

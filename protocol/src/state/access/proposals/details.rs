@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::votes::Voter;
-use super::{ProposalState, is_requester, stored, view};
+use super::{ProposalState, stored, view};
 use crate::base::error::ErrorCode;
 use crate::base::id::Digest;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
+use crate::state::access::identities;
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse};
 
@@ -29,7 +30,8 @@ pub(crate) fn admit_justification(
     proposal: &Digest,
 ) -> Result<(), Stop> {
     let record = stored(tables, client, proposal)?;
-    if !is_requester(tables, client, &record)? {
+    // Not even its broker may speak for a session.
+    if identities::current(tables, &record.client)? != client.key {
         return refuse(ErrorCode::PermissionDenied, format!("client `{}` did not ask for this", client.name));
     }
     record.check_waiting(time_ms)?;

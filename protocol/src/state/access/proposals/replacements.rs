@@ -9,6 +9,7 @@ use super::ProposalRecord;
 use super::votes::count;
 use crate::base::error::ErrorCode;
 use crate::base::id::NodeId;
+use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, rows};
 use crate::base::wire::decode;
@@ -38,30 +39,28 @@ fn all(tables: &impl Tables) -> Result<Vec<Approved>, StoreFault> {
     rows(tables, schema::APPROVED_REPLACEMENTS).map(|row| Ok(decode(&row?.1)?)).collect()
 }
 
-/// Refuses a replacement that could neither begin nor go on.
+/// Refuses a replacement that could neither begin nor go on, or that describes a member falsely to the approvers.
 pub(super) fn check(tables: &impl Tables, replacement: &Replacement) -> Result<(), Stop> {
+    let Replacement { old, id, member, store, .. } = replacement;
     let membership = members::membership(tables)?;
-    let old = replacement.old;
-    if !membership.members.contains_key(&old) && !membership.departed.contains_key(&old) {
+    if !membership.members.contains_key(old) && !membership.departed.contains_key(old) {
         return refuse(ErrorCode::NotFound, format!("node {old} is not a current or former member"));
     }
-    if !has_joined(replacement, &membership.members) {
-        membership.after_under(Rules::in_force(tables)?.membership, &replacement.addition())?;
+    if membership.members.get(id) != Some(member) || members::store_of(tables, *id)? != Some(*store) {
+        membership.after_under(Rules::in_force(tables)?.membership, &replacement.first_step())?;
     }
     Ok(())
 }
 
-/// Keeps the votes of an executed proposal, if it is about a replacement. They supersede those for the same node.
+/// Keeps the votes of an executed proposal, if it plans a replacement. They supersede those for the same node.
 pub(super) fn remember(
     tables: &mut Transaction<'_>,
     time_ms: u64,
     proposal: &ProposalRecord,
 ) -> Result<(), StoreFault> {
-    let replacement = match proposal.request.unverified_body()?.action {
-        _ if !Rules::in_force(tables)?.has_approved_replacements => return Ok(()),
-        Command::Approval(ApprovalCommand::PlanReplacement(replacement)) => replacement,
-        Command::Action(Action::ReplaceMember { old, id, member, store, .. }) => Replacement { old, id, member, store },
-        _ => return Ok(()),
+    let Command::Approval(ApprovalCommand::PlanReplacement(replacement)) = proposal.request.unverified_body()?.action
+    else {
+        return Ok(());
     };
     for expired in all(tables)?.into_iter().filter(|approved| approved.until_ms <= time_ms) {
         tables.remove(schema::approved_replacement(expired.replacement.old));
@@ -69,6 +68,16 @@ pub(super) fn remember(
     let row = schema::approved_replacement(replacement.old);
     let until_ms = time_ms.saturating_add(limits::CONSENT_MS);
     tables.put(row, &Approved { replacement, until_ms, proposal: proposal.clone() });
+    Ok(())
+}
+
+/// Ends the replacements that a client has asked for or voted on, when it is suspended or removed.
+pub(super) fn forget(tables: &mut Transaction<'_>, client: &PublicKey) -> Result<(), StoreFault> {
+    for Approved { replacement, proposal, .. } in all(tables)? {
+        if proposal.client == *client || proposal.voices.contains_key(client) {
+            tables.remove(schema::approved_replacement(replacement.old));
+        }
+    }
     Ok(())
 }
 
@@ -86,9 +95,9 @@ pub(crate) fn is_approved_step(
     let mut begun = approved.iter().filter(|replacement| has_joined(replacement, &members));
     Ok(match &cx.body().action {
         Command::Approval(ApprovalCommand::PlanReplacement(again)) => approved.iter().any(|one| is_same(one, again)),
-        Command::Action(addition @ Action::AddMember { .. }) => approved.iter().any(|one| one.addition() == *addition),
-        Command::Action(Action::RemoveMember { id, lost: false }) => begun.any(|one| one.old == *id),
+        Command::Action(Action::RemoveMember { id, lost }) => begun.any(|one| one.old == *id && (one.lost || !lost)),
         Command::Action(Action::ReshareKey { plan, .. }) => only_replaces(tables, cx, plan, begun, &members)?,
+        Command::Action(action) => approved.iter().any(|one| one.first_step() == *action),
         _ => false,
     })
 }
@@ -101,6 +110,10 @@ fn approved_for(
 ) -> Result<Vec<Replacement>, StoreFault> {
     let mut replacements = Vec::new();
     for Approved { replacement, until_ms, proposal } in all(tables)? {
+        // A rule's `within` counts from the proposal, as it would for a step's own.
+        let deadlines = needed.iter().filter_map(|approval| approval.within_ms);
+        let until_ms =
+            deadlines.map(|within_ms| proposal.proposed_ms.saturating_add(within_ms)).fold(until_ms, u64::min);
         if proposal.client == cx.client.key && cx.cluster.time_ms < until_ms {
             let (yes, _) = count(tables, &mut ProposalRecord { approvals: needed.clone(), ..proposal })?;
             replacements.extend(needed.iter().all(|approval| yes.meets(approval)).then_some(replacement));
@@ -133,9 +146,10 @@ fn only_replaces<'a>(
     let mut awaited = BTreeSet::from_iter(version.awaited());
     let mut replaces_any = false;
     for Replacement { old, id, .. } in replacements {
-        let is_new = !version.roster.contains(id) && asked.plan.roster.contains(id);
-        if is_new && (roster.remove(old) || awaited.remove(old)) {
-            replaces_any |= roster.insert(*id);
+        let is_new = !roster.contains(id) && asked.plan.roster.contains(id);
+        if is_new && !version.roster.contains(id) && (roster.remove(old) || awaited.remove(old)) {
+            roster.insert(*id);
+            replaces_any = true;
         }
     }
     let agree = |expected: &BTreeSet<NodeId>, asked: &BTreeSet<NodeId>| {

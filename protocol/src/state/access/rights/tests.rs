@@ -38,7 +38,8 @@ pub(crate) fn commands() -> Vec<Command> {
     commands.push(UsageCommand::Identify { identities: [].into(), keys: [].into() }.into());
     let set = TimeCommand::Set { time_ms: 1, state_ms: 1, sequence: 0 };
     commands.extend([TimeCommand::Show, set].map(Command::Time));
-    let replacement = Replacement { old: node(1), id: node(4), member: member(4, MemberRole::Voter), store: store(4) };
+    let replacement =
+        Replacement { old: node(1), id: node(4), member: member(4, MemberRole::Voter), store: store(4), lost: false };
     let justify = ApprovalCommand::Justify { proposal: Digest::from_bytes([3; 32]), text: "why".to_owned() };
     let accompanying = [justify, ApprovalCommand::ListDetails, ApprovalCommand::PlanReplacement(replacement)];
     commands.extend(accompanying.map(Command::Approval));

@@ -256,6 +256,25 @@ fn revoking_a_session_ends_its_proposals_and_those_of_its_children() {
 }
 
 #[test]
+fn a_session_justifies_and_withdraws_its_own_proposal_and_nobody_justifies_it_in_its_name() {
+    let (mut cluster, key) = Cluster::with_session();
+    cluster.log_in(BROKER, "other", OTHER).unwrap();
+    cluster.add_approver("alice", ALICE);
+    cluster.policy("two", r#"@approval("1 of leads") forbid (principal, action == Action::"suspend key", resource);"#);
+    let (proposal, _) = cluster.ask_about(SESSION, Some(key), Action::SuspendKey).unwrap();
+    let justify = crate::command::request::approval::ApprovalCommand::Justify { proposal, text: "mine".to_owned() };
+    for other in [BROKER, OTHER] {
+        assert_eq!(cluster.ask_about(other, None, justify.clone()).unwrap_err().code, PermissionDenied);
+    }
+    assert_eq!(cluster.ask_about(OTHER, None, Action::Withdraw { proposal }).unwrap_err().code, PermissionDenied);
+    cluster.ask_about(SESSION, None, justify).unwrap();
+    assert_eq!(
+        cluster.ask_about(SESSION, None, Action::Withdraw { proposal }).unwrap().1,
+        Outcome::Dropped { proposal }
+    );
+}
+
+#[test]
 fn assigning_a_broker_needs_the_approvals_of_the_roles_groups() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(replace(|role| role.groups = [name("deployers")].into())).unwrap();

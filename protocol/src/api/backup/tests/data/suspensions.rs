@@ -128,10 +128,14 @@ fn a_suspended_administrator_keeps_only_the_remedies() {
         }
         Vec::from_iter(open).join(", ")
     };
-    assert_eq!(open_to(&mut cluster, LEAD), "approve, list approvals, list members, withdraw");
+    assert_eq!(
+        open_to(&mut cluster, LEAD),
+        "approve, justify proposal, list approvals, list members, list proposal details, withdraw"
+    );
     assert_eq!(
         open_to(&mut cluster, SECOND),
-        "approve, list approvals, list members, list suspended clients, remove client, resume client, suspend client, withdraw"
+        "approve, justify proposal, list approvals, list members, list proposal details, list suspended clients, \
+         remove client, resume client, suspend client, withdraw"
     );
 }
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::command::membership::Endorsement;
 use crate::command::request::approval::{ApprovalCommand, Replacement};
-use crate::command::request::{Command, Grant, Role};
-use crate::format::v1::genesis::MemberRole;
+use crate::command::request::{ClientCommand, Command, Grant, Role, Setting, SettingsCommand};
+use crate::format::v1::genesis::{Member, MemberRole};
 use crate::state::cluster::members::tests::{add, remove, store};
 use crate::state::{degraded as absence, links};
 use crate::testing::member;
@@ -17,7 +17,7 @@ const DUAL_CONTROL: &str = r#"@approval("1 of approvers")
 
 /// Node 6 for node 1. It is a learner, so that Raft need not follow.
 fn replacement() -> Replacement {
-    Replacement { old: node(1), id: node(6), member: member(6, MemberRole::Learner), store: store(6) }
+    Replacement { old: node(1), id: node(6), member: member(6, MemberRole::Learner), store: store(6), lost: false }
 }
 
 fn reshare(threshold: usize, roster: &[u16]) -> Action {
@@ -31,9 +31,10 @@ fn the_move() -> Action {
 
 impl Bench {
     /// A key that is 3 of 5, two more members, and dual control.
-    fn under_dual_control(state_version: u32) -> Self {
+    fn under_dual_control() -> Self {
         let mut bench = Self::active(5, 3);
-        let cluster = ClusterRecord { state_version, ..records::cluster(&bench.tables).unwrap() };
+        let cluster =
+            ClusterRecord { state_version: records::STATE_VERSION, ..records::cluster(&bench.tables).unwrap() };
         bench.tables.insert(schema::cluster(), encode(&cluster));
         for (client, number, role) in [("operator", OPERATOR, Role::Operator), ("approver", APPROVER, Role::Auditor)] {
             let grant = Grant { role, keys: "*".to_owned() };
@@ -47,9 +48,9 @@ impl Bench {
 
     /// The replacement is approved, and its new node has joined.
     fn while_replacing() -> Self {
-        let mut bench = Self::under_dual_control(records::STATE_VERSION);
+        let mut bench = Self::under_dual_control();
         bench.approved(ApprovalCommand::PlanReplacement(replacement()));
-        assert!(matches!(bench.by(ADMIN, replacement().addition()), Outcome::MembershipChanged { .. }));
+        assert!(matches!(bench.by(ADMIN, replacement().first_step()), Outcome::MembershipChanged { .. }));
         bench
     }
 
@@ -121,17 +122,17 @@ fn it_covers_no_other_resharing() {
 
 #[test]
 fn it_covers_no_other_change_of_the_members() {
-    let mut bench = Bench::under_dual_control(records::STATE_VERSION);
+    let mut bench = Bench::under_dual_control();
     bench.tables.remove(&schema::holding_count(node(1)));
     bench.approved(ApprovalCommand::PlanReplacement(replacement()));
     assert!(bench.waits(ADMIN, remove(1)), "the new node has not joined");
     let impostor = Replacement { member: member(8, MemberRole::Learner), ..replacement() };
-    assert!(bench.waits(ADMIN, impostor.addition()));
+    assert!(bench.waits(ADMIN, impostor.first_step()));
     assert!(bench.waits(ADMIN, ApprovalCommand::PlanReplacement(impostor.clone())));
     assert!(bench.waits(ADMIN, add(6, MemberRole::Voter)));
-    assert!(bench.waits(OPERATOR, replacement().addition()), "another client");
+    assert!(bench.waits(OPERATOR, replacement().first_step()), "another client");
 
-    bench.approved(impostor.addition());
+    bench.approved(impostor.first_step());
     assert!(bench.waits(ADMIN, the_move()), "another node has the number");
 
     let mut bench = Bench::while_replacing();
@@ -156,11 +157,63 @@ fn its_votes_count_only_for_a_day_and_only_for_their_voters_groups() {
 }
 
 #[test]
-fn the_approval_of_a_lost_nodes_replacement_covers_its_resharings_from_state_version_5() {
-    for state_version in [4, 5] {
-        let mut bench = Bench::under_dual_control(state_version);
-        let Replacement { old, id, member, store } = replacement();
-        bench.approved(Action::ReplaceMember { old, id, member, store, lost: true });
-        assert_eq!(bench.waits(ADMIN, the_move()), state_version == 4);
+fn a_rule_that_wants_fresh_votes_gets_no_older_ones() {
+    let mut bench = Bench::while_replacing();
+    let text =
+        r#"@approval("1 of approvers, within 10m") forbid (principal, action == Action::"reshare key", resource);"#;
+    bench.by(ADMIN, Action::PutPolicy { name: name("fresh"), text: text.to_owned() });
+    bench.time_ms += 10 * 60_000;
+    assert!(bench.waits(ADMIN, the_move()));
+}
+
+#[test]
+fn a_suspension_or_removal_of_a_voter_or_the_requester_ends_it() {
+    let enable = SettingsCommand::Change { enable: [Setting::ClientSuspension].into(), disable: [].into() };
+    for client in ["operator", "approver"] {
+        let suspension = ClientCommand::Suspend(name(client)).into();
+        for ending in [suspension, Command::from(Action::RemoveClient { name: name(client) })] {
+            let mut bench = Bench::under_dual_control();
+            bench.by(ADMIN, enable.clone());
+            let Outcome::Waiting { proposal } = bench.by(OPERATOR, ApprovalCommand::PlanReplacement(replacement()))
+            else {
+                unreachable!("it needs no approval")
+            };
+            bench.by(APPROVER, Action::Approve { proposal });
+            let row = schema::approved_replacement(node(1));
+            assert!(bench.tables.contains_key(&row));
+            assert!(!bench.waits(ADMIN, ending) && !bench.tables.contains_key(&row), "{client}");
+        }
     }
+}
+
+#[test]
+fn one_node_takes_one_place_and_is_described_truly() {
+    let mut bench = Bench::while_replacing();
+    let second = Replacement { old: node(2), ..replacement() };
+    for member in [
+        Member { role: MemberRole::Voter, ..second.member.clone() },
+        Member { name: name("new"), ..second.member.clone() },
+    ] {
+        let plan = ApprovalCommand::PlanReplacement(Replacement { member, ..second.clone() });
+        assert_eq!(bench.refusal(bench.signed_by(ADMIN, plan.into(), BTreeMap::new())), ErrorCode::AlreadyExists);
+    }
+    bench.approved(ApprovalCommand::PlanReplacement(second));
+    assert!(bench.waits(ADMIN, reshare(3, &[6, 3, 4, 5])));
+}
+
+#[test]
+fn only_a_plan_covers_the_resharings_after_a_loss() {
+    let lost = Replacement { lost: true, ..replacement() };
+    let mut planned = Bench::under_dual_control();
+    planned.approved(ApprovalCommand::PlanReplacement(lost.clone()));
+    assert!(!planned.waits(ADMIN, lost.first_step()) && !planned.waits(ADMIN, the_move()));
+
+    // An approver with an earlier release is not told of any resharing.
+    let mut unplanned = Bench::under_dual_control();
+    unplanned.approved(lost.first_step());
+    assert!(unplanned.waits(ADMIN, the_move()));
+
+    let mut draining = Bench::under_dual_control();
+    draining.approved(ApprovalCommand::PlanReplacement(replacement()));
+    assert!(draining.waits(ADMIN, lost.first_step()));
 }
