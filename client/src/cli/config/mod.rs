@@ -206,7 +206,7 @@ fn print(context: &Context, plan: &Plan) -> Done {
     if plan.is_empty() {
         lines.push("the cluster is as the file states".to_owned());
     }
-    context.out.block(lines.join("\n").trim_start())
+    context.out.difference(lines.join("\n").trim_start())
 }
 
 /// Warns of what the command for the same change would.
