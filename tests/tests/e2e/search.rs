@@ -85,6 +85,29 @@ fn a_row_says_what_was_used_and_who_its_client_was_then() {
 }
 
 #[test]
+fn the_history_names_a_client_only_by_a_change_that_took_effect() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.release_key(2).0;
+    let (approver, _) = cluster.new_client("approver", "auditor", "*");
+    let rule = r#"@approval("1 of approvers") forbid (principal, action == Action::"add client", resource);"#;
+    cli.ok(&words("group add approvers approver"));
+    cli.ok(&["policy", "put", "two", &cluster.write("rule", rule)]);
+    let (path, identity) = cluster.new_identity("user");
+    let propose = |name: &str| {
+        let add = format!("client add {name} --public-key {} --role signer --key *", identity.public());
+        cli.refused(5, "approval_needed", &words(&add)).error()["details"]["proposal"].as_str().unwrap().to_owned()
+    };
+    for name in ["anna", "berta"] {
+        let proposal = propose(name);
+        propose(&format!("not-{name}"));
+        approver.ok(&["approval", "approve", &proposal]);
+        cli.identity(&path).sign("release", b"x").exits(0);
+        cli.ok(&["client", "remove", name]);
+    }
+    assert_eq!(found(&cli, &words("--key release"), &["client"]), json!([["anna"], ["berta"]]));
+}
+
+#[test]
 fn a_token_is_found_with_its_descendants_and_no_other() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();

@@ -29,6 +29,7 @@ pub use self::row::{Use, UseDetails};
 use self::source::Source;
 use crate::base::error::Error;
 use crate::transport::client::Client;
+use crate::transport::link::Link;
 
 /// How long a search waits for a connection, or for a majority that it can do without.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -114,12 +115,10 @@ impl Client {
     /// [`UsageArchive::verify`](super::archive::UsageArchive::verify), and those of any read if no node can be read.
     pub async fn search_uses(&self, filter: &UseFilter, archives: &[PathBuf]) -> Result<UseSearch, Error> {
         let mut wanted = filter.checked()?;
-        let departed = self.list_members().await?.departed;
         let mut sources = archives.iter().map(|path| Source::archive(self, path)).collect::<Result<Vec<_>, _>>()?;
         let hasty = self.with_deadline(self.deadline().min(PATIENCE));
-        let links = hasty.links_to_all().await?;
-        let cluster = self.trust().cluster();
-        join_all(links.iter().map(|link| link.identify(&cluster, hasty.deadline()))).await;
+        let links = hasty.links_to_latest_members().await?;
+        let departed = self.list_members().await?.departed;
         sources.extend(links.iter().filter_map(|link| Source::node(self, link)));
         let mut names = Names::new(self, hasty.deadline(), links, wanted.since_ms);
         if let Some(name) = &filter.key {
@@ -141,6 +140,18 @@ impl Client {
         match failures.collect::<Option<Vec<_>>>().into_iter().flatten().min_by_key(|error| error.is_retryable()) {
             Some(error) => Err(error.clone()),
             None => Ok(search),
+        }
+    }
+
+    /// Asks every member for changes of the membership, because one alone could keep a new node out of the search.
+    async fn links_to_latest_members(&self) -> Result<Vec<Link>, Error> {
+        loop {
+            let known = self.members().version;
+            let links = self.links_to_all().await?;
+            join_all(links.iter().map(|link| self.follow_at(link, self.deadline()))).await;
+            if self.members().version == known {
+                return Ok(links);
+            }
         }
     }
 
