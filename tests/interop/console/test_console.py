@@ -1,6 +1,8 @@
 """`symbolon-agent --console`, in Chromium."""
 
 import base64
+import csv
+import json
 import re
 import secrets
 import shlex
@@ -18,6 +20,7 @@ from owners import Owner
 CONSOLE = ["--console", "127.0.0.1:0"]
 PAGES = ["/", "/keys", "/key?name=release", "/backups", "/events", "/audit", "/audit?node=node1"]
 ACCESS_PAGES = ["/clients", "/client?name=admin", "/policies", "/sessions", "/owners"]
+PAGES += ["/uses"]
 PAGES += [*ACCESS_PAGES, "/approvals", "/settings"]
 DENIED = "You lack the right to see this"
 MARKUP = "\"'><img src=x onerror=alert(1)></td><b>&amp;"
@@ -363,6 +366,26 @@ def test_events_can_be_searched(browser, cluster, name):
     assert browser.rows() == [row for row in everything if row["Severity"] != "info"]
     browser.open("/events?severity=loud")
     assert "loud is not info, warning or critical" in browser.text()
+
+
+def test_the_uses_on_all_nodes_can_be_searched_and_exported(browser, cluster, name):
+    cluster.cli("key", "create", name, "--purpose", "encrypt", "--no-backup")
+    cluster.cli("secret", "put", f"{name}/db", "--key", name, input="value")
+    cluster.cli("secret", "get", f"{name}/db", "--context", "note=<b>=1")
+    browser.click("Uses")
+    browser.search(secret=f"{name}/*", action="read secret")
+    found = [(row["Who"], row["Key"], row["What"], row["Outcome"]) for row in browser.rows()]
+    assert found == [("admin", name, f'{name}/db, version 1, context "note"="<b>=1"', "granted")]
+    assert "The search is complete" in browser.text()
+
+    def download(label):
+        link = f"[...document.links].find(link => link.textContent == '{label}').getAttribute('href')"
+        return browser.evaluate(f"fetch(location.origin + {link}).then(response => response.text())")
+
+    assert [row["secret"] for row in csv.DictReader(download("Download CSV").splitlines())] == [f"{name}/db"]
+    assert [use["context"] for use in json.loads(download("Download JSON"))["uses"]] == [{"note": "<b>=1"}]
+    browser.open("/uses?client=nobody")
+    assert "no client is known to have had the name" in browser.text()
 
 
 def test_changes_and_uses_can_be_searched(browser, cluster, name):

@@ -4,6 +4,7 @@ mod discovery;
 mod identity;
 mod newcomer;
 mod replacement;
+mod search;
 
 use std::fs;
 use std::thread::scope;

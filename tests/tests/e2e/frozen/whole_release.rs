@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 use serde_json::Value;
-use symbolon_tests::{Cluster, Shell, lock};
+use symbolon_tests::{Cli, Cluster, Shell, lock};
 
 use super::answers::{Answers, answers, assert_all_kept, source};
 use super::database::Database;
@@ -81,7 +81,9 @@ impl WholeRelease {
         store.start(1..=NODES);
         store.thawed.wait_ready();
         wait_healed(&store.thawed.cli, "degraded");
+        let uses = all_uses(&store.thawed.cli);
         store.thawed.upgrade_from(self.state_version);
+        assert_eq!(all_uses(&store.thawed.cli), uses, "the nodes' own search and names are those of the client");
         store.thawed.cluster.stop(1);
         let sh = store.shell([2, 3]);
         let _agent = start_agent(&sh, BROKER);
@@ -152,6 +154,14 @@ impl WholeRelease {
         );
         Some(Restored { sh, _cluster: new.cluster, _ports: ports })
     }
+}
+
+fn all_uses(cli: &Cli) -> Value {
+    let result = cli.call(&["audit", "search", "-o", "json"]).json();
+    let uses = result["uses"].as_array().unwrap();
+    let is_named = |one: &Value| one["client"].is_string() || one["subject"].is_string();
+    assert!(uses.iter().all(is_named) && uses.iter().any(|one| one["token"].is_string()), "{result}");
+    result["uses"].clone()
 }
 
 fn the_cursors_go_on(sh: &Shell) {
