@@ -6,7 +6,7 @@
 //!
 //! | Folder | Contents |
 //! |---|---|
-//! | [`base`] | The configuration, secret files, sockets, metrics, the fields of requests and the parameter tables |
+//! | [`base`] | The configuration, secret files, sockets, metrics, the audit log, the fields of requests and the parameter tables |
 //! | [`backend`] | One identity's use of keys, secrets and mounts, with its caches |
 //! | [`auth`] | Credentials from files, logins and the tokens of sessions |
 //! | [`engines`] | Short-lived credentials: PKI, SSH and database |
@@ -41,7 +41,7 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use zeroizing_alloc::ZeroAlloc;
 
-use self::base::{parameters, stacks};
+use self::base::{audit, parameters, stacks};
 use self::serve::args::Args;
 use self::serve::{init, listeners};
 
@@ -82,6 +82,7 @@ fn run() -> Result<(), Error> {
         return init::run(directory, &args);
     }
     let mut connection = args.connection.resolve(&matches)?;
+    args.audit_log.as_deref().map_or(Ok(()), audit::open)?;
     if args.shuffle_endpoints {
         connection.endpoints.sort_by_cached_key(|_| OsRng.next_u64());
     }

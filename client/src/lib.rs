@@ -150,6 +150,8 @@ pub use self::base::error::{UNCONFIRMED, WAITING};
 #[doc(hidden)]
 pub use self::base::names;
 #[doc(hidden)]
+pub use self::base::request_ids::RequestIds;
+#[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
 #[doc(hidden)]
 pub use self::transport::connect::bootstrap;

@@ -1,5 +1,6 @@
 //! A Kubernetes KMS v2 plugin. kube-apiserver has one seed encrypted for each key version, and derives its data keys from that.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +8,13 @@ use symbolon_client::encryption::{Ciphertext, EncryptionContext, Header};
 use symbolon_client::{Error, Name};
 use symbolon_files::escape;
 use symbolon_protocol::error::ErrorCode;
+use tonic::transport::server::UdsConnectInfo;
 use tonic::{Code, Request, Response, Status};
 
 use self::v2::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
 use crate::backend::{Age, Backend, Failure, Key, describe};
+use crate::base::audit::{self, Peer};
+use crate::base::calls;
 use crate::base::metrics::{METRICS, Service};
 use crate::base::random::random;
 use crate::base::socket::Socket;
@@ -98,27 +102,44 @@ impl Plugin {
         self.unwrap(&request).await?;
         Ok(request.key_id)
     }
+
+    async fn answer<T>(
+        &self,
+        operation: &str,
+        peer: Peer,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Status> {
+        let call = pin!(async {
+            audit::note(|entry| {
+                entry.set_operation(operation);
+                entry.add_key(&self.key);
+            });
+            call.await
+        });
+        calls::serve(Service::Kubernetes, peer, call, calls::by_error_code).await.map_err(status)
+    }
 }
 
 #[tonic::async_trait]
 impl KeyManagementService for Plugin {
-    async fn status(&self, _: Request<v2::StatusRequest>) -> Result<Response<v2::StatusResponse>, Status> {
-        let key_id = answer(self.probe()).await?;
+    async fn status(&self, request: Request<v2::StatusRequest>) -> Result<Response<v2::StatusResponse>, Status> {
+        let key_id = self.answer("Status", peer(&request), self.probe()).await?;
         Ok(Response::new(v2::StatusResponse { version: "v2".to_owned(), healthz: "ok".to_owned(), key_id }))
     }
 
     async fn encrypt(&self, request: Request<v2::EncryptRequest>) -> Result<Response<v2::EncryptResponse>, Status> {
-        let ciphertext = answer(self.wrap(request.into_inner().plaintext)).await?;
+        let ciphertext = self.answer("Encrypt", peer(&request), self.wrap(request.into_inner().plaintext)).await?;
         Ok(Response::new(v2::EncryptResponse { ciphertext: ciphertext.to_bytes(), key_id: key_id(&ciphertext.header) }))
     }
 
     async fn decrypt(&self, request: Request<v2::DecryptRequest>) -> Result<Response<v2::DecryptResponse>, Status> {
-        Ok(Response::new(v2::DecryptResponse { plaintext: answer(self.unwrap(request.get_ref())).await? }))
+        let plaintext = self.answer("Decrypt", peer(&request), self.unwrap(request.get_ref())).await?;
+        Ok(Response::new(v2::DecryptResponse { plaintext }))
     }
 }
 
-async fn answer<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Status> {
-    METRICS.metered(Service::Kubernetes, call).await.map_err(status)
+fn peer<T>(request: &Request<T>) -> Peer {
+    Peer::of_process(request.extensions().get::<UdsConnectInfo>().and_then(|connection| connection.peer_cred))
 }
 
 fn status(error: Error) -> Status {

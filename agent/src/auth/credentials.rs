@@ -14,9 +14,10 @@ use symbolon_protocol::error::ErrorCode;
 use super::aws_file::{self, AccessKey};
 use super::delegator::Delegator;
 use super::login::Broker;
-use super::sessions::{Minter, Purpose, Sessions};
+use super::sessions::{self, Minter, Purpose, Sessions};
 use super::token_file::{self, SHORT_TOKEN, Token};
 use crate::backend::{Age, Backend};
+use crate::base::audit;
 use crate::base::config::ClientSettings;
 use crate::base::error::misconfigured;
 use crate::base::files::read_secret;
@@ -116,6 +117,9 @@ impl Credentials {
             }
             let hash: [u8; 32] = Sha256::digest(token).into();
             let minter = Minter::new(backend, &hash, delegator.cloned());
+            if audit::is_on() {
+                tracing::info!("line {number} of {} has the accessor {}", show_path(path), minter.file_accessor());
+            }
             self.sessions.accept(&minter);
             if self.tokens.insert(hash, minter).is_some_and(|before| !Arc::ptr_eq(before.owner(), backend)) {
                 return Err(format!("another identity has one of its tokens, that of line {number}"));
@@ -160,24 +164,36 @@ impl Credentials {
 
     /// `None` unless the token is in a file, or belongs to a session that the cluster still knows.
     pub(crate) async fn by_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
-        match self.tokens.get(&<[u8; 32]>::from(Sha256::digest(token))) {
-            Some(minter) => Ok(Some(Bearer {
-                backend: Arc::clone(minter.owner()),
-                minter: Arc::clone(minter),
-                session: None,
-                delegate: None,
-            })),
-            None => self.by_session(Purpose::Token, token).await,
-        }
+        let Some(minter) = self.file_token(token) else { return self.by_session(Purpose::Token, token).await };
+        note_caller(|| minter.file_accessor(), None);
+        Ok(Some(Bearer {
+            backend: Arc::clone(minter.owner()),
+            minter: Arc::clone(minter),
+            session: None,
+            delegate: None,
+        }))
+    }
+
+    fn file_token(&self, token: &str) -> Option<&Arc<Minter>> {
+        self.tokens.get(&<[u8; 32]>::from(Sha256::digest(token)))
     }
 
     pub(crate) fn is_foreign(&self, token: &str) -> bool {
         self.sessions.is_foreign(token)
     }
 
+    /// Whether a log must not show a text. A token as short as a word cannot be told from one.
+    pub(crate) fn looks_like_token(&self, text: &str) -> bool {
+        text.len() >= SHORT_TOKEN
+            && (self.file_token(text).is_some() || (!text.contains('/') && sessions::contains_token(text)))
+    }
+
     pub(crate) async fn by_session(&self, purpose: Purpose, token: &str) -> Result<Option<Bearer>, Error> {
         let Some((minter, backend)) = self.sessions.find(purpose, token) else { return Ok(None) };
-        let session = Box::pin(backend.session(Age::Recent)).await?;
+        let session = Box::pin(backend.session(Age::Recent)).await;
+        // Also for a session that has ended, so that the log shows who still tries its token.
+        note_caller(|| backend.client().identity().to_string(), session.as_ref().ok().and_then(Option::as_ref));
+        let session = session?;
         Ok(session.is_some().then_some(Bearer { backend, minter, session, delegate: None }))
     }
 
@@ -208,6 +224,16 @@ impl Credentials {
         }
         Ok(())
     }
+}
+
+/// The first token that a call looks up is its caller's. A later one is only a parameter.
+fn note_caller(accessor: impl FnOnce() -> String, session: Option<&Session>) {
+    audit::note(|entry| {
+        if entry.accessor.is_none() {
+            entry.accessor = Some(accessor());
+            entry.subject = session.map(|session| session.owner.label());
+        }
+    });
 }
 
 fn unusable(path: &Path, problem: &str) -> Error {

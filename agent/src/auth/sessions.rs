@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::delegator::Delegator;
 use crate::backend::Backend;
+use crate::base::audit;
 use crate::base::fields::{URL_SAFE, decode};
 use crate::base::random::random;
 
@@ -21,6 +22,9 @@ const PREFIX: &str = "sym.";
 const HINT_BYTES: usize = 8;
 const NONCE_BYTES: usize = 20;
 const TAG_BYTES: usize = 17;
+/// What the accessor of a token from a file starts with. That of any other token is its session's identity.
+pub(crate) const FILE_ACCESSOR: &str = "file.";
+const FILE_ACCESSOR_BYTES: usize = 12;
 /// Sessions whose caches are kept, in each of two generations.
 const RECENT: usize = 2048;
 
@@ -56,6 +60,12 @@ fn mac(key: &[u8; 32], parts: &[&[u8]]) -> Secret {
     Zeroizing::new(Hmac::<Sha256>::new((&*block).into()).chain_update(&*message).finalize().into_bytes().into())
 }
 
+/// Whether a text contains the token of a session, whichever agent issued it.
+pub(super) fn contains_token(text: &str) -> bool {
+    let length = (HINT_BYTES + NONCE_BYTES + TAG_BYTES) / 3 * 4;
+    text.split(PREFIX).skip(1).filter_map(|rest| rest.get(..length)).any(|encoded| decode(&URL_SAFE, encoded).is_some())
+}
+
 /// Issues the tokens of a broker or of an owner's logins, or the children of one token from a file.
 pub(crate) struct Minter {
     owner: Arc<Backend>,
@@ -86,7 +96,15 @@ impl Minter {
     /// A new token, and the identity that the cluster must then accept for it.
     pub(crate) fn mint(&self, purpose: Purpose) -> (Zeroizing<String>, Identity) {
         let nonce = random(NONCE_BYTES);
-        (self.token(purpose, &nonce), self.identity(purpose, &nonce))
+        let identity = self.identity(purpose, &nonce);
+        audit::note(|entry| entry.issued = Some(identity.public().to_string()));
+        (self.token(purpose, &nonce), identity)
+    }
+
+    /// Names the token from a file whose children it issues. It is keyed, so it does not help to guess a weak token.
+    pub(crate) fn file_accessor(&self) -> String {
+        let digest = mac(&self.key, &[b"accessor"]);
+        format!("{FILE_ACCESSOR}{}", hex::encode(digest.get(..FILE_ACCESSOR_BYTES).unwrap_or_default()))
     }
 
     fn token(&self, purpose: Purpose, nonce: &[u8]) -> Zeroizing<String> {

@@ -51,6 +51,10 @@ pub(crate) enum Outcome {
 impl Outcome {
     const NAMES: [&str; 3] = ["ok", "refused", "failed"];
 
+    pub(crate) fn name(self) -> &'static str {
+        Self::NAMES.get(self as usize).copied().unwrap_or_default()
+    }
+
     pub(crate) fn of<T>(result: &Result<T, Error>) -> Self {
         match result.as_ref().map_err(Error::code) {
             Ok(_) => Self::Ok,
@@ -157,7 +161,7 @@ impl Metrics {
         self.calls(service);
     }
 
-    pub(crate) fn count_call(&self, service: Service, outcome: Outcome, started: Instant) {
+    pub(super) fn count_call(&self, service: Service, outcome: Outcome, started: Instant) {
         if let Some(calls) = self.calls(service) {
             calls.outcomes.count(outcome);
             calls.latency.observe(started.elapsed().as_micros().try_into().unwrap_or(u64::MAX));
@@ -168,18 +172,6 @@ impl Metrics {
     pub(crate) fn finished_calls(&self) -> u64 {
         let counters = self.calls.iter().filter_map(OnceLock::get).flat_map(|calls| &calls.outcomes.0);
         counters.map(|counter| counter.load(Ordering::Relaxed)).sum()
-    }
-
-    /// Runs a call, and counts it.
-    pub(crate) async fn metered<T>(
-        &self,
-        service: Service,
-        call: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        let started = Instant::now();
-        let result = call.await;
-        self.count_call(service, Outcome::of(&result), started);
-        result
     }
 
     /// Notes the certificates that a part of the agent uses from now on.

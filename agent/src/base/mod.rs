@@ -1,7 +1,9 @@
-//! What every layer uses: the configuration, secret files, sockets, metrics, the fields of requests and the parameter tables.
+//! What every layer uses: the configuration, secret files, sockets, metrics, the audit log, the fields of requests and the parameter tables.
 //!
 //! Nothing here talks to the cluster.
 
+pub(crate) mod audit;
+pub(crate) mod calls;
 pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod fields;

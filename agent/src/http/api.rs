@@ -12,7 +12,7 @@ pub(crate) trait Api: Send + Sync + 'static {
     /// Whether clients may use HTTP/2 as well as HTTP/1.1.
     const SERVES_HTTP2: bool = false;
 
-    /// Paths that load balancers poll. They are left out of the metrics.
+    /// Paths that load balancers poll. They are left out of the metrics and the audit log.
     const PROBES: &[&str] = &[];
 
     fn handle(
@@ -31,6 +31,13 @@ pub(crate) trait Api: Send + Sync + 'static {
 pub(crate) trait ApiError: From<Rejection> + Send {
     /// `None` if the log has it already, or must not get a line for each.
     fn log_message(&self) -> Option<&str>;
+
+    /// The name of its kind, in a protocol whose status says little.
+    fn code(&self) -> Option<&'static str> {
+        None
+    }
+
+    fn status(&self) -> u16;
 
     fn response(&self) -> Response;
 }

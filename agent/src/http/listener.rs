@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::http::uri::Authority;
@@ -20,13 +20,16 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::access::Access;
-use super::api::{Api, ApiError as _};
+use super::api::{Api, ApiError};
+use super::redaction::redact;
 use super::rejection::Rejection;
 use super::request::Request;
 use super::response::{Response, respond};
+use crate::auth::credentials::Credentials;
+use crate::base::audit::{self, Entry, Peer, Unwritable};
 use crate::base::error::misconfigured;
 use crate::base::metrics::{METRICS, Outcome, Service};
-use crate::base::socket;
+use crate::base::{calls, socket};
 
 /// Connections of one listener. More wait to be accepted.
 const MAX_CONNECTIONS: usize = 1024;
@@ -146,42 +149,81 @@ impl<A: Api> Server<A> {
     }
 
     async fn answer(&self, mut request: Request) -> Response {
-        // The server's own limit is that of a buffer, which may be larger.
-        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        if header_bytes > HEADER_BYTES.into() {
-            return respond(431, "text/plain", format!("the headers exceed {HEADER_BYTES} bytes\n"));
-        }
-        let started = Instant::now();
         let access = Arc::clone(&self.access.borrow());
-        let result = match admit(&access, &request) {
-            Ok(()) => self.api.handle(&access, &mut request).await,
-            Err(rejection) => Err(rejection.into()),
+        let is_probe = matches!(request.method(), "GET" | "HEAD") && A::PROBES.contains(&request.path());
+        let peer = Peer::Network { address: request.peer() };
+        let result = {
+            let call = pin!(self.call(&access, &mut request));
+            if is_probe {
+                match audit::check_writable().await {
+                    Ok(()) => call.await,
+                    Err(unwritable) => Err(unwritable.into()),
+                }
+            } else {
+                calls::serve(self.service, peer, call, |result| Some(Outcome::of_status(status(result)))).await
+            }
         };
         request.discard_body().await;
-        let count = |response: &Response| {
-            if !A::PROBES.contains(&request.path()) {
-                METRICS.count_call(self.service, Outcome::of_status(response.status().as_u16()), started);
-            }
-        };
-        result.inspect(count).unwrap_or_else(|error| {
-            let response = error.response();
-            count(&response);
-            if response.status() != StatusCode::NOT_FOUND
-                && let Some(message) = error.log_message()
-            {
-                // Older Vault clients put a token into these paths.
-                let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
-                let method = escape::excerpt(request.method());
-                let path = escape::excerpt(path);
-                tracing::warn!(
-                    "{}: {method} {path}: {} {}",
-                    self.service.name(),
-                    response.status().as_u16(),
-                    escape::line(message)
-                );
-            }
-            A::adapt_error(&request, &error).unwrap_or(response)
+        result.unwrap_or_else(|Failed(error)| {
+            self.warn(&request, &error);
+            A::adapt_error(&request, &error).unwrap_or_else(|| error.response())
         })
+    }
+
+    async fn call(&self, access: &Access, request: &mut Request) -> Result<Response, Failed<A::Error>> {
+        // The server's own limit is that of a buffer, which may be larger.
+        let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let result = match admit(access, request) {
+            _ if header_bytes > HEADER_BYTES.into() => {
+                Ok(respond(431, "text/plain", format!("the headers exceed {HEADER_BYTES} bytes\n")))
+            }
+            Ok(()) => self.api.handle(access, request).await,
+            Err(rejection) => Err(rejection.into()),
+        }
+        .map_err(Failed);
+        audit::note(|entry| complete(entry, &access.credentials, request, &result));
+        result
+    }
+
+    fn warn(&self, request: &Request, error: &A::Error) {
+        let status = error.status();
+        if let Some(message) = error.log_message().filter(|_| status != StatusCode::NOT_FOUND) {
+            // Older Vault clients put a token into these paths.
+            let path = if request.decoded_path().contains("/auth/") { "/v1/auth/..." } else { request.path() };
+            let method = escape::excerpt(request.method());
+            let path = escape::excerpt(path);
+            tracing::warn!("{}: {method} {path}: {status} {}", self.service.name(), escape::line(message));
+        }
+    }
+}
+
+/// The error of any API.
+struct Failed<E>(E);
+
+impl<E: ApiError> From<Unwritable> for Failed<E> {
+    fn from(unwritable: Unwritable) -> Self {
+        Self(Rejection::Unaudited(unwritable).into())
+    }
+}
+
+fn status(result: &Result<Response, Failed<impl ApiError>>) -> u16 {
+    result.as_ref().map_or_else(|Failed(error)| error.status(), |response| response.status().as_u16())
+}
+
+/// Fills in what the API has not noted itself, and redacts every text that the caller has chosen.
+fn complete(
+    entry: &mut Entry,
+    credentials: &Credentials,
+    request: &Request,
+    result: &Result<Response, Failed<impl ApiError>>,
+) {
+    let status = status(result);
+    entry.status = Some(status);
+    entry.error = result.as_ref().err().and_then(|Failed(error)| error.code());
+    entry.operation.get_or_insert_with(|| request.method().to_owned());
+    entry.path.get_or_insert_with(|| request.decoded_path());
+    for text in [&mut entry.operation, &mut entry.namespace, &mut entry.path].into_iter().flatten() {
+        *text = redact(text, Outcome::of_status(status), |text| credentials.looks_like_token(text));
     }
 }
 

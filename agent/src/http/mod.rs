@@ -5,6 +5,7 @@
 mod access;
 mod api;
 mod listener;
+mod redaction;
 mod rejection;
 mod request;
 mod response;

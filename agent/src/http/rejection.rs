@@ -1,4 +1,6 @@
-//! The refusals that come before any API has read a request.
+//! The refusals of the listener itself, which are the same for every API.
+
+use crate::base::audit::Unwritable;
 
 /// Why the listener refuses a request.
 #[derive(Debug)]
@@ -11,6 +13,7 @@ pub(crate) enum Rejection {
     Encoding(&'static str),
     /// Other large bodies take all the memory.
     Busy,
+    Unaudited(Unwritable),
 }
 
 impl std::fmt::Display for Rejection {
@@ -20,6 +23,7 @@ impl std::fmt::Display for Rejection {
             Self::TooLarge(limit) => write!(f, "the request body is too large: the limit is {limit} bytes"),
             Self::Incomplete => f.write_str("the request body did not arrive in full"),
             Self::Busy => f.write_str("too many large requests are under way"),
+            Self::Unaudited(unwritable) => unwritable.fmt(f),
         }
     }
 }

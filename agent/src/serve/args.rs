@@ -15,7 +15,7 @@ use crate::api::pkcs11;
 
 /// Lets ssh, git, TLS servers, PKCS#11 programs, Kubernetes, and clients of Vault, AWS KMS and Google Cloud KMS use the keys of a Symbolon cluster.
 ///
-/// Runs in the foreground until SIGINT or SIGTERM, and reloads credentials and certificates on SIGHUP. Logs the reason for each
+/// Runs in the foreground until SIGINT or SIGTERM, and on SIGHUP reloads credentials and certificates and reopens the audit log. Logs the reason for each
 /// refusal, and each SSH or PKCS#11 signature, to standard error.
 #[derive(Debug, Parser)]
 #[command(name = "symbolon-agent", version, arg_required_else_help = true)]
@@ -77,6 +77,9 @@ pub(crate) struct Args {
     /// Serve metrics for Prometheus on this HOST:PORT, without TLS or authentication
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["init", "parameters"])]
     pub(super) metrics: Option<String>,
+    /// Append a line of JSON for each call to this file, or with - to standard output. No call is served while that fails
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["init", "parameters"])]
+    pub(crate) audit_log: Option<PathBuf>,
     /// Tokens that --vault, --gcp and --console accept, one on each line
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<SecretFile>,

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::access::{self, Identities};
 use super::args::Args;
 use crate::api::tls::Proxy;
+use crate::base::audit;
 use crate::base::error::misconfigured;
 use crate::http::Access;
 
@@ -26,6 +27,8 @@ impl Reloader {
     pub(crate) async fn run(self, mut hangups: Signal) {
         let reloader = Arc::new(self);
         while hangups.recv().await.is_some() {
+            // First, so that a rotation works even if another file is unusable.
+            audit::reopen();
             let reloader = Arc::clone(&reloader);
             // Reading a file may block, and must not hold up any call.
             match tokio::task::spawn_blocking(move || Handle::current().block_on(reloader.reload())).await {

@@ -1,4 +1,4 @@
-//! What everything else builds on: the error type, the clock, names of keys, the user's directories and the identity's file.
+//! What everything else builds on: the error type, the clock, names of keys, ids of requests, the user's directories and the identity's file.
 
 pub(crate) mod clock;
 pub(crate) mod directories;
@@ -6,6 +6,7 @@ pub mod error;
 pub mod keyfile;
 #[doc(hidden)]
 pub mod names;
+pub(crate) mod request_ids;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -10,6 +10,7 @@ use symbolon_files::escape::excerpt;
 use super::account::Account;
 use super::error::{Error, Result, invalid};
 use crate::backend::{Age, Backend, Key, fit};
+use crate::base::audit;
 use crate::base::fields::{Bytes, Fields, URL_SAFE, decode, extend};
 
 /// What the names of keys and aliases that are created here start with.
@@ -107,6 +108,7 @@ impl Call<'_> {
             .await?
             .filter(|key| !key.is_destroyed())
             .ok_or_else(missing)?;
+        audit::note(|entry| entry.add_key(key.name()));
         Ok(Target { arn: format!("{arn}key/{}", self.key_id(key.name())), key })
     }
 

@@ -11,6 +11,7 @@ use super::call::{Call, Target};
 use super::error::{Error, Result, invalid};
 use super::metadata::{SYMMETRIC, algorithms, material_id, rsa_algorithm, usage};
 use crate::backend::{Age, Failure, Input, mac};
+use crate::base::audit;
 use crate::base::fields::{Bytes, base64, extend};
 use crate::base::random::random;
 
@@ -99,6 +100,7 @@ async fn open(call: &Call<'_>, side: &str) -> Result<Output> {
         .await?
         .filter(|key| key.view.id == ciphertext.header.key && !key.is_destroyed());
     let mut target = call.target(key.ok_or_else(altered)?);
+    audit::note(|entry| entry.add_key(target.key.name()));
     let field = format!("{side}KeyId");
     if call.fields.get(&field).is_some() {
         let mut named = call.key(&field, Age::Recent).await?;

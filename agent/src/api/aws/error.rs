@@ -48,6 +48,14 @@ impl ApiError for Error {
         (!self.is_logged).then_some(&self.message)
     }
 
+    fn code(&self) -> Option<&'static str> {
+        Some(self.kind)
+    }
+
+    fn status(&self) -> u16 {
+        self.status
+    }
+
     fn response(&self) -> Response {
         respond(self.status, &json!({"__type": self.kind, "message": self.message}))
     }
@@ -97,7 +105,7 @@ impl From<Rejection> for Error {
             Rejection::TooLarge(_) => (413, "RequestEntityTooLargeException"),
             Rejection::Incomplete => (408, "RequestTimeoutException"),
             Rejection::Encoding(_) => (400, "SerializationException"),
-            Rejection::Busy => (503, "ServiceUnavailable"),
+            Rejection::Busy | Rejection::Unaudited(_) => (503, "ServiceUnavailable"),
         };
         Self { status, ..Self::new(kind, rejection.to_string()) }
     }

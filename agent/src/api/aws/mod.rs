@@ -27,6 +27,7 @@ use self::error::{Error, Result, unsupported};
 use self::response::respond;
 use self::signer::Signer;
 use crate::backend::Age;
+use crate::base::audit;
 use crate::base::fields::Fields;
 use crate::base::parameters::{self, AWS};
 use crate::http::{self, Access, Request, Response};
@@ -39,6 +40,7 @@ impl http::Api for Api {
     type Error = Error;
 
     async fn handle(&self, Access { credentials, .. }: &Access, request: &mut Request) -> Result<Response> {
+        audit::note(|entry| entry.operation = operation(request).map(str::to_owned));
         let service = if sts::is_used_by(request) { sigv4::STS } else { sigv4::KMS };
         if service == sigv4::STS && request.header("authorization").is_none() {
             return Box::pin(sts::assume_role(credentials, request)).await;
@@ -52,8 +54,7 @@ impl http::Api for Api {
         if service == sigv4::STS {
             return Box::pin(sts::handle(credentials, request, &body, (account, &signer))).await;
         }
-        let target = request.header("x-amz-target").filter(|_| request.method() == "POST").unwrap_or_default();
-        let operation = target.strip_prefix("TrentService.").unwrap_or_default();
+        let operation = operation(request).unwrap_or_default();
         let admitted = parameters::admit(AWS, operation, &[], Fields::parse(&body)?).map_err(Error::refused)?;
         // That one works while the cluster is down.
         let root = if operation == "GenerateRandom" { String::new() } else { backend.root().await? };
@@ -66,6 +67,10 @@ impl http::Api for Api {
     fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
         sts::is_used_by(request).then(|| sts::error_response(error))
     }
+}
+
+fn operation(request: &Request) -> Option<&str> {
+    request.header("x-amz-target").filter(|_| request.method() == "POST")?.strip_prefix("TrentService.")
 }
 
 async fn dispatch(call: &Call<'_>, operation: &str) -> Result<Value> {

@@ -9,6 +9,7 @@ use super::sigv4;
 use crate::auth::credentials::Credentials;
 use crate::auth::sessions::Purpose;
 use crate::backend::Backend;
+use crate::base::audit;
 use crate::http::Request;
 
 /// What the access key id of a session starts with. The account follows, so that the agent need not remember it.
@@ -27,6 +28,7 @@ impl Signer {
     pub(super) async fn of(all: &Credentials, request: &Request, access_key: &str) -> Result<Self> {
         let unknown = || Error::new("UnrecognizedClientException", "the access key or its session token is not known");
         if let Some((key, backend)) = all.by_access_key(access_key) {
+            audit::note(|entry| entry.accessor = Some(access_key.to_owned()));
             let credentials = key.credentials.clone();
             let account = key.account().to_owned();
             let signer = Self { credentials, account, backend: Arc::clone(backend), session: None };

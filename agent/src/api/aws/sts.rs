@@ -14,6 +14,7 @@ use super::signer::{ACCOUNT_DIGITS, Signer, TEMPORARY};
 use crate::auth::credentials::Credentials;
 use crate::auth::login::{DURATIONS_S, Login, NO_BROKER, Nonce, WebIdentity};
 use crate::auth::sessions::Purpose;
+use crate::base::audit;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::{Admitted, Table, sts};
 use crate::base::random::random_uuid;
@@ -37,6 +38,7 @@ fn parameters(request: &Request, form: &[u8]) -> Result<Fields> {
     if form_urlencoded::parse(&all).count() != fields.names().count() {
         return invalid("a parameter is given twice");
     }
+    audit::note(|entry| entry.operation = fields.text("Action").ok().flatten().map(str::to_owned));
     Ok(fields)
 }
 

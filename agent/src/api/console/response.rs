@@ -56,13 +56,17 @@ impl From<login::Failure> for Failure {
 
 impl From<Rejection> for Failure {
     fn from(rejection: Rejection) -> Self {
-        Self::new(403, rejection.to_string())
+        Self::new(if matches!(rejection, Rejection::Unaudited(_)) { 503 } else { 403 }, rejection.to_string())
     }
 }
 
 impl ApiError for Failure {
     fn log_message(&self) -> Option<&str> {
         (self.status != 429).then_some(&self.message)
+    }
+
+    fn status(&self) -> u16 {
+        self.status
     }
 
     fn response(&self) -> Response {

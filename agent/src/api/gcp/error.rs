@@ -60,7 +60,7 @@ impl Error {
         Self { code, message: message.into() }
     }
 
-    pub(super) fn status(&self) -> tonic::Status {
+    pub(super) fn grpc_status(&self) -> tonic::Status {
         tonic::Status::new(self.code.forms().0, &self.message)
     }
 }
@@ -68,6 +68,14 @@ impl Error {
 impl ApiError for Error {
     fn log_message(&self) -> Option<&str> {
         Some(&self.message)
+    }
+
+    fn code(&self) -> Option<&'static str> {
+        Some(self.code.forms().2)
+    }
+
+    fn status(&self) -> u16 {
+        self.code.forms().1
     }
 
     fn response(&self) -> Response {
@@ -106,7 +114,7 @@ impl From<Rejection> for Error {
         let code = match rejection {
             Rejection::Forbidden(_) => Code::PermissionDenied,
             Rejection::TooLarge(_) | Rejection::Incomplete | Rejection::Encoding(_) => Code::InvalidArgument,
-            Rejection::Busy => Code::Unavailable,
+            Rejection::Busy | Rejection::Unaudited(_) => Code::Unavailable,
         };
         Self::new(code, rejection.to_string())
     }

@@ -26,6 +26,7 @@ use self::resources::Ring;
 use self::response::respond;
 use self::rest::RestCall;
 use crate::backend::{Age, Backend};
+use crate::base::audit;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::{self, GOOGLE};
 use crate::http::{self, Access, Request, Response};
@@ -59,7 +60,7 @@ impl http::Api for Api {
     }
 
     fn adapt_error(request: &Request, error: &Error) -> Option<Response> {
-        grpc::is_used_by(request).then(|| error.status().into_http())
+        grpc::is_used_by(request).then(|| error.grpc_status().into_http())
     }
 }
 
@@ -67,6 +68,11 @@ impl RestCall {
     async fn run(self, backend: &Backend) -> Result<Value> {
         let Self { method, resource, verb, body, query } = self;
         let segments: Vec<&str> = resource.split('/').collect();
+        let binding = Binding::of_rest(&method, &segments, &verb);
+        audit::note(|entry| {
+            entry.set_operation(binding.map_or(method.as_str(), |binding| binding.rpc));
+            entry.path = Some(format!("/v1/{resource}"));
+        });
         let ["projects", project, "locations", location, rest @ ..] = segments.as_slice() else {
             return Err(no_route());
         };
@@ -78,7 +84,6 @@ impl RestCall {
                 format!("these credentials are for the project `{tenant}` only"),
             ));
         }
-        let binding = Binding::of_rest(&method, &segments, &verb);
         let field = binding.and_then(|binding| binding.body);
         let message = request_message(query, body, field, &verb)?;
         let rpc = binding.map_or("", |binding| binding.rpc);

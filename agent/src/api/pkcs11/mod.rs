@@ -8,7 +8,7 @@ mod template;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cryptoki_sys::{
     CK_MECHANISM_TYPE, CKR_DATA_LEN_RANGE, CKR_DEVICE_ERROR, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
@@ -32,7 +32,9 @@ use self::mechanisms::ToSign;
 use self::objects::{Certificate, Key};
 pub(crate) use self::store::{Store, parse_prefix};
 use crate::backend::{Input, SigningKeys, log_refusal};
-use crate::base::metrics::{METRICS, Outcome, Service};
+use crate::base::audit::{self, Peer, Unwritable};
+use crate::base::calls;
+use crate::base::metrics::{Outcome, Service};
 
 /// How long a connection may take to send its request, and to take its reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,31 +73,36 @@ impl Tokens {
     pub(crate) async fn answer(self: Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         let mut request = Vec::new();
         timeout(TRANSFER_TIMEOUT, (&mut stream).take(REQUEST_BYTES).read_to_end(&mut request)).await??;
-        let reply = timeout(CALL_TIMEOUT, self.reply_to(wire::decode(&request)?)).await??;
+        let reply = timeout(CALL_TIMEOUT, self.reply_to(Peer::of_socket(&stream), wire::decode(&request)?)).await??;
         timeout(TRANSFER_TIMEOUT, stream.write_all(&reply)).await?
     }
 
-    async fn reply_to(&self, request: Request) -> io::Result<Vec<u8>> {
+    async fn reply_to(&self, peer: Peer, request: Request) -> io::Result<Vec<u8>> {
         let closed = || template::refuse(CKR_TOKEN_WRITE_PROTECTED, "the agent runs without --pkcs11-generate");
         let store = || self.store.as_ref().map_or_else(closed, Ok);
         let offered = async || self.keys.list(Key::of).await.map_err(refusal);
         match request {
-            Request::List => reply(async { self.list().await.map_err(refusal) }).await,
+            Request::List => reply(peer, "list", async { self.list().await.map_err(refusal) }).await,
             Request::Sign { signer, mechanism, data } => {
-                reply(async { self.sign(signer, mechanism, data).await.map_err(refusal) }).await
+                reply(peer, "sign", async { self.sign(signer, mechanism, data).await.map_err(refusal) }).await
             }
             Request::Verify { public_key, mechanism, data, signature } => {
-                reply(async { verify(&public_key, mechanism, data, &signature).map_err(refusal) }).await
+                reply(peer, "verify", async { verify(&public_key, mechanism, data, &signature).map_err(refusal) }).await
             }
             Request::Generate { slot, mechanism, public, private } => {
-                reply(async { store()?.generate(slot, mechanism, &public, &private, &offered().await?).await }).await
+                let generate = async { store()?.generate(slot, mechanism, &public, &private, &offered().await?).await };
+                reply(peer, "generate", generate).await
             }
-            Request::Create { slot, template } => reply(async { store()?.create(slot, &template).await }).await,
+            Request::Create { slot, template } => {
+                reply(peer, "create", async { store()?.create(slot, &template).await }).await
+            }
             Request::Modify { object, template } => {
-                reply(async { store()?.modify(&object, &template, &offered().await?).await }).await
+                reply(peer, "modify", async { store()?.modify(&object, &template, &offered().await?).await }).await
             }
-            Request::Destroy { object } => reply(async { store()?.destroy(&object).await }).await,
-            Request::Describe { slot, template } => reply(async { template::session_key(slot, template) }).await,
+            Request::Destroy { object } => reply(peer, "destroy", async { store()?.destroy(&object).await }).await,
+            Request::Describe { slot, template } => {
+                reply(peer, "describe", async { template::session_key(slot, template) }).await
+            }
         }
     }
 
@@ -118,6 +125,7 @@ impl Tokens {
         let unknown =
             || Error::new(ErrorCode::NotFound, format!("key `{}` is not offered", escape::excerpt(&signer.key)));
         let (name, version) = name.zip(KeyVersion::new(signer.version)).ok_or_else(unknown)?;
+        audit::note(|entry| entry.add_key(&name));
         let suite = self.keys.client.suite_of(&name).await?;
         let ToSign { data, is_digest, scheme } = ToSign::new(suite, mechanism, data)?;
         let sign = async |client: &Client| match is_digest {
@@ -152,17 +160,31 @@ fn verify(public_key: &[u8], mechanism: CK_MECHANISM_TYPE, data: Vec<u8>, signat
     Ok(Input::new(&data, is_digest, scheme).is_ok_and(|input| input.verifies(&key, signature)))
 }
 
-/// Counts a call, and encodes its result.
-async fn reply<T: Serialize>(call: impl Future<Output = Result<T, Refusal>>) -> io::Result<Vec<u8>> {
-    let started = Instant::now();
-    let result = Box::pin(call).await;
-    let outcome = match &result {
+/// Serves a call, and encodes its result.
+async fn reply<T: Serialize>(
+    peer: Peer,
+    operation: &str,
+    call: impl Future<Output = Result<T, Refusal>>,
+) -> io::Result<Vec<u8>> {
+    let mut call = Box::pin(async {
+        audit::note(|entry| entry.set_operation(operation));
+        call.await
+    });
+    wire::encode(&calls::serve(Service::Pkcs11, peer, call.as_mut(), judge).await)
+}
+
+fn judge<T>(result: &Result<T, Refusal>) -> Option<Outcome> {
+    Some(match result {
         Ok(_) => Outcome::Ok,
         Err(Refusal { code: CKR_DEVICE_ERROR, .. }) => Outcome::Failed,
         Err(Refusal { .. }) => Outcome::Refused,
-    };
-    METRICS.count_call(Service::Pkcs11, outcome, started);
-    wire::encode(&result)
+    })
+}
+
+impl From<Unwritable> for Refusal {
+    fn from(unwritable: Unwritable) -> Self {
+        refusal(unwritable.into())
+    }
 }
 
 fn refusal(error: Error) -> Refusal {

@@ -14,6 +14,7 @@ use symbolon_protocol::payload::PayloadRule;
 use symbolon_protocol::suite::{KeySuite, RsaScheme};
 
 use crate::backend::{SigningKeys, log_refusal};
+use crate::base::audit;
 
 /// The active version of a key.
 pub(super) struct Offered {
@@ -78,6 +79,7 @@ impl Keys {
     }
 
     pub(super) async fn sign(&self, key: &Offered, data: &[u8], flags: u32) -> Result<Signature, Error> {
+        audit::note(|entry| entry.add_key(&key.name));
         let mut client = self.0.client.with_deadline_for(key.suite);
         if key.suite == KeySuite::Rsa {
             client = client.with_rsa_scheme(rsa_scheme(flags)?);

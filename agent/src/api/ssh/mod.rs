@@ -3,6 +3,7 @@
 mod keys;
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use ssh_agent_lib::proto::{Identity, Request, Response, SignRequest};
@@ -17,7 +18,9 @@ use zeroize::Zeroizing;
 pub(crate) use self::keys::Keys;
 use self::keys::Offered;
 use crate::backend::log_refusal;
-use crate::base::metrics::{METRICS, Service};
+use crate::base::audit::{self, Peer};
+use crate::base::calls;
+use crate::base::metrics::Service;
 
 /// The same as in OpenSSH's agent.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
@@ -25,6 +28,7 @@ const MAX_MESSAGE_BYTES: usize = 256 * 1024;
 /// Answers the requests of one connection, in order.
 pub(crate) async fn session(mut stream: UnixStream, keys: Arc<Keys>) -> io::Result<()> {
     let mut session = Session { keys, offered: Vec::new() };
+    let peer = Peer::of_socket(&stream);
     loop {
         let length = match stream.read_u32().await {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
@@ -36,13 +40,23 @@ pub(crate) async fn session(mut stream: UnixStream, keys: Arc<Keys>) -> io::Resu
         // `ssh-add` sends a private key before it learns that none is taken.
         let mut message = Zeroizing::new(vec![0; length]);
         stream.read_exact(&mut message).await?;
-        let response = METRICS.metered(Service::Ssh, session.answer(&message)).await.unwrap_or_else(|error| {
+        let answer = pin!(session.answer(&message));
+        let response = calls::serve(Service::Ssh, peer, answer, calls::by_error_code).await.unwrap_or_else(|error| {
             log_refusal(&error);
             Response::Failure
         });
         let mut reply = Vec::new();
         response.encode_prefixed(&mut reply).map_err(io::Error::other)?;
         stream.write_all(&reply).await?;
+    }
+}
+
+/// What the audit log calls a request.
+const fn operation(request: &Request) -> &'static str {
+    match request {
+        Request::RequestIdentities => "list",
+        Request::SignRequest(_) => "sign",
+        _ => "other",
     }
 }
 
@@ -54,7 +68,9 @@ struct Session {
 
 impl Session {
     async fn answer(&mut self, mut message: &[u8]) -> Result<Response, Error> {
-        match Request::decode(&mut message) {
+        let request = Request::decode(&mut message);
+        audit::note(|entry| entry.set_operation(request.as_ref().map_or("other", operation)));
+        match request {
             Ok(Request::RequestIdentities) => {
                 self.offered = self.keys.list().await?;
                 let identity =

@@ -3,10 +3,11 @@
 mod leaf;
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
@@ -23,10 +24,11 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use self::leaf::Leaf;
+use crate::base::audit::{self, Peer};
 use crate::base::error::misconfigured;
 use crate::base::files::read_chain;
 use crate::base::metrics::{METRICS, Outcome, Service, Validity};
-use crate::base::socket;
+use crate::base::{calls, socket};
 
 /// More wait to be accepted.
 const MAX_CONNECTIONS: usize = 4096;
@@ -114,25 +116,22 @@ impl Proxy {
         let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
         METRICS.register(Service::Tls);
         tracing::info!("listening: --tls on {address}");
-        socket::accept_forever(MAX_CONNECTIONS, || listener.accept(), |(stream, _)| Arc::clone(&self).relay(stream))
-            .await;
+        socket::accept_forever(
+            MAX_CONNECTIONS,
+            || listener.accept(),
+            |(stream, peer)| Arc::clone(&self).relay(stream, peer.ip()),
+        )
+        .await;
     }
 
-    async fn relay(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+    async fn relay(self: Arc<Self>, stream: TcpStream, address: IpAddr) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let started = Instant::now();
-        let count = |outcome| METRICS.count_call(Service::Tls, outcome, started);
-        let client = match timeout(self.handshake_timeout, self.handshake(stream)).await? {
+        let mut connect = Box::pin(self.connect(stream));
+        let connected = calls::serve(Service::Tls, Peer::Network { address }, connect.as_mut(), judge).await;
+        let (client, mut upstream) = match connected {
             Err(error) if is_hang_up(&error) => return Ok(()),
-            result => result.inspect_err(|error| count(outcome(error))).map_err(explain)?,
+            connected => connected.map_err(explain)?,
         };
-        let connected =
-            timeout(TIMEOUT, TcpStream::connect(&self.upstream)).await.unwrap_or_else(|late| Err(late.into()));
-        count(if connected.is_ok() { Outcome::Ok } else { Outcome::Failed });
-        let mut upstream =
-            connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
-        upstream.set_nodelay(true)?;
-
         let (from_client, mut to_client) = tokio::io::split(client);
         let (from_upstream, mut to_upstream) = upstream.split();
         let is_half_closed = AtomicBool::new(false);
@@ -148,6 +147,20 @@ impl Proxy {
         };
         let ended = tokio::try_join!(requests, responses).map(drop);
         ended.or_else(|error| if is_hang_up(&error) { Ok(()) } else { Err(error) })
+    }
+
+    /// The connections with the client and with the upstream server.
+    async fn connect(&self, stream: TcpStream) -> io::Result<(TlsStream<TcpStream>, TcpStream)> {
+        audit::note(|entry| {
+            entry.set_operation("handshake");
+            entry.add_key(&self.source.key);
+        });
+        let client = timeout(self.handshake_timeout, self.handshake(stream)).await??;
+        let connected =
+            timeout(TIMEOUT, TcpStream::connect(&self.upstream)).await.unwrap_or_else(|late| Err(late.into()));
+        let upstream = connected.map_err(|error| io::Error::other(format!("--upstream {}: {error}", self.upstream)))?;
+        upstream.set_nodelay(true)?;
+        Ok((client, upstream))
     }
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
@@ -196,7 +209,14 @@ fn is_hang_up(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof)
 }
 
-/// A handshake fails through no fault of the client if it is not signed, or if there is no certificate.
+fn judge<T>(connected: &io::Result<T>) -> Option<Outcome> {
+    match connected {
+        Ok(_) => Some(Outcome::Ok),
+        Err(error) => (!is_hang_up(error)).then(|| outcome(error)),
+    }
+}
+
+/// A handshake fails through no fault of the client if it is not signed, or if there is no certificate or upstream server.
 fn outcome(error: &io::Error) -> Outcome {
     let is_unsigned = matches!(error.get_ref().and_then(|inner| inner.downcast_ref()), Some(rustls::Error::Other(_)));
     if is_unsigned || error.kind() == io::ErrorKind::Other { Outcome::Failed } else { Outcome::Refused }
@@ -208,6 +228,7 @@ fn explain(error: io::Error) -> io::Error {
         Some(rustls::Error::PeerIncompatible(_)) => {
             io::Error::other(format!("clients need TLS 1.3 and Ed25519, or P-256 for such a certificate: {error}"))
         }
+        _ if error.kind() == io::ErrorKind::Other => error,
         _ => io::Error::other(format!("handshake failed: {error}")),
     }
 }

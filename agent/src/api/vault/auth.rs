@@ -20,6 +20,7 @@ use crate::auth::credentials::Credentials;
 use crate::auth::login::{Broker, Failure, Login, NO_BROKER, Nonce};
 use crate::auth::methods::{Mount, Role};
 use crate::auth::sessions::Purpose;
+use crate::base::audit;
 use crate::base::fields::{Fields, Malformed};
 use crate::base::parameters::logins;
 use crate::http::Request;
@@ -143,6 +144,7 @@ impl<'a> Anonymous<'a> {
                 let login =
                     Login { nonce: Nonce::IfAny(&nonce), ..Login::new(peer, text("role")?, text("credential")?) };
                 broker()?.open(&login, key).await?;
+                audit::note(|entry| entry.issued = Some(key.public.to_string()));
                 data(json!({"genesis": broker()?.minter().owner().client().trust().genesis().to_file()}))
             }
             Step::Login => {

@@ -57,6 +57,10 @@ impl ApiError for Error {
         (!self.is_logged).then_some(&self.message)
     }
 
+    fn status(&self) -> u16 {
+        self.status
+    }
+
     fn response(&self) -> Response {
         let errors = Vec::from_iter(Some(&self.message).filter(|message| !message.is_empty()));
         http::respond(self.status, JSON, json!({"errors": errors}).to_string())
@@ -115,7 +119,7 @@ impl From<Rejection> for Error {
             Rejection::Forbidden(_) => 403,
             Rejection::TooLarge(_) => 413,
             Rejection::Incomplete | Rejection::Encoding(_) => 400,
-            Rejection::Busy => 503,
+            Rejection::Busy | Rejection::Unaudited(_) => 503,
         };
         Self::new(status, rejection.to_string())
     }

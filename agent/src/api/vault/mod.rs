@@ -40,6 +40,7 @@ use self::reply::{Reply, data};
 use self::route::{Endpoint, KeyAction, Route};
 use self::token::Caller;
 use crate::backend::Scope;
+use crate::base::audit;
 use crate::base::fields::Fields;
 use crate::base::parameters::system;
 use crate::engines::error::NO_EXPORT;
@@ -73,6 +74,10 @@ impl http::Api for Api {
         admission::check_request(request, &query)?;
         let token = request.header("x-vault-token").or_else(|| request.bearer_token()).unwrap_or_default().to_owned();
         let header = request.header("x-vault-namespace").map(str::to_owned);
+        audit::note(|entry| {
+            entry.set_operation(verb.capability());
+            entry.namespace.clone_from(&header);
+        });
         if let Some(login) = auth::Anonymous::of(verb, &segments, header.as_deref(), &token)
             && let Some(reply) = Box::pin(login.handle(credentials, request)).await?
         {

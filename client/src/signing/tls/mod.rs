@@ -36,6 +36,7 @@ use x509_cert::ext::pkix::ExtendedKeyUsage;
 pub use self::authority::Authority;
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
+use crate::base::request_ids::RequestIds;
 use crate::format::any::{from_spki_der, to_spki_der};
 use crate::signing::batch::BatchSigner;
 use crate::transport::client::Client;
@@ -161,9 +162,11 @@ impl ServerKey {
         let key = Arc::clone(&self.0);
         let message = message.to_vec();
         let (reply, result) = mpsc::channel();
+        let sign =
+            RequestIds::current().scope(async move { drop(reply.send(key.signer.sign(&key.name, message).await)) });
         let wait = move || {
             // Spawned once this thread has given up its queue of tasks, where this one would be stuck.
-            self.0.runtime.spawn(async move { drop(reply.send(key.signer.sign(&key.name, message).await)) });
+            self.0.runtime.spawn(sign);
             result.recv()
         };
         let is_worker = Handle::try_current().is_ok_and(|current| is_multi_threaded(&current));

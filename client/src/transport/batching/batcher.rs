@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::queue::Queue;
 use crate::base::error::Error;
 use crate::base::lock;
+use crate::base::request_ids::RequestIds;
 use crate::transport::client::Client;
 
 /// The longest that a call waits for others, unless its operation is paced. The batch before it may be stuck at a node that hangs.
@@ -66,6 +67,7 @@ pub trait Operation: Sized + 'static {
 
 struct Call<O: Operation> {
     input: O::Input,
+    requests: RequestIds,
     reply: oneshot::Sender<Result<O::Output, Error>>,
 }
 
@@ -144,7 +146,8 @@ impl<O: Operation> Batcher<O> {
         let (reply, mut result) = oneshot::channel();
         let id = (key.clone(), O::context(&input));
         let arrived = Instant::now();
-        self.dispatch(&id, |queue| queue.push(Call { input, reply }, 1, arrived));
+        let call = Call { input, requests: RequestIds::current(), reply };
+        self.dispatch(&id, |queue| queue.push(call, 1, arrived));
         let mut waited = timeout(LINGER, &mut result).await;
         if waited.is_err() {
             self.dispatch(&id, |_| ());
@@ -175,7 +178,7 @@ impl<O: Operation> Batcher<O> {
     async fn send(self: Arc<Self>, sent: Sent<O>, calls: Vec<Call<O>>) {
         let started = Instant::now();
         let id = sent.id.clone();
-        let results = self.run(&id.0, calls.iter().map(|call| &call.input).collect()).await;
+        let results = self.run(&id.0, &calls).await;
         // Before the replies, so that a caller who waits for each is never slowed down.
         let overlaps = || sent.count > 1 || self.lanes().get(&id).is_some_and(|lane| lane.queue.waiting > 0);
         let pace = O::PACE.filter(|_| overlaps());
@@ -189,19 +192,21 @@ impl<O: Operation> Batcher<O> {
         self.dispatch(&id, |_| ());
     }
 
-    async fn run(&self, key: &Name, inputs: Vec<&O::Input>) -> Results<O> {
-        let client = if inputs.len() > 1 { &self.for_batches } else { &self.client };
-        match Box::pin(O::run(client, key, inputs.clone())).await {
+    async fn run(&self, key: &Name, calls: &[Call<O>]) -> Results<O> {
+        let inputs = Vec::from_iter(calls.iter().map(|call| &call.input));
+        let requests = RequestIds::shared_by(calls.iter().map(|call| &call.requests));
+        let client = if calls.len() > 1 { &self.for_batches } else { &self.client };
+        match requests.scope(Box::pin(O::run(client, key, inputs))).await {
             Ok(results) => results,
             // Holders refuse a request as a whole, and no call must fail for another's fault.
-            Err(error) if inputs.len() > 1 && error.code().row().fault == Fault::Caller => {
+            Err(error) if calls.len() > 1 && error.code().row().fault == Fault::Caller => {
                 let mut alone = Vec::new();
-                for input in inputs {
-                    alone.push(O::run(&self.client, key, vec![input]));
+                for call in calls {
+                    alone.push(call.requests.scope(O::run(&self.client, key, vec![&call.input])));
                 }
                 join_all(alone).await.into_iter().flat_map(|one| one.unwrap_or_else(|error| vec![Err(error)])).collect()
             }
-            Err(error) => inputs.iter().map(|_| Err(error.clone())).collect(),
+            Err(error) => calls.iter().map(|_| Err(error.clone())).collect(),
         }
     }
 

@@ -13,7 +13,7 @@ use symbolon_rpc::v1;
 
 use crate::base::error::{Error, UNCONFIRMED};
 use crate::transport::call::failover::{annotate, sleep_with_jitter, source_of, still_silent};
-use crate::transport::call::request::Prepared;
+use crate::transport::call::request::{Prepared, failed_read};
 use crate::transport::call::retry::{Attempts, Round, Source, is_decision};
 use crate::transport::call::tally::{Tally, Verdict, needed};
 use crate::transport::client::Client;
@@ -80,7 +80,7 @@ impl Client {
         // Boxed, or the future of everything that may read would have its size.
         let replies = self.await_voters(Box::pin(self.confirm(what, method(self.current(request)), essence))).await;
         let best = replies.and_then(|replies| replies.into_iter().min_by_key(R::clock_error).ok_or_else(still_silent));
-        best.map_err(|refusal| Error::from(refusal).of_request(id))
+        best.map_err(|refusal| failed_read(refusal, id))
     }
 
     /// A request as a call that only a node that has caught up answers.

@@ -2,6 +2,7 @@
 
 use prost::bytes::Bytes;
 use rand_core::{OsRng, RngCore as _};
+use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, KeyVersion, RequestId};
 use symbolon_protocol::internal::config::ConfigCommand;
 use symbolon_protocol::request::{
@@ -15,6 +16,7 @@ use symbolon_rpc::v1;
 
 use crate::base::clock::{millis, now_ms};
 use crate::base::error::Error;
+use crate::base::request_ids::RequestIds;
 use crate::transport::barrier::SignedChange;
 use crate::transport::client::Client;
 
@@ -134,6 +136,9 @@ impl Client {
             let signature = factor.sign(&body.cluster, &signed)?;
             signed = signed.with_factor(signature);
         }
+        if body.action.path() != Path::Read {
+            RequestIds::note(id);
+        }
         Ok((body, signed))
     }
 
@@ -174,6 +179,14 @@ impl Client {
         );
         Ok(Prepared { call: to_call(signed), id, name, new_key, proposal: Some(proposal), change, is_auxiliary })
     }
+}
+
+/// The error of a read. Nodes record a read only if they deny it.
+pub(super) fn failed_read(refusal: Refusal, id: RequestId) -> Error {
+    if refusal.code == ErrorCode::PermissionDenied {
+        RequestIds::note(id);
+    }
+    Error::from(refusal).of_request(id)
 }
 
 pub(crate) fn selector(version: Option<KeyVersion>, default: VersionSelector) -> VersionSelector {

@@ -8,7 +8,7 @@ use symbolon_protocol::wire::Wire;
 use symbolon_rpc::{convert, v1};
 
 use crate::base::error::Error;
-use crate::transport::call::request::Prepared;
+use crate::transport::call::request::{Prepared, failed_read};
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 use crate::transport::link::rpc::{Query, Rpc};
@@ -112,7 +112,7 @@ impl Client {
             Freshness::Current => self.await_voters(self.call(method(self.current(request)), check)).await,
             Freshness::Any => self.call(method(request.call), check).await,
         };
-        answer.map(Unconfirmed).map_err(|refusal| Error::from(refusal).of_request(id))
+        answer.map(Unconfirmed).map_err(|refusal| failed_read(refusal, id))
     }
 
     /// [`Client::read_one`] for a command that goes over the `Query` call. `what` names the answer in errors.

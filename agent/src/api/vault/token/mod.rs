@@ -22,6 +22,7 @@ use super::reply::{Reply, data, listing, no_content};
 use crate::auth::credentials::{Bearer, Credentials};
 use crate::auth::delegator::Delegator;
 use crate::auth::methods::settings::{MountSettings, TokenSettings, parse};
+use crate::auth::sessions::FILE_ACCESSOR;
 use crate::backend::{Age, Backend, logging_out};
 use crate::base::fields::extend;
 
@@ -73,6 +74,11 @@ pub(super) async fn dispatch(
                 None => Err(Error::new(403, "bad token")),
             }
         }
+        (Verb::Write, ["revoke-accessor"])
+            if call.fields.text("accessor")?.is_some_and(|accessor| accessor.starts_with(FILE_ACCESSOR)) =>
+        {
+            bad(FROM_FILE)
+        }
         _ if caller.bearer.minter.delegator.is_none() => bad(UNSUPPORTED),
         (Verb::List, ["roles"]) => Err(Error::absent()),
         (Verb::List, ["accessors"]) => {
@@ -92,11 +98,14 @@ async fn use_token(call: &Call<'_>, Caller { bearer, token, .. }: Caller<'_>, ac
     let identity = backend.client().identity();
     let is_owner = bearer.as_owner().is_some();
     match (action, &bearer.session) {
-        ("lookup", None) => data(look_up_static(&identity, token, is_owner)),
+        ("lookup", None) => data(look_up_static(&identity, &bearer.minter.file_accessor(), token, is_owner)),
         ("lookup", Some(_)) => data(look_up(&current(backend).await?, token, is_owner)),
         ("renew", None) => {
             let mut reply = Terms::of_file(is_owner).grant(token, &identity);
-            extend(&mut reply.auth, json!({"accessor": "", "entity_id": identity.to_string()}));
+            extend(
+                &mut reply.auth,
+                json!({"accessor": bearer.minter.file_accessor(), "entity_id": identity.to_string()}),
+            );
             Ok(reply)
         }
         ("renew", Some(session)) => {

@@ -105,9 +105,9 @@ impl Terms {
     }
 }
 
-pub(super) fn look_up_static(identity: &PublicKey, token: &str, is_owner: bool) -> Value {
+pub(super) fn look_up_static(identity: &PublicKey, accessor: &str, token: &str, is_owner: bool) -> Value {
     let mut shown = Terms::of_file(is_owner).shown(token);
-    extend(&mut shown, json!({"entity_id": identity.to_string()}));
+    extend(&mut shown, json!({"accessor": accessor, "entity_id": identity.to_string()}));
     shown
 }
 
