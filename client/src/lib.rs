@@ -70,7 +70,7 @@
 //! | `data` | Encryption, secrets and derivation | [`encryption`], [`datakey`], [`file`](mod@file), [`wrapped`], [`rewrap`], [`secrets`], [`derivation`], [`agreement`] |
 //! | `audit` | What was done, and proofs of it | [`audit`] |
 //! | `backup` | Custodians, backups and restores | [`backup`] |
-//! | `describe` | Requests, rules and times in words, for the command line and the console | |
+//! | `describe` | Requests, rules, reports and times in words, for the command line and the console | |
 
 mod base;
 pub mod format;

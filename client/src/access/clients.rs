@@ -8,7 +8,6 @@ use symbolon_protocol::id::{Name, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::{Action, ClientCommand, CredentialKind, DataGrant, Grant, RemovedClient, Suspension};
-use symbolon_protocol::state::KeyUsers;
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_rpc::v1;
 
@@ -179,14 +178,6 @@ impl Client {
         data_grants: BTreeSet<DataGrant>,
     ) -> Result<AccessChange, Error> {
         self.change_access(name, ClientCommand::RemoveGrants { name: name.clone(), grants, data_grants }).await
-    }
-
-    /// The clients and login roles that may use a key. Needs state version 3.
-    ///
-    /// # Errors
-    /// `not_found`, and what the table has for reads.
-    pub async fn key_users(&self, key: &Name) -> Result<KeyUsers, Error> {
-        self.query_majority("list of users", self.prepare(ClientCommand::ListUsers(key.clone()))?).await
     }
 
     /// Gives a client a second credential.

@@ -6,6 +6,7 @@
 //! - [`offline`]: files with proofs, verified with the key of the log alone.
 //! - [`revocations`]: the signed list of revoked key versions.
 //! - [`search`]: one search of all uses, in the usage logs of all nodes and in archives.
+//! - [`rights`]: who may take an action.
 //! - [`stores`]: whether the stores of all nodes are as the nodes wrote them.
 //! - [`uses`]: recent uses of keys, from all nodes.
 
@@ -22,5 +23,7 @@ pub mod revocations;
 
 pub mod archive;
 pub mod stores;
+
+pub mod rights;
 
 pub use self::log::SignedCheckpoint;

@@ -48,3 +48,12 @@ pub fn name_prefix(text: &str) -> String {
     let kept = text.chars().take(NAME_BYTES - HASH_DIGITS - 1);
     kept.enumerate().map(|(at, c)| if is_kept(at, c) { c } else { 'x' }).collect()
 }
+
+/// Whether a key has the name of a companion or a successor, which roles and policies see under its parent's.
+pub(crate) fn may_have_parent(key: &Name) -> bool {
+    let is_successor = |last: &str| last.len() == 8 && last.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let key = key.as_str();
+    key.ends_with(COMPANION_SUFFIX)
+        || looks_shortened(key)
+        || key.rsplit_once('/').is_some_and(|(_, last)| is_successor(last))
+}

@@ -56,6 +56,12 @@ pub async fn completed(client: &Client, mut question: Question) -> Result<Questi
     Ok(question)
 }
 
+/// Whether a suspension overrides what policies decide. A suspended administrator can still help to shut a thief out.
+pub async fn is_suspended(client: &Client, question: &Question) -> Result<bool, Error> {
+    let stays_open = ["suspend client", "remove client", "dismiss"].contains(&question.action.as_str());
+    Ok(!stays_open && client.suspended_clients().await?.iter().any(|one| one.client == question.client))
+}
+
 /// Why nobody can use the question's key like this, whatever policies say.
 pub async fn obstacle(client: &Client, Question { action, key, .. }: &Question) -> Option<String> {
     let (purposes, needs_active): (&[KeyPurpose], _) = match action.as_str() {

@@ -137,7 +137,7 @@ impl Shared {
 ///   [Cluster settings](#cluster-settings) · [Cluster time](#cluster-time) · [Upgrading](#upgrading)
 /// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Searching all uses](#searching-all-uses) · [Uses of keys](#uses-of-keys) ·
 ///   [The revocation list](#the-revocation-list) · [Archiving usage logs](#archiving-usage-logs) ·
-///   [Examining stores](#examining-stores)
+///   [Examining stores](#examining-stores) · [Who may](#who-may)
 /// - **Backup:** [Custodians](#custodians) · [Including keys in backups](#including-keys-in-backups) ·
 ///   [Creating backups](#creating-backups) · [Backup status](#backup-status) · [Restoring](#restoring) ·
 ///   [Restoring key versions](#restoring-key-versions)

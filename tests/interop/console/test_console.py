@@ -21,7 +21,7 @@ CONSOLE = ["--console", "127.0.0.1:0"]
 PAGES = ["/", "/keys", "/key?name=release", "/backups", "/events", "/audit", "/audit?node=node1"]
 ACCESS_PAGES = ["/clients", "/client?name=admin", "/policies", "/sessions", "/owners"]
 PAGES += ["/uses"]
-PAGES += [*ACCESS_PAGES, "/approvals", "/settings"]
+PAGES += [*ACCESS_PAGES, "/approvals", "/settings", "/secrets", "/compliance"]
 DENIED = "You lack the right to see this"
 MARKUP = "\"'><img src=x onerror=alert(1)></td><b>&amp;"
 OVERRIDE = "\u202e"
@@ -157,7 +157,8 @@ def test_markup_and_bidirectional_characters_stay_text(browser, cluster, name):
         assert_harmless()
     assert MARKUP in browser.column("Tags", "Rules")[0] and MARKUP in browser.column("State", "Versions")[0]
 
-    for path in ("/keys?", "/events?", "/audit?", "/clients?", "/client?name=admin&", "/sessions?"):
+    forms = ["/keys?", "/events?", "/audit?", "/clients?", "/client?name=admin&", "/sessions?"]
+    for path in [*forms, "/secrets?", "/compliance?"]:
         browser.open(path)
         for field in browser.evaluate("[...document.querySelectorAll('label > *')].map(input => input.name)"):
             browser.open(path + urlencode({field: OVERRIDE + MARKUP}))
@@ -192,6 +193,76 @@ def test_a_link_leads_to_a_keys_versions_and_usage(browser, cluster):
     assert browser.column("Version", "Versions") == ["4", "1\u20133"]
     browser.click("Audit records")
     assert set(browser.column("On")) == {key}
+
+
+def test_a_key_shows_its_public_key_and_what_protects_it_from_deletion(browser, cluster, name):
+    def exported(key, form):
+        return cluster.cli("key", "export-public", key, "--format", form).strip()
+
+    cluster.cli("key", "create", name, "--min-deletion-wait", "7d", "--deletion-lock", "on", "--no-backup")
+    browser.open(f"/key?name={name}")
+    forms = {"PEM": "pem", "OpenSSH": "ssh", "JWK": "jwk", "Hexadecimal": "hex"}
+    expected = {label: exported(name, form) for label, form in forms.items()}
+    assert browser.facts() == expected | {"Deletion lock": "locked", "Waiting time": "7d"}
+    copied = "getSelection().selectAllChildren(document.querySelector('dd .code')); getSelection().toString()"
+    assert browser.evaluate(copied).strip() == expected["PEM"]
+
+    inbox = f"{name}-inbox"
+    cluster.cli("key", "create", inbox, "--purpose", "agree", "--no-backup")
+    browser.open(f"/key?name={inbox}")
+    facts = browser.facts()
+    assert [facts["PEM"], facts["age"]] == [exported(inbox, "pem"), exported(inbox, "age")]
+    assert (facts["Deletion lock"], facts["Waiting time"][:4]) == ("not locked", "none")
+    cluster.cli("key", "delete", inbox, "--confirm", inbox, "--in", "1d")
+    browser.open(f"/key?name={inbox}")
+    assert "Pending deletion: version 1." in browser.text()
+    cluster.cli("key", "undelete", inbox)
+    cluster.cli("key", "resume", inbox)
+
+
+def test_secrets_are_shown_without_values_and_only_to_who_may_list_them(chromium, cluster, start_agent, name):
+    value = secrets.token_hex(16)
+    cluster.cli("key", "create", name, "--purpose", "encrypt", "--no-backup")
+    for path in ("own/db", "own/db", "other/db"):
+        cluster.cli("secret", "put", f"{name}/{path}", "--key", name, input=value)
+    reader = cluster.identity(name, ("secret-reader", f"{name}/own/*"))
+    administrator, limited = (start_agent(cluster, identity, CONSOLE) for identity in (None, reader))
+    vault = hvac.Client(administrator.vault, administrator.token)
+    vault.secrets.kv.v2.update_metadata(f"{name}/own/db", max_versions=3, custom_metadata={"team": MARKUP})
+
+    chromium.log_in(administrator.address("console"), administrator.token)
+    chromium.click("Secrets")
+    assert pages(chromium, "Path", prefix=name) == [[f"{name}/other/db", f"{name}/own/db"]]
+    chromium.log_in(limited.address("console"), limited.token)
+    chromium.click("Secrets")
+    assert [(row["Path"], row["Version"]) for row in chromium.rows()] == [(f"{name}/own/db", "2")]
+    assert value not in chromium.text()
+    chromium.click(f"{name}/own/db")
+    assert (chromium.facts()["Labels"], chromium.facts()["Versions kept"]) == (f"team={MARKUP}", "3")
+    versions = [(row["Version"], row["Bytes"], row["By"], row["Key"]) for row in chromium.rows("Versions")]
+    assert versions == [(number, "32", "admin", f"{name}/1") for number in "21"]
+    assert value not in chromium.text() and not chromium.texts("img, b")
+    chromium.open(f"/secret?path={name}/other/db")
+    assert DENIED in chromium.text() and not chromium.texts("td, dd")
+    assert cluster.json("audit", "search", "--key", name, "--action", "read-secret")["uses"] == []
+
+
+def test_the_compliance_report_is_that_of_the_command_line(browser, cluster):
+    browser.click("Compliance")
+    standards = browser.evaluate("[...document.querySelectorAll('option')].map(option => option.value)")[1:]
+    assert standards == ["pci-dss", "fips-140", "gdpr", "hipaa"]
+    browser.search(standard="pci-dss", cryptoperiod="90")
+    command = [BIN / "symbolon", "report", "compliance", "--standard", "pci-dss", "--cryptoperiod-days", "90"]
+    controls = json.loads(run(*command, "-o", "json", env=cluster.env(), check=False).stdout)["controls"]
+    for row, control in zip(browser.rows("Controls"), controls, strict=True):
+        assert (row["Clause"], row["Status"]) == (control["clause"], control["status"].replace("_", " "))
+        assert all(finding["reason"] in row["Findings"] for finding in control["findings"])
+    assert "more than 90 days" in browser.text()
+    assert not browser.texts("script"), "a report is too costly to repeat every few seconds"
+    with browser.screen(360, 740):
+        assert fits(browser)
+    browser.search(standard="gdpr", retention="0")
+    assert "is not a number of days" in browser.text()
 
 
 def test_the_command_of_a_pending_approval_approves_it(browser, cluster, name):
@@ -400,7 +471,7 @@ def test_changes_and_uses_can_be_searched(browser, cluster, name):
     browser.open("/audit?since=yesterday")
     assert "yesterday is not a date" in browser.text()
 
-    browser.reload_until(f"/audit?key={name}&node=node2", "granted")
+    browser.reload_until(f"/audit?key={name}&node=node2", "builder")
     assert [(row["Client"], row["Action"], row["Key"]) for row in browser.rows("Uses")] == [("builder", "sign", name)]
     browser.open("/audit?node=node9")
     assert "Not available" in browser.text()
@@ -432,7 +503,7 @@ def test_a_signers_token_sees_no_other_key(chromium, cluster, start_agent, name,
     for path in [*PAGES, "/audit?node=node2", "/audit?node=node3", f"/keys?from={name}"]:
         chromium.open(path)
         assert name not in chromium.text(), path
-    for path in ACCESS_PAGES:
+    for path in [*ACCESS_PAGES, "/compliance?standard=gdpr"]:
         chromium.open(path)
         assert DENIED in chromium.text() and "approver" not in chromium.text(), path
     chromium.open("/keys")

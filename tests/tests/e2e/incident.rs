@@ -110,9 +110,17 @@ fn holders_refuse_a_suspended_client_that_asks_no_node_first() {
             let encrypted = client.encrypt(&orders, b"order", &EncryptOptions::default()).await.map(drop);
             [signed, encrypted].map(|result| result.map_err(|error| error.code()))
         };
+        let administrator = Config::new(cluster.genesis().clone(), cluster.administrator());
+        let administrator = Client::connect(administrator).await.unwrap();
+        let users = async || {
+            Vec::from_iter(administrator.key_users(&release).await.unwrap().users.into_iter().map(|user| user.label))
+        };
         assert_eq!(uses().await, [Ok(()); 2]);
+        sh.ok("symbolon login-role add jobs --method approle --broker app --grant signer=release");
+        assert_eq!(users().await, ["jobs:*", "admin", "app"]);
         sh.ok("symbolon client suspend app");
         assert_eq!(uses().await, [Err(ErrorCode::PermissionDenied); 2]);
+        assert_eq!(users().await, ["admin"]);
     });
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::describe::names::first_of;
-use symbolon_client::describe::{credential, question};
+use symbolon_client::describe::{credential, question, rights};
 use symbolon_client::logins::LoginRoleRecord;
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, DataGrant, DataRole, Error, Name, Question, Registered};
@@ -16,8 +16,8 @@ use symbolon_protocol::request::Role;
 use super::cell::{self, Tone, client_link, code, lines, moment, optional, owner_link, text};
 use super::form::{COMMON_ACTIONS, Field};
 use super::page::{Page, ROWS, Section, failure};
+use super::policies;
 use super::query::Query;
-use super::{key_access, policies};
 
 /// What `client add --role backup` gives.
 const BACKUP: &str = "backup";
@@ -173,6 +173,7 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
 
 struct Answer {
     decision: Decision,
+    is_suspended: bool,
     /// Why the key cannot be used all the same.
     obstacle: Option<String>,
 }
@@ -189,12 +190,14 @@ async fn decide(client: &Client, name: &Name, query: &Query) -> Result<Option<An
     };
     let question = question::completed(client, question).await?;
     let obstacle = question::obstacle(client, &question).await;
-    Ok(Some(Answer { decision: client.check_policy(question).await?, obstacle }))
+    let is_suspended = question::is_suspended(client, &question).await?;
+    Ok(Some(Answer { decision: client.check_policy(question).await?, is_suspended, obstacle }))
 }
 
-fn verdict(heading: &'static str, Answer { decision, obstacle }: Answer) -> Section {
-    let conditions = key_access::conditions(&decision);
+fn verdict(heading: &'static str, Answer { decision, is_suspended, obstacle }: Answer) -> Section {
+    let conditions = rights::conditions(&decision);
     let answer = match decision.permitted {
+        _ if is_suspended => text("Not while it is suspended").toned(Tone::Bad),
         _ if !conditions.is_empty() => text(format!("Only{conditions}")).toned(Tone::Warning),
         true => text("Yes").toned(Tone::Good),
         false => text("No").toned(Tone::Bad),

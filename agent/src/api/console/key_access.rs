@@ -1,17 +1,19 @@
 //! The sections of a key's page that say who may use it, who did, and whether it is backed up.
 
-use symbolon_client::{Client, VerifiedKey, now_ms};
+use std::collections::BTreeSet;
+
+use symbolon_client::audit::rights::{Inquiry, Principal};
+use symbolon_client::describe::rights;
+use symbolon_client::{Client, KeyPurpose, VerifiedKey, now_ms};
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::membership::majority;
-use symbolon_protocol::policy::Decision;
 use symbolon_protocol::request::{ClientUses, UsageSummary, UseCounts};
-use symbolon_protocol::state::KeyUser;
 
 use super::approvals;
-use super::cell::{Cell, Tone, list, moment, text, version_ranges};
+use super::cell::{Cell, Tone, lines, list, moment, optional, owner_link, text, version_ranges};
 use super::chart::Chart;
-use super::page::Section;
+use super::page::{ROWS, Section, failure};
 use super::time::utc;
 
 const HOUR_MS: u64 = DAY_MS / 24;
@@ -19,35 +21,50 @@ const CLIENTS_SHOWN: usize = 50;
 /// Pages of each node's usage log that a chart reads below state version 3.
 const USAGE_PAGES: usize = 4;
 
-pub(super) async fn permitted(client: &Client, key: &VerifiedKey) -> Section {
-    Section::of("Who may use it", client.key_users(&key.view.name).await, |heading, found| {
-        let row = |KeyUser { label, uses, .. }: &KeyUser| {
-            let policies = std::collections::BTreeSet::from_iter(uses.values().flat_map(|decision| &decision.policies));
-            [
-                text(label),
-                list(uses.iter().map(|(verb, decision)| format!("{verb}{}", conditions(decision)))),
-                list(policies),
-            ]
-        };
-        let is_cut = !found.is_complete || found.users.len() > CLIENTS_SHOWN;
-        let more = is_cut
-            .then(|| text("There are more: `symbolon policy check --action ACTION --key KEY` lists all clients."));
-        let secrets = key.purpose().protects_data().then(|| text("Roles on secrets under this key are not listed."));
-        Section::table(
-            heading,
-            &["Client or login role", "May", "Decided by"],
-            found.users.iter().take(CLIENTS_SHOWN).map(row),
-            "Nobody.",
-        )
-        .with(more)
-        .with(secrets)
-    })
+/// Who may use a key, and who could grant that.
+pub(super) async fn permitted(client: &Client, key: &VerifiedKey) -> Vec<Section> {
+    const HEADING: &str = "Who may use it";
+    let uses: &[&str] = match key.purpose() {
+        KeyPurpose::Encrypt => &["encrypt", "decrypt"],
+        KeyPurpose::Derive => &["derive", "mac"],
+        KeyPurpose::Agree => &["decrypt"],
+        _ => &["sign"],
+    };
+    let found = match client.who_may(&Inquiry::new(uses, Some(&key.view.name))).await {
+        Ok(found) => found,
+        Err(error) => return vec![Section::new(HEADING).with([failure(&error)])],
+    };
+    let command = "symbolon policy check --action ACTION --key KEY";
+    let permitted = found.permitted.iter().take(ROWS).map(|one| {
+        let policies = BTreeSet::from_iter(one.actions.values().flat_map(|decision| &decision.policies));
+        [who(&one.principal), lines(rights::actions(one)), list(policies), others(&one.principal)]
+    });
+    let grantors = found.grantors.iter().take(ROWS).map(|one| [who(&one.principal), lines(rights::actions(one))]);
+    let secrets = key.purpose().protects_data().then(|| text("Roles on secrets under this key are not listed."));
+    vec![
+        Section::table(HEADING, &["Client or login role", "May", "Decided by", "Also"], permitted, "Nobody.")
+            .limited(found.permitted.len(), command)
+            .with(found.gaps.iter().map(|gap| text(format!("Warning: {gap}")).toned(Tone::Warning)))
+            .with(secrets),
+        Section::table("Who else could grant that", &["Client", "By"], grantors, "Nobody.")
+            .limited(found.grantors.len(), command)
+            .with(found.approvers.iter().map(|group| text(rights::approvers(group)))),
+    ]
 }
 
-/// What a permitted request still needs.
-pub(super) fn conditions(decision: &Decision) -> String {
-    let approvals = decision.approvals.iter().map(|approval| format!(" with approval by {approval}"));
-    approvals.chain(decision.lacks_factor.then(|| " with a second factor".to_owned())).collect()
+fn who(principal: &Principal) -> Cell {
+    let label = text(rights::label(principal));
+    match principal {
+        Principal::LoginRole { name, .. } => label.linked("/sessions", [("role", name.as_str())]),
+        client => label.linked("/client", [("name", client.name().as_str())]),
+    }
+}
+
+fn others(principal: &Principal) -> Cell {
+    match (principal, rights::others(principal)) {
+        (Principal::Client { name, .. }, Some(delegates)) => owner_link(delegates, name),
+        (_, others) => optional(others),
+    }
 }
 
 pub(super) async fn usage(client: &Client, key: &VerifiedKey, has_counts: bool) -> Section {

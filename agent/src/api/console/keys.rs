@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::describe::time::format_rounded;
-use symbolon_client::{Client, Error, Health, KeyOrigin, Name, VerifiedKey};
+use symbolon_client::deletion::{self, DeletionStatus};
+use symbolon_client::describe::time::{format_duration, format_rounded};
+use symbolon_client::{Client, Error, Health, KeyOrigin, Name, VerifiedKey, now_ms};
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::readiness::Impact;
 use symbolon_protocol::state::view::VersionView;
 
-use super::cell::{self, Cell, Tone, code, key_link, moment, nodes, optional, text};
+use super::cell::{self, Cell, Tone, key_link, moment, nodes, optional, text};
 use super::form::Field;
-use super::key_access;
 use super::page::{Page, Section};
 use super::query::Query;
 use super::time::utc;
+use super::{key_access, public_key};
 
 const KEYS_SHOWN: u32 = 50;
 const VERSIONS_SHOWN: usize = 100;
@@ -120,12 +121,13 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
         Err(error) => return Page::failed(client, &title, &error),
     };
     let has_counts = health.as_ref().is_none_or(|health| health.status.state_version >= 3);
-    let (earlier, aliases, permitted, usage, backup) = tokio::join!(
+    let (earlier, aliases, permitted, usage, backup, deletion) = tokio::join!(
         client.earlier_signers(&key),
         aliases(client, std::slice::from_ref(&key)),
         key_access::permitted(client, &key),
         key_access::usage(client, &key, has_counts),
-        key_access::backup(client, &key)
+        key_access::backup(client, &key),
+        client.deletion_status(&key)
     );
     let still_signs = |(number, until_ms)| {
         text(format!("While the key is active, version {number} signs until {} UTC.", utc(until_ms)))
@@ -135,7 +137,10 @@ pub(super) async fn one(client: &Client, query: &Query, health: impl Future<Outp
         Err(error) => vec![text(format!("Cannot read which earlier versions sign: {error}")).toned(Tone::Warning)],
     };
     let versions = versions(client, &key, health.as_ref()).with(earlier);
-    let sections = vec![rules(&key, &aliases), backup, usage, permitted, versions];
+    let deletion = Section::of("Deletion", deletion, |heading, status| deletion_rules(heading, &key, &status));
+    let mut sections = vec![rules(&key, &aliases)];
+    sections.extend(public_key::section(&key));
+    sections.extend([deletion, backup, usage].into_iter().chain(permitted).chain([versions]));
     Page::new(client, &title, sections)
 }
 
@@ -160,8 +165,6 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
         .map(|one| text(format!("Scheduled: {} at {} UTC", one.planned.name(), utc(one.at_ms))).toned(Tone::Warning));
     let imported = (view.id.origin() == KeyOrigin::Imported)
         .then(|| text("Imported: the private key of version 1 was once whole.").toned(Tone::Warning));
-    let public_key =
-        view.current.and_then(|version| key.verifying_key(version)).filter(|_| !key.purpose().protects_data());
     Section::table(
         "Rules",
         &["Kind", "Signs", "Class", "Rotated every", "Refreshed every", "Created by", "Aliases", "Tags"],
@@ -170,8 +173,26 @@ fn rules(key: &VerifiedKey, aliases: &Aliases) -> Section {
     )
     .with(imported)
     .with(schedules)
-    .with(public_key.into_iter().flat_map(|public_key| [text("Public key:"), code(public_key)]))
     .with([text("Audit records").linked("/audit", [("key", name)]), text("Events").linked("/events", [("key", name)])])
+}
+
+fn deletion_rules(heading: &'static str, key: &VerifiedKey, status: &DeletionStatus) -> Section {
+    let wait = match status.rules.min_wait_ms {
+        0 if !status.rules.locked => text("none: a deletion can erase it at once").toned(Tone::Warning),
+        0 => text("none"),
+        ms => text(format_duration(ms)),
+    };
+    let lock = text(if status.rules.locked { "locked" } else { "not locked" });
+    let earliest = status.earliest_ms.filter(|at_ms| *at_ms > now_ms());
+    let earliest = earliest.map(|at_ms| {
+        text(format!("The waiting time was longer, so no new deletion erases it before {} UTC.", utc(at_ms)))
+    });
+    let pending = Vec::from_iter(key.view.versions.iter().filter(|version| deletion::is_pending(version, now_ms())));
+    let pending = pending.iter().filter_map(|version| version.destroy_ms).min().map(|at_ms| {
+        let versions = cell::version_ranges(pending.iter().map(|version| version.number));
+        text(format!("Pending deletion: version {versions}. Erasure begins at {} UTC.", utc(at_ms))).toned(Tone::Bad)
+    });
+    Section::facts(heading, [("Deletion lock", lock), ("Waiting time", wait)]).with(earliest).with(pending)
 }
 
 /// Consecutive versions that differ only in their dates share a row, which has the earliest dates.

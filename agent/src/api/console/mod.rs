@@ -6,6 +6,7 @@ mod backups;
 mod cell;
 mod chart;
 mod clients;
+mod compliance;
 mod form;
 mod key_access;
 mod keys;
@@ -13,8 +14,10 @@ mod overview;
 mod owners;
 mod page;
 mod policies;
+mod public_key;
 mod query;
 mod response;
+mod secrets;
 mod sessions;
 mod settings;
 mod sign_in;
@@ -106,6 +109,8 @@ async fn page(
         "/approval" => approvals::one(client, query).boxed(),
         "/keys" => keys::list(client, query, health).boxed(),
         "/key" => keys::one(client, query, health).boxed(),
+        "/secrets" => secrets::list(client, query).boxed(),
+        "/secret" => secrets::one(client, query).boxed(),
         "/clients" => clients::list(client, query).boxed(),
         "/client" => clients::one(client, query).boxed(),
         "/policies" => policies::list(client).boxed(),
@@ -118,6 +123,7 @@ async fn page(
         "/events" => activity::events(client, query).boxed(),
         "/uses" => uses::page(client, query).boxed(),
         "/audit" => activity::audit(client, query).boxed(),
+        "/compliance" => compliance::page(client, query).boxed(),
         "/settings" => settings::page(client, health).boxed(),
         _ => return None,
     };

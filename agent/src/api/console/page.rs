@@ -10,10 +10,11 @@ use super::chart::Chart;
 use super::form::Field;
 use super::time::utc;
 
-const NAVIGATION: [(&str, &str); 12] = [
+const NAVIGATION: [(&str, &str); 14] = [
     ("/", "Overview"),
     ("/approvals", "Approvals"),
     ("/keys", "Keys"),
+    ("/secrets", "Secrets"),
     ("/clients", "Clients"),
     ("/policies", "Policies"),
     ("/sessions", "Sessions"),
@@ -22,6 +23,7 @@ const NAVIGATION: [(&str, &str); 12] = [
     ("/events", "Events"),
     ("/uses", "Uses"),
     ("/audit", "Audit"),
+    ("/compliance", "Compliance"),
     ("/settings", "Settings"),
 ];
 
@@ -42,6 +44,8 @@ pub(super) struct Page {
     form: Vec<Field>,
     button: &'static str,
     sections: Vec<Section>,
+    /// Whether the browser reads it again every few seconds.
+    is_updated: bool,
 }
 
 impl Page {
@@ -56,6 +60,7 @@ impl Page {
             form: Vec::new(),
             button: "",
             sections,
+            is_updated: true,
         }
     }
 
@@ -66,6 +71,11 @@ impl Page {
 
     pub(super) fn with_form(self, button: &'static str, form: Vec<Field>) -> Self {
         Self { form, button, ..self }
+    }
+
+    /// For a page that costs the cluster much.
+    pub(super) fn without_updates(self) -> Self {
+        Self { is_updated: false, ..self }
     }
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn page(client: &Client, query: &Query) -> Page {
         Field::date(query, "since", "Since"),
         Field::date(query, "until", "Before"),
     ];
-    Page::new(client, "Uses", vec![section]).with_form("Search", form)
+    Page::new(client, "Uses", vec![section]).with_form("Search", form).without_updates()
 }
 
 pub(super) async fn export(client: &Client, query: &Query) -> Result<Response, Failure> {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use symbolon_client::Name;
+use symbolon_client::audit::rights::{self, Delegated, Entitled, Principal};
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::state::policies::PolicyRecord;
 
@@ -69,13 +71,16 @@ pub(crate) struct Decided {
     approvals: Vec<String>,
     /// Whether it takes a second factor.
     second_factor: bool,
+    /// Present if the client is suspended. The other fields, but for `permitted`, say what holds once it is resumed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    suspended: bool,
 }
 
-/// `policy check` without a client.
-#[derive(Debug, Serialize)]
-pub(crate) struct WhoMay {
-    /// Everybody who may, by name.
-    pub(crate) clients: BTreeMap<String, Decided>,
+impl Decided {
+    /// The same for a client that may be suspended.
+    pub(crate) fn of_client(self, is_suspended: bool) -> Self {
+        Self { permitted: self.permitted && !is_suspended, suspended: is_suspended, ..self }
+    }
 }
 
 impl From<Decision> for Decided {
@@ -83,7 +88,87 @@ impl From<Decision> for Decided {
         let approvals = decision.approvals.iter().map(ToString::to_string).collect();
         let permitted = decision.permitted;
         let second_factor = decision.lacks_factor;
-        Self { permitted, policies: decision.policies, approvals, second_factor }
+        Self { permitted, policies: decision.policies, approvals, second_factor, suspended: false }
+    }
+}
+
+/// `policy check` without a client. Everybody is listed by name.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct WhoMay {
+    clients: BTreeMap<String, Decided>,
+    login_roles: BTreeMap<String, LoginRole>,
+    /// Those of the clients whose tokens have this right, within their ACL policies.
+    owners: BTreeMap<String, Owner>,
+    /// The clients that could grant the right, each with the actions that might do so.
+    grantors: BTreeMap<String, BTreeMap<String, Decided>>,
+    /// The members of each group that an approval names.
+    approvers: BTreeMap<String, Vec<String>>,
+    /// Why the answer may be incomplete.
+    gaps: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct LoginRole {
+    /// `permitted` is false if no broker can open a session.
+    #[serde(flatten)]
+    decided: Decided,
+    brokers: Vec<String>,
+    suspended_brokers: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Owner {
+    policies: Vec<String>,
+    /// The policies of each, by `MOUNT/ROLE`.
+    auth_roles: BTreeMap<String, Vec<String>>,
+}
+
+fn texts(names: &BTreeSet<Name>) -> Vec<String> {
+    names.iter().map(Name::to_string).collect()
+}
+
+impl From<&Delegated> for Owner {
+    fn from(delegated: &Delegated) -> Self {
+        let auth_roles = delegated.auth_roles.iter().map(|(role, policies)| (role.clone(), texts(policies)));
+        Self { policies: texts(&delegated.policies), auth_roles: auth_roles.collect() }
+    }
+}
+
+impl WhoMay {
+    fn add(&mut self, principal: &Principal, mut decided: Decided) {
+        let name = principal.name().to_string();
+        match principal {
+            Principal::LoginRole { brokers, .. } => {
+                decided.permitted &= principal.can_act();
+                let suspended = brokers.iter().filter(|broker| broker.is_suspended);
+                let suspended_brokers = suspended.map(|broker| broker.name.to_string()).collect();
+                let brokers = brokers.iter().map(|broker| broker.name.to_string()).collect();
+                self.login_roles.insert(name, LoginRole { decided, brokers, suspended_brokers });
+            }
+            client => {
+                if let Principal::Client { delegated: Some(delegated), .. } = client {
+                    self.owners.insert(name.clone(), delegated.into());
+                }
+                self.clients.insert(name, decided.of_client(!client.can_act()));
+            }
+        }
+    }
+}
+
+impl From<&rights::WhoMay> for WhoMay {
+    /// For an inquiry about one action.
+    fn from(found: &rights::WhoMay) -> Self {
+        let approvers = found.approvers.iter().map(|(group, members)| (group.to_string(), texts(members))).collect();
+        let mut json = Self { approvers, gaps: found.gaps.clone(), ..Self::default() };
+        for Entitled { principal, actions, .. } in &found.permitted {
+            actions.values().for_each(|decision| json.add(principal, decision.clone().into()));
+        }
+        for Entitled { principal, actions, .. } in &found.grantors {
+            let decided = |decision: &Decision| Decided::from(decision.clone()).of_client(!principal.can_act());
+            let actions = actions.iter().map(|(action, decision)| (action.clone(), decided(decision)));
+            json.grantors.insert(principal.name().to_string(), actions.collect());
+        }
+        json
     }
 }
 

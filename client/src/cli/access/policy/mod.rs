@@ -5,16 +5,16 @@ mod file;
 mod question;
 pub(crate) mod spare;
 mod test;
+mod who_may;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use symbolon_client::describe::question::{action, completed, obstacle, path};
+use symbolon_client::describe::question::{action, completed, is_suspended, obstacle, path};
 use symbolon_client::{Client, Name, Question, now_ms};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
-use symbolon_protocol::policy::{self, Decision};
+use symbolon_protocol::policy;
 use symbolon_protocol::request::Action;
 
 use self::file::read_policy;
@@ -25,9 +25,6 @@ use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop, fail, usage};
 use crate::cli::common::{clients, parse};
-
-/// Clients that are asked about at the same time.
-const AT_ONCE: usize = 16;
 
 /// Exit code of a question that is answered with no: that of `permission_denied`.
 const DENIED: u8 = 3;
@@ -67,7 +64,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Check {
-    /// Client to check [default: list all permitted clients]
+    /// Client to check [default: list the clients and login roles that may, and who could grant the right]
     #[arg(long, value_parser = parse::name)]
     client: Option<Name>,
     /// Action to check, such as sign, "create key" or read-secret. For derive and actions on secrets, add --context path=PATH
@@ -195,52 +192,37 @@ async fn check(context: &Context, args: Check) -> Done {
     let client = context.client(DEADLINE).await?;
     path(&action(&args.action), &context.attributes())?;
     let at_ms = args.at.map(|at| at.at_ms(now_ms()));
-    let question = |client: Name| Question {
-        client,
+    let question = Question {
+        // Without --client, no step looks at it.
+        client: args.client.clone().unwrap_or_else(|| Name::pseudonym(&client.identity())),
         action: action(&args.action),
-        key: args.key.clone(),
+        key: args.key,
         at_ms,
         context: context.attributes(),
     };
-    let Some(name) = &args.client else { return who_may(context, &client, question).await };
-    let question = completed(&client, question(name.clone())).await?;
-    let asked = describe_question(&question);
-    let decision = client.check_policy(question.clone()).await?;
-    let permitted = decision.permitted;
+    let question = completed(&client, question).await?;
+    if args.client.is_none() {
+        return who_may::run(context, &client, &question.into()).await;
+    }
+    let (decision, is_suspended) =
+        tokio::join!(client.check_policy(question.clone()), is_suspended(&client, &question));
+    let decision = decision?;
+    let is_suspended = match is_suspended {
+        Err(error) if error.code() == ErrorCode::PermissionDenied => {
+            context.out.warn(&format!("cannot tell whether the client is suspended: {error}"));
+            false
+        }
+        known => known?,
+    };
+    let permitted = decision.permitted && !is_suspended;
     if permitted && let Some(obstacle) = obstacle(&client, &question).await {
         context.out.warn(&obstacle);
     }
     if context.out.is_json() {
-        context.out.json(&json::Decided::from(decision))?;
+        context.out.json(&json::Decided::from(decision).of_client(is_suspended))?;
     } else {
-        context.out.line(&format!("{asked}: {}", answer(&decision)))?;
+        let lead = if is_suspended { "denied while it is suspended; otherwise " } else { "" };
+        context.out.line(&format!("{}: {lead}{}", describe_question(&question), answer(&decision)))?;
     }
     if permitted { Ok(()) } else { Err(Stop::Told(DENIED)) }
-}
-
-/// Asks about every client, and shows those who may, at once or after others approved.
-async fn who_may(context: &Context, client: &Client, question: impl Fn(Name) -> Question) -> Done {
-    let all = clients::all(client).await?;
-    let Some(first) = all.first() else { return Err(Stop::Told(DENIED)) };
-    let common = completed(client, question(first.name.clone())).await?;
-    let decisions = all.into_iter().map(|known| {
-        let question = Question { client: known.name.clone(), ..common.clone() };
-        async move { client.check_policy(question).await.map(|decision| (known.name, decision)) }
-    });
-    let decisions: Vec<(Name, Decision)> = stream::iter(decisions).buffered(AT_ONCE).try_collect().await?;
-    let may: Vec<_> = decisions.into_iter().filter(|(_, decision)| is_open(decision)).collect();
-    let nobody = may.is_empty();
-    if context.out.is_json() {
-        let clients = may.into_iter().map(|(name, decision)| (name.to_string(), decision.into())).collect();
-        context.out.json(&json::WhoMay { clients })?;
-    } else {
-        let rows = may.iter().map(|(name, decision)| vec![name.to_string(), answer(decision)]);
-        context.out.table(&["CLIENT", "DECISION"], rows.collect())?;
-    }
-    if nobody { Err(Stop::Told(DENIED)) } else { Ok(()) }
-}
-
-/// Whether it is permitted, or can be once others approved or a second credential signs too.
-fn is_open(decision: &Decision) -> bool {
-    decision.permitted || decision.lacks_factor || !decision.approvals.is_empty()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
+use symbolon_client::audit::rights::decide_offline;
 use symbolon_client::describe::question::{action, completed, default_key, is_about_secret, path};
 use symbolon_client::{Client, DataGrant, Error, KeyPurpose, Name, Question, now_ms};
 use symbolon_files::config::read_toml;
@@ -13,7 +14,7 @@ use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::{KeyState, STATES};
 use symbolon_protocol::payload;
-use symbolon_protocol::policy::{Asker, Circumstances, Decision, KeyFacts, Policies, Subject, is_about_key};
+use symbolon_protocol::policy::{Asker, Decision, KeyFacts, Policies, Subject, is_about_key};
 use symbolon_protocol::request::{Grant, Role};
 use symbolon_protocol::state::policies::PolicyRecord;
 
@@ -185,7 +186,7 @@ impl Judge {
 /// Policies in files, and what they are asked about.
 struct Files {
     policies: Policies,
-    clients: BTreeMap<Name, (Asker, Vec<DataGrant>)>,
+    clients: BTreeMap<Name, (Asker, BTreeSet<DataGrant>)>,
     keys: BTreeMap<Name, KeyFacts>,
 }
 
@@ -203,11 +204,11 @@ impl Files {
     }
 
     fn decide(&self, question: &Question) -> Done<Decision> {
-        let Question { client, action, key, at_ms, context } = question;
-        let Some((asker, data)) = self.clients.get(client) else {
+        let Question { client, action, key, context, .. } = question;
+        let Some(asker) = self.clients.get(client) else {
             return wrong(format!("there is no client `{client}`"));
         };
-        let path = path(action, context)?;
+        path(action, context)?;
         let of_secret = is_about_secret(action);
         let key = &if of_secret && key.is_none() { Some(default_key()?) } else { key.clone() };
         let subject = match (is_about_key(action), key) {
@@ -218,29 +219,19 @@ impl Files {
             (None, _) => return wrong(format!("unknown action `{action}`")),
             _ => return wrong(format!("`{action}` takes {} key", if key.is_some() { "no" } else { "a" })),
         };
-        let signs = key.as_ref().and_then(|key| self.keys.get(key)).filter(|_| action == "sign");
-        let time_ms = at_ms.unwrap_or_else(now_ms);
-        let payload = signs.map_or(payload::RAW, |key| key.signs);
-        let circumstances = Circumstances { time_ms, payload, messages: 1, attributes: context, with_factor: false };
-        let name = if of_secret { path } else { key.as_ref().map(Name::as_str) };
-        let applies = |grant: &&DataGrant| {
-            grant.role.is_for_secrets() == of_secret && name.is_some_and(|name| grant.covers(name))
-        };
-        let roles = data.iter().filter(applies).map(|grant| grant.role).collect();
-        let case = self.policies.case_with((asker, &roles), action, &subject);
-        Ok(case.map_err(|fault| Error::new(ErrorCode::Internal, fault.to_string()))?.decide_at(&circumstances, path))
+        Ok(decide_offline(&self.policies, asker, &Question { key: key.clone(), ..question.clone() }, &subject)?)
     }
 }
 
-fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, Vec<DataGrant>))> {
+fn asker(name: Name, who: &Who) -> Done<(Name, (Asker, BTreeSet<DataGrant>))> {
     let mut grants = BTreeSet::new();
-    let mut data = Vec::new();
+    let mut data = BTreeSet::new();
     let mut groups: BTreeSet<Name> = who.groups.iter().map(|group| named(group)).collect::<Done<_>>()?;
     for text in &who.roles {
         let (role, pattern) = text.split_once(' ').unwrap_or((text, "*"));
         match parse::any_role(role).or_else(wrong)? {
             AnyRole::Plain(role) => grants.extend([Grant { role, keys: pattern.to_owned() }]),
-            AnyRole::Data(role) => data.push(DataGrant { role, pattern: pattern.to_owned() }),
+            AnyRole::Data(role) => data.extend([DataGrant { role, pattern: pattern.to_owned() }]),
             AnyRole::Backup => {
                 grants.insert(Grant { role: Role::Auditor, keys: "*".to_owned() });
                 groups.insert(named(BACKUP_GROUP)?);

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use symbolon_client::KeySuite;
+use symbolon_client::describe::compliance::inventory::{self, Key};
 
 use super::cbom;
 use super::document::Document;
 use super::exposure::{Algorithm, Exposure, INFRASTRUCTURE};
-use super::inventory::{self, Key};
 use super::reporter::{Html, Reporter};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::Done;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use symbolon_client::describe::compliance::inventory::{Key, Version};
 use symbolon_client::{Client, now_ms};
 use symbolon_protocol::lifecycle::KeyState;
 
 use super::exposure::{Algorithm, INFRASTRUCTURE};
-use super::inventory::{Key, Version};
 use crate::cli::common::parse::rfc3339;
 
 pub(super) fn document(client: &Client, keys: &[Key]) -> Value {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use symbolon_client::describe::compliance::inventory::{self, Key};
 use symbolon_client::describe::time::format_rounded;
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_files::config::read_toml;
@@ -13,7 +14,6 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::state::log_key::LOG_KEY;
 
 use super::document::Document;
-use super::inventory::{self, Key};
 use super::reporter::{Html, Reporter};
 use crate::cli::common::context::Context;
 use crate::cli::common::out::{Done, Out, fail, usage};

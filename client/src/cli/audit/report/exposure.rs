@@ -2,9 +2,8 @@
 
 use serde::Serialize;
 use symbolon_client::KeyPurpose;
+use symbolon_client::describe::compliance::inventory::{Key, Version};
 use symbolon_protocol::internal::{Algorithm as Signing, EcdsaCurve};
-
-use super::inventory::{Key, Version};
 
 /// What a large quantum computer would do, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

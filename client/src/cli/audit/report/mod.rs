@@ -1,18 +1,12 @@
 //! `symbolon report`: documents about the live cluster (`docs/operating/reports.md`).
 
-pub(crate) mod access;
 mod algorithms;
 mod cbom;
-mod checks;
 mod compliance;
 mod cost;
 mod document;
-mod dual_control;
-mod evidence;
 mod exposure;
-mod inventory;
 mod reporter;
-mod standards;
 
 use clap::Subcommand;
 

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use serde::Serialize;
+use symbolon_client::describe::compliance::Access;
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
 
-use super::access::Access;
 use super::document::Document;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::out::{Done, Stop};

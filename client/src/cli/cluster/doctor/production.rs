@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use symbolon_client::backup::{Backlog, BackupStatus};
+use symbolon_client::describe::compliance::Access;
 use symbolon_client::settings::Setting;
 use symbolon_client::{Client, Name, now_ms};
 use symbolon_protocol::backup::WINDOW_MS;
@@ -15,7 +16,6 @@ use symbolon_protocol::state::records::STATE_VERSION;
 use symbolon_protocol::state::view::{Check, Level};
 
 use super::shutting_out::{Gap, People};
-use crate::cli::audit::report::access::Access;
 use crate::cli::backup::status::BEHIND_MS;
 use crate::cli::cluster::settings::not_included;
 use crate::cli::common::keys;

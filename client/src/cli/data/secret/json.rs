@@ -5,9 +5,9 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use symbolon_client::Client;
+use symbolon_client::describe::secret::{client_name, key_name, shares, version_state};
 use symbolon_client::secrets::{Secret, SecretChange, SecretPath, SecretView};
-use symbolon_client::{Client, Name};
-use symbolon_protocol::identity::PublicKey;
 
 use crate::cli::common::json::Enforcement;
 use crate::cli::common::parse::rfc3339;
@@ -141,34 +141,27 @@ pub(crate) struct Share {
 impl History {
     pub(crate) fn new(secret: &SecretView, now_ms: u64) -> Self {
         let record = &secret.record;
-        let client = |key: &PublicKey| secret.clients.get(key).map_or_else(|| key.to_string(), Name::to_string);
         let versions = record.versions.iter().map(|(number, version)| {
-            // A version without a grace period is old at once, even if this clock is behind.
-            let grace = version.grace.filter(|_| !record.closed.contains_key(number));
-            let grace = grace.filter(|(from_ms, until_ms)| now_ms.max(*from_ms) < *until_ms);
+            let (state, grace_until_ms) = version_state(record, *number, now_ms);
             Version {
                 version: *number,
-                state: match grace {
-                    _ if let Some((availability, _)) = record.closed.get(number) => availability.name(),
-                    _ if *number == record.current => "current",
-                    Some(_) => "grace",
-                    None => "old",
-                },
-                grace_until: grace.map(|(_, until_ms)| rfc3339(until_ms)),
+                state,
+                grace_until: grace_until_ms.map(rfc3339),
                 length: version.length,
                 created: rfc3339(version.created_ms),
-                created_by: client(&version.created_by),
-                key: secret.keys.get(&version.key).map_or_else(|| version.key.to_string(), Name::to_string),
+                created_by: client_name(secret, &version.created_by),
+                key: key_name(secret, version),
                 key_version: version.key_version.get(),
             }
         });
-        let shares = record.shares.iter().filter(|(_, until_ms)| now_ms < **until_ms);
         Self {
             path: record.path.to_string(),
             current: record.current,
             latest: record.latest,
             versions: versions.collect(),
-            shares: shares.map(|(key, until_ms)| Share { client: client(key), until: rfc3339(*until_ms) }).collect(),
+            shares: shares(secret, now_ms)
+                .map(|(client, until_ms)| Share { client, until: rfc3339(until_ms) })
+                .collect(),
         }
     }
 

@@ -7,13 +7,14 @@ use super::checks::Check;
 /// A clause, what it asks for, and how that is checked.
 pub(super) type Control = (&'static str, &'static str, Check);
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum, serde::Serialize)]
+#[derive(Debug, Clone, Copy, serde::Serialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Standard {
+pub enum Standard {
     /// PCI DSS 4.0
     PciDss,
     /// FIPS 140-3, with related controls of NIST SP 800-53
-    #[value(name = "fips-140")]
+    #[cfg_attr(feature = "clap", value(name = "fips-140"))]
     #[serde(rename = "fips-140")]
     Fips140,
     /// The EU's General Data Protection Regulation
@@ -23,7 +24,19 @@ pub(super) enum Standard {
 }
 
 impl Standard {
-    pub(super) const fn title(self) -> &'static str {
+    pub const ALL: [Self; 4] = [Self::PciDss, Self::Fips140, Self::Gdpr, Self::Hipaa];
+
+    /// As the command line has it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::PciDss => "pci-dss",
+            Self::Fips140 => "fips-140",
+            Self::Gdpr => "gdpr",
+            Self::Hipaa => "hipaa",
+        }
+    }
+
+    pub const fn title(self) -> &'static str {
         match self {
             Self::PciDss => "PCI DSS 4.0",
             Self::Fips140 => "FIPS 140-3 and NIST SP 800-53",

@@ -1,32 +1,35 @@
 //! What the cluster's clients and policies mean for a report.
 
-use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::id::Name;
 use symbolon_protocol::policy::{Asker, Policies};
 use symbolon_protocol::request::Role;
 use symbolon_protocol::state::records::ClientRecord;
 
-pub(crate) struct Access {
+use crate::base::error::Error;
+use crate::transport::client::Client;
+
+pub struct Access {
     /// The clients that may be able to manage keys: by their role or, if a policy permits anything, all.
-    pub(super) managers: Vec<Name>,
+    pub managers: Vec<Name>,
     /// The policies with an approval that may depend on the time or on request attributes.
-    pub(super) conditional: Vec<Name>,
+    pub conditional: Vec<Name>,
     /// From the client that makes the report.
-    pub(super) may_hide_keys: bool,
+    pub may_hide_keys: bool,
     /// Whether the node that answers is ready, and so has the current state.
-    pub(super) is_current: bool,
+    pub is_current: bool,
 }
 
 impl Access {
     /// Why a report may be incomplete.
-    pub(crate) fn caveats(&self) -> impl Iterator<Item = &'static str> {
+    pub fn caveats(&self) -> impl Iterator<Item = &'static str> {
         let hidden = self.may_hide_keys.then_some("a policy may hide keys from this client");
         hidden
             .into_iter()
             .chain((!self.is_current).then_some("the node that answers is not ready, so its state may be out of date"))
     }
 
-    pub(crate) async fn read(client: &Client) -> Result<Self, Error> {
+    pub async fn read(client: &Client) -> Result<Self, Error> {
         let policies = client.policies().await?;
         let groups = client.groups().await?;
         let clients = client.all_clients().await?;

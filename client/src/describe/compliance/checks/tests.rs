@@ -1,7 +1,7 @@
 //! Each check passes on a sound cluster, and finds each flaw that is put into it.
 
-use symbolon_client::{KeyPurpose, Name};
-use symbolon_protocol::id::{Digest, KeyVersion, NodeId};
+use symbolon_protocol::id::{Digest, KeyVersion, Name, NodeId};
+use symbolon_protocol::purpose::KeyPurpose;
 
 use super::Check::*;
 use super::Status::{NeedsEvidence, NotMet};

@@ -3,73 +3,76 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use symbolon_client::migration::PREDECESSOR;
-use symbolon_client::{Client, KeyPurpose, KeySuite, Name, VerifiedKey};
-use symbolon_protocol::id::{KeyId, KeyVersion, NodeId};
+use symbolon_protocol::id::{KeyId, KeyVersion, Name, NodeId};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::limits::PAGE_ITEMS;
+use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
+use symbolon_protocol::suite::KeySuite;
 
-use crate::cli::common::out::Done;
+use crate::base::error::Error;
+use crate::keys::create::migration::PREDECESSOR;
+use crate::transport::client::Client;
+use crate::trust::VerifiedKey;
 
 const CONCURRENT_READS: usize = 8;
 
 #[derive(Debug, Clone)]
-pub(super) struct Key {
-    pub(super) name: Name,
-    pub(super) id: KeyId,
+pub struct Key {
+    pub name: Name,
+    pub id: KeyId,
     /// The type of what it signs.
-    pub(super) payload: &'static str,
-    pub(super) is_refreshed: bool,
+    pub payload: &'static str,
+    pub is_refreshed: bool,
     /// The key that it claims to succeed.
-    pub(super) predecessor: Option<String>,
-    pub(super) versions: Vec<Version>,
+    pub predecessor: Option<String>,
+    pub versions: Vec<Version>,
     /// The versions that sign, or on which data depends.
-    pub(super) maintained: BTreeSet<KeyVersion>,
+    pub maintained: BTreeSet<KeyVersion>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Version {
-    pub(super) number: KeyVersion,
-    pub(super) state: KeyState,
-    pub(super) created_ms: u64,
-    pub(super) expires_ms: Option<u64>,
-    pub(super) rotate_ms: Option<u64>,
-    pub(super) destroy_ms: Option<u64>,
-    pub(super) threshold: usize,
+pub struct Version {
+    pub number: KeyVersion,
+    pub state: KeyState,
+    pub created_ms: u64,
+    pub expires_ms: Option<u64>,
+    pub rotate_ms: Option<u64>,
+    pub destroy_ms: Option<u64>,
+    pub threshold: usize,
     /// The nodes that have a current share.
-    pub(super) holders: BTreeSet<NodeId>,
+    pub holders: BTreeSet<NodeId>,
     /// Whether enough shares of an earlier epoch may remain to be the key.
-    pub(super) has_open_epoch: bool,
+    pub has_open_epoch: bool,
     /// Whether it resists a quantum computer.
-    pub(super) is_post_quantum: bool,
+    pub is_post_quantum: bool,
     /// Whether it did, until a node that held it was lost.
-    pub(super) is_exposed: bool,
+    pub is_exposed: bool,
 }
 
 impl Key {
-    pub(super) fn purpose(&self) -> KeyPurpose {
+    pub fn purpose(&self) -> KeyPurpose {
         self.id.purpose()
     }
 
-    pub(super) fn suite(&self) -> KeySuite {
+    pub fn suite(&self) -> KeySuite {
         self.id.suite()
     }
 
-    pub(super) fn is_log_key(&self) -> bool {
+    pub fn is_log_key(&self) -> bool {
         self.name.as_str() == LOG_KEY
     }
 
-    pub(super) fn in_use(&self) -> impl Iterator<Item = &Version> {
+    pub fn in_use(&self) -> impl Iterator<Item = &Version> {
         self.versions.iter().filter(|version| self.maintained.contains(&version.number))
     }
 
-    pub(super) fn is_in_use(&self) -> bool {
+    pub fn is_in_use(&self) -> bool {
         self.in_use().next().is_some()
     }
 
-    async fn of(client: &Client, key: VerifiedKey) -> Done<Self> {
+    async fn of(client: &Client, key: VerifiedKey) -> Result<Self, Error> {
         let made = key.view.versions.iter().filter(|version| version.state != KeyState::Failed);
         let exposed = client.exposed_versions(&key).await?;
         let versions = made.map(|version| Version::of(&key, version, exposed.contains_key(&version.number))).collect();
@@ -110,7 +113,7 @@ impl Version {
 }
 
 /// All keys, by name.
-pub(super) async fn read(client: &Client) -> Done<Vec<Key>> {
+pub async fn read(client: &Client) -> Result<Vec<Key>, Error> {
     let mut keys = Vec::new();
     let mut after = Some(String::new());
     while let Some(name) = after {

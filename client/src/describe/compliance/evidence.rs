@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use symbolon_client::backup::BackupStatus;
-use symbolon_client::{Client, Name, Question, now_ms};
-use symbolon_protocol::id::NodeId;
+use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::state::view::Safeguards;
 
 use super::access::Access;
 use super::dual_control::{cluster_actions, key_actions};
 use super::inventory::{self, Key};
-use crate::cli::common::out::Done;
+use crate::access::policies::Question;
+use crate::audit::rights::is_open;
+use crate::backup::BackupStatus;
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
+use crate::transport::client::Client;
 
 /// The most policy decisions that a report asks for.
 const QUESTIONS: usize = 20_000;
@@ -48,7 +51,7 @@ pub(super) struct DualControl {
 }
 
 impl Evidence {
-    pub(super) async fn gather(client: &Client, access: &Access) -> Done<Self> {
+    pub(super) async fn gather(client: &Client, access: &Access) -> Result<Self, Error> {
         let members = client.list_members().await?.members;
         let keys = inventory::read(client).await?;
         let examined = client.doctor().await?;
@@ -83,21 +86,20 @@ impl Evidence {
 }
 
 impl DualControl {
-    async fn ask(client: &Client, access: &Access, keys: &[Key], state_version: u32) -> Done<Self> {
+    async fn ask(client: &Client, access: &Access, keys: &[Key], state_version: u32) -> Result<Self, Error> {
         let managers = &access.managers;
         let key_actions = key_actions(state_version);
         let keys: Vec<&Name> =
             keys.iter().filter(|key| key.is_in_use() && !key.is_log_key()).map(|key| &key.name).collect();
         let affordable = QUESTIONS / (managers.len() * key_actions.len()).max(1);
         let (examined, unexamined) = keys.split_at(keys.len().min(affordable));
-        let ask = async |key: &&Name| {
-            Done::Ok(acts_alone(client, managers, &key_actions, Some(key)).await?.map(|found| ((*key).clone(), found)))
-        };
-        let found: Vec<_> = stream::iter(examined).map(ask).buffered(CONCURRENCY).try_collect().await?;
+        let questions =
+            Vec::from_iter(examined.iter().map(|key| acts_alone(client, managers, &key_actions, Some(key))));
+        let found: Vec<_> = stream::iter(questions).buffered(CONCURRENCY).try_collect().await?;
         Ok(Self {
             cluster: acts_alone(client, managers, &cluster_actions(state_version), None).await?,
             conditional: access.conditional.clone(),
-            keys: found.into_iter().flatten().collect(),
+            keys: examined.iter().zip(found).filter_map(|(key, found)| Some(((*key).clone(), found?))).collect(),
             unexamined: unexamined.iter().copied().cloned().collect(),
         })
     }
@@ -109,7 +111,7 @@ async fn acts_alone(
     managers: &[Name],
     actions: &[&'static str],
     key: Option<&Name>,
-) -> Done<Option<(Name, &'static str)>> {
+) -> Result<Option<(Name, &'static str)>, Error> {
     for manager in managers {
         for action in actions {
             let question = Question {
@@ -122,8 +124,7 @@ async fn acts_alone(
             let decision = client.check_policy(question).await?;
             let needs_another =
                 decision.approvals.iter().any(|approval| approval.needed > u8::from(approval.requester_counts));
-            let is_possible = decision.permitted || decision.lacks_factor || !decision.approvals.is_empty();
-            if is_possible && !needs_another {
+            if is_open(&decision) && !needs_another {
                 return Ok(Some((manager.clone(), action)));
             }
         }

@@ -1,7 +1,7 @@
 //! What nobody may do alone, and the policy that says so. An action is named only from the state version that has it.
 
 /// Its first paragraph is for state version 1, its second for version 2, and so on.
-const POLICY: &str = include_str!("../../../../templates/dual-control.cedar");
+const POLICY: &str = include_str!("../../../templates/dual-control.cedar");
 
 /// The actions on a key that each state version adds.
 const KEY_ACTIONS: [&[&str]; 2] =
@@ -36,7 +36,7 @@ pub(super) fn cluster_actions(state_version: u32) -> Vec<&'static str> {
 }
 
 /// A policy that a cluster at this state version accepts, and that covers all of its actions above.
-pub(super) fn policy(state_version: u32) -> String {
+pub fn policy(state_version: u32) -> String {
     format!("{}\n", up_to(state_version, POLICY.trim_end().split("\n\n")).join("\n\n"))
 }
 

@@ -1,12 +1,14 @@
 //! The checks that standards share. Each judges the evidence, and does no I/O.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::Serialize;
-use symbolon_client::{KeyOrigin, KeySuite};
 use symbolon_protocol::date::DAY_MS;
+use symbolon_protocol::kind::KeyOrigin;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::state::view::Safeguards;
+use symbolon_protocol::suite::KeySuite;
 
 use super::evidence::Evidence;
 use super::inventory::{Key, Version};
@@ -19,14 +21,14 @@ const ERASURE_MS: u64 = 60_000;
 /// Worst last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Status {
+pub enum Status {
     Met,
     NeedsEvidence,
     NotMet,
 }
 
 impl Status {
-    pub(super) const fn words(self) -> &'static str {
+    pub const fn words(self) -> &'static str {
         match self {
             Self::Met => "met",
             Self::NeedsEvidence => "needs evidence",
@@ -37,13 +39,13 @@ impl Status {
 
 /// One thing that keeps a control from being met.
 #[derive(Debug, Serialize)]
-pub(super) struct Finding {
-    pub(super) status: Status,
-    pub(super) reason: String,
-    pub(super) keys: Vec<String>,
-    pub(super) nodes: Vec<String>,
+pub struct Finding {
+    pub status: Status,
+    pub reason: String,
+    pub keys: Vec<String>,
+    pub nodes: Vec<String>,
     /// With the name filled in, if only one key is concerned.
-    pub(super) fix: Option<String>,
+    pub fix: Option<String>,
 }
 
 impl Finding {
@@ -58,14 +60,18 @@ impl Finding {
 }
 
 /// The periods that the organisation has set for itself, in days.
-#[derive(Debug, Clone, Copy, clap::Args)]
-pub(super) struct Periods {
-    /// Maximum time that a key version may sign or encrypt, in days
-    #[arg(long, value_name = "DAYS", default_value_t = 730, value_parser = clap::value_parser!(u64).range(1..=36_500))]
-    pub(super) cryptoperiod_days: u64,
-    /// How long audit records must be kept, in days
-    #[arg(long, value_name = "DAYS", default_value_t = 366, value_parser = clap::value_parser!(u64).range(1..=36_500))]
-    pub(super) retention_days: u64,
+#[derive(Debug, Clone, Copy)]
+pub struct Periods {
+    /// How long a key version may sign or encrypt.
+    pub cryptoperiod_days: u64,
+    /// How long audit records must be kept.
+    pub retention_days: u64,
+}
+
+impl Periods {
+    pub const DEFAULT: Self = Self { cryptoperiod_days: 730, retention_days: 366 };
+    /// The values that each may have.
+    pub const DAYS: RangeInclusive<u64> = 1..=36_500;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
