@@ -4,12 +4,11 @@ use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::note::{Checkpoint, Note, VerifierKey, origin};
 use symbolon_protocol::audit::proof::{ConsistencyFile, InclusionFile, Shown};
 use symbolon_protocol::audit::question::{
-    CheckpointAnswer, ExportPage, LogLine, LogPage, Page, ProofAnswer, Question, Signed, Target, UsagePage,
+    CheckpointAnswer, ExportPage, LogPage, Page, ProofAnswer, Question, Signed, Target, UsagePage,
 };
 use symbolon_protocol::certificate::KeyCertificate;
 use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::{Name, Threshold};
-use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::request::Action;
 use symbolon_protocol::state::log_key::{LOG_KEY, least_threshold};
 use symbolon_protocol::wire::Wire;
@@ -114,33 +113,6 @@ impl Client {
         self.ask_audit(Question::Log { page, filter: filter.clone() }, Ok).await
     }
 
-    /// Every matching entry of the history, oldest first, according to a majority of the voters.
-    #[doc(hidden)]
-    pub async fn confirmed_audit_log(&self, filter: &Filter) -> Result<Vec<LogLine>, Error> {
-        // From the same index on, honest nodes find the same pages, although their histories grow meanwhile.
-        let mut next = self.longest_history().await?.checked_sub(1);
-        let mut lines = Vec::new();
-        while let Some(from) = next {
-            let page = Page { from, down: true, limit: PAGE_ITEMS };
-            let request = self.prepare(Action::Audit(Question::Log { page, filter: filter.clone() }))?;
-            let essence = |reply: &v1::AuditReply| log_page(reply).map(|page| (page.lines, page.next));
-            let page = log_page(&self.read_majority("history", Audit, request, essence).await?)?;
-            next = page.next.filter(|next| *next < from);
-            lines.extend(page.lines);
-        }
-        lines.reverse();
-        Ok(lines)
-    }
-
-    /// The greatest size of the history among a majority of the voters, of which one is honest and has caught up.
-    async fn longest_history(&self) -> Result<u64, Error> {
-        let page = Page { from: u64::MAX, down: false, limit: 1 };
-        let request = self.prepare(Action::Audit(Question::Log { page, filter: Filter::default() }))?;
-        let is_page = |reply: &v1::AuditReply| log_page(reply).map(drop);
-        let replies = Box::pin(self.confirm("history", Audit(self.current(request)), is_page)).await?;
-        Ok(replies.iter().flat_map(log_page).map(|page| page.size).max().unwrap_or(0))
-    }
-
     /// A page of the usage log of one node: who asked it for shares of which key, and what it decided.
     ///
     /// # Errors
@@ -227,10 +199,6 @@ impl Client {
         let page = Page { from, down: false, limit };
         self.ask_audit(Question::Export { page, size: under.size }, check).await
     }
-}
-
-fn log_page(reply: &v1::AuditReply) -> Result<LogPage, Refusal> {
-    read("page of the history", &reply.answer)
 }
 
 /// The name of the log key.

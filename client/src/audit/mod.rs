@@ -15,6 +15,7 @@ pub mod offline;
 // In the order of their sections on the page of `Client`.
 mod log;
 
+mod confirmed;
 pub(crate) mod events;
 pub mod search;
 pub mod uses;

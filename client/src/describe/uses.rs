@@ -155,6 +155,8 @@ impl FoundUse {
         let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
         let Details { identity, secret, secret_version, derivation_path, context, digests } = self.details;
         let context = if context.is_empty() { None } else { serde_json::to_string(&context).ok() };
+        // JSON's own escape keeps the text exact, where a cell would get a `'` after the semicolon.
+        let context = context.map(|json| json.replace(';', r"\u003b"));
         [
             self.time,
             self.request_id,
@@ -187,6 +189,7 @@ struct SearchCoverage {
     gaps: Vec<SearchGap>,
     blind_periods: Vec<Times>,
     unnamed_records: u64,
+    doubts: Vec<&'static str>,
 }
 
 impl SearchCoverage {
@@ -196,6 +199,7 @@ impl SearchCoverage {
             gaps: coverage.gaps.iter().map(SearchGap::from).collect(),
             blind_periods: coverage.blind_periods.iter().map(Times::from).collect(),
             unnamed_records: coverage.unnamed_records,
+            doubts: coverage.doubts.iter().map(|doubt| doubt.name()).collect(),
         }
     }
 }

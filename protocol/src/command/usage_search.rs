@@ -143,8 +143,10 @@ pub struct Identified {
     pub identities: BTreeMap<PublicKey, Vec<Tenure>>,
     /// The names of those keys that exist.
     pub keys: BTreeMap<KeyId, Name>,
+    /// Whether this cluster has restored a backup, so that its identities and keys have a past in another.
+    pub is_restored: bool,
 }
-crate::wire_struct!(Identified { identities, keys });
+crate::wire_struct!(Identified { identities, keys, is_restored });
 
 /// The fields that place a record in its log. Reading them is much cheaper than decoding the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -220,3 +220,30 @@ fn an_altered_log_or_archive_is_reported_and_invents_nothing() {
     let alone = cli.call(&words("audit search --key release")).exits(4).says("uses may be missing at any time");
     assert_eq!(alone.text().matches(" admin ").count(), 3, "{alone}");
 }
+
+#[test]
+fn no_name_hides_a_use_or_a_change_and_an_unknown_one_is_not_nobody() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    let sh = Shell::new(cli);
+    let digits = "a".repeat(64);
+    sh.ok(&format!(
+        "symbolon key create release
+         for file in bob new mole; do symbolon identity new --file $file; done
+         symbolon client add bob --public-key bob.pub --role admin
+         symbolon client add {digits} --public-key mole.pub --role signer --key release --identity bob
+         echo m | symbolon sign release - --out /dev/null --identity mole --context 'note=p;=q'
+         symbolon client remove bob
+         symbolon client add bob --public-key new.pub --role auditor --key '*'
+         symbolon client add zed --public-key bob.pub --role auditor --key '*'"
+    ));
+    assert_eq!(found(cli, &["--client", &digits], &["action"]), json!([["sign"]]));
+    sh.ok("symbolon client changes bob").prints(&digits);
+    sh.ok("symbolon audit search --key release --csv").prints(r"p\u003b=q");
+    let unknown = Identity::from_seed(&[9; 32]).public();
+    sh.fails(5, "known only to that agent", &format!("symbolon audit search --token {unknown}"));
+    sh.fails(5, "no client is known", &format!("symbolon audit search --client {unknown}"));
+    sh.ok("symbolon audit search --subject nosuch").says("mistyped subject");
+    sh.ok("symbolon audit search --key release --without node1").says("node1 recorded at any time").prints(&digits);
+    sh.fails(4, "two or more nodes have a gap", "symbolon audit search --without node1,node2");
+}

@@ -113,6 +113,46 @@ impl fmt::Display for Gap {
     }
 }
 
+/// Why a search may have missed or misnamed a use, apart from its gaps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Doubt {
+    /// Names or tokens came from the history of one node.
+    UnconfirmedHistory,
+    /// No majority has the part of the history in which the token may have created others.
+    ShortHistory,
+    /// The period begins before this cluster, which has restored a backup.
+    BeforeRestore,
+}
+
+impl Doubt {
+    /// A stable name for scripts.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::UnconfirmedHistory => "unconfirmed_history",
+            Self::ShortHistory => "short_history",
+            Self::BeforeRestore => "before_restore",
+        }
+    }
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::UnconfirmedHistory => {
+                "names and tokens may be wrong: no majority of the voters has confirmed the history"
+            }
+            Self::ShortHistory => {
+                "uses may be missing: the token may have created others before the history that is kept"
+            }
+            Self::BeforeRestore => {
+                "uses from before the restore are missing: only the earlier cluster has recorded them"
+            }
+        })
+    }
+}
+
 /// What a search could not see.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -123,6 +163,8 @@ pub struct Coverage {
     pub blind_periods: Vec<Period>,
     /// The records that a search by client or subject left out, because nobody remembers whose identity signed them.
     pub unnamed_records: u64,
+    /// Further reasons not to rely on the result.
+    pub doubts: Vec<Doubt>,
 }
 
 impl Coverage {
@@ -148,16 +190,16 @@ impl Coverage {
             }
             overlaps
         });
-        Self { gaps, blind_periods, unnamed_records }
+        Self { gaps, blind_periods, unnamed_records, doubts: Vec::new() }
     }
 
     /// Whether the result has every successful use that matches. With a gap, that takes the other nodes to be honest.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
-        self.blind_periods.is_empty() && self.unnamed_records == 0
+        self.blind_periods.is_empty() && self.unnamed_records == 0 && self.doubts.is_empty()
     }
 
-    /// One sentence for each gap, blind period and the unnamed records.
+    /// One sentence for each gap, blind period and doubt, and for the unnamed records.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let blind = |period| format!("uses may be missing {period}: two or more nodes have a gap");
@@ -165,7 +207,8 @@ impl Coverage {
             let count = self.unnamed_records;
             format!("uses may be missing: {count} records are by identities whose client or subject is forgotten")
         });
-        self.gaps.iter().map(Gap::to_string).chain(self.blind_periods.iter().map(blind)).chain(unnamed).collect()
+        let gaps = self.gaps.iter().map(Gap::to_string).chain(self.blind_periods.iter().map(blind));
+        gaps.chain(unnamed).chain(self.doubts.iter().map(Doubt::to_string)).collect()
     }
 
     /// One sentence on how far the result can be trusted.

@@ -17,6 +17,7 @@ use symbolon_protocol::request::{
     TenantCommand,
 };
 
+use crate::audit::confirmed::HistoryStart;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
@@ -40,30 +41,16 @@ impl Accepted {
     }
 }
 
-/// Visits the accepted requests in one node's history, oldest first.
-async fn visit_requests(client: &Client, link: &Link, mut visit: impl FnMut(Accepted)) -> Result<(), Error> {
+/// Visits one node's history, oldest first.
+async fn visit_history_at(client: &Client, link: &Link, mut visit: impl FnMut(LogLine)) -> Result<(), Error> {
     let mut next = Some(0);
     while let Some(from) = next {
         let page = Page { from, down: false, limit: limits::PAGE_ITEMS };
         let page: LogPage = client.ask_audit_at(link, Question::Log { page, filter: Filter::default() }).await?;
         next = page.next.filter(|next| *next > from);
-        page.lines.into_iter().filter_map(Accepted::of).for_each(&mut visit);
+        page.lines.into_iter().for_each(&mut visit);
     }
     Ok(())
-}
-
-/// The sessions that an identity opened, and those that they opened. A node cannot add one, since each opening is signed.
-pub(super) async fn descendants(client: &Client, link: &Link, root: PublicKey) -> Result<BTreeSet<PublicKey>, Error> {
-    let cluster = client.trust().cluster();
-    let mut family = BTreeSet::from([root]);
-    let add_children = |Accepted { request, body, .. }| {
-        let children = opened_sessions(&body.action, None);
-        if family.contains(&body.client) && !children.is_empty() && request.verify_command(&cluster).is_ok() {
-            family.extend(children.into_iter().map(|(identity, _)| identity));
-        }
-    };
-    visit_requests(client, link, add_children).await?;
-    Ok(family)
 }
 
 /// The sessions that a command opens. Some have an actor only if that of the `opener` is known.
@@ -95,20 +82,42 @@ fn opened_sessions(command: &Command, opener: Option<&Actor>) -> Vec<(PublicKey,
 /// The identities that a change gives to clients, with their names.
 type Registrations = Vec<(PublicKey, Name)>;
 
-/// The actors and key names that one node's history shows.
+/// The actors and key names that the history shows.
 #[derive(Default)]
 pub(super) struct Registry {
+    /// Where the history began. `None` if no majority has confirmed it.
+    pub(super) start: Option<HistoryStart>,
+    /// The token of the search, the sessions that it opened, and theirs.
+    pub(super) family: BTreeSet<PublicKey>,
     /// For each identity, its actors with the times from which it stood for them.
     actors: BTreeMap<PublicKey, Vec<(u64, Actor)>>,
     keys: BTreeMap<KeyId, Name>,
     /// The registrations of proposals and uploaded pieces, by digest, until they take effect.
     pending: BTreeMap<Digest, Registrations>,
+    /// Sessions that must have ended before this time are left out.
+    since_ms: u64,
+    /// Whether the history has the request that opened or registered the token.
+    pub(super) has_token: bool,
 }
 
 impl Registry {
-    /// Leaves out the sessions that must have ended before `since_ms`.
-    pub(super) async fn read(client: &Client, link: &Link, since_ms: u64) -> Result<Self, Error> {
-        let mut registry = Self::default();
+    /// Reads the history from a majority. An investigation must not depend on one, so the first node that answers will do without.
+    pub(super) async fn read(client: &Client, links: &[Link], since_ms: u64, token: Option<PublicKey>) -> Self {
+        let mut registry = Self::new(client, since_ms, token);
+        if let Ok(start) = client.visit_confirmed_history(&Filter::default(), |line| registry.visit(line)).await {
+            return Self { start: Some(start), ..registry };
+        }
+        for link in links.iter().filter(|link| link.is_working()) {
+            let mut registry = Self::new(client, since_ms, token);
+            if visit_history_at(client, link, |line| registry.visit(line)).await.is_ok() {
+                return registry;
+            }
+        }
+        Self::new(client, since_ms, token)
+    }
+
+    fn new(client: &Client, since_ms: u64, token: Option<PublicKey>) -> Self {
+        let mut registry = Self { family: token.into_iter().collect(), since_ms, ..Self::default() };
         for (name, identity) in &client.trust().genesis().administrators {
             registry.add(*identity, 0, Actor::Client(name.clone()));
         }
@@ -116,8 +125,12 @@ impl Registry {
         for member in client.members().members.values() {
             registry.add(member.key, 0, Actor::Client(member.name.clone()));
         }
-        visit_requests(client, link, |accepted| registry.follow(accepted, since_ms)).await?;
-        Ok(registry)
+        registry
+    }
+
+    /// Whether [`Self::family`] has every session that was alive in the searched period.
+    pub(super) fn has_whole_family(&self) -> bool {
+        self.start.is_some_and(|start| start.covers(self.since_ms.saturating_sub(limits::SESSION_MS)))
     }
 
     pub(super) fn actor_at(&self, identity: &PublicKey, time_ms: u64) -> Option<&Actor> {
@@ -133,13 +146,19 @@ impl Registry {
         self.actors.values().flatten().any(|(_, actor)| actor.client() == Some(name))
     }
 
-    fn follow(&mut self, Accepted { line, time_ms, request, body }: Accepted, since_ms: u64) {
+    fn visit(&mut self, line: LogLine) {
+        let Some(Accepted { line, time_ms, request, body }) = Accepted::of(line) else { return };
         if let Some(name) = line.key {
             self.keys.extend(Event::of(&line.record).key.map(|id| (id, name)));
         }
-        if time_ms.saturating_add(limits::SESSION_MS) >= since_ms && self.actors.len() < REGISTRY_IDENTITIES {
-            for (identity, actor) in opened_sessions(&body.action, self.actor_at(&body.client, time_ms)) {
-                actor.into_iter().for_each(|actor| self.add(identity, time_ms, actor));
+        let is_recent = time_ms.saturating_add(limits::SESSION_MS) >= self.since_ms;
+        for (identity, actor) in opened_sessions(&body.action, self.actor_at(&body.client, time_ms)) {
+            self.has_token |= self.family.contains(&identity);
+            if self.family.contains(&body.client) {
+                self.family.insert(identity);
+            }
+            if let Some(actor) = actor.filter(|_| is_recent && self.actors.len() < REGISTRY_IDENTITIES) {
+                self.add(identity, time_ms, actor);
             }
         }
         let effective = match (&body.action, line.record.outcome) {
@@ -173,6 +192,7 @@ impl Registry {
     }
 
     fn add(&mut self, identity: PublicKey, from_ms: u64, actor: Actor) {
+        self.has_token |= self.family.contains(&identity);
         let actors = self.actors.entry(identity).or_insert_with(|| Vec::with_capacity(1));
         if actors.last().is_none_or(|(_, last)| *last != actor) {
             actors.push((from_ms, actor));

@@ -15,19 +15,20 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::id::{KeyId, Name, RequestId};
+use symbolon_protocol::id::{KeyId, Name, NodeId, RequestId};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::search::UsageFilter;
 use symbolon_protocol::request::SecretPath;
 use symbolon_protocol::state::view::DepartedView;
 use symbolon_protocol::usage::UsageRecord;
 
-pub use self::coverage::{Coverage, Gap, GapCause, Period};
+pub use self::coverage::{Coverage, Doubt, Gap, GapCause, Period};
 use self::merge::{Merge, Sighting};
 use self::names::Names;
 pub use self::row::{Use, UseDetails};
 use self::source::Source;
 use crate::base::error::Error;
+use crate::keys::create::roster;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 
@@ -56,6 +57,8 @@ pub struct UseFilter {
     pub since_ms: Option<u64>,
     /// The exclusive end, in milliseconds since 1970.
     pub until_ms: Option<u64>,
+    /// Nodes that are not asked, such as one that stalls the search. Each is a gap.
+    pub without: Vec<Name>,
 }
 
 impl UseFilter {
@@ -102,6 +105,7 @@ pub struct UseSearch {
     names: Names,
     merge: Merge,
     unnamed_records: u64,
+    is_before_restore: bool,
 }
 
 /// # Searching all uses
@@ -111,7 +115,7 @@ impl Client {
     /// A node that cannot be read is no error, but a gap: check [`UseSearch::coverage`] before you rely on what is not there.
     ///
     /// # Errors
-    /// `invalid_argument` for a filter that could never match, `not_found` for an unknown key or client, those of
+    /// `invalid_argument` for a filter that could never match, `not_found` for an unknown key, client or token, those of
     /// [`UsageArchive::verify`](super::archive::UsageArchive::verify), and those of any read if no node can be read.
     pub async fn search_uses(&self, filter: &UseFilter, archives: &[PathBuf]) -> Result<UseSearch, Error> {
         let mut wanted = filter.checked()?;
@@ -120,7 +124,12 @@ impl Client {
         let links = hasty.links_to_latest_members().await?;
         let departed = self.list_members().await?.departed;
         sources.extend(links.iter().filter_map(|link| Source::node(self, link)));
-        let mut names = Names::new(self, hasty.deadline(), links, wanted.since_ms);
+        let left_out = roster::named(&self.members().members, &filter.without)?;
+        sources
+            .iter_mut()
+            .filter(|source| source.is_node() && left_out.contains(&source.node))
+            .for_each(Source::leave_out);
+        let mut names = Names::new(self, hasty.deadline(), links, wanted.since_ms, filter.token);
         if let Some(name) = &filter.key {
             let id = hasty.searched_key(name).await?;
             names.add_key(id, name);
@@ -130,11 +139,21 @@ impl Client {
             names.check_client(name).await?;
         }
         if let Some(token) = filter.token {
-            wanted.identities = names.with_descendants(token).await?;
+            wanted.identities = names.family(token).await?;
         }
         let merge = Merge::default();
         let client = self.twin();
-        let mut search = UseSearch { client, filter: wanted, sources, departed, names, merge, unnamed_records: 0 };
+        let is_before_restore = names.restored_ms().await.is_some_and(|restored_ms| wanted.since_ms < restored_ms);
+        let mut search = UseSearch {
+            client,
+            filter: wanted,
+            sources,
+            departed,
+            names,
+            merge,
+            unnamed_records: 0,
+            is_before_restore,
+        };
         search.fill().await?;
         let failures = search.sources.iter().filter(|source| source.is_node()).map(Source::read_error);
         match failures.collect::<Option<Vec<_>>>().into_iter().flatten().min_by_key(|error| error.is_retryable()) {
@@ -198,7 +217,17 @@ impl UseSearch {
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let gaps = coverage::gaps(&self.client.trust().followed(), &self.departed, &self.sources);
-        Coverage::new(gaps, &self.filter, self.unnamed_records)
+        let doubts = self.names.doubt().into_iter().chain(self.is_before_restore.then_some(Doubt::BeforeRestore));
+        Coverage { doubts: doubts.collect(), ..Coverage::new(gaps, &self.filter, self.unnamed_records) }
+    }
+
+    /// The node that the search waits for, if it is only one. A lying node can keep it waiting: see [`UseFilter::without`].
+    #[must_use]
+    pub fn waits_for(&self) -> Option<NodeId> {
+        match Vec::from_iter(self.sources.iter().filter(|source| source.must_be_read())).as_slice() {
+            [only] if only.is_node() => Some(only.node),
+            _ => None,
+        }
     }
 
     /// Reads once from each source that has nothing left in its buffer.

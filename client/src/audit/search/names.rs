@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::Page;
 use symbolon_protocol::error::ErrorCode;
@@ -12,7 +11,8 @@ use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::search::{Actor, Identified, LISTED_IDS, Tenure, actor_at};
 use symbolon_protocol::request::UsageCommand;
 
-use super::history::{self, Registry};
+use super::coverage::Doubt;
+use super::history::Registry;
 use super::merge::Sighting;
 use super::row::Use;
 use super::source::SEARCH_VERSION;
@@ -40,6 +40,7 @@ pub(super) struct Names {
     patience: Duration,
     links: Vec<Link>,
     since_ms: u64,
+    token: Option<PublicKey>,
     tables: Tables,
     tenures: BTreeMap<PublicKey, Vec<Tenure>>,
     keys: BTreeMap<KeyId, Option<Name>>,
@@ -48,13 +49,20 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub(super) fn new(client: &Client, patience: Duration, links: Vec<Link>, since_ms: u64) -> Self {
+    pub(super) fn new(
+        client: &Client,
+        patience: Duration,
+        links: Vec<Link>,
+        since_ms: u64,
+        token: Option<PublicKey>,
+    ) -> Self {
         let can_identify = links.iter().any(|link| link.state_version() >= SEARCH_VERSION);
         Self {
             client: client.twin(),
             patience,
             links,
             since_ms,
+            token,
             tables: if can_identify { Tables::Identify } else { Tables::ListClients },
             tenures: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -71,22 +79,45 @@ impl Names {
         let filter = Filter { client: Some(name.to_string()), ..Filter::default() };
         match self.client.audit_log(Page { from: u64::MAX, down: false, limit: 1 }, &filter).await {
             Err(error) if error.code() == ErrorCode::NotFound => {}
+            // Nodes take such a name for a public key, and so never refuse it.
+            Ok(_) if name.as_str().parse::<PublicKey>().is_ok() => {}
             known => return known.map(drop),
         }
         if self.registry().await.has_client(name) {
             return Ok(());
         }
         Err(Error::new(ErrorCode::NotFound, format!("no client is known to have had the name `{name}`"))
-            .with_hint("check the name with `symbolon client list`, or give the public key"))
+            .with_hint("check the name with `symbolon client list`, or give a public key with --token"))
     }
 
-    /// An identity, the sessions that it opened, and theirs. Every node's history is read, so that none can hide one.
-    pub(super) async fn with_descendants(&self, root: PublicKey) -> Result<BTreeSet<PublicKey>, Error> {
-        let answers = join_all(self.links.iter().map(|link| history::descendants(&self.client, link, root))).await;
-        let errors = answers.iter().map(|answer| answer.as_ref().err()).collect::<Option<Vec<_>>>();
-        match errors.into_iter().flatten().min_by_key(|error| error.is_retryable()) {
-            Some(error) => Err(error.clone()),
-            None => Ok(answers.into_iter().flatten().flatten().chain([root]).collect()),
+    /// The token, the sessions that it opened, and theirs. Refuses one that the cluster surely never had.
+    pub(super) async fn family(&mut self, token: PublicKey) -> Result<BTreeSet<PublicKey>, Error> {
+        let is_in_tables = match self.ask_tables([token].into(), BTreeSet::new()).await {
+            Ok(known) => known.identities.values().any(|tenures| !tenures.is_empty()),
+            Err(error) if error.code() == ErrorCode::PermissionDenied => return Err(error),
+            // It may be a restored client, which the history does not name.
+            Err(_) => true,
+        };
+        let registry = self.registry().await;
+        if is_in_tables || registry.has_token || !registry.start.is_some_and(|start| start.covers(0)) {
+            return Ok(registry.family.clone());
+        }
+        let hint = "a token from an agent's file is known only to that agent: give --request the ids in its audit log";
+        Err(Error::new(ErrorCode::NotFound, format!("no token or client has had the accessor {token}")).with_hint(hint))
+    }
+
+    /// When this cluster took over from the one whose backup it has restored.
+    pub(super) async fn restored_ms(&self) -> Option<u64> {
+        let is_restored = self.ask_tables(BTreeSet::new(), BTreeSet::new()).await.ok()?.is_restored;
+        if is_restored { Some(self.client.history_start().await.map_or(u64::MAX, |start| start.time_ms)) } else { None }
+    }
+
+    /// Why the history may have misled the search.
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let registry = self.registry.as_ref()?;
+        match registry.start {
+            None => Some(Doubt::UnconfirmedHistory),
+            Some(_) => (self.token.is_some() && !registry.has_whole_family()).then_some(Doubt::ShortHistory),
         }
     }
 
@@ -142,25 +173,31 @@ impl Names {
             new_identities.extend(Some(row.details.identity).filter(|identity| !self.tenures.contains_key(identity)));
             new_keys.extend(row.key_id.filter(|id| !self.keys.contains_key(id)));
         }
-        let client = self.client.with_deadline(self.patience);
         while !new_identities.is_empty() || !new_keys.is_empty() {
             let identities = std::iter::from_fn(|| new_identities.pop_first()).take(LISTED_IDS).collect();
             let keys: BTreeSet<KeyId> = std::iter::from_fn(|| new_keys.pop_first()).take(LISTED_IDS).collect();
-            let request = client.prepare(UsageCommand::Identify { identities, keys: keys.clone() })?;
-            let mut answer: Identified = client.query_majority("list of requesters", request).await?;
+            let mut answer = self.ask_tables(identities, keys.clone()).await?;
             self.keys.extend(keys.into_iter().map(|id| (id, answer.keys.remove(&id))));
             self.tenures.append(&mut answer.identities);
         }
         Ok(())
     }
 
-    /// The registry from the first node whose history can be read.
-    async fn registry(&mut self) -> &Registry {
-        for link in self.links.iter().filter(|link| link.is_working()) {
-            if self.registry.is_none() {
-                self.registry = Registry::read(&self.client, link, self.since_ms).await.ok();
-            }
+    async fn ask_tables(&self, identities: BTreeSet<PublicKey>, keys: BTreeSet<KeyId>) -> Result<Identified, Error> {
+        if self.tables != Tables::Identify {
+            return Err(Error::new(ErrorCode::Unsupported, "the tables cannot name identities"));
         }
-        self.registry.get_or_insert_default()
+        let client = self.client.with_deadline(self.patience);
+        client.query_majority("list of requesters", client.prepare(UsageCommand::Identify { identities, keys })?).await
+    }
+
+    async fn registry(&mut self) -> &Registry {
+        let registry = match self.registry.take() {
+            Some(registry) => registry,
+            None => {
+                Registry::read(&self.client.with_deadline(self.patience), &self.links, self.since_ms, self.token).await
+            }
+        };
+        self.registry.insert(registry)
     }
 }

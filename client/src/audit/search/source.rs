@@ -97,6 +97,11 @@ impl Source {
         self.failure.as_ref().filter(|error| error.code() != ErrorCode::VerificationFailed)
     }
 
+    pub(super) fn leave_out(&mut self) {
+        self.is_finished = true;
+        self.failure = Some(Error::new(ErrorCode::Unreachable, "it was left out on request"));
+    }
+
     pub(super) fn distrust(&mut self, error: Error) {
         self.failure.get_or_insert(error);
     }

@@ -1,6 +1,7 @@
 //! `symbolon audit search`.
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use symbolon_client::audit::search::{Coverage, GapCause, Use, UseFilter};
 use symbolon_client::describe::uses::Export;
@@ -18,6 +19,8 @@ use crate::cli::common::parse::{self, When, rfc3339};
 const TABLE_ROWS: usize = 1_000;
 /// A search of fewer records shows no progress.
 const MANY_RECORDS: u64 = 50_000;
+/// A node is named when the search has waited so long for it alone.
+const STALL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -51,6 +54,9 @@ pub(crate) struct Args {
     /// Also search these files of `audit archive create`
     #[arg(long, value_name = "FILE", num_args = 1..)]
     archive: Vec<PathBuf>,
+    /// Do not ask these nodes, such as one that stalls the search
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = parse::name)]
+    without: Vec<Name>,
     /// Print CSV that is safe to open in a spreadsheet
     #[arg(long)]
     csv: bool,
@@ -72,11 +78,9 @@ impl Args {
         filter.requests = self.request.iter().copied().collect();
         filter.since_ms = self.since.map(|when| when.before_ms(now));
         filter.until_ms = self.until.map(|when| when.before_ms(now));
-        // As in `audit log`, a client can be given by its public key.
-        let public_key =
-            self.client.as_ref().and_then(|name| name.as_str().parse().ok()).filter(|_| self.token.is_none());
-        filter.client = self.client.clone().filter(|_| public_key.is_none());
-        filter.token = self.token.or(public_key);
+        filter.client = self.client.clone();
+        filter.token = self.token;
+        filter.without = self.without.clone();
         filter
     }
 }
@@ -92,7 +96,19 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     let mut search = client.search_uses(&args.filter(), &args.archive).await?;
     let mut printer = Printer::begin(&context.out, &client, export)?;
     let meter = Meter::new(context);
+    let mut awaited = (None, Instant::now());
     while let Some(uses) = search.next_batch().await? {
+        match search.waits_for() {
+            node if node != awaited.0 => awaited = (node, Instant::now()),
+            Some(node) if awaited.1.elapsed() > STALL => {
+                let node = client.node_name(node);
+                meter.suspend(|| {
+                    context.out.warn_now(&format!("only {node} is still read; `--without {node}` leaves it out"))
+                });
+                awaited.1 = Instant::now();
+            }
+            Some(_) | None => {}
+        }
         if !uses.is_empty() {
             meter.suspend(|| uses.iter().try_for_each(|found| printer.print(found)))?;
         }
@@ -104,6 +120,11 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
     }
     drop(meter);
     let coverage = search.coverage();
+    if printer.count == 0 && args.subject.is_some() {
+        context
+            .out
+            .warn("a mistyped subject finds nothing too: `symbolon session list` shows how subjects are written");
+    }
     printer.finish(&coverage)?;
     if coverage.gaps.iter().any(|gap| matches!(gap.cause, GapCause::Unverified(_))) {
         return Err(Stop::Told(ErrorCode::VerificationFailed.row().exit));

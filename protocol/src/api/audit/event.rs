@@ -296,11 +296,10 @@ impl Wanted {
         // A name stands for every identity that has had it, and a public key for itself.
         let is_wanted = |key: &PublicKey| {
             let Some(text) = &self.filter.client else { return Ok(true) };
-            let name = match read::<Name>(tables, &schema::client_name(key))? {
-                None => removals::removed(tables, key)?.map(|removed| removed.name),
-                registered => registered,
-            };
-            Ok::<_, StoreFault>(self.client == Some(*key) || name.is_some_and(|name| name.as_str() == text))
+            // Registering a removed identity again must not hide what it did under its earlier name.
+            let names =
+                [read(tables, &schema::client_name(key))?, removals::removed(tables, key)?.map(|removed| removed.name)];
+            Ok::<_, StoreFault>(self.client == Some(*key) || names.iter().flatten().any(|name| name.as_str() == text))
         };
         Ok(match owner_of(tables, session)? {
             Some(Owner::Client { key, .. }) => is_wanted(&key)?,

@@ -9,6 +9,7 @@ use crate::command::usage_search::Identified;
 use crate::format::schema::replicated as schema;
 use crate::model::actor::{Actor, Tenure};
 use crate::state::access::{principals, removals};
+use crate::state::backup::restore;
 use crate::state::records::{self, KeyRecord};
 
 /// Whom an identity has stood for, as far as the tables remember: the client that was last removed with it, the one that has
@@ -43,7 +44,8 @@ pub(super) fn identify(
     identities: &BTreeSet<PublicKey>,
     keys: &BTreeSet<KeyId>,
 ) -> Result<Identified, StoreFault> {
-    let mut identified = Identified::default();
+    let is_restored = restore::record(tables)?.is_some_and(|restore| restore.loaded.is_some());
+    let mut identified = Identified { is_restored, ..Identified::default() };
     for identity in identities {
         identified.identities.insert(*identity, tenures(tables, identity)?);
     }

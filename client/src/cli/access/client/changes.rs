@@ -6,9 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use symbolon_client::{Client, Error, Name, now_ms};
+use symbolon_files::escape;
 use symbolon_protocol::audit::event::{Event, Filter};
 use symbolon_protocol::audit::question::LogLine;
 use symbolon_protocol::entry::Payload;
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SecretCommand};
 
@@ -34,7 +36,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    let made = made_by(&client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
+    let made = made_by(context, &client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
     let mut changes = described(&client, &made).await?;
     changes.reverse();
     if context.out.is_json() {
@@ -52,14 +54,20 @@ pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -
     for change in changes.iter().rev() {
         change.undo.iter().try_for_each(|command| context.out.line(&format!("  {command}    # {}", change.index)))?;
     }
-    context.out.note(&format!("uses of keys are not changes: `symbolon audit search --client {name}` lists them"));
+    let option = match name.parse::<PublicKey>() {
+        Ok(_) => "--token",
+        Err(_) if name.contains(':') => "--subject",
+        Err(_) => "--client",
+    };
+    let command = format!("symbolon audit search {option} {}", escape::shell(&name));
+    context.out.note(&format!("uses of keys are not changes: `{command}` lists them"));
     Ok(())
 }
 
 /// Names what outlasts a client that has just been removed.
 pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: &Name) {
     let find = async {
-        let mut made = made_by(client, name.as_str(), 0).await?;
+        let mut made = made_by(context, client, name.as_str(), 0).await?;
         made.retain(|made| !is_routine(&made.command));
         described(client, &made).await
     };
@@ -95,18 +103,26 @@ struct Made {
 }
 
 /// The requests of a client that were not refused, oldest first.
-async fn made_by(client: &Client, name: &str, since_ms: u64) -> Result<Vec<Made>, Error> {
+async fn made_by(context: &Context, client: &Client, name: &str, since_ms: u64) -> Result<Vec<Made>, Error> {
     let filter = Filter { client: Some(name.to_owned()), since_ms, ..Filter::default() };
     let mut requests = BTreeSet::new();
     let mut made = Vec::new();
-    for line in client.confirmed_audit_log(&filter).await? {
-        let Some(Payload::Request(request)) = line.record.entry().map(|entry| entry.payload) else { continue };
-        let Ok(body) = request.unverified_body() else { continue };
+    let collect = |line: LogLine| {
+        let Some(Payload::Request(request)) = line.record.entry().map(|entry| entry.payload) else { return };
+        let Ok(body) = request.unverified_body() else { return };
         // A request can be in the log twice.
         if !matches!(line.record.outcome, Outcome::Refused(_)) && requests.insert(request.digest()) {
             let is_proposal = line.record.outcome == Outcome::Waiting { proposal: request.digest() };
             made.push(Made { line, command: body.action, is_proposal });
         }
+    };
+    let start = client.visit_confirmed_history(&filter, collect).await?;
+    if !start.covers(since_ms) {
+        context.out.warn(&format!(
+            "changes before {} are missing, because no majority of the nodes still has them: try `symbolon audit log` \
+             at the oldest node, or an export",
+            rfc3339(start.time_ms)
+        ));
     }
     Ok(made)
 }

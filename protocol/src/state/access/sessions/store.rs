@@ -131,7 +131,8 @@ pub(super) fn full_quota(
 /// Stores a new session, within the quotas.
 pub(super) fn insert(tables: &mut Transaction<'_>, session: &SessionRecord, owner: Owner) -> Result<(), Stop> {
     let SessionRecord { identity, principal: id, opened_ms, .. } = session;
-    for row in [schema::client_name, schema::session, schema::principal, schema::ended_session] {
+    for row in [schema::client_name, schema::session, schema::principal, schema::ended_session, schema::removed_client]
+    {
         if tables.get(&row(identity))?.is_some() {
             return refuse(ErrorCode::AlreadyExists, format!("identity {identity} is or was in use: make a new one"));
         }

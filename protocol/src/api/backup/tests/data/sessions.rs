@@ -275,6 +275,14 @@ fn a_session_justifies_and_withdraws_its_own_proposal_and_nobody_justifies_it_in
 }
 
 #[test]
+fn a_removed_clients_identity_becomes_no_session() {
+    let (mut cluster, _) = Cluster::with_session();
+    cluster.add_approver("alice", ALICE);
+    cluster.ask(Action::RemoveClient { name: name("alice") }).unwrap();
+    assert_eq!(cluster.ask_about(SESSION, None, child(ALICE)).unwrap_err().code, AlreadyExists);
+}
+
+#[test]
 fn assigning_a_broker_needs_the_approvals_of_the_roles_groups() {
     let (mut cluster, _) = Cluster::with_session();
     cluster.ask(replace(|role| role.groups = [name("deployers")].into())).unwrap();

@@ -1,0 +1,100 @@
+//! Reads the history as a majority of the voters has it.
+
+use futures::future::join_all;
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::question::{LogLine, LogPage, Page, Question};
+use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::limits::PAGE_ITEMS;
+use symbolon_protocol::membership::majority;
+use symbolon_protocol::request::Action;
+use symbolon_rpc::v1;
+
+use crate::base::clock::now_ms;
+use crate::base::error::Error;
+use crate::transport::client::Client;
+use crate::transport::link::Link;
+use crate::transport::link::rpc::Audit;
+use crate::trust::read;
+
+/// The first entries are Raft's own, and have no time.
+const FIRST_ENTRIES: u32 = 8;
+
+/// Where the part of the history begins that a majority of the voters still has. Nodes prune it, and one that joins later has
+/// none of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryStart {
+    index: u64,
+    /// The time of its first entry, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+impl HistoryStart {
+    /// Whether no entry from this time on is missing.
+    #[must_use]
+    pub const fn covers(&self, since_ms: u64) -> bool {
+        self.index == 0 || self.time_ms <= since_ms
+    }
+}
+
+impl Client {
+    /// Visits the matching entries of the history, oldest first, and returns where it began.
+    #[doc(hidden)]
+    pub async fn visit_confirmed_history(
+        &self,
+        filter: &Filter,
+        mut visit: impl FnMut(LogLine) + Send,
+    ) -> Result<HistoryStart, Error> {
+        let size = self.longest_history().await?;
+        let start = self.history_start().await?;
+        // Between these bounds honest nodes find the same pages, although their histories grow meanwhile.
+        let bounded = |reply: &v1::AuditReply| {
+            let LogPage { mut lines, next, .. } = log_page(reply)?;
+            lines.retain(|line| line.record.index < size);
+            Ok::<_, Refusal>((lines, next.filter(|next| *next < size)))
+        };
+        let mut next = Some(start.index);
+        while let Some(from) = next {
+            let page = Page { from, down: false, limit: PAGE_ITEMS };
+            let request = self.prepare(Action::Audit(Question::Log { page, filter: filter.clone() }))?;
+            let (lines, after) = bounded(&self.read_majority("history", Audit, request, bounded).await?)?;
+            next = after.filter(|after| *after > from);
+            lines.into_iter().for_each(&mut visit);
+        }
+        Ok(start)
+    }
+
+    /// Asks every voter, so that one alone can neither move the start nor claim entries that no other has.
+    pub(crate) async fn history_start(&self) -> Result<HistoryStart, Error> {
+        let voters = self.members().voters();
+        let hasty = self.with_deadline(self.deadline() / 4);
+        let mut links = hasty.links_to_all().await?;
+        links.retain(|link| link.node(self.trust()).is_some_and(|node| voters.contains_key(&node)));
+        let answers = join_all(links.iter().map(|link| hasty.history_start_at(link))).await;
+        let mut starts = Vec::from_iter(answers.into_iter().flatten());
+        starts.sort_unstable();
+        // With fewer answers, a page is confirmed only if the client may fall back to the nodes that it reaches.
+        let start = starts.get(majority(voters.len()).saturating_sub(1)).or(starts.last());
+        start.copied().ok_or_else(|| Error::new(ErrorCode::NoQuorum, "no voter shows its history"))
+    }
+
+    async fn history_start_at(&self, link: &Link) -> Result<HistoryStart, Error> {
+        let page = Page { from: 0, down: false, limit: FIRST_ENTRIES };
+        let filter = Filter { nodes: true, ..Filter::default() };
+        let LogPage { lines, size, .. } = self.ask_audit_at(link, Question::Log { page, filter }).await?;
+        let time_ms = lines.iter().find_map(|line| Some(line.record.entry()?.time_ms)).unwrap_or_else(now_ms);
+        Ok(HistoryStart { index: lines.first().map_or(size, |line| line.record.index), time_ms })
+    }
+
+    /// The greatest size of the history among a majority of the voters, of which one is honest and has caught up.
+    async fn longest_history(&self) -> Result<u64, Error> {
+        let page = Page { from: u64::MAX, down: false, limit: 1 };
+        let request = self.prepare(Action::Audit(Question::Log { page, filter: Filter::default() }))?;
+        let is_page = |reply: &v1::AuditReply| log_page(reply).map(drop);
+        let replies = Box::pin(self.confirm("history", Audit(self.current(request)), is_page)).await?;
+        Ok(replies.iter().flat_map(log_page).map(|page| page.size).max().unwrap_or(0))
+    }
+}
+
+fn log_page(reply: &v1::AuditReply) -> Result<LogPage, Refusal> {
+    read("page of the history", &reply.answer)
+}
