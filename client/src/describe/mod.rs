@@ -2,8 +2,8 @@
 //!
 //! `proposal` is what an approver reads. It is made of `request` and `data`, which say what a command does, and `side_effects`.
 
-mod csv;
 pub mod compliance;
+mod csv;
 mod data;
 pub mod names;
 pub mod payload;
