@@ -14,10 +14,11 @@ use symbolon_protocol::identity::{PublicKey, Signature};
 use symbolon_protocol::internal::Protocol;
 use symbolon_protocol::internal::envelope::needs_envelope;
 use symbolon_protocol::limits;
+use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{AsCommand, RequestBody, RequestSignature, SignatureRole, SignedRequest};
-use symbolon_protocol::state::records;
 use symbolon_protocol::state::sessions;
 use symbolon_protocol::state::view::KeyView;
+use symbolon_protocol::state::{links, records};
 use symbolon_protocol::suite::KeySuite;
 use symbolon_protocol::wire::{Bytes, Wire, encode};
 use symbolon_rpc::anonymous::Account;
@@ -326,7 +327,15 @@ impl<C: NodeTypes, T: Transport, S: Store, E: Surroundings> Symbolon for ClientS
         let suites = known_suites(request.get_ref());
         let (request, _share) = self.take(request)?;
         let ordered = self.note(&place, "order", &request, self.core.order_request(request.clone()).await)?;
+        let links = match ordered.outcome {
+            Outcome::MembershipChanged { version, .. } => {
+                let after = version.saturating_sub(limits::LINKS as u64);
+                links::links_after(&self.core.state_tables(), after, limits::LINKS).ok()
+            }
+            _ => None,
+        };
         Ok(Response::new(OrderReply {
+            links: links.map(|links| bytes_of(&links)).unwrap_or_default(),
             index: ordered.index,
             outcome: bytes_of(&ordered.outcome),
             key: ordered.key.map(|key| KeyReply {

@@ -60,7 +60,7 @@ fn the_others_shut_a_stolen_administrator_out_and_see_what_it_did() {
         "echo m | symbolon --identity app encrypt orders -o json --out c",
     ];
     sh.ok(&format!("{}; rm c", uses.join("\n")));
-    proposed(&sh, "symbolon --identity bob client remove dana");
+    let revenge = proposed(&sh, "symbolon --identity bob client remove dana");
     sh.ok("for name in admin dana app; do symbolon --identity bob client suspend $name; done").prints("enforced: yes");
     for refused in uses.into_iter().chain(["symbolon key list"]) {
         sh.fails(3, "is suspended, by `bob`", refused);
@@ -68,6 +68,8 @@ fn the_others_shut_a_stolen_administrator_out_and_see_what_it_did() {
 
     sh.ok("symbolon client suspend bob");
     sh.fails(3, "is suspended, by `admin`", "symbolon --identity bob secret get shop/db");
+    sh.ok("symbolon --identity dana approval list").prints("bob (suspended)").prints("remove client `dana`");
+    sh.ok(&format!("symbolon --identity dana approval show {revenge}")).says("`bob` asked for this, and is suspended");
     let removal = proposed(&sh, "symbolon client remove bob");
     sh.fails(3, "is suspended", &format!("symbolon --identity bob approval reject {removal}"));
     sh.ok(&format!("symbolon --identity dana approval approve {removal}")).says("symbolon client changes bob");

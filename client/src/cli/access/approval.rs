@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use symbolon_client::describe::names::names;
 use symbolon_client::describe::proposal::{
-    difference, justification, key_told, needed, requester, side_effects, standing, what,
+    difference, headline, justification, key_told, needed, requester, side_effects, standing, what,
 };
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
@@ -126,16 +126,18 @@ async fn list(context: &Context, ended_too: bool) -> Done {
     }
     let rows = proposals.iter().map(|proposal| {
         let view = &proposal.view;
+        let is_suspended = details.get(&proposal.digest).is_some_and(|details| details.is_requester_suspended);
+        let detail = Some(json::Proposal::detail(&proposal.body)).filter(|detail| !detail.is_empty());
         vec![
             proposal.digest.to_string(),
             proposal.body.action.name().to_owned(),
             key_told(proposal),
-            requester(proposal),
+            requester(proposal) + if is_suspended { " (suspended)" } else { "" },
             view.state.name().to_owned(),
             needed(&view.approvals),
             names(&view.approved),
             parse::rfc3339(view.expires_ms),
-            json::Proposal::detail(&proposal.body),
+            detail.unwrap_or_else(|| headline(&client, proposal)),
             reason(proposal).map(|text| format!("{text:?}")).unwrap_or_default(),
         ]
     });

@@ -63,8 +63,10 @@ pub(crate) struct Args {
 }
 
 fn accessor(text: &str) -> Result<PublicKey, &'static str> {
-    text.parse()
-        .map_err(|_| "an accessor has 64 hexadecimal digits: `vault token lookup` and `symbolon session list` show it")
+    text.parse().map_err(|_| match text.starts_with("file.") {
+        true => "only its agent knows a token from a file: give --request the ids in that agent's audit log",
+        false => "an accessor has 64 hexadecimal digits: `vault token lookup` and `symbolon session list` show it",
+    })
 }
 
 impl Args {

@@ -163,6 +163,12 @@ impl Client {
     ) -> Result<Ordered, Refusal> {
         let change = prepared.change.as_ref().ok_or_else(|| bad("answers a read as if it were a change"))?;
         let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
+        // Links that do not continue the known chain are no lie: the client then asks for the rest, as it does without any.
+        if !reply.links.is_empty()
+            && self.trust().follow(read("list of links", &reply.links)?).is_ok_and(|taken| taken > 0)
+        {
+            self.update_links();
+        }
         let key = match (name, reply.key) {
             (Some(name), Some(key)) => Some(check_reply(self.trust(), name, key)?),
             _ => None,

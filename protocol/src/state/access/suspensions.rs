@@ -39,7 +39,10 @@ pub(crate) fn all(tables: &impl Tables) -> Result<Vec<Suspension>, StoreFault> {
 /// Refuses a suspended client.
 pub(crate) fn check_active(tables: &impl Tables, client: &ClientRecord) -> Result<(), Stop> {
     let Some(Suspension { client, by, since_ms }) = of(tables, &client.name)? else { return Ok(()) };
-    let message = format!("client `{client}` is suspended, by `{by}` at {}", rfc3339(since_ms));
+    let message = format!(
+        "client `{client}` is suspended, by `{by}` at {}; `symbolon client resume {client}` ends that",
+        rfc3339(since_ms)
+    );
     Err(Refusal::new(ErrorCode::PermissionDenied, message).into())
 }
 

@@ -58,7 +58,7 @@ fn a_node_is_drained_and_leaves_nothing_behind() {
     let before = members(&cli)["membership"].as_u64().unwrap();
     let (second, _) = cluster.new_client("second", "admin", "*");
     assert_eq!(members(&second)["membership"].as_u64(), Some(before + 1));
-    second.ok(&["client", "remove", "admin"]);
+    cli.ok(&["client", "remove", "admin"]);
     cli.refused(3, "unknown_client", &["member", "list"]);
     second.refused(5, "last_administrator", &["client", "remove", "second"]);
 }

@@ -12,7 +12,7 @@ use symbolon_protocol::audit::question::LogLine;
 use symbolon_protocol::entry::Payload;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::outcome::Outcome;
-use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SecretCommand};
+use symbolon_protocol::request::{Action, AsCommand as _, BackupCommand, Command, DeletionCommand, SecretCommand};
 
 use self::undo::Present;
 use crate::cli::access::json::{ClientChange, ClientChanges};
@@ -87,6 +87,7 @@ pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: 
 /// Whether a change is of the kind that an honest client leaves many of, and that gives nobody access.
 fn is_routine(command: &Command) -> bool {
     match command {
+        _ if matches!(command.as_action(), Some(Action::CreateKey { .. })) => true,
         Command::Secret(command) => !matches!(command, SecretCommand::Share { .. }),
         Command::Action(action) => matches!(action, Action::SetKeyPolicy { .. } | Action::RemoveClient { .. }),
         Command::Deletion(command) => matches!(command, DeletionCommand::SetRules { .. }),

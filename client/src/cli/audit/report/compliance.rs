@@ -53,7 +53,9 @@ async fn print_policy(context: &Context) -> Done {
         STATE_VERSION
     });
     if state_version >= 5 {
-        context.out.note("before you store it, run `symbolon cluster settings --enable client-suspension`");
+        context
+            .out
+            .note("before you store it, make sure that `symbolon cluster settings` shows `client-suspension` as on");
     }
     context.out.raw(dual_control::policy(state_version).as_bytes())
 }

@@ -1,4 +1,4 @@
-//! What a [`ProposalView`](super::ProposalView) has no room for: the justification, and whose vote is awaited.
+//! What a [`ProposalView`](super::ProposalView) has no room for, such as the justification.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::base::error::ErrorCode;
 use crate::base::id::Digest;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::format::schema::replicated as schema;
-use crate::state::access::identities;
+use crate::state::access::{identities, suspensions};
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse};
 
@@ -19,8 +19,10 @@ pub struct ProposalDetails {
     pub justification: Option<String>,
     /// Whether it waits, this client's vote would count, and it has cast none.
     pub awaits_vote: bool,
+    /// Whether its requester is suspended now.
+    pub is_requester_suspended: bool,
 }
-crate::wire_struct!(ProposalDetails { justification, awaits_vote });
+crate::wire_struct!(ProposalDetails { justification, awaits_vote, is_requester_suspended });
 
 /// Checks that a client may justify a proposal. It may do so once, so that all approvers read the same text.
 pub(crate) fn admit_justification(
@@ -64,10 +66,12 @@ pub(super) fn list(
         let awaits_vote = record.state_at(time_ms) == ProposalState::Waiting
             && !record.voices.contains_key(&client.key)
             && Voter::of(tables, &client.key, &record)?.counts(&record);
-        all.insert(
-            digest,
-            ProposalDetails { justification: read(tables, &schema::justification(&digest))?, awaits_vote },
-        );
+        let justification = read(tables, &schema::justification(&digest))?;
+        let is_requester_suspended = match records::client_of(tables, &record.client)? {
+            Some(requester) => suspensions::is_suspended(tables, &requester.name)?,
+            None => false,
+        };
+        all.insert(digest, ProposalDetails { justification, awaits_vote, is_requester_suspended });
     }
     Ok(all)
 }

@@ -18,7 +18,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
 use symbolon_protocol::internal::delegation::DelegationCommand;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::request::{Action, ClientCommand, Command, DeletionCommand, SecretCommand};
+use symbolon_protocol::request::{Action, AsCommand as _, ClientCommand, Command, DeletionCommand, SecretCommand};
 use symbolon_protocol::state::secrets::SecretRecord;
 use tokio::sync::OnceCell;
 
@@ -82,6 +82,10 @@ impl<'a> Present<'a> {
                 Vec::from_iter(
                     self.has_version(key, KeyState::Destroying).await?.then(|| format!("key undelete {key}")),
                 )
+            }
+            // Unlike a deletion, this can be taken back if the key turns out to be needed.
+            _ if matches!(command.as_action(), Some(Action::CreateKey { .. })) => {
+                Vec::from_iter(self.has_version(key, KeyState::Active).await?.then(|| format!("key suspend {key}")))
             }
             Command::Action(Action::SuspendKey) => {
                 Vec::from_iter(self.has_version(key, KeyState::Suspended).await?.then(|| format!("key resume {key}")))
