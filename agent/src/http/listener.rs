@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::access::Access;
 use super::api::{Api, ApiError};
-use super::redaction::redact;
+use super::redaction::{redact, redact_operation};
 use super::rejection::Rejection;
 use super::request::Request;
 use super::response::{Response, respond};
@@ -222,8 +222,11 @@ fn complete(
     entry.error = result.as_ref().err().and_then(|Failed(error)| error.code());
     entry.operation.get_or_insert_with(|| request.method().to_owned());
     entry.path.get_or_insert_with(|| request.decoded_path());
-    for text in [&mut entry.operation, &mut entry.namespace, &mut entry.path].into_iter().flatten() {
-        *text = redact(text, Outcome::of_status(status), |text| credentials.looks_like_token(text));
+    let outcome = Outcome::of_status(status);
+    let is_token = |text: &str| credentials.looks_like_token(text);
+    entry.operation = entry.operation.as_deref().map(|operation| redact_operation(operation, outcome, is_token));
+    for text in [&mut entry.namespace, &mut entry.path].into_iter().flatten() {
+        *text = redact(text, outcome, is_token);
     }
 }
 

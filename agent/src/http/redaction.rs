@@ -7,33 +7,49 @@ use crate::base::metrics::Outcome;
 const HIDDEN: &str = "(hidden)";
 /// Longer than the path of any secret in any mount.
 const PATH_BYTES: usize = 1024;
+/// Longer than any name. Hiding a longer segment by itself keeps it from pushing the names after it over the limit.
+const SEGMENT_BYTES: usize = symbolon_protocol::limits::PATH_BYTES;
 /// A segment of this length may be a secret id, or the token of another service.
 const CREDENTIAL_BYTES: usize = 24;
 /// Below `auth/`, Vault has or had calls in which a credential follows one of these.
 const BEFORE_CREDENTIAL: [&str; 5] = ["lookup", "renew", "revoke", "login", "secret-id"];
 
-/// The path, with `(hidden)` for each segment that is a token. If the call did not succeed, nothing shows that its segments are
+/// The path, with `(hidden)` for each segment that has a token. If the call was refused, nothing shows that its segments are
 /// names, so those that may be credentials are hidden too.
 pub(super) fn redact(path: &str, outcome: Outcome, is_token: impl Fn(&str) -> bool) -> String {
-    let is_doubtful = outcome != Outcome::Ok;
     let mut shown = Vec::from_iter(path.starts_with('/').then_some(""));
     let mut bytes = 0;
     // Vault's API ignores further slashes, so they must not push the end of a path over the limit.
     let mut rest = path.trim_start_matches('/');
     while !rest.is_empty() {
         let (segment, after) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_hidden = segment.len() > SEGMENT_BYTES
+            || (outcome == Outcome::Refused && segment.len() >= CREDENTIAL_BYTES)
+            || ends_of(segment).any(&is_token);
+        let segment = if is_hidden { HIDDEN } else { segment };
         bytes += segment.len() + 1;
         // A token may contain slashes.
         let ends_with_token = rest.len() <= PATH_BYTES && is_token(rest);
-        if bytes > PATH_BYTES || ends_with_token || (is_doubtful && takes_credential(&shown)) {
+        if bytes > PATH_BYTES || ends_with_token || (outcome != Outcome::Ok && takes_credential(&shown)) {
             shown.push(HIDDEN);
             break;
         }
-        let is_hidden = is_token(segment) || (is_doubtful && segment.len() >= CREDENTIAL_BYTES);
-        shown.push(if is_hidden { HIDDEN } else { segment });
+        shown.push(segment);
         rest = after.trim_start_matches('/');
     }
     if shown == [""] { "/".to_owned() } else { shown.join("/") }
+}
+
+/// An operation that the caller has named. A word of letters is taken for the name of a method, however long.
+pub(super) fn redact_operation(operation: &str, outcome: Outcome, is_token: impl Fn(&str) -> bool) -> String {
+    let is_word = operation.bytes().all(|byte| byte.is_ascii_alphabetic());
+    redact(operation, if is_word { Outcome::Ok } else { outcome }, is_token)
+}
+
+/// A text, and what comes before and after each of its punctuation marks and blanks.
+fn ends_of(text: &str) -> impl Iterator<Item = &str> {
+    let marks = text.match_indices(|c: char| !c.is_alphanumeric());
+    marks.flat_map(|(at, mark)| [text.get(..at), text.get(at + mark.len()..)]).flatten().chain([text])
 }
 
 fn takes_credential(before: &[&str]) -> bool {
@@ -56,7 +72,20 @@ mod tests {
         }
         assert_eq!(shown(&format!("/v1{}secret/a", "/".repeat(PATH_BYTES)), Outcome::Ok), "/v1/secret/a");
         assert_eq!(shown("/v1/secret/data/TOKEN/a", Outcome::Ok), "/v1/secret/data/(hidden)/a");
+        assert_eq!(shown("/v1/x-TOKEN/TOKEN.bak/Bearer TOKEN/a", Outcome::Ok), "/v1/(hidden)/(hidden)/(hidden)/a");
+        let padded = format!("/v1/projects/{}/cryptoKeys/orders", "p".repeat(PATH_BYTES));
+        assert_eq!(shown(&padded, Outcome::Ok), "/v1/projects/(hidden)/cryptoKeys/orders");
         assert_eq!(shown("/v1/secret/data/WITH/SLASH", Outcome::Ok), "/v1/secret/data/(hidden)");
+    }
+
+    #[test]
+    fn a_failed_call_keeps_its_long_names_and_a_refused_one_its_method() {
+        let path = "/v1/secret/metadata/production-database-password";
+        assert_eq!(shown(path, Outcome::Failed), path);
+        assert_eq!(shown("/v1/auth/token/lookup/a", Outcome::Failed), "/v1/auth/token/lookup/(hidden)");
+        let operation = |text| redact_operation(text, Outcome::Refused, |_| false);
+        assert_eq!(operation("GenerateDataKeyWithoutPlaintext"), "GenerateDataKeyWithoutPlaintext");
+        assert_eq!(operation("0b0e7c1c-6a52-4f0c-9d3b-5f3f6f0c2a11"), HIDDEN);
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use symbolon_files::is_stdio;
 use symbolon_files::output::PRIVATE;
@@ -18,6 +19,26 @@ use tokio::sync::oneshot;
 use super::Unwritable;
 use super::entry::{Entry, LINE_START};
 
+/// A write that blocks for so long counts as failed. Otherwise callers who hang up could go on making changes without a line.
+const STALL: Duration = Duration::from_secs(2);
+
+/// How far the thread is with its lines.
+#[derive(Default)]
+struct Progress {
+    is_behind: AtomicBool,
+    writing_since: Mutex<Option<Instant>>,
+}
+
+impl Progress {
+    fn writing_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.writing_since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.writing_since().is_some_and(|since| since.elapsed() >= STALL)
+    }
+}
+
 enum Job {
     /// Writes what is outstanding, then the entry if there is one, and reports whether all is written.
     Write(Option<Entry>, oneshot::Sender<bool>),
@@ -26,26 +47,27 @@ enum Job {
 
 pub(super) struct Writer {
     jobs: mpsc::Sender<Job>,
-    is_behind: Arc<AtomicBool>,
+    progress: Arc<Progress>,
 }
 
 impl Writer {
     pub(super) fn start(path: &Path) -> io::Result<Self> {
-        let is_behind = Arc::new(AtomicBool::new(false));
+        let progress = Arc::default();
         let log = LogFile {
             path: path.to_owned(),
             file: open(path)?,
             outstanding: VecDeque::new(),
-            is_behind: Arc::clone(&is_behind),
+            progress: Arc::clone(&progress),
         };
         let (jobs, received) = mpsc::channel();
         thread::Builder::new().name("audit-log".to_owned()).spawn(move || log.work(&received))?;
-        Ok(Self { jobs, is_behind })
+        Ok(Self { jobs, progress })
     }
 
     /// Tries the outstanding lines again, and returns whether none is left.
     pub(super) async fn catch_up(&self) -> bool {
-        !self.is_behind.load(Ordering::SeqCst) || self.write(None).await == Ok(true)
+        !self.progress.is_stalled()
+            && (!self.progress.is_behind.load(Ordering::SeqCst) || self.write(None).await == Ok(true))
     }
 
     pub(super) async fn append(&self, entry: Entry) -> Result<(), Unwritable> {
@@ -72,7 +94,7 @@ struct LogFile {
     file: File,
     /// The calls that were under way when writing failed. No other begins until their lines are written.
     outstanding: VecDeque<Entry>,
-    is_behind: Arc<AtomicBool>,
+    progress: Arc<Progress>,
 }
 
 impl LogFile {
@@ -98,8 +120,10 @@ impl LogFile {
     fn write(&mut self, entry: Option<Entry>) -> bool {
         let has_new_entry = entry.is_some();
         self.outstanding.extend(entry);
+        *self.progress.writing_since() = Some(Instant::now());
         let written = self.write_outstanding();
-        let was_behind = self.is_behind.swap(written.is_err(), Ordering::SeqCst);
+        *self.progress.writing_since() = None;
+        let was_behind = self.progress.is_behind.swap(written.is_err(), Ordering::SeqCst);
         match (&written, self.outstanding.back_mut().filter(|_| has_new_entry)) {
             (Err(error), Some(entry)) => {
                 entry.withheld = true;
@@ -152,4 +176,32 @@ fn open(path: &Path) -> io::Result<File> {
         file.write_all(b"\n")?;
     }
     Ok(file)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use std::os::fd::AsRawFd as _;
+
+    use super::super::Peer;
+    use super::*;
+    use crate::base::metrics::Service;
+
+    #[tokio::test]
+    async fn no_call_begins_while_a_write_blocks() {
+        let (mut reader, pipe) = io::pipe().unwrap();
+        let writer = Writer::start(Path::new(&format!("/proc/self/fd/{}", pipe.as_raw_fd()))).unwrap();
+        let becomes = async |is_writable: bool| {
+            while writer.catch_up().await != is_writable {
+                tokio::time::sleep(STALL / 20).await;
+            }
+        };
+        let mut entry = Entry::new(Service::Vault, Peer::Unknown {});
+        // More than a pipe holds.
+        entry.path = Some("p".repeat(1 << 20));
+        writer.append_later(entry);
+        tokio::time::timeout(10 * STALL, becomes(false)).await.unwrap();
+        thread::spawn(move || io::copy(&mut reader, &mut io::sink()));
+        tokio::time::timeout(10 * STALL, becomes(true)).await.unwrap();
+    }
 }

@@ -71,6 +71,7 @@ impl From<Question> for Inquiry {
 }
 
 /// What can keep a client or login role from using its rights.
+#[derive(Default)]
 struct Standing {
     suspended: BTreeSet<Name>,
     login_roles: BTreeMap<Name, LoginRole>,
@@ -112,8 +113,16 @@ impl Client {
     /// # Errors
     /// `not_found` and `invalid_argument` naming what there is not, and what the table has for reads.
     pub async fn who_may(&self, inquiry: &Inquiry) -> Result<WhoMay, Error> {
-        let (standing, listed) = tokio::try_join!(Standing::read(self), self.listed_users(inquiry))?;
+        let (standing, listed) = tokio::join!(Standing::read(self), self.listed_users(inquiry));
+        let listed = listed?;
         let mut answer = WhoMay::default();
+        let standing = match standing {
+            Err(error) if error.code() == ErrorCode::PermissionDenied => {
+                answer.gaps.push(format!("brokers and suspensions are not shown: {error}"));
+                Standing::default()
+            }
+            read => read?,
+        };
         let rulebook = match Rulebook::read(self).await {
             // A policy can permit checking policies without reading them.
             Err(error) if error.code() == ErrorCode::PermissionDenied => {

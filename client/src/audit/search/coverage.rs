@@ -114,10 +114,10 @@ impl fmt::Display for Gap {
 }
 
 /// Why a search may have missed or misnamed a use, apart from its gaps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Doubt {
-    /// Names or tokens came from the history of one node.
+    /// No majority has confirmed the names, the tokens, or that there was no restore.
     UnconfirmedHistory,
     /// No majority has the part of the history in which the token may have created others.
     ShortHistory,

@@ -105,7 +105,7 @@ pub struct UseSearch {
     names: Names,
     merge: Merge,
     unnamed_records: u64,
-    is_before_restore: bool,
+    restore_doubt: Option<Doubt>,
 }
 
 /// # Searching all uses
@@ -143,17 +143,9 @@ impl Client {
         }
         let merge = Merge::default();
         let client = self.twin();
-        let is_before_restore = names.restored_ms().await.is_some_and(|restored_ms| wanted.since_ms < restored_ms);
-        let mut search = UseSearch {
-            client,
-            filter: wanted,
-            sources,
-            departed,
-            names,
-            merge,
-            unnamed_records: 0,
-            is_before_restore,
-        };
+        let restore_doubt = names.doubt_about_restore().await;
+        let mut search =
+            UseSearch { client, filter: wanted, sources, departed, names, merge, unnamed_records: 0, restore_doubt };
         search.fill().await?;
         let failures = search.sources.iter().filter(|source| source.is_node()).map(Source::read_error);
         match failures.collect::<Option<Vec<_>>>().into_iter().flatten().min_by_key(|error| error.is_retryable()) {
@@ -217,7 +209,7 @@ impl UseSearch {
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let gaps = coverage::gaps(&self.client.trust().followed(), &self.departed, &self.sources);
-        let doubts = self.names.doubt().into_iter().chain(self.is_before_restore.then_some(Doubt::BeforeRestore));
+        let doubts = BTreeSet::from_iter(self.names.doubt().into_iter().chain(self.restore_doubt)).into_iter();
         Coverage { doubts: doubts.collect(), ..Coverage::new(gaps, &self.filter, self.unnamed_records) }
     }
 

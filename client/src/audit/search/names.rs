@@ -106,10 +106,16 @@ impl Names {
         Err(Error::new(ErrorCode::NotFound, format!("no token or client has had the accessor {token}")).with_hint(hint))
     }
 
-    /// When this cluster took over from the one whose backup it has restored.
-    pub(super) async fn restored_ms(&self) -> Option<u64> {
-        let is_restored = self.ask_tables(BTreeSet::new(), BTreeSet::new()).await.ok()?.is_restored;
-        if is_restored { Some(self.client.history_start().await.map_or(u64::MAX, |start| start.time_ms)) } else { None }
+    /// The doubt about a period that may begin before a restore.
+    pub(super) async fn doubt_about_restore(&self) -> Option<Doubt> {
+        match self.ask_tables(BTreeSet::new(), BTreeSet::new()).await {
+            Ok(known) if known.is_restored => {
+                let restored_ms = self.client.history_start().await.map_or(u64::MAX, |start| start.time_ms);
+                (self.since_ms < restored_ms).then_some(Doubt::BeforeRestore)
+            }
+            Ok(_) => None,
+            Err(error) => (error.code() != ErrorCode::Unsupported).then_some(Doubt::UnconfirmedHistory),
+        }
     }
 
     /// Why the history may have misled the search.
