@@ -11,10 +11,12 @@ const PATH_BYTES: usize = 1024;
 const SEGMENT_BYTES: usize = symbolon_protocol::limits::PATH_BYTES;
 /// A segment of this length may be a secret id, or the token of another service.
 const CREDENTIAL_BYTES: usize = 24;
+/// A token is found behind so many punctuation marks, and before as many.
+const MARKS: usize = 4;
 /// Below `auth/`, Vault has or had calls in which a credential follows one of these.
 const BEFORE_CREDENTIAL: [&str; 5] = ["lookup", "renew", "revoke", "login", "secret-id"];
 
-/// The path, with `(hidden)` for each segment that has a token. If the call was refused, nothing shows that its segments are
+/// The path, with `(hidden)` for each segment that has a token. If the call did not succeed, nothing shows that its segments are
 /// names, so those that may be credentials are hidden too.
 pub(super) fn redact(path: &str, outcome: Outcome, is_token: impl Fn(&str) -> bool) -> String {
     let mut shown = Vec::from_iter(path.starts_with('/').then_some(""));
@@ -24,8 +26,8 @@ pub(super) fn redact(path: &str, outcome: Outcome, is_token: impl Fn(&str) -> bo
     while !rest.is_empty() {
         let (segment, after) = rest.split_once('/').unwrap_or((rest, ""));
         let is_hidden = segment.len() > SEGMENT_BYTES
-            || (outcome == Outcome::Refused && segment.len() >= CREDENTIAL_BYTES)
-            || ends_of(segment).any(&is_token);
+            || (outcome != Outcome::Ok && segment.len() >= CREDENTIAL_BYTES)
+            || pieces_of(segment).any(&is_token);
         let segment = if is_hidden { HIDDEN } else { segment };
         bytes += segment.len() + 1;
         // A token may contain slashes.
@@ -46,10 +48,12 @@ pub(super) fn redact_operation(operation: &str, outcome: Outcome, is_token: impl
     redact(operation, if is_word { Outcome::Ok } else { outcome }, is_token)
 }
 
-/// A text, and what comes before and after each of its punctuation marks and blanks.
-fn ends_of(text: &str) -> impl Iterator<Item = &str> {
-    let marks = text.match_indices(|c: char| !c.is_alphanumeric());
-    marks.flat_map(|(at, mark)| [text.get(..at), text.get(at + mark.len()..)]).flatten().chain([text])
+/// A text, and its pieces that begin at one of its first punctuation marks or blanks, or end at one of its last.
+fn pieces_of(text: &str) -> impl Iterator<Item = &str> {
+    let marks = move || text.match_indices(|c: char| !c.is_alphanumeric());
+    let starts = marks().map(|(at, mark)| at + mark.len()).take(MARKS).chain([0]);
+    let ends = move || marks().rev().map(|(at, _)| at).take(MARKS).chain([text.len()]);
+    starts.flat_map(move |start| ends().filter_map(move |end| text.get(start..end)))
 }
 
 fn takes_credential(before: &[&str]) -> bool {
@@ -72,16 +76,15 @@ mod tests {
         }
         assert_eq!(shown(&format!("/v1{}secret/a", "/".repeat(PATH_BYTES)), Outcome::Ok), "/v1/secret/a");
         assert_eq!(shown("/v1/secret/data/TOKEN/a", Outcome::Ok), "/v1/secret/data/(hidden)/a");
-        assert_eq!(shown("/v1/x-TOKEN/TOKEN.bak/Bearer TOKEN/a", Outcome::Ok), "/v1/(hidden)/(hidden)/(hidden)/a");
+        assert_eq!(shown("/v1/x-TOKEN.a/TOKEN.bak/Bearer TOKEN/a", Outcome::Ok), "/v1/(hidden)/(hidden)/(hidden)/a");
         let padded = format!("/v1/projects/{}/cryptoKeys/orders", "p".repeat(PATH_BYTES));
         assert_eq!(shown(&padded, Outcome::Ok), "/v1/projects/(hidden)/cryptoKeys/orders");
         assert_eq!(shown("/v1/secret/data/WITH/SLASH", Outcome::Ok), "/v1/secret/data/(hidden)");
     }
 
     #[test]
-    fn a_failed_call_keeps_its_long_names_and_a_refused_one_its_method() {
-        let path = "/v1/secret/metadata/production-database-password";
-        assert_eq!(shown(path, Outcome::Failed), path);
+    fn a_failed_call_hides_as_much_and_keeps_its_method() {
+        assert_eq!(shown("/v1/secret/0b0e7c1c-6a52-4f0c-9d3b-5f3f6f0c2a11", Outcome::Failed), "/v1/secret/(hidden)");
         assert_eq!(shown("/v1/auth/token/lookup/a", Outcome::Failed), "/v1/auth/token/lookup/(hidden)");
         let operation = |text| redact_operation(text, Outcome::Refused, |_| false);
         assert_eq!(operation("GenerateDataKeyWithoutPlaintext"), "GenerateDataKeyWithoutPlaintext");

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use symbolon_protocol::audit::event::Filter;
 use symbolon_protocol::audit::question::{LogLine, LogPage, Page, Question};
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::Refusal;
 use symbolon_protocol::limits::PAGE_ITEMS;
 use symbolon_protocol::membership::majority;
 use symbolon_protocol::request::Action;
@@ -12,7 +12,6 @@ use symbolon_rpc::v1;
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
 use crate::transport::client::Client;
-use crate::transport::link::Link;
 use crate::transport::link::rpc::Audit;
 use crate::trust::read;
 
@@ -21,7 +20,7 @@ const FIRST_ENTRIES: u32 = 8;
 
 /// Where the part of the history begins that a majority of the voters still has. Nodes prune it, and one that joins later has
 /// none of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryStart {
     index: u64,
     /// The time of its first entry, in milliseconds since 1970.
@@ -63,26 +62,21 @@ impl Client {
         Ok(start)
     }
 
-    /// Asks every voter, so that one alone can neither move the start nor claim entries that no other has.
+    /// Asks every voter where its history begins, and has a majority confirm the entry there.
     pub(crate) async fn history_start(&self) -> Result<HistoryStart, Error> {
         let voters = self.members().voters();
         let hasty = self.with_deadline(self.deadline() / 4);
         let mut links = hasty.links_to_all().await?;
         links.retain(|link| link.node(self.trust()).is_some_and(|node| voters.contains_key(&node)));
-        let answers = join_all(links.iter().map(|link| hasty.history_start_at(link))).await;
-        let mut starts = Vec::from_iter(answers.into_iter().flatten());
+        let answers = join_all(links.iter().map(|link| hasty.ask_audit_at(link, first_entries(0)))).await;
+        let mut starts = Vec::from_iter(answers.iter().flatten().map(|page| start_of(page).0));
         starts.sort_unstable();
         // With fewer answers, a page is confirmed only if the client may fall back to the nodes that it reaches.
-        let start = starts.get(majority(voters.len()).saturating_sub(1)).or(starts.last());
-        start.copied().ok_or_else(|| Error::new(ErrorCode::NoQuorum, "no voter shows its history"))
-    }
-
-    async fn history_start_at(&self, link: &Link) -> Result<HistoryStart, Error> {
-        let page = Page { from: 0, down: false, limit: FIRST_ENTRIES };
-        let filter = Filter { nodes: true, ..Filter::default() };
-        let LogPage { lines, size, .. } = self.ask_audit_at(link, Question::Log { page, filter }).await?;
-        let time_ms = lines.iter().find_map(|line| Some(line.record.entry()?.time_ms)).unwrap_or_else(now_ms);
-        Ok(HistoryStart { index: lines.first().map_or(size, |line| line.record.index), time_ms })
+        let from = starts.get(majority(voters.len()).saturating_sub(1)).or(starts.last()).copied().unwrap_or(0);
+        let essence = |reply: &v1::AuditReply| log_page(reply).map(|page| start_of(&page));
+        let request = self.prepare(Action::Audit(first_entries(from)))?;
+        let (index, time_ms) = essence(&self.read_majority("history", Audit, request, essence).await?)?;
+        Ok(HistoryStart { index, time_ms: time_ms.unwrap_or_else(now_ms) })
     }
 
     /// The greatest size of the history among a majority of the voters, of which one is honest and has caught up.
@@ -93,6 +87,17 @@ impl Client {
         let replies = Box::pin(self.confirm("history", Audit(self.current(request)), is_page)).await?;
         Ok(replies.iter().flat_map(log_page).map(|page| page.size).max().unwrap_or(0))
     }
+}
+
+fn first_entries(from: u64) -> Question {
+    let page = Page { from, down: false, limit: FIRST_ENTRIES };
+    Question::Log { page, filter: Filter { nodes: true, ..Filter::default() } }
+}
+
+/// The index of a page's first entry, and the first time in it.
+fn start_of(LogPage { lines, size, .. }: &LogPage) -> (u64, Option<u64>) {
+    let time_ms = lines.iter().find_map(|line| Some(line.record.entry()?.time_ms));
+    (lines.first().map_or(*size, |line| line.record.index), time_ms)
 }
 
 fn log_page(reply: &v1::AuditReply) -> Result<LogPage, Refusal> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::approval::ProposalDetails;
 use symbolon_protocol::internal::config::{ConfigCommand, Difference};
 use symbolon_protocol::policy::Approval;
 use symbolon_protocol::request::{Action, AsCommand, Command, KeyPolicy};
@@ -114,6 +115,12 @@ pub async fn side_effects(client: &Client, proposal: &Proposal<Command>) -> Vec<
 /// The client that asked: its name, or its public key after it was removed.
 pub fn requester(proposal: &Proposal<impl AsCommand>) -> String {
     proposal.view.client.as_ref().map_or_else(|| proposal.body.client.to_string(), ToString::to_string)
+}
+
+/// [`requester`] for a list, where no warning says that it is suspended.
+pub fn marked_requester(proposal: &Proposal<Command>, details: Option<&ProposalDetails>) -> String {
+    let is_suspended = details.is_some_and(|details| details.is_requester_suspended);
+    requester(proposal) + if is_suspended { " (suspended)" } else { "" }
 }
 
 /// The key of a proposal by the word of the asked node; [`what`] checks it.

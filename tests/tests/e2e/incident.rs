@@ -4,7 +4,7 @@ use symbolon_client::encryption::EncryptOptions;
 use symbolon_client::{Client, Config, Name};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_tests::liar::{Liar, Lies};
-use symbolon_tests::{Cluster, PATIENCE, Shell, eventually, wait_until};
+use symbolon_tests::{Cluster, PATIENCE, Shell, eventually, wait_until, workspace};
 use tokio::runtime::Runtime;
 
 const SET_UP: &str = r#"
@@ -165,4 +165,22 @@ fn the_changes_of_a_client_are_confirmed_and_each_kind_can_be_undone() {
     sh.ok(&undo.join("\n").replace("EARLIER_ROLE", "signer --key release"));
     assert_eq!(sh.ok("symbolon secret get shop/db").text(), "order");
     assert!(!sh.ok("symbolon client changes bob").text().contains("Still in effect"));
+}
+
+#[test]
+fn the_commands_for_a_stolen_node_make_its_shares_useless() {
+    let cluster = Cluster::start(4);
+    let sh = Shell::new(&cluster.cli().endpoints(&[1, 2, 3].map(|node| cluster.endpoint(node))));
+    sh.ok("symbolon audit init; symbolon key create release --roster node2,node3,node4 --threshold 2
+           echo text >text; symbolon sign release text --out before");
+    let page = std::fs::read_to_string(workspace().join("docs/operating/incidents.md")).unwrap();
+    let (_, section) = page.split_once("## A stolen node").unwrap();
+    let commands = Vec::from_iter(section.lines().filter(|line| line.starts_with("symbolon ")));
+    sh.ok(&commands.join("\n")).prints("release").says("did not see what node4 recorded");
+    // Only the log key is left.
+    wait_until("the old shares to be erased", PATIENCE, || {
+        let former = sh.ok("symbolon member list -o json").json()["departed"][0].clone();
+        former["leaked"] == 2 && former["open"] == 1
+    });
+    sh.ok("symbolon verify release text before; symbolon sign release text --out after");
 }

@@ -1,11 +1,14 @@
 //! The list of proposals, and the page of one.
 
+use std::collections::BTreeMap;
+
 use symbolon_client::describe::proposal::{
-    difference, headline, justification, requester, side_effects, standing, what,
+    difference, headline, justification, marked_requester, requester, side_effects, standing, what,
 };
 use symbolon_client::{Client, Error, Proposal};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
+use symbolon_protocol::internal::approval::ProposalDetails;
 use symbolon_protocol::request::Command;
 use symbolon_protocol::state::proposals::ProposalState;
 
@@ -31,25 +34,30 @@ fn change(client: &Client, proposal: &Proposal<Command>) -> Cell {
 }
 
 pub(super) async fn list(client: &Client) -> Page {
-    let proposals = match client.all_proposals().await {
-        Ok(proposals) => proposals,
+    let (proposals, details) = match tokio::try_join!(client.all_proposals(), client.proposal_details()) {
+        Ok(both) => both,
         Err(error) => return Page::failed(client, "Approvals", &error),
     };
     let scope =
         text("Readers of the audit log see every proposal. Others see their own, and those that they may approve.");
-    let sections = vec![pending("Pending", client, &proposals).with([scope]), closed(client, &proposals)];
+    let sections = vec![pending("Pending", client, &proposals, &details).with([scope]), closed(client, &proposals)];
     Page::new(client, "Approvals", sections)
 }
 
 /// The cluster limits their number, so all are shown.
-pub(super) fn pending(heading: &'static str, client: &Client, proposals: &[Proposal<Command>]) -> Section {
+pub(super) fn pending(
+    heading: &'static str,
+    client: &Client,
+    proposals: &[Proposal<Command>],
+    details: &BTreeMap<Digest, ProposalDetails>,
+) -> Section {
     let row = |proposal: &Proposal<Command>| {
         let Proposal { digest, body, view } = proposal;
         [
             link(body.action.name(), *digest),
             change(client, proposal),
             key_link(view.key.as_ref()),
-            text(requester(proposal)),
+            text(marked_requester(proposal, details.get(digest))),
             cell::list(view.missing.iter().map(|(group, count)| format!("{count} of {group}"))),
             moment(view.expires_ms),
         ]

@@ -13,10 +13,11 @@ const KEYS_SHOWN: usize = 12;
 const OPERATIONS_SHOWN: u32 = 50;
 
 pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Health, Error>>) -> Page {
-    let (health, operations, proposals, backup_status) = tokio::join!(
+    let (health, operations, proposals, details, backup_status) = tokio::join!(
         health(client, first),
         client.list_operations(&[], OPERATIONS_SHOWN),
         client.all_proposals(),
+        client.proposal_details(),
         client.backup_status(STATUS_KEYS)
     );
     let backup_status = backup_status.ok();
@@ -35,7 +36,7 @@ pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Hea
     sections.extend([
         Section::of("Nodes", status, |heading, status| members(heading, client, &status)),
         Section::of("Pending approvals", proposals, |heading, proposals| {
-            approvals::pending(heading, client, &proposals)
+            approvals::pending(heading, client, &proposals, &details.unwrap_or_default())
         }),
         Section::of("Running operations", operations, |heading, page| {
             let more = page.next.map(|_| text("More are running."));

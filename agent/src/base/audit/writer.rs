@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::Unwritable;
 use super::entry::{Entry, LINE_START};
 
-/// A write that blocks for so long counts as failed. Otherwise callers who hang up could go on making changes without a line.
+/// A write or a reopening that blocks for so long counts as failed. Otherwise callers who hang up could go on making changes without a line.
 const STALL: Duration = Duration::from_secs(2);
 
 /// How far the thread is with its lines.
@@ -100,10 +100,12 @@ struct LogFile {
 impl LogFile {
     fn work(mut self, jobs: &mpsc::Receiver<Job>) {
         for job in jobs {
+            *self.progress.writing_since() = Some(Instant::now());
             match job {
                 Job::Write(entry, report) => _ = report.send(self.write(entry)),
                 Job::Reopen => self.reopen(),
             }
+            *self.progress.writing_since() = None;
         }
     }
 
@@ -120,9 +122,7 @@ impl LogFile {
     fn write(&mut self, entry: Option<Entry>) -> bool {
         let has_new_entry = entry.is_some();
         self.outstanding.extend(entry);
-        *self.progress.writing_since() = Some(Instant::now());
         let written = self.write_outstanding();
-        *self.progress.writing_since() = None;
         let was_behind = self.progress.is_behind.swap(written.is_err(), Ordering::SeqCst);
         match (&written, self.outstanding.back_mut().filter(|_| has_new_entry)) {
             (Err(error), Some(entry)) => {

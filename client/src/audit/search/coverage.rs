@@ -147,7 +147,7 @@ impl fmt::Display for Doubt {
                 "uses may be missing: the token may have created others before the history that is kept"
             }
             Self::BeforeRestore => {
-                "uses from before the restore are missing: only the earlier cluster has recorded them"
+                "uses from before the restore are missing, and the period begins before this restored cluster's kept history"
             }
         })
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use symbolon_client::describe::names::names;
 use symbolon_client::describe::proposal::{
-    difference, headline, justification, key_told, needed, requester, side_effects, standing, what,
+    difference, headline, justification, key_told, marked_requester, needed, requester, side_effects, standing, what,
 };
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
@@ -119,26 +119,26 @@ async fn list(context: &Context, ended_too: bool) -> Done {
     let client = context.client(DEADLINE).await?;
     let (mut proposals, details) = tokio::try_join!(client.all_proposals(), client.proposal_details())?;
     proposals.retain(|proposal| ended_too || proposal.view.state == ProposalState::Waiting);
-    let reason = |proposal: &Proposal| details.get(&proposal.digest).and_then(|details| details.justification.clone());
+    let details_of = |proposal: &Proposal| details.get(&proposal.digest).cloned().unwrap_or_default();
     if context.out.is_json() {
-        let document = |proposal: &Proposal| json::Proposal::new(proposal, None, reason(proposal));
+        let document = |proposal: &Proposal| json::Proposal::new(proposal, None, details_of(proposal));
         return context.out.json(&json::Proposals { proposals: proposals.iter().map(document).collect() });
     }
     let rows = proposals.iter().map(|proposal| {
         let view = &proposal.view;
-        let is_suspended = details.get(&proposal.digest).is_some_and(|details| details.is_requester_suspended);
+        let details = details_of(proposal);
         let detail = Some(json::Proposal::detail(&proposal.body)).filter(|detail| !detail.is_empty());
         vec![
             proposal.digest.to_string(),
             proposal.body.action.name().to_owned(),
             key_told(proposal),
-            requester(proposal) + if is_suspended { " (suspended)" } else { "" },
+            marked_requester(proposal, Some(&details)),
             view.state.name().to_owned(),
             needed(&view.approvals),
             names(&view.approved),
             parse::rfc3339(view.expires_ms),
             detail.unwrap_or_else(|| headline(&client, proposal)),
-            reason(proposal).map(|text| format!("{text:?}")).unwrap_or_default(),
+            details.justification.map(|text| format!("{text:?}")).unwrap_or_default(),
         ]
     });
     let headings =
@@ -199,7 +199,8 @@ async fn justify(context: &Context, digest: &str, text: &str) -> Done {
     let proposal = client.any_proposal(digest).await?;
     client.justify(proposal.digest, text).await?;
     if context.out.is_json() {
-        return context.out.json(&json::Proposal::new(&proposal, None, Some(text.to_owned())));
+        let details = client.proposal_details().await?.remove(&proposal.digest).unwrap_or_default();
+        return context.out.json(&json::Proposal::new(&proposal, None, details));
     }
     context.out.line(&format!("proposal {} has its justification", proposal.digest))
 }
@@ -216,9 +217,10 @@ async fn show(context: &Context, args: Show) -> Done {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
     if context.out.is_json() {
-        let (what, reason) = tokio::try_join!(what(&client, &proposal), client.justification_of(&proposal.digest))?;
+        let (what, mut details) = tokio::try_join!(what(&client, &proposal), client.proposal_details())?;
+        let details = details.remove(&proposal.digest).unwrap_or_default();
         warn_of_side_effects(context, &client, &proposal).await;
-        return context.out.json(&json::Proposal::new(&proposal, Some(what), reason));
+        return context.out.json(&json::Proposal::new(&proposal, Some(what), details));
     }
     present(context, &client, &proposal).await?;
     if files.is_empty() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use symbolon_protocol::attestation::{HolderQuote, qualifying_data};
+use symbolon_protocol::audit::question::Question;
 use symbolon_protocol::blame::Proofs;
 use symbolon_protocol::certificate::CertificateCore;
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -26,7 +27,7 @@ use symbolon_protocol::state::{
 };
 use symbolon_protocol::wire::encode;
 
-use super::admission::{Admission, Admitted, Read, marked_stale};
+use super::admission::{Admission, Admitted, Freshness, Read, marked_stale};
 use super::backups::BackupQueries;
 use crate::core::audit::{Audit, AuditQueries, UsageSearch, UsageTrimmer};
 use crate::core::consensus::{Consensus, Replica};
@@ -226,6 +227,9 @@ impl<P: Platform> Reads<P> {
     pub(crate) async fn query_audit(&self, read: Read<'_>) -> Result<Vec<u8>, Refusal> {
         let query = self.admit(read).await?;
         let Some(Action::Audit(question)) = query.action() else { return Err(wrong_call()) };
+        if let (Freshness::Current { .. }, Question::Log { page, .. }) = (read.freshness, question) {
+            self.queries.check_kept(page)?;
+        }
         self.queries.answer(question).await
     }
 

@@ -106,6 +106,15 @@ impl<P: Platform> AuditQueries<P> {
         self.usage.log().explain(request).or_stop(&self.cx)?.into_iter().map(|record| self.usage_view(record)).collect()
     }
 
+    /// Refuses to vote on a page whose start this node lacks. It would skip those entries, and a liar could copy that answer.
+    pub(crate) fn check_kept(&self, page: &Page) -> Result<(), Refusal> {
+        let first = self.history.records().kept_from().or_stop(&self.cx)?;
+        if page.down || page.from >= first {
+            return Ok(());
+        }
+        Err(Refusal::new(ErrorCode::NoQuorum, format!("this node keeps the history only from entry {first} on")))
+    }
+
     fn log_page(&self, page: &Page, wanted: &Wanted) -> Result<LogPage, Refusal> {
         let size = self.replica.history_size();
         let first = self.history.records().kept_from().or_stop(&self.cx)?;

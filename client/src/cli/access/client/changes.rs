@@ -36,11 +36,17 @@ pub(crate) struct Args {
 
 pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -> Done {
     let client = context.client(DEADLINE).await?;
-    let made = made_by(context, &client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
+    let (made, missing_before) = made_by(&client, &name, since.map_or(0, |since| since.before_ms(now_ms()))).await?;
     let mut changes = described(&client, &made).await?;
     changes.reverse();
+    if let Some(time) = &missing_before {
+        context.out.warn(&format!(
+            "changes before {time} are missing, because no majority of the nodes still has them: try `symbolon audit log` \
+             at the oldest node, or an export"
+        ));
+    }
     if context.out.is_json() {
-        return context.out.json(&ClientChanges { client: name, changes });
+        return context.out.json(&ClientChanges { client: name, changes, missing_before });
     }
     let rows = changes.iter().map(|ClientChange { index, time, action, key, named, detail, outcome, .. }| {
         let on = key.as_deref().or(named.as_deref()).unwrap_or("-");
@@ -67,7 +73,7 @@ pub(super) async fn run(context: &Context, Args { client: name, since }: Args) -
 /// Names what outlasts a client that has just been removed.
 pub(crate) async fn warn_of_leftovers(context: &Context, client: &Client, name: &Name) {
     let find = async {
-        let mut made = made_by(context, client, name.as_str(), 0).await?;
+        let (mut made, _) = made_by(client, name.as_str(), 0).await?;
         made.retain(|made| !is_routine(&made.command));
         described(client, &made).await
     };
@@ -103,8 +109,8 @@ struct Made {
     is_proposal: bool,
 }
 
-/// The requests of a client that were not refused, oldest first.
-async fn made_by(context: &Context, client: &Client, name: &str, since_ms: u64) -> Result<Vec<Made>, Error> {
+/// The requests of a client that were not refused, oldest first, and the time before which some may be missing.
+async fn made_by(client: &Client, name: &str, since_ms: u64) -> Result<(Vec<Made>, Option<String>), Error> {
     let filter = Filter { client: Some(name.to_owned()), since_ms, ..Filter::default() };
     let mut requests = BTreeSet::new();
     let mut made = Vec::new();
@@ -118,14 +124,7 @@ async fn made_by(context: &Context, client: &Client, name: &str, since_ms: u64) 
         }
     };
     let start = client.visit_confirmed_history(&filter, collect).await?;
-    if !start.covers(since_ms) {
-        context.out.warn(&format!(
-            "changes before {} are missing, because no majority of the nodes still has them: try `symbolon audit log` \
-             at the oldest node, or an export",
-            rfc3339(start.time_ms)
-        ));
-    }
-    Ok(made)
+    Ok((made, (!start.covers(since_ms)).then(|| rfc3339(start.time_ms))))
 }
 
 /// The same requests with the commands that undo them, newest first.

@@ -6,6 +6,7 @@ use serde::Serialize;
 use symbolon_client::describe::proposal::requester;
 use symbolon_protocol::audit::event::data_detail;
 use symbolon_protocol::id::Name;
+use symbolon_protocol::internal::approval::ProposalDetails;
 use symbolon_protocol::request::{AsCommand, MessageDigest, RequestBody};
 
 use crate::cli::common::json::Enforcement;
@@ -40,6 +41,8 @@ pub(crate) struct Proposal {
     asked_by: String,
     /// The identity that signed the request; names are the node's word.
     asked_by_key: String,
+    /// Whether the requester is suspended now, so that its identity may be stolen.
+    asked_by_suspended: bool,
     asked: String,
     /// `waiting`, `executed`, `rejected`, `withdrawn` or `expired`.
     state: &'static str,
@@ -67,7 +70,7 @@ impl Proposal {
     pub(crate) fn new(
         proposal: &symbolon_client::Proposal<impl AsCommand>,
         what: Option<String>,
-        justification: Option<String>,
+        details: ProposalDetails,
     ) -> Self {
         let body = &proposal.body;
         let view = &proposal.view;
@@ -77,7 +80,8 @@ impl Proposal {
             digest: proposal.digest.to_string(),
             action: body.action.as_command().name(),
             what,
-            justification,
+            justification: details.justification,
+            asked_by_suspended: details.is_requester_suspended,
             detail: Self::detail(body),
             secret: body.action.as_command().secret().map(ToString::to_string),
             context: body.context.clone(),

@@ -99,6 +99,8 @@ pub(crate) struct ClientChanges {
     pub(crate) client: String,
     /// Oldest first.
     pub(crate) changes: Vec<ClientChange>,
+    /// Where the kept history begins, if that is after the start of the period.
+    pub(crate) missing_before: Option<String>,
 }
 
 #[derive(Debug, Serialize)]

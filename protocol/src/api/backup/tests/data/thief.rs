@@ -4,6 +4,7 @@
 use super::sessions::child;
 use super::suspensions::{remove, resume, suspend};
 use super::*;
+use crate::command::query::Filter;
 use crate::command::request::{ClientCommand, CredentialKind, Grant, RequestSignature, Role};
 use crate::model::settings::Setting;
 use crate::state::access::changes::access_state;
@@ -25,6 +26,8 @@ struct Incident {
     dice: ChaCha20Rng,
     /// The commands of the honest people.
     commands: usize,
+    /// The identities with which the thief has had a request accepted.
+    accepted: BTreeSet<u16>,
 }
 
 impl Incident {
@@ -42,7 +45,7 @@ impl Incident {
         cluster.allow_suspension();
         let rule = if seed % 2 == 1 { "1 of approvers, second factor" } else { "1 of approvers" };
         cluster.policy("dual-control", &POLICY.replace("1 of approvers", rule));
-        Self { cluster, thief, dice: ChaCha20Rng::seed_from_u64(seed), commands: 0 }
+        Self { cluster, thief, dice: ChaCha20Rng::seed_from_u64(seed), commands: 0, accepted: BTreeSet::new() }
     }
 
     fn send(&mut self, by: u16, command: Command) -> Result<(Digest, Outcome), Refusal> {
@@ -106,7 +109,9 @@ impl Incident {
         for _ in 0..self.dice.next_u32() % 24 {
             let command = self.random_command();
             let by = self.pick(&[self.thief, self.thief, self.thief, self.thief, SESSION, PUPPET]).unwrap();
-            let _ = self.send(by, command);
+            if self.send(by, command).is_ok() {
+                self.accepted.insert(by);
+            }
         }
     }
 
@@ -149,6 +154,11 @@ fn the_others_shut_any_one_thief_out_within_six_commands() {
             assert_eq!((record.key, record.credentials.len()), (identity(number).public(), 1), "seed {seed}");
             assert_eq!(after.clients[&record.name].access.groups, [name("approvers")].into(), "seed {seed}");
         }
+        // `client changes` shows the entries of the history that this filter takes.
+        let filter = Filter { client: Some(stolen.to_owned()), ..Filter::default() };
+        let wanted = filter.resolve(&cluster.world.tables).unwrap().unwrap();
+        let is_shown = |by: &u16| wanted.is_by(&cluster.world.tables, Some(&identity(*by).public())).unwrap();
+        assert!(incident.accepted.iter().all(is_shown) && !is_shown(&administrator), "seed {seed}");
         assert_eq!(after.policies, before.policies, "seed {seed}");
         assert!(settings::is_enabled(&cluster.world.tables, Setting::ClientSuspension).unwrap(), "seed {seed}");
     }
