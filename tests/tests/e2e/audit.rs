@@ -296,6 +296,12 @@ fn old_records_go_and_the_history_stays() {
             && !used.iter().any(|entry| entry["request_id"] == signed["request_id"])
     });
 
+    // Neither the changes of a client nor the uses of a token pass for complete.
+    assert!(cli.json(&["client", "changes", "admin"])["missing_before"].is_string());
+    let token = cluster.administrator().public().to_string();
+    let found = cli.call(&["audit", "search", "--token", &token, "-o", "json"]).exits(4).json();
+    assert_eq!(found["coverage"]["doubts"][0], "short_history", "{found}");
+
     // What is left is whole, goes on from what was signed before, and proves also what nobody can read any more.
     verify(&cli, 0);
     let next = cluster.scratch("next");

@@ -61,7 +61,9 @@ fn an_administrator_confirms_a_real_jump() {
     let public = scene.cluster.cli().create_key("release", &["--threshold", "2"]);
     let cli = scene.environment.iter().fold(scene.cluster.cli().clone(), |cli, (name, value)| cli.with(name, value));
     scene.set_clocks("+30d");
-    wait_until("every node to notice", PATIENCE, || (1..=3).all(|node| ready(&scene.cluster, node).code == 1));
+    // A node is also not ready while only the others have noticed.
+    let has_noticed = |node| scene.cluster.log(node).contains("clock jumped") && ready(&scene.cluster, node).code == 1;
+    wait_until("every node to notice", PATIENCE, || (1..=3).all(has_noticed));
     cli.call(&["status"]).exits(3).says("clock jumped 30 days ahead");
     scene.cluster.cli().call(&["cluster", "set-time", "--confirm"]).exits(3).says("expired");
 

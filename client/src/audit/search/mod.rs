@@ -130,6 +130,7 @@ impl Client {
             .filter(|source| source.is_node() && left_out.contains(&source.node))
             .for_each(Source::leave_out);
         let mut names = Names::new(self, hasty.deadline(), links, wanted.since_ms, filter.token);
+        let restore_doubt = names.doubt_about_restore().await;
         if let Some(name) = &filter.key {
             let id = hasty.searched_key(name).await?;
             names.add_key(id, name);
@@ -143,7 +144,6 @@ impl Client {
         }
         let merge = Merge::default();
         let client = self.twin();
-        let restore_doubt = names.doubt_about_restore().await;
         let mut search =
             UseSearch { client, filter: wanted, sources, departed, names, merge, unnamed_records: 0, restore_doubt };
         search.fill().await?;

@@ -92,7 +92,7 @@ impl Names {
 
     /// The token, the sessions that it opened, and theirs. Refuses one that the cluster surely never had.
     pub(super) async fn family(&mut self, token: PublicKey) -> Result<BTreeSet<PublicKey>, Error> {
-        let is_in_tables = match self.ask_tables([token].into(), BTreeSet::new()).await {
+        let is_in_tables = match self.ask_tables([token].into(), BTreeSet::new(), self.patience).await {
             Ok(known) => known.identities.values().any(|tenures| !tenures.is_empty()),
             Err(error) if error.code() == ErrorCode::PermissionDenied => return Err(error),
             // It may be a restored client, which the history does not name.
@@ -106,9 +106,9 @@ impl Names {
         Err(Error::new(ErrorCode::NotFound, format!("no token or client has had the accessor {token}")).with_hint(hint))
     }
 
-    /// The doubt about a period that may begin before a restore.
+    /// The doubt about a period that may begin before a restore. As the first question, it has the time to outlast an election.
     pub(super) async fn doubt_about_restore(&self) -> Option<Doubt> {
-        match self.ask_tables(BTreeSet::new(), BTreeSet::new()).await {
+        match self.ask_tables(BTreeSet::new(), BTreeSet::new(), self.client.deadline()).await {
             Ok(known) if known.is_restored => {
                 let restored_ms = self.client.history_start().await.map_or(u64::MAX, |start| start.time_ms);
                 (self.since_ms < restored_ms).then_some(Doubt::BeforeRestore)
@@ -182,18 +182,23 @@ impl Names {
         while !new_identities.is_empty() || !new_keys.is_empty() {
             let identities = std::iter::from_fn(|| new_identities.pop_first()).take(LISTED_IDS).collect();
             let keys: BTreeSet<KeyId> = std::iter::from_fn(|| new_keys.pop_first()).take(LISTED_IDS).collect();
-            let mut answer = self.ask_tables(identities, keys.clone()).await?;
+            let mut answer = self.ask_tables(identities, keys.clone(), self.patience).await?;
             self.keys.extend(keys.into_iter().map(|id| (id, answer.keys.remove(&id))));
             self.tenures.append(&mut answer.identities);
         }
         Ok(())
     }
 
-    async fn ask_tables(&self, identities: BTreeSet<PublicKey>, keys: BTreeSet<KeyId>) -> Result<Identified, Error> {
+    async fn ask_tables(
+        &self,
+        identities: BTreeSet<PublicKey>,
+        keys: BTreeSet<KeyId>,
+        patience: Duration,
+    ) -> Result<Identified, Error> {
         if self.tables != Tables::Identify {
             return Err(Error::new(ErrorCode::Unsupported, "the tables cannot name identities"));
         }
-        let client = self.client.with_deadline(self.patience);
+        let client = self.client.with_deadline(patience);
         client.query_majority("list of requesters", client.prepare(UsageCommand::Identify { identities, keys })?).await
     }
 

@@ -106,13 +106,15 @@ impl<P: Platform> AuditQueries<P> {
         self.usage.log().explain(request).or_stop(&self.cx)?.into_iter().map(|record| self.usage_view(record)).collect()
     }
 
-    /// Refuses to vote on a page whose start this node lacks. It would skip those entries, and a liar could copy that answer.
+    /// Refuses to vote on a page while this node lacks entries from its start on. It would skip them, and a liar could copy that.
     pub(crate) fn check_kept(&self, page: &Page) -> Result<(), Refusal> {
-        let first = self.history.records().kept_from().or_stop(&self.cx)?;
+        let records = self.history.records();
+        let gap_ends = records.gaps().or_stop(&self.cx)?.into_iter().map(|(_, to)| to);
+        let first = gap_ends.fold(records.kept_from().or_stop(&self.cx)?, u64::max);
         if page.down || page.from >= first {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::NoQuorum, format!("this node keeps the history only from entry {first} on")))
+        Err(Refusal::new(ErrorCode::NoQuorum, format!("this node has the whole history only from entry {first} on")))
     }
 
     fn log_page(&self, page: &Page, wanted: &Wanted) -> Result<LogPage, Refusal> {

@@ -115,10 +115,19 @@ impl Incident {
         }
     }
 
+    /// From the first honest command on, the thief can change no other client.
     fn honestly(&mut self, by: u16, command: Command) -> Digest {
         self.commands += 1;
         let (digest, _) = self.send(by, command.clone()).unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
+        let thief = identity(self.thief).public();
+        let others = |cluster: &Cluster| {
+            let mut clients = access_state(&cluster.world.tables).unwrap().clients;
+            clients.retain(|_, client| client.key != thief);
+            clients
+        };
+        let before = others(&self.cluster);
         self.thief_acts();
+        assert_eq!(others(&self.cluster), before, "after {command:?}");
         digest
     }
 }
