@@ -113,7 +113,7 @@ pub use self::base::clock::now_ms;
 pub use self::base::error::Error;
 pub use self::cluster::blame::Accusation;
 pub use self::cluster::diagnosis::{Examination, NodeExplanation};
-pub use self::cluster::members::MembershipChange;
+pub use self::cluster::members::{Departure, MembershipChange};
 pub use self::cluster::readiness::Health;
 pub use self::cluster::upgrade::Upgrade;
 pub use self::keys::create::generation::{CreateOptions, Created, KeyKind, NewKey, RotateOptions};
@@ -144,9 +144,11 @@ pub use self::access::registry::Registered;
 #[doc(hidden)]
 pub use self::access::{delegation, oidc, pki};
 #[doc(hidden)]
+pub use self::base::STATE_VERSION_5;
+#[doc(hidden)]
 pub use self::base::clock::millis;
 #[doc(hidden)]
-pub use self::base::error::{UNCONFIRMED, WAITING};
+pub use self::base::error::{UNCONFIRMED, UNJUSTIFIED, WAITING};
 #[doc(hidden)]
 pub use self::base::names;
 #[doc(hidden)]

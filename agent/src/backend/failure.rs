@@ -47,3 +47,11 @@ pub(crate) fn describe(error: &Error) -> String {
         None => error.to_string(),
     }
 }
+
+/// [`describe`] for a caller that may have a token. The cluster forgets a session that has ended, and then calls it unregistered.
+pub(crate) fn describe_to_bearer(error: &Error) -> String {
+    if error.code() != ErrorCode::UnknownClient {
+        return describe(error);
+    }
+    "the token or a parent was revoked or has expired, or the cluster does not know the agent's own identity".to_owned()
+}

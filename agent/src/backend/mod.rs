@@ -23,7 +23,7 @@ mod writes;
 
 pub(crate) use self::batch::{LogIn, StoreCertificate};
 pub(crate) use self::cache::{Age, Cache, changing, logging_out};
-pub(crate) use self::failure::{Failure, describe};
+pub(crate) use self::failure::{Failure, describe, describe_to_bearer};
 pub(crate) use self::generation::Template;
 pub(crate) use self::handle::Backend;
 pub(crate) use self::key::{Input, Key, SigningAlgorithm, version};

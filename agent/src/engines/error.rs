@@ -1,7 +1,7 @@
 //! Why a call of an engine fails. The Vault API words all errors of the cluster here, those of Transit and KV too. Where clients are
 //! known to match a message, it starts with Vault's words.
 
-use crate::backend::{Failure, describe};
+use crate::backend::{Failure, describe_to_bearer};
 use crate::base::fields::Malformed;
 
 pub(crate) const NO_EXPORT: &str = "no whole key exists in the cluster, so none can be exported or sent to it: see `symbolon backup` and `symbolon key import`";
@@ -70,7 +70,7 @@ impl From<Malformed> for Error {
 
 impl From<symbolon_client::Error> for Error {
     fn from(error: symbolon_client::Error) -> Self {
-        let message = describe(&error);
+        let message = describe_to_bearer(&error);
         match Failure::of(&error) {
             Failure::Denied => Self::new(ErrorKind::Denied, format!("permission denied: {message}")),
             Failure::Unauthentic => Self::bad(format!("cipher: message authentication failed: {message}")),

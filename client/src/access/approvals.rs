@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, KeyId, Name, RequestId};
 use symbolon_protocol::internal::approval::{ApprovalCommand, ProposalDetails};
 use symbolon_protocol::outcome::Outcome;
@@ -11,9 +11,10 @@ use symbolon_protocol::request::{
 };
 use symbolon_protocol::state::proposals::{ProposalState, ProposalView};
 
-use crate::base::error::Error;
+use crate::base::STATE_VERSION_5;
+use crate::base::error::{Error, UNJUSTIFIED};
 use crate::transport::barrier::Enforcement;
-use crate::transport::client::{APPROVAL_COMMANDS, Client};
+use crate::transport::client::Client;
 use crate::trust::{Trust, bad};
 
 /// A change that waits for approvals, or did. Request and digest belong together, and its client signed it; a majority of the
@@ -129,13 +130,41 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn justification_of(&self, proposal: &Digest) -> Result<Option<String>, Error> {
-        Ok(self.proposal_details().await?.remove(proposal).and_then(|details| details.justification))
+        Ok(self.details_of(proposal).await?.justification)
+    }
+
+    /// Gives this handle's justification to a proposal that an earlier call has made, unless that has one. The proposal waits
+    /// either way, so a text that was not applied is only reported.
+    #[doc(hidden)]
+    pub async fn justify_earlier(&self, proposal: Digest) {
+        let Some(text) = self.justification() else { return };
+        if let Err(error) = Box::pin(self.justify_once(proposal, text)).await {
+            let message =
+                format!("proposal {proposal} was made earlier, and has not taken this justification: {error}");
+            self.report(&Refusal::new(error.code(), message).with(UNJUSTIFIED, Detail::Text(proposal.to_string())));
+        }
+    }
+
+    async fn justify_once(&self, proposal: Digest, text: &str) -> Result<(), Error> {
+        match self.justification_of(&proposal).await? {
+            None => self.justify(proposal, text).await,
+            Some(first) if first == text => Ok(()),
+            Some(_) => {
+                Err(Error::new(ErrorCode::AlreadyExists, "the first one stands, unless you withdraw it and ask again"))
+            }
+        }
+    }
+
+    /// One of [`Client::proposal_details`].
+    #[doc(hidden)]
+    pub async fn details_of(&self, proposal: &Digest) -> Result<ProposalDetails, Error> {
+        Ok(self.proposal_details().await?.remove(proposal).unwrap_or_default())
     }
 
     /// The details of [`Client::all_proposals`], by digest. There are none below state version 5.
     #[doc(hidden)]
     pub async fn proposal_details(&self) -> Result<BTreeMap<Digest, ProposalDetails>, Error> {
-        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
+        if self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(BTreeMap::new());
         }
         self.query_majority("details of proposals", self.prepare(ApprovalCommand::ListDetails)?).await
@@ -196,6 +225,7 @@ impl Client {
         };
         let _proposing = self.proposing().await;
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
+            self.justify_earlier(waiting.digest).await;
             return Ok(waiting.digest);
         }
         let prepared = self.prepare_as(payload_type, command, Some(key), version, messages)?;

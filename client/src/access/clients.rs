@@ -12,6 +12,7 @@ use symbolon_protocol::state::records::ClientRecord;
 use symbolon_rpc::v1;
 
 use crate::access::policies::AccessChange;
+use crate::base::STATE_VERSION_5;
 use crate::base::clock::millis;
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
@@ -75,7 +76,7 @@ impl Client {
     /// # Errors
     /// What the table has for reads.
     pub async fn suspended_clients(&self) -> Result<Vec<Suspension>, Error> {
-        if self.state_version_at_least_2().await? < 5 {
+        if self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(Vec::new());
         }
         self.query_majority("list of suspended clients", self.prepare(ClientCommand::ListSuspended)?).await
@@ -87,7 +88,7 @@ impl Client {
     /// What the table has for reads.
     pub async fn removed_clients(&self) -> Result<Vec<RemovedClient>, Error> {
         let mut all: Vec<RemovedClient> = Vec::new();
-        if self.state_version_at_least_2().await? < 5 {
+        if self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(all);
         }
         loop {
@@ -109,7 +110,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn identify_clients(&self, keys: &[PublicKey]) -> Result<BTreeMap<PublicKey, Name>, Error> {
         let mut names = BTreeMap::new();
-        if keys.is_empty() || self.state_version_at_least_2().await? < 5 {
+        if keys.is_empty() || self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(names);
         }
         for keys in keys.chunks(IDENTIFIED_AT_ONCE) {

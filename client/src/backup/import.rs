@@ -25,6 +25,7 @@ use super::evidence::Applied;
 use super::handovers::{HandoverFile, Verified};
 use super::{Evidence, Progress};
 use crate::access::tenants::Tenant;
+use crate::base::STATE_VERSION_5;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 
@@ -192,7 +193,7 @@ impl Client {
         let is_upgraded = self.supports_deletion().await?;
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let Applied { updates, known_until_ms } = evidence.apply(&mut state)?;
-        if self.state_version().await? < 5 && !state.supplement.fit_to_version_4() {
+        if self.state_version().await? < STATE_VERSION_5 && !state.supplement.fit_to_version_4() {
             let message = "the backup has suspended clients, whom this cluster would admit";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }

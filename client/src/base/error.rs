@@ -19,12 +19,17 @@ pub const UNCONFIRMED: &str = "unconfirmed";
 /// The detail that marks a report about a call which is still under way: the seconds that it has waited.
 #[doc(hidden)]
 pub const WAITING: &str = "waiting";
+/// The detail that marks a report about a proposal which has not taken this client's justification: its digest.
+#[doc(hidden)]
+pub const UNJUSTIFIED: &str = "unjustified";
 
 const UNKNOWN_HINT: &str =
     "the request may still take effect: look before you repeat it (`symbolon key show`, `client list`, `member list`)";
 const UPGRADE_HINT: &str = "install this release on every node, raise the state version, and repeat the command";
 const TOO_FEW_HINT: &str =
     "let this machine reach the other voters, at their own addresses or with --endpoints; see --require-majority";
+const SUSPENDED_HINT: &str = "no role helps a suspended client: an administrator ends the suspension with `symbolon client resume NAME`, \
+    which may wait for approvals";
 const COMMITTED_HINT: &str = "the change stays in effect: do not repeat it before you have checked the current state";
 
 /// That the cluster keeps a request until others have approved it.
@@ -100,6 +105,8 @@ impl Error {
         match (Certainty::of(&self.refusal), &self.hint) {
             // Any other advice assumes that the request failed.
             (Some(Certainty::Unknown), _) => UNKNOWN_HINT,
+            // A command's own advice for this code is about rights.
+            _ if self.is_about_suspended_client() && !self.may_take_effect() => SUSPENDED_HINT,
             (_, Some(hint)) => hint,
             (Some(Certainty::Committed), None) => COMMITTED_HINT,
             _ if self.needs_upgrade() => UPGRADE_HINT,
@@ -110,6 +117,10 @@ impl Error {
     /// Whether a later state version would not refuse this. Nodes up to release 0.4.0 say so only in the message.
     fn needs_upgrade(&self) -> bool {
         RequiredVersion::of(&self.refusal).is_some() || self.message().contains("`symbolon cluster upgrade")
+    }
+    /// Whether a client is refused because it is suspended. Nodes say so only in the message.
+    fn is_about_suspended_client(&self) -> bool {
+        self.code() == ErrorCode::PermissionDenied && self.message().contains("` is suspended, by `")
     }
     /// Whether [`Error::hint`] is specific to this error, and not the error table's hint for its code.
     #[must_use]

@@ -11,6 +11,9 @@ pub(crate) mod request_ids;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+/// The state version that release 0.5.0 introduces. An older cluster does not know its commands.
+pub const STATE_VERSION_5: u32 = 5;
+
 /// The attributes of a request, by name.
 pub(crate) type Attributes = BTreeMap<String, String>;
 

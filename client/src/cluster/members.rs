@@ -12,9 +12,19 @@ use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{Action, Role, SettingsCommand};
 use symbolon_protocol::state::records::ClientRecord;
 
+use crate::base::STATE_VERSION_5;
 use crate::base::error::Error;
 use crate::transport::barrier::Enforcement;
-use crate::transport::client::{APPROVAL_COMMANDS, Client};
+use crate::transport::client::Client;
+
+/// How a node that is replaced leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// After its shares have moved to the new node.
+    Drained,
+    /// At once, and its shares count as leaked.
+    Lost,
+}
 
 /// A change of the membership that was made.
 #[derive(Debug, Clone)]
@@ -81,7 +91,7 @@ impl Client {
     }
 
     /// Asks for one approval of a whole replacement. Once that succeeds, this client can take its steps: [`Client::add_member`], the
-    /// resharings and [`Client::remove_member`]; or for a `lost` node, [`Client::replace_member`] and the resharings. It does nothing
+    /// resharings and [`Client::remove_member`]; or for a lost node, [`Client::replace_member`] and the resharings. It does nothing
     /// below state version 5, or if no rule asks for approvals.
     ///
     /// # Errors
@@ -92,15 +102,15 @@ impl Client {
         id: NodeId,
         enrolment: &Enrolment,
         role: MemberRole,
-        lost: bool,
+        departure: Departure,
     ) -> Result<(), Error> {
-        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
+        if self.state_version_at_least_2().await? < STATE_VERSION_5 {
             return Ok(());
         }
         // A node that has joined may have moved since.
         let joined = self.members().members.get(&id).filter(|joined| joined.key == enrolment.member.key).cloned();
         let member = joined.unwrap_or_else(|| Member { role, ..enrolment.member.clone() });
-        let replacement = Replacement { old, id, member, store: enrolment.store, lost };
+        let replacement = Replacement { old, id, member, store: enrolment.store, lost: departure == Departure::Lost };
         self.order_command(ApprovalCommand::PlanReplacement(replacement)).await.map(drop)
     }
 

@@ -93,21 +93,16 @@ pub fn standing(proposal: &Proposal<Command>) -> [String; 4] {
 }
 
 /// Warnings about its requester, and about what it would do beyond what it names. There are none once it is closed.
-pub async fn side_effects(client: &Client, proposal: &Proposal<Command>) -> Vec<String> {
+pub async fn side_effects(client: &Client, proposal: &Proposal<Command>, details: &ProposalDetails) -> Vec<String> {
     if proposal.view.state != ProposalState::Waiting {
         return Vec::new();
     }
-    let (mut warnings, details) =
-        tokio::join!(super::side_effects::of(client, &proposal.body.action), client.proposal_details());
-    let requester = requester(proposal);
-    match details {
-        Ok(details) if details.get(&proposal.digest).is_some_and(|details| details.is_requester_suspended) => {
-            warnings.push(format!(
-                "`{requester}` asked for this, and is suspended: its identity may be stolen, so ask that person another way first"
-            ));
-        }
-        Ok(_) => {}
-        Err(error) => warnings.push(format!("cannot tell whether `{requester}` is suspended: {error}")),
+    let mut warnings = super::side_effects::of(client, &proposal.body.action).await;
+    if details.is_requester_suspended {
+        warnings.push(format!(
+            "`{}` asked for this, and is suspended: its identity may be stolen, so ask that person another way first",
+            requester(proposal)
+        ));
     }
     warnings
 }

@@ -7,6 +7,7 @@ use symbolon_protocol::evaluate::Operation;
 use symbolon_protocol::genesis::{Member, MemberRole};
 use symbolon_protocol::id::{Name, NodeId};
 use symbolon_protocol::internal::approval::{ApprovalCommand, Replacement};
+use symbolon_protocol::internal::delegation::{AclPolicy, Delegation, DelegationCommand, Record};
 use symbolon_protocol::limits;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{
@@ -28,6 +29,10 @@ pub(super) fn describe_request(client: &Client, body: &RequestBody<Command>, key
     let nodes = |nodes: &[NodeId]| node_names(client, nodes).join(", ");
     let known = match &body.action {
         Command::Approval(ApprovalCommand::PlanReplacement(planned)) => Some(replacement(client, planned)),
+        Command::Delegation(DelegationCommand {
+            owner,
+            operation: Delegation::Put { record: Record::Policy(policy), .. },
+        }) => Some(acl_policy(owner, policy)),
         command => command.as_action().map(|one| action(one, (&what, purpose, command.new_suite()), nodes)),
     };
     let mut text = known.or_else(|| data::describe(&body.action, key, &what)).unwrap_or_else(|| {
@@ -90,6 +95,13 @@ fn replacement(client: &Client, Replacement { old, id, member, store, lost }: &R
         joins(member),
         format_duration(limits::CONSENT_MS)
     )
+}
+
+/// Each line of the text follows a bar, as none of ours does. A lone carriage return stays escaped, since it does not end a
+/// comment in HCL.
+fn acl_policy(owner: &Name, AclPolicy { name, text }: &AclPolicy) -> String {
+    let quoted = |line: &str| format!("\n    | {}", escape::line(&line.replace('\t', "    ")));
+    format!("write ACL policy `{name}` of owner `{owner}`:{}", String::from_iter(text.lines().map(quoted)))
 }
 
 fn version(version: VersionSelector) -> String {
@@ -261,6 +273,11 @@ mod tests {
         assert_eq!(
             told(&put),
             "write policy `release`:\n    @id(\"a\")\n    permit (principal, action, resource);\\u{202e}"
+        );
+        let text = "# a\rb\u{1b}[2J\u{2028}\r\n\tpath\ndigest 00\n".to_owned();
+        assert_eq!(
+            acl_policy(&Name::new("team").unwrap(), &AclPolicy { name: Name::new("app").unwrap(), text }),
+            "write ACL policy `app` of owner `team`:\n    | # a\\rb\\u{1b}[2J\\u{2028}\n    |     path\n    | digest 00"
         );
         let class = KeyClass::Tls;
         let set = Action::SetClass { class, rules: Some(ClassRules::built_in(class)) };

@@ -18,6 +18,7 @@ use symbolon_protocol::suite::{RsaScheme, TaprootTweak};
 use symbolon_rpc::serve::STREAMED;
 use tokio::sync::SemaphorePermit;
 
+use crate::base::STATE_VERSION_5;
 use crate::base::error::{Error, UNCONFIRMED, WAITING};
 use crate::base::{Attributes, lock};
 use crate::transport::admission::Admission;
@@ -31,9 +32,6 @@ use crate::trust::key_cache::KeyCache;
 
 /// Requests for signatures that are under way at once, or as many as all endpoints work on.
 const SIGNING: usize = 256;
-
-/// The first state version with justifications and approved replacements.
-pub(crate) const APPROVAL_COMMANDS: u32 = 5;
 
 /// The shortest time between two reports of a fallback.
 const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
@@ -266,9 +264,9 @@ impl Client {
     /// for reads.
     pub async fn with_justification(&self, text: &str) -> Result<Self, Error> {
         check_justification(text)?;
-        if self.state_version_at_least_2().await? < APPROVAL_COMMANDS {
-            let message = format!("a justification needs state version {APPROVAL_COMMANDS}");
-            let hint = format!("leave it out, or run `symbolon cluster upgrade --to {APPROVAL_COMMANDS}`");
+        if self.state_version_at_least_2().await? < STATE_VERSION_5 {
+            let message = format!("a justification needs state version {STATE_VERSION_5}");
+            let hint = format!("leave it out, or run `symbolon cluster upgrade --to {STATE_VERSION_5}`");
             return Err(Error::new(ErrorCode::InvalidArgument, message).with_hint(hint));
         }
         Ok(Self { justification: Some(text.into()), ..self.twin() })

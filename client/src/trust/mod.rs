@@ -40,6 +40,7 @@ pub(crate) use self::key::not_ed25519;
 pub use self::key::{AnyCertified, Certified, VerifiedKey};
 use self::replies::incomplete;
 pub(crate) use self::replies::{bad, is_incomplete, is_newer, newer, page_end, read};
+use crate::base::STATE_VERSION_5;
 use crate::base::lock;
 
 /// The most certificates that are remembered as verified. A client with more keys in use would verify each at every lookup.
@@ -53,7 +54,7 @@ const VERSION_FILE: &str = "membership";
 /// Exists once a majority has confirmed [`PROVES_CHANGES`].
 const PROOFS_FILE: &str = "proofs";
 /// From this state version on, every node proves the changes that it reports.
-pub(crate) const PROVES_CHANGES: u32 = 5;
+pub(crate) const PROVES_CHANGES: u32 = STATE_VERSION_5;
 
 /// Why a certificate was not taken.
 enum Flaw {

@@ -1,15 +1,18 @@
-"""Runs the commands of docs/operating/incidents.md for a stolen token and a stolen agent."""
+"""Runs the commands of docs/operating/incidents.md for a stolen token, agent or administrator."""
 
 import json
 import os
+import pty
 import re
 import secrets
+import subprocess
 from pathlib import Path
 
 import hvac
 import pytest
+import requests
 
-from harness import BIN, ROOT, Agent, Cluster, run, wait_for
+from harness import BIN, PATIENCE_SECONDS, ROOT, Agent, Cluster, run, wait_for
 
 SECRETS = ["db", "mail", "payments", "search"]
 
@@ -17,6 +20,12 @@ SECRETS = ["db", "mail", "payments", "search"]
 def blocks(heading):
     section = (ROOT / "docs/operating/incidents.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"```bash\n(.*?)```", section, re.DOTALL)
+
+
+def refusal(cluster, code, *args, identity=None):
+    done = run(BIN / "symbolon", *args, env=cluster.env(identity), check=False)
+    assert done.returncode == code, done.stderr
+    return done.stderr
 
 
 @pytest.fixture(scope="module")
@@ -75,11 +84,18 @@ def test_a_stolen_token_is_stopped_and_what_it_read_is_found(site, kind):
 
     accessor = site.shell(f'{look_up}printf %s "$accessor"', stolen=stolen)
     assert accessor.startswith("file.") == (kind == "file")
+    for command in ("session", "revoke"), ("audit", "search", "--token"):
+        for output in "table", "json":
+            refused = refusal(site.cluster, 2, *command, stolen, "-o", output)
+            assert stolen not in refused and "`vault token lookup`" in refused
     if kind == "file":
+        assert "remove it from that file" in refusal(site.cluster, 2, "session", "revoke", accessor)
         (site.directory / "tokens").write_text(honest)
         assert site.agent.reload() == "reloaded"
     else:
         site.shell(revoke, accessor=accessor)
+        with pytest.raises(hvac.exceptions.Forbidden, match="the token or a parent was revoked or has expired"):
+            hvac.Client(site.agent.vault, grandchild).read("secret/data/shop/db")
     assert not site.reads(stolen, "db") and not site.reads(grandchild, "db") and site.reads(honest, "db")
 
     calls = [line.split("\t") for line in site.shell(find, accessor=accessor).splitlines()]
@@ -103,3 +119,49 @@ def test_what_a_thief_did_past_the_agent_is_found(site, name):
     uses = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     assert [use["secret"] for use in uses] == ["shop/payments"]
     wait_for("the suspension", lambda: not site.reads(site.tokens[0], "db"))
+    refused = refusal(site.cluster, 3, "secret", "get", "shop/db", identity=site.identity)
+    assert "hint: no role helps a suspended client" in refused
+
+
+@pytest.fixture
+def thiefs_proposal(cluster, name):
+    """A suspended administrator asks to remove a client."""
+    thief = cluster.identity(name, ("admin", None))
+    cluster.identity(f"{name}-victim", ("auditor", "*"))
+    cluster.cli("client", "suspend", name)
+    refused = refusal(cluster, 5, "client", "remove", f"{name}-victim", identity=thief)
+    proposal = re.search(r"proposal (\w{64})", refused)[1]
+    yield proposal
+    cluster.cli("approval", "withdraw", proposal, identity=thief)
+
+
+def test_the_proposal_of_a_suspended_client_is_marked_everywhere(cluster, thiefs_proposal, name, tmp_path):
+    [listed] = cluster.json("approval", "list")["proposals"]
+    assert listed["asked_by_suspended"] is True
+    assert cluster.json("approval", "show", thiefs_proposal)["asked_by_suspended"] is True
+    with Agent(cluster, tmp_path / "agent", args=["--console", "127.0.0.1:0"]) as agent:
+
+        def page(path):
+            return requests.get(agent.address("console") + path, auth=("", agent.token), timeout=PATIENCE_SECONDS).text
+
+        assert f"{name} (suspended)" in page("/") and f"{name} (suspended)" in page("/approvals")
+        assert "asked for this, and is suspended" in page(f"/approval?digest={thiefs_proposal}")
+    cluster.cli("client", "resume", name)
+    assert cluster.json("approval", "show", thiefs_proposal)["asked_by_suspended"] is False
+
+
+def test_what_is_typed_before_the_question_approves_nothing(cluster, thiefs_proposal):
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, b"a\na\n")
+    command, env = [BIN / "symbolon", "approval", "review"], os.environ | cluster.env()
+    with subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=env) as review:
+        shown = b""
+        while b"[q]uit?" not in shown:
+            more = os.read(review.stdout.fileno(), 4096)
+            assert more, shown
+            shown += more
+        os.write(keyboard, b"q\n")
+        assert review.wait(PATIENCE_SECONDS) == 0
+    os.close(keyboard)
+    os.close(terminal)
+    assert cluster.json("approval", "show", thiefs_proposal)["state"] == "waiting"

@@ -34,6 +34,7 @@ POLICY = """
 permit (principal in Group::"friends", action in [Action::"sign", Action::"read secret", Action::"show key",
     Action::"show secret"], resource);
 forbid (principal in Group::"outsiders", action, resource is Key) when { resource.hasTag("env") };
+permit (principal == Client::"friend", action == Action::"check policy", resource);
 permit (principal == Client::"desk", action == Action::"add client", resource);
 @approval("1 of approvers") forbid (principal == Client::"desk", action == Action::"add client", resource);
 """
@@ -128,6 +129,22 @@ def test_suspended_clients_and_brokers_are_marked(site):
     assert brokers == {"ci": (["broker"], []), "guests": (["broker"], []), "stranded": (["paused-broker"],) * 2}
     alone = site.run("policy", "check", "--client", "paused", "--action", "sign", "--key", "release")
     assert alone.returncode == 3 and "denied while it is suspended" in alone.stdout
+
+
+def test_a_viewer_who_may_not_list_clients_is_told_what_is_missing(site):
+    def ask(action):
+        return site.run("policy", "check", "--action", action, *ACTIONS[action][0], "-o", "json", client="friend")
+
+    partial, whole = json.loads(ask("sign").stdout), site.who_may("sign")
+    assert partial["clients"].keys() == whole["clients"].keys()
+    assert partial["login_roles"].keys() == whole["login_roles"].keys()
+    assert [gap.split(":")[0] for gap in partial["gaps"]] == [
+        "brokers and suspensions are not shown",
+        "login roles, owners and who could grant it may be missing",
+    ]
+    # The cluster has no list for this action, and an empty answer would say that nobody may.
+    refused = ask("rotate-key")
+    assert (refused.returncode, refused.stdout) == (3, "") and "list clients" in refused.stderr
 
 
 def test_an_owner_is_listed_with_the_policies_that_its_tokens_can_have(site):

@@ -171,7 +171,8 @@ def test_the_approval_of_an_owners_command_carries_it_out(cluster, approver, nam
         with cedar_policy(cluster, name, f'@approval("1 of {name}")' + forbid_adding(name)):
             for policy, api in ("own", owner.root), ("childs", child_of(owner.root)):
                 proposal = proposal_of(api.call("POST", f"/sys/policies/acl/{policy}", policy=encrypting("orders")))
-                assert "transit/encrypt/orders" in cluster.cli("approval", "show", proposal, identity=approver)
+                shown = cluster.cli("approval", "show", proposal, identity=approver)
+                assert "".join(f"\n    | {line}" for line in encrypting("orders").splitlines()) in shown
                 assert "own" in refusal(cluster, "approval", "approve", proposal, identity=owner.identity)
                 assert f"policy/{policy}" not in records(owner.root)
                 cluster.cli("approval", "approve", proposal, identity=approver)

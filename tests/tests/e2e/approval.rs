@@ -128,10 +128,14 @@ fn a_master_key_signs_the_file_that_a_custodian_approved() {
         refused["details"]["proposal"].as_str().unwrap().to_owned()
     };
     let digest = proposal(&sign);
-    assert_eq!(proposal(&sign), digest, "asked once");
+    let justified = |text| [&sign[..], &["--justification", text]].concat();
+    assert_eq!(proposal(&justified("first")), digest, "asked once");
+    let warns = |text| cli.call(&justified(text)).exits(5).stderr.contains("the first one stands");
+    assert!(!warns("first") && warns("second"));
     assert_eq!(alice.json(&["approval", "list"])["proposals"].as_array().unwrap().len(), 1);
 
     let shown = alice.json(&["approval", "show", &digest, "--file", &file]);
+    assert_eq!(shown["justification"], "first");
     let what = shown["what"].as_str().unwrap();
     assert!(what.contains("`root-ca`") && what.contains("raw, 15 bytes"), "{what}");
     alice.refused(6, "verification_failed", &["approval", "show", &digest, "--file", &other]);

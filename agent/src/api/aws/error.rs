@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::response::respond;
 use crate::auth::login;
-use crate::backend::{Failure, describe};
+use crate::backend::{Failure, describe_to_bearer};
 use crate::base::fields::Malformed;
 use crate::base::parameters::Refusal;
 use crate::http::{ApiError, Rejection, Response};
@@ -74,7 +74,7 @@ impl From<symbolon_client::Error> for Error {
             Failure::Unavailable => (500, "DependencyTimeoutException"),
             Failure::Internal => (500, "KMSInternalException"),
         };
-        Self { status, ..Self::new(kind, describe(&error)) }
+        Self { status, ..Self::new(kind, describe_to_bearer(&error)) }
     }
 }
 

@@ -94,15 +94,12 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
     let digest = query.parsed("digest", "a digest of 64 hexadecimal digits", |text| text.parse::<Digest>().ok())?;
     let digest = digest.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no proposal is named"))?;
     let proposal = client.any_proposal(&digest.to_string()).await?;
-    let (what, difference, reason, warnings) = tokio::join!(
-        what(client, &proposal),
-        difference(client, &proposal),
-        client.justification_of(&digest),
-        side_effects(client, &proposal)
-    );
+    let details = client.details_of(&digest).await?;
+    let (what, difference, warnings) =
+        tokio::join!(what(client, &proposal), difference(client, &proposal), side_effects(client, &proposal, &details));
     let mut lines = vec![what?];
     lines.extend(difference.as_ref().map(ToString::to_string));
-    lines.extend(reason?.as_deref().map(justification));
+    lines.extend(details.justification.as_deref().map(justification));
     lines.extend(standing(&proposal));
     let whole = lines.join("\n");
     let warnings = warnings.into_iter().map(|warning| text(format!("Warning: {warning}")).toned(Tone::Warning));

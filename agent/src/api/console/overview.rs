@@ -30,13 +30,15 @@ pub(super) async fn page(client: &Client, first: impl Future<Output = Result<Hea
     };
     reasons.extend(backup_status.as_ref().and_then(backups::summary));
     let staged = backup_status.and_then(|status| backups::staged(&status, proposals.as_deref().unwrap_or_default()));
+    // Without the details, the proposal of a suspended client would look like any other.
+    let pending = proposals.and_then(|proposals| Ok((proposals, details?)));
     let status = health.map(|health| health.status);
     let mut sections = vec![Section::of("Margins", status.as_ref().map_err(Error::clone), margins)];
     sections.extend(staged);
     sections.extend([
         Section::of("Nodes", status, |heading, status| members(heading, client, &status)),
-        Section::of("Pending approvals", proposals, |heading, proposals| {
-            approvals::pending(heading, client, &proposals, &details.unwrap_or_default())
+        Section::of("Pending approvals", pending, |heading, (proposals, details)| {
+            approvals::pending(heading, client, &proposals, &details)
         }),
         Section::of("Running operations", operations, |heading, page| {
             let more = page.next.map(|_| text("More are running."));

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::response::respond;
-use crate::backend::{Failure, describe};
+use crate::backend::{Failure, describe_to_bearer};
 use crate::base::fields::Malformed;
 use crate::http::{ApiError, Rejection, Response};
 
@@ -99,7 +99,7 @@ impl From<symbolon_client::Error> for Error {
             Failure::Unavailable => Code::Unavailable,
             Failure::Internal => Code::Internal,
         };
-        Self::new(code, describe(&error))
+        Self::new(code, describe_to_bearer(&error))
     }
 }
 

@@ -15,7 +15,7 @@ use super::coverage::Doubt;
 use super::history::Registry;
 use super::merge::Sighting;
 use super::row::Use;
-use super::source::SEARCH_VERSION;
+use crate::base::STATE_VERSION_5;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
@@ -56,7 +56,7 @@ impl Names {
         since_ms: u64,
         token: Option<PublicKey>,
     ) -> Self {
-        let can_identify = links.iter().any(|link| link.state_version() >= SEARCH_VERSION);
+        let can_identify = links.iter().any(|link| link.state_version() >= STATE_VERSION_5);
         Self {
             client: client.twin(),
             patience,
@@ -103,7 +103,7 @@ impl Names {
             return Ok(registry.family.clone());
         }
         let hint = "a token from an agent's file is known only to that agent: give --request the ids in its audit log";
-        Err(Error::new(ErrorCode::NotFound, format!("no token or client has had the accessor {token}")).with_hint(hint))
+        Err(Error::new(ErrorCode::NotFound, "no token or client has had this accessor").with_hint(hint))
     }
 
     /// The doubt about a period that may begin before a restore. As the first question, it has the time to outlast an election.

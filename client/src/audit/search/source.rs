@@ -13,13 +13,12 @@ use symbolon_protocol::usage::UsageRecord;
 
 use super::merge::Sighting;
 use crate::audit::archive::file::{ArchiveItem, ArchiveReader, Chain};
+use crate::base::STATE_VERSION_5;
 use crate::base::clock::now_ms;
 use crate::base::error::Error;
 use crate::transport::client::Client;
 use crate::transport::link::Link;
 
-/// The state version from which nodes search their own logs, and name identities.
-pub(super) const SEARCH_VERSION: u32 = 5;
 /// The records that are read from an archive at once. Every archive has a buffer.
 const ARCHIVE_PAGE_RECORDS: usize = 256;
 
@@ -159,7 +158,7 @@ struct NodeReader {
 impl NodeReader {
     async fn read(&mut self, client: &Client, node: NodeId, filter: &UsageFilter) -> Result<Page, Error> {
         let found = match self.link.state_version() {
-            SEARCH_VERSION.. => self.search(client, filter).await?,
+            STATE_VERSION_5.. => self.search(client, filter).await?,
             _ => self.read_all(client, node).await?,
         };
         let newest = *self.newest.get_or_insert(found.newest);

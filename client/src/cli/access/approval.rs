@@ -13,7 +13,7 @@ use symbolon_client::describe::proposal::{
 use symbolon_client::{Client, Error, Said};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
-use symbolon_protocol::internal::approval::ApprovalCommand;
+use symbolon_protocol::internal::approval::{ApprovalCommand, ProposalDetails};
 use symbolon_protocol::membership::SEAT_ONLY;
 use symbolon_protocol::outcome::Outcome;
 use symbolon_protocol::request::{self, Action, AsCommand as _, MessageDigest};
@@ -166,8 +166,8 @@ fn compare(messages: &[MessageDigest], files: &[PathBuf], namespace: &str) -> Do
     differs(message, "get all the files from the requester and pass each with --file")
 }
 
-async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal) {
-    side_effects(client, proposal).await.iter().for_each(|warning| context.out.warn(warning));
+async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Proposal, details: &ProposalDetails) {
+    side_effects(client, proposal, details).await.iter().for_each(|warning| context.out.warn(warning));
     if let Some(Action::AddClient { key, .. }) = proposal.body.action.as_action() {
         super::client::warn_if_removed(context, client, *key).await;
     }
@@ -175,14 +175,14 @@ async fn warn_of_side_effects(context: &Context, client: &Client, proposal: &Pro
 
 /// Prints all that an approver needs to know.
 async fn present(context: &Context, client: &Client, proposal: &Proposal) -> Done {
-    let (what, reason) = tokio::try_join!(what(client, proposal), client.justification_of(&proposal.digest))?;
+    let (what, details) = tokio::try_join!(what(client, proposal), client.details_of(&proposal.digest))?;
     let out = &context.out;
     out.difference(&what)?;
     if let Some(difference) = difference(client, proposal).await {
         out.difference(&difference.to_string())?;
     }
-    warn_of_side_effects(context, client, proposal).await;
-    reason.iter().try_for_each(|text| out.line(&justification(text)))?;
+    warn_of_side_effects(context, client, proposal, &details).await;
+    details.justification.iter().try_for_each(|text| out.line(&justification(text)))?;
     standing(proposal).iter().try_for_each(|line| out.line(line))
 }
 
@@ -199,7 +199,7 @@ async fn justify(context: &Context, digest: &str, text: &str) -> Done {
     let proposal = client.any_proposal(digest).await?;
     client.justify(proposal.digest, text).await?;
     if context.out.is_json() {
-        let details = client.proposal_details().await?.remove(&proposal.digest).unwrap_or_default();
+        let details = client.details_of(&proposal.digest).await?;
         return context.out.json(&json::Proposal::new(&proposal, None, details));
     }
     context.out.line(&format!("proposal {} has its justification", proposal.digest))
@@ -217,9 +217,8 @@ async fn show(context: &Context, args: Show) -> Done {
         compare(&proposal.body.messages, &files, namespace.as_deref().unwrap_or(sign::NAMESPACE))?;
     }
     if context.out.is_json() {
-        let (what, mut details) = tokio::try_join!(what(&client, &proposal), client.proposal_details())?;
-        let details = details.remove(&proposal.digest).unwrap_or_default();
-        warn_of_side_effects(context, &client, &proposal).await;
+        let (what, details) = tokio::try_join!(what(&client, &proposal), client.details_of(&proposal.digest))?;
+        warn_of_side_effects(context, &client, &proposal, &details).await;
         return context.out.json(&json::Proposal::new(&proposal, Some(what), details));
     }
     present(context, &client, &proposal).await?;
@@ -264,7 +263,7 @@ async fn speak(context: &Context, digest: &str, word: Word) -> Done {
         context.out.difference(&what(&client, &proposal).await?)?;
     }
     if word == Word::Approve {
-        warn_of_side_effects(context, &client, &proposal).await;
+        warn_of_side_effects(context, &client, &proposal, &client.details_of(&proposal.digest).await?).await;
     }
     say(context, &client, &proposal, word).await
 }

@@ -63,7 +63,13 @@ pub(crate) async fn note_if_no_approvers(context: &Context, client: &Client) {
     }
 }
 
-/// The refusal of a change that an earlier run has proposed.
+/// The error of a change that an earlier run has proposed. That proposal gets this run's justification, if it has none.
+pub(crate) async fn still_waiting(client: &Client, proposal: Digest) -> Error {
+    client.justify_earlier(proposal).await;
+    waiting_as(proposal).into()
+}
+
+/// The refusal of a change that waits as this proposal.
 pub(crate) fn waiting_as(proposal: Digest) -> Refusal {
     let message = format!("this waits for approvals, as proposal {proposal}");
     with_proposals(Refusal::new(ErrorCode::ApprovalNeeded, message), &[proposal])

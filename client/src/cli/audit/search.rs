@@ -10,6 +10,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::RequestId;
 use symbolon_protocol::identity::PublicKey;
 
+use crate::cli::common::accessor::Accessor;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::meter::Meter;
 use crate::cli::common::out::{Done, Out, Stop, usage};
@@ -21,6 +22,7 @@ const TABLE_ROWS: usize = 1_000;
 const MANY_RECORDS: u64 = 50_000;
 /// A node is named when the search has waited so long for it alone.
 const STALL: Duration = Duration::from_secs(30);
+const ACCESSOR: Accessor = Accessor { for_file_token: "give --request the ids in its audit log" };
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -37,7 +39,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SUBJECT")]
     subject: Option<String>,
     /// Only the token with this accessor, or this public key, and the tokens that it created
-    #[arg(long, visible_alias = "accessor", value_name = "ACCESSOR", value_parser = accessor)]
+    #[arg(long, visible_alias = "accessor", value_name = "ACCESSOR", value_parser = ACCESSOR)]
     token: Option<PublicKey>,
     /// Only these requests, such as those in an agent's audit log
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = parse::request_id)]
@@ -60,13 +62,6 @@ pub(crate) struct Args {
     /// Print CSV that is safe to open in a spreadsheet
     #[arg(long)]
     csv: bool,
-}
-
-fn accessor(text: &str) -> Result<PublicKey, &'static str> {
-    text.parse().map_err(|_| match text.starts_with("file.") {
-        true => "only its agent knows a token from a file: give --request the ids in that agent's audit log",
-        false => "an accessor has 64 hexadecimal digits: `vault token lookup` and `symbolon session list` show it",
-    })
 }
 
 impl Args {

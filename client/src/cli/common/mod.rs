@@ -3,6 +3,7 @@
 //! Each command gets a [`context::Context`], reads its arguments with [`parse`] and its inputs with [`files`], claims its output
 //! files in [`outputs`], and prints through [`out`]. [`json`] has the rules for all JSON views.
 
+pub(super) mod accessor;
 pub(super) mod clients;
 pub(super) mod context;
 pub(super) mod enforcement;

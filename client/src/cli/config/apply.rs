@@ -205,7 +205,7 @@ impl NewKey {
 
 async fn take(context: &Context, client: &Client, work: &Work, waiting: &[Proposal<Command>], wait: Duration) -> Done {
     if let Some(proposal) = waiting.iter().find(|proposal| work.is_asked_in(&proposal.body)) {
-        return Err(approvers::waiting_as(proposal.digest).into());
+        return Err(approvers::still_waiting(client, proposal.digest).await.into());
     }
     match work {
         Work::Order { command, key } => match client.order_planned(command.clone(), *key).await {

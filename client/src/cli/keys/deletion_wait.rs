@@ -59,7 +59,12 @@ pub(super) async fn raise_all(context: &Context, wait_ms: u64, is_dry_run: bool)
     let mut proposed = proposed(&client).await;
     for (key, step) in keys.iter().zip(&mut steps).filter(|(_, step)| **step == Step::Pending) {
         *step = match proposed.get(&key.view.id) {
-            Some(earlier) if earlier.wait_ms >= wait_ms => Step::Waiting(earlier.digest),
+            Some(earlier) if earlier.wait_ms >= wait_ms => {
+                if !is_dry_run {
+                    client.justify_earlier(earlier.digest).await;
+                }
+                Step::Waiting(earlier.digest)
+            }
             // Approved after this one, it would shorten the time.
             Some(Proposed { digest, .. }) => Step::Failed(Error::new(
                 ErrorCode::WrongState,

@@ -256,6 +256,7 @@ async fn assign_broker(context: &Context, broker: &Name, roles: &[Name]) -> Done
     for role in roles {
         let command = Request::from(LoginCommand::AssignBroker { role: role.clone(), client: broker.clone() });
         if let Some(proposal) = proposed.iter().find(|proposal| proposal.body.action == command) {
+            client.justify_earlier(proposal.digest).await;
             waiting.push(proposal.digest);
             continue;
         }

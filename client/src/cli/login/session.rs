@@ -10,10 +10,14 @@ use symbolon_protocol::identity::PublicKey;
 
 use super::{fields, json};
 use crate::cli::access::change;
+use crate::cli::common::accessor::Accessor;
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, usage};
 use crate::cli::common::parse;
+
+const ACCESSOR: Accessor =
+    Accessor { for_file_token: "to withdraw it, remove it from that file on every agent, and reload them" };
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -32,7 +36,7 @@ pub(crate) enum Command {
     /// Revoke sessions, with their child tokens; their subjects can log in again
     Revoke {
         /// Id of one session, which is the accessor of a Vault token
-        #[arg(required_unless_present = "role", conflicts_with_all = ["role", "subject"])]
+        #[arg(required_unless_present = "role", conflicts_with_all = ["role", "subject"], value_parser = ACCESSOR)]
         id: Option<PublicKey>,
         /// Every session of this login role
         #[arg(long, value_parser = parse::name)]

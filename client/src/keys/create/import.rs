@@ -290,6 +290,7 @@ impl Client {
             None => suggest_degraded(error),
         };
         if let Some(waiting) = self.all_proposals().await?.into_iter().find(is_same) {
+            self.justify_earlier(waiting.digest).await;
             return Err(repeat(waits(waiting.digest).into()));
         }
         let request = self.prepare_as(payload::RAW, command, existing, VersionSelector::Active, Vec::new())?;

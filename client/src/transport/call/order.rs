@@ -61,11 +61,10 @@ impl Client {
         let ordering = Box::pin(self.order_until_enforced(prepared, key, name));
         // Generating a version takes long with all voters too.
         let ordered = if name.is_some() { ordering.await } else { self.await_voters(ordering).await };
-        let (Err(waits), Some(Proposed::Itself(proposal)), Some(text)) = (&ordered, proposed, self.justification())
-        else {
-            return ordered;
-        };
-        if waits.proposal() == Some(proposal)
+        if let Err(waits) = &ordered
+            && let Some(Proposed::Itself(proposal)) = proposed
+            && waits.proposal() == Some(proposal)
+            && let Some(text) = self.justification()
             && let Err(failure) = Box::pin(self.justify(proposal, text)).await
         {
             let message = format!("{}; its justification may be missing: {}", waits.message(), failure.message());

@@ -174,6 +174,27 @@ fn under_dual_control_a_replacement_takes_one_approval() {
 }
 
 #[test]
+fn an_operator_hears_before_the_approval_that_it_cannot_move_the_log_key() {
+    let cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    let (operator, _) = cluster.new_client("operator", "operator", "*");
+    let _approver = cluster.new_client("approver", "auditor", "*");
+    cli.ok(&["group", "add", "approvers", "approver"]);
+    cli.ok(&["audit", "init"]);
+    let policy = cli.ok(&["report", "compliance", "--print-policy"]).text();
+    cli.ok(&["policy", "put", "dual-control", &cluster.write("dual-control.cedar", policy)]);
+
+    let new = Newcomer::init(&cluster, "node4");
+    let ticket = new.ticket();
+    let replace = ["member", "replace", "node3", &new.line, "--id", "4", "--ticket", ticket.to_str().unwrap()];
+    operator.call(&replace).exits(5).says("node3 holds the log key");
+    assert!(!cli.call(&replace).exits(5).stderr.contains("log key"));
+
+    operator.call(&[&replace[..], &["--justification", "old disk"]].concat()).exits(5);
+    assert_eq!(operator.json(&["approval", "list"])["proposals"][0]["justification"], "old disk");
+}
+
+#[test]
 fn a_replacement_means_the_right_node_when_a_name_is_used_again() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli().clone();

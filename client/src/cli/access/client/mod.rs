@@ -211,7 +211,7 @@ async fn assign_all(client: &Client, name: &Name, key: PublicKey, assignments: &
     for assignment in assignments {
         let is_about = |proposal: &&Proposal<Request>| assignment.is_granted_by(&proposal.body.action, name, key);
         let assigned = match proposed.iter().find(is_about) {
-            Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
+            Some(proposal) => Err(approvers::still_waiting(client, proposal.digest).await),
             None => assign(client, name, key, assignment).await,
         };
         match assigned {
@@ -277,7 +277,7 @@ async fn set_identity(context: &Context, name: &Name, key: PublicKey, overlap: D
     let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
     let command = Request::from(ClientCommand::SetIdentity { name: name.clone(), key, overlap_ms });
     if let Some(waiting) = approvers::own_waiting(&client).await.iter().find(|waiting| waiting.body.action == command) {
-        return Err(approvers::waiting_as(waiting.digest).into());
+        return Err(approvers::still_waiting(&client, waiting.digest).await.into());
     }
     let earlier = match overlap_ms {
         0 => "no longer work".to_owned(),

@@ -72,7 +72,7 @@ pub(super) async fn resume(context: &Context, Resume { names, by }: Resume) -> D
     }
     let command = Command::from(ClientCommand::Resume(names.clone()));
     if let Some(waiting) = approvers::own_waiting(&client).await.iter().find(|waiting| waiting.body.action == command) {
-        return Err(approvers::waiting_as(waiting.digest).into());
+        return Err(approvers::still_waiting(&client, waiting.digest).await.into());
     }
     if left > 0 {
         context.out.warn(&format!("one request resumes {AT_ONCE} clients: afterwards, repeat this for {left} more"));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::value_parser;
+use symbolon_client::STATE_VERSION_5;
 use symbolon_client::describe::compliance::{Control, Periods, Report, Standard, Status, dual_control};
 use symbolon_protocol::state::records::STATE_VERSION;
 
@@ -52,7 +53,7 @@ async fn print_policy(context: &Context) -> Done {
             .note(&format!("cannot read the cluster's state version: this policy is for version {STATE_VERSION}"));
         STATE_VERSION
     });
-    if state_version >= 5 {
+    if state_version >= STATE_VERSION_5 {
         context
             .out
             .note("before you store it, make sure that `symbolon cluster settings` shows `client-suspension` as on");

@@ -10,9 +10,11 @@ use symbolon_client::{Client, Error, MembershipChange, Name, PlanOptions, Propos
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::genesis::Member;
 use symbolon_protocol::id::{KeyVersion, NodeId, Threshold};
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::purpose::KeyPurpose;
 use symbolon_protocol::request::{Action, RosterPlan, VersionSelector};
+use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::members::KEYS_NAMED;
 use symbolon_protocol::state::proposals::ProposalState;
 use symbolon_protocol::state::view::VersionView;
@@ -46,6 +48,24 @@ impl Drain<'_> {
     /// Fails if the node could not leave even after its shares have moved.
     pub(super) async fn check(&self) -> Done {
         self.survey(self.from).await.map(drop)
+    }
+
+    /// Warns an operator if the node holds the log key, which only an administrator reshares.
+    pub(super) async fn warn_of_log_key(&self) {
+        let membership = self.client.members();
+        let is_among = |seats: &BTreeMap<Name, PublicKey>| seats.values().any(|key| *key == self.client.identity());
+        if is_among(&membership.operators)
+            && !is_among(&membership.administrators)
+            && let Ok(name) = Name::new(LOG_KEY)
+            && let Ok(key) = self.client.show_key(&name).await
+            && key.view.versions.iter().any(|version| is_held(key.purpose(), version, self.from))
+        {
+            self.context.out.warn(&format!(
+                "{} holds the log key, which only an administrator can move, and an approval counts only for the client \
+                 that asked: let an administrator run this command",
+                self.client.node_name(self.from)
+            ));
+        }
     }
 
     /// Whether a key version is still to be reshared.
@@ -112,7 +132,7 @@ impl Drain<'_> {
                 proposal.view.key.as_ref() == Some(&key) && proposal.body.version == VersionSelector::Number(version)
             };
             let moved = match proposed.iter().find(is_about) {
-                Some(proposal) => Err(approvers::waiting_as(proposal.digest).into()),
+                Some(proposal) => Err(approvers::still_waiting(self.client, proposal.digest).await.into()),
                 None => self.move_version(holder, &key, version).await,
             };
             match moved {

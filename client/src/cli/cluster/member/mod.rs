@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::{Client, Error, MembershipChange, Name, Proposal, roster};
+use symbolon_client::{Client, Departure, Error, MembershipChange, Name, Proposal, roster};
 use symbolon_files::{config, escape, is_stdio};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::genesis::{Enrolment, MemberRole};
@@ -307,9 +307,11 @@ async fn replace(context: &Context, args: Replace) -> Done {
     if joined.is_none() || leaving.is_some() || drain.has_shares().await? {
         // Once the old node has left, a new one joins by a plain addition.
         let lost = evicts || (args.lost && joined.is_some());
+        let departure = if lost { Departure::Lost } else { Departure::Drained };
+        drain.warn_of_log_key().await;
         let planned = match waiting_plan(&client, old, entry.id, &enrolment, lost).await {
-            Some(waiting) => Err(approvers::waiting_as(waiting).into()),
-            None => client.plan_replacement(old, entry.id, &enrolment, role, lost).await,
+            Some(waiting) => Err(approvers::still_waiting(&client, waiting).await),
+            None => client.plan_replacement(old, entry.id, &enrolment, role, departure).await,
         };
         // The remaining steps may need fewer rights, and each is checked by itself.
         if !planned.as_ref().is_err_and(|error| error.code() == ErrorCode::PermissionDenied) {

@@ -213,6 +213,9 @@ impl Rewrapper<'_> {
     async fn version(&self, id: &SecretId, from: Option<&Name>, target: &Target) -> Step {
         if let Some((.., digest)) = self.waiting.iter().find(|(secret, key, _)| secret == id && *key == Some(target.id))
         {
+            if !self.args.dry_run {
+                self.client.justify_earlier(*digest).await;
+            }
             return Step::Waiting(*digest);
         }
         if let Some(from) = from.filter(|_| !self.args.without_backup)

@@ -158,6 +158,11 @@ pub(super) async fn run(context: &Context, many: Many, options: RotateOptions) -
         }
     }
     if !many.dry_run {
+        for (_, step) in &plan {
+            if let Step::Waiting(proposal) = step {
+                client.justify_earlier(*proposal).await;
+            }
+        }
         if !options.post_quantum {
             context.out.note(&format!("if interrupted, resume with --before {}", parse::exact(before_ms)));
         }
