@@ -131,6 +131,18 @@ impl Raw {
         let Self { runtime, client } = self;
         wait(runtime, client.list_keys(v1::Call { current: Some(proved), ..call(request) }))
     }
+
+    /// Sends an auditor's question, as one whose answer counts towards a majority.
+    ///
+    /// # Errors
+    /// The node's refusal.
+    ///
+    /// # Panics
+    /// When the node does not answer in time.
+    pub fn audit_to_confirm(&mut self, request: &SignedRequest) -> Result<v1::AuditReply, Refusal> {
+        let Self { runtime, client } = self;
+        wait(runtime, client.audit(v1::Call { current: Some(v1::Current::default()), ..call(request) }))
+    }
 }
 
 fn wait<T>(

@@ -5,6 +5,7 @@ import tomllib
 
 import hvac
 
+from auth_support import Api, output, vault_command
 from harness import BIN, Cluster, run
 from owners import Owner
 
@@ -63,6 +64,25 @@ def test_an_owner_is_shown_with_its_policies_roles_and_sessions(cluster, name, t
     stranger = cluster.identity(f"{name}-other", ("signer", name))
     for args in (("list",), ("show", name), ("policy", name, "shop")):
         assert attempt(cluster, "owner", *args, identity=stranger).returncode == 3
+
+
+def test_the_commands_that_client_changes_prints_undo_what_an_owner_wrote(cluster, name, tool, tmp_path):
+    owner = Owner(cluster, name, tenant=name)
+    with owner.agent(tmp_path) as agent:
+        api = Api(agent.vault, owner.token)
+        api.write("sys/policies/acl/wide", policy=POLICY)
+        api.write("sys/auth/ci", type="approle")
+        api.write("auth/ci/role/build", token_policies="wide", role_id="chosen")
+        secret_id = api.write("auth/ci/role/build/secret-id")["secret_id"]
+        changes = cluster.cli("client", "changes", name)
+        destroy, *others = re.findall(r"^ *vault (.*?) +#", changes, re.MULTILINE)
+        assert others == ["delete auth/ci/role/build", "auth disable ci", "policy delete wide"]
+        assert api.log_in("ci", role_id="chosen", secret_id=secret_id).ok
+        output(vault_command(tool("vault"), api, destroy))
+        assert not api.log_in("ci", role_id="chosen", secret_id=secret_id).ok
+        for command in others:
+            output(vault_command(tool("vault"), api, command))
+    assert "Still in effect" not in cluster.cli("client", "changes", name)
 
 
 def test_the_clusters_file_keeps_an_owner_and_warns_before_its_records_go(own_cluster, tmp_path):

@@ -7,11 +7,16 @@ use std::ops::Range;
 use std::path::Path;
 
 use serde_json::Value;
+use symbolon_protocol::audit::event::Filter;
+use symbolon_protocol::audit::question::{Page, Question};
+use symbolon_protocol::request::{Action, SignedRequest};
 use symbolon_protocol::state::records::ClientRecord;
 use symbolon_protocol::wire::{decode, encode};
 use symbolon_tests::hurt::{check_store, copy};
 use symbolon_tests::tamper::Tampered;
-use symbolon_tests::{Cli, Cluster, PATIENCE, clock, skip, wait_until};
+use symbolon_tests::{Cli, Cluster, PATIENCE, Raw, body, clock, skip, wait_until};
+
+const DAY_MS: u64 = 86_400_000;
 
 /// A cluster that signs and anchors its history every second, with a key for that.
 fn cluster(arguments: &[&str]) -> (Cluster, Cli, String) {
@@ -301,6 +306,17 @@ fn old_records_go_and_the_history_stays() {
     let token = cluster.administrator().public().to_string();
     let found = cli.call(&["audit", "search", "--token", &token, "-o", "json"]).exits(4).json();
     assert_eq!(found["coverage"]["doubts"][0], "short_history", "{found}");
+
+    // A page that skipped the removed entries would form a majority with a liar's copy of it.
+    let admin = cluster.administrator();
+    let page = Page { from: 0, down: false, limit: 1 };
+    let mut question =
+        body(cluster.genesis(), &admin, Action::Audit(Question::Log { page, filter: Filter::default() }));
+    question.not_before_ms += 3 * DAY_MS;
+    question.expires_ms += 3 * DAY_MS;
+    let mut raw = Raw::connect(cluster.genesis(), &cluster.endpoint(1));
+    let refusal = raw.audit_to_confirm(&SignedRequest::sign(&question, &admin)).unwrap_err();
+    assert!(refusal.message.contains("the whole history only from entry"), "{refusal}");
 
     // What is left is whole, goes on from what was signed before, and proves also what nobody can read any more.
     verify(&cli, 0);

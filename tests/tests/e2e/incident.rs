@@ -135,7 +135,7 @@ fn the_changes_of_a_client_are_confirmed_and_each_kind_can_be_undone() {
            export SYMBOLON_IDENTITY=bob
            for value in forged again; do echo $value | symbolon secret put shop/db; done
            symbolon key policy orders --deletion-lock off; symbolon backup exclude orders; symbolon client remove app
-           symbolon cluster settings --enable key-import
+           symbolon cluster settings --enable key-import; symbolon key create planted
            symbolon client add backdoor --public-key backdoor.pub --role decrypter --key orders");
     sh.ok("symbolon client suspend bob");
     sh.fails(5, "not a suspended client: typo", "symbolon client resume bob typo");
@@ -153,6 +153,7 @@ fn the_changes_of_a_client_are_confirmed_and_each_kind_can_be_undone() {
     let readmit = format!("symbolon client add app --public-key {} --role EARLIER_ROLE", sh.read("app.pub").trim());
     let expected = [
         "symbolon client remove backdoor",
+        "symbolon key suspend planted",
         "symbolon cluster settings --disable key-import",
         &readmit,
         "symbolon backup include orders",

@@ -86,7 +86,7 @@ fn a_row_says_what_was_used_and_who_its_client_was_then() {
 
 #[test]
 fn the_history_names_a_client_only_by_a_change_that_took_effect() {
-    let cluster = Cluster::start(3);
+    let mut cluster = Cluster::start(3);
     let cli = cluster.release_key(2).0;
     let (approver, _) = cluster.new_client("approver", "auditor", "*");
     let rule = r#"@approval("1 of approvers") forbid (principal, action == Action::"add client", resource);"#;
@@ -105,6 +105,11 @@ fn the_history_names_a_client_only_by_a_change_that_took_effect() {
         cli.ok(&["client", "remove", name]);
     }
     assert_eq!(found(&cli, &words("--key release"), &["client"]), json!([["anna"], ["berta"]]));
+
+    // One node's word does not pass for a majority's.
+    [2, 3].into_iter().for_each(|node| cluster.stop(node));
+    let alone = cli.call(&words("audit search --timeout 3s -o json")).exits(4).json();
+    assert_eq!(alone["coverage"]["doubts"], json!(["unconfirmed_history"]), "{alone}");
 }
 
 #[test]

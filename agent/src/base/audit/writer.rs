@@ -187,21 +187,39 @@ mod tests {
     use super::*;
     use crate::base::metrics::Service;
 
-    #[tokio::test]
-    async fn no_call_begins_while_a_write_blocks() {
-        let (mut reader, pipe) = io::pipe().unwrap();
-        let writer = Writer::start(Path::new(&format!("/proc/self/fd/{}", pipe.as_raw_fd()))).unwrap();
-        let becomes = async |is_writable: bool| {
+    async fn wait_until_writable(writer: &Writer, is_writable: bool) {
+        let polling = async {
             while writer.catch_up().await != is_writable {
                 tokio::time::sleep(STALL / 20).await;
             }
         };
+        tokio::time::timeout(10 * STALL, polling).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn no_call_begins_while_a_write_blocks() {
+        let (mut reader, pipe) = io::pipe().unwrap();
+        let writer = Writer::start(Path::new(&format!("/proc/self/fd/{}", pipe.as_raw_fd()))).unwrap();
         let mut entry = Entry::new(Service::Vault, Peer::Unknown {});
         // More than a pipe holds.
         entry.path = Some("p".repeat(1 << 20));
         writer.append_later(entry);
-        tokio::time::timeout(10 * STALL, becomes(false)).await.unwrap();
+        wait_until_writable(&writer, false).await;
         thread::spawn(move || io::copy(&mut reader, &mut io::sink()));
-        tokio::time::timeout(10 * STALL, becomes(true)).await.unwrap();
+        wait_until_writable(&writer, true).await;
+    }
+
+    #[tokio::test]
+    async fn no_call_begins_while_reopening_blocks() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit");
+        let writer = Writer::start(&path).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        // Opening a named pipe waits for a reader.
+        assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+        writer.reopen();
+        wait_until_writable(&writer, false).await;
+        let _reader = File::open(&path).unwrap();
+        wait_until_writable(&writer, true).await;
     }
 }
