@@ -69,7 +69,7 @@ def test_an_owner_is_shown_with_its_policies_roles_and_sessions(cluster, name, t
 def test_the_commands_that_client_changes_prints_undo_what_an_owner_wrote(cluster, name, tool, tmp_path):
     owner = Owner(cluster, name, tenant=name)
     with owner.agent(tmp_path) as agent:
-        api = Api(agent.vault, owner.token)
+        api = Api(agent.vault, owner.token, name)
         api.write("sys/policies/acl/wide", policy=POLICY)
         api.write("sys/auth/ci", type="approle")
         api.write("auth/ci/role/build", token_policies="wide", role_id="chosen")
