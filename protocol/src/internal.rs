@@ -10,6 +10,7 @@ pub use crate::model::suite::spec::{
     Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, X509Names,
 };
 pub use crate::state::access::removals::removed as removed_client;
+pub use crate::state::access::suspensions::SUSPENDED;
 pub use crate::state::backup::restore::gap::{SHORTEST_GAP, is_beyond_gap, lacks_ml_dsa_keys};
 pub use crate::state::cluster::settings::enabled as enabled_settings;
 pub use crate::state::handler::Query;

@@ -9,7 +9,7 @@ use symbolon_files::secret::{Missing, show_path};
 use symbolon_protocol::certainty::Certainty;
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::id::{Digest, Name, RequestId};
-use symbolon_protocol::internal::RequiredVersion;
+use symbolon_protocol::internal::{RequiredVersion, SUSPENDED};
 
 /// The detail of an error that names what waits for approvals.
 pub(crate) const PROPOSAL: &str = "proposal";
@@ -118,9 +118,9 @@ impl Error {
     fn needs_upgrade(&self) -> bool {
         RequiredVersion::of(&self.refusal).is_some() || self.message().contains("`symbolon cluster upgrade")
     }
-    /// Whether a client is refused because it is suspended. Nodes say so only in the message.
+    /// Whether a client is refused because it is suspended.
     fn is_about_suspended_client(&self) -> bool {
-        self.code() == ErrorCode::PermissionDenied && self.message().contains("` is suspended, by `")
+        self.refusal.details.contains_key(SUSPENDED)
     }
     /// Whether [`Error::hint`] is specific to this error, and not the error table's hint for its code.
     #[must_use]

@@ -152,7 +152,7 @@ def test_the_proposal_of_a_suspended_client_is_marked_everywhere(cluster, thiefs
 
 def test_what_is_typed_before_the_question_approves_nothing(cluster, thiefs_proposal):
     keyboard, terminal = pty.openpty()
-    os.write(keyboard, b"a\na\n")
+    os.write(keyboard, b"a\na\na")
     command, env = [BIN / "symbolon", "approval", "review"], os.environ | cluster.env()
     with subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=env) as review:
         shown = b""
@@ -160,7 +160,7 @@ def test_what_is_typed_before_the_question_approves_nothing(cluster, thiefs_prop
             more = os.read(review.stdout.fileno(), 4096)
             assert more, shown
             shown += more
-        os.write(keyboard, b"q\n")
+        os.write(keyboard, b"\nq\n" * 4)
         assert review.wait(PATIENCE_SECONDS) == 0
     os.close(keyboard)
     os.close(terminal)

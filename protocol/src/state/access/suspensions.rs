@@ -9,7 +9,7 @@ use super::policy::Policies;
 use super::principals::{self, Owner};
 use super::{clients, consents, delegation, login_roles, policies, proposals};
 use crate::base::date::rfc3339;
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::Name;
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
@@ -23,6 +23,9 @@ use crate::state::cluster::settings;
 use crate::state::handler::Execution;
 use crate::state::records::{self, ClientRecord};
 use crate::state::{Stop, refuse};
+
+/// The detail of a refusal that names the suspended client.
+pub const SUSPENDED: &str = "suspended";
 
 pub(crate) fn of(tables: &impl Tables, client: &Name) -> Result<Option<Suspension>, StoreFault> {
     read(tables, &schema::suspension(client))
@@ -43,7 +46,7 @@ pub(crate) fn check_active(tables: &impl Tables, client: &ClientRecord) -> Resul
         "client `{client}` is suspended, by `{by}` at {}; `symbolon client resume {client}` ends that",
         rfc3339(since_ms)
     );
-    Err(Refusal::new(ErrorCode::PermissionDenied, message).into())
+    Err(Refusal::new(ErrorCode::PermissionDenied, message).with(SUSPENDED, Detail::Text(client.to_string())).into())
 }
 
 /// Whether a command removes a client or ends a suspension: the changes that a suspended client can help to make.

@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
+use rustix::termios::{QueueSelector, tcflush};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Digest;
@@ -107,17 +108,23 @@ impl Answers {
     /// Asks until the answer is understood. The end of the input means to quit.
     async fn ask(&mut self, context: &Context) -> Done<Answer> {
         // What a person typed before the question must not approve something unread.
-        while io::stdin().is_terminal() && self.0.try_recv().is_ok() {}
+        if io::stdin().is_terminal() {
+            tcflush(io::stdin(), QueueSelector::IFlush).map_err(|error| unreadable(&error.into()))?;
+            while self.0.try_recv().is_ok() {}
+        }
         loop {
             context.out.prompt("[a]pprove, [r]eject, [s]kip or [q]uit? (default: skip)");
             let Some(line) = self.0.recv().await else { return Ok(Answer::Quit) };
-            let line =
-                line.map_err(|error| Error::new(ErrorCode::LocalFile, format!("cannot read an answer: {error}")))?;
+            let line = line.map_err(|error| unreadable(&error))?;
             if let Some(answer) = Answer::parse(&line) {
                 return Ok(answer);
             }
         }
     }
+}
+
+fn unreadable(error: &io::Error) -> Error {
+    Error::new(ErrorCode::LocalFile, format!("cannot read an answer: {error}"))
 }
 
 fn read_line() -> Option<io::Result<String>> {

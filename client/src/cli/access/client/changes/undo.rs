@@ -10,13 +10,13 @@ mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_client::delegation::Delegations;
+use symbolon_client::delegation::{Delegations, RecordId};
 use symbolon_client::secrets::SecretPath;
 use symbolon_client::{Client, DataGrant, Error, Name, RemovedClient};
 use symbolon_protocol::audit::question::LogLine;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::config::{Configuration, KeyConfiguration};
-use symbolon_protocol::internal::delegation::DelegationCommand;
+use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::request::{Action, AsCommand as _, ClientCommand, Command, DeletionCommand, SecretCommand};
 use symbolon_protocol::state::secrets::SecretRecord;
@@ -30,6 +30,8 @@ pub(super) struct Present<'a> {
     client: &'a Client,
     /// The path, generation and version of each secret that the same client has written.
     written: BTreeSet<(&'a SecretPath, u64, u32)>,
+    /// For each record of an owner that the same client has changed, whether the first of those changes created it.
+    is_created: BTreeMap<(&'a Name, RecordId), bool>,
     configuration: OnceCell<Configuration>,
     keys: OnceCell<Vec<KeyConfiguration>>,
     removed: OnceCell<Vec<RemovedClient>>,
@@ -37,8 +39,16 @@ pub(super) struct Present<'a> {
 }
 
 impl<'a> Present<'a> {
-    /// `commands` are all that will be undone.
-    pub(super) fn new(client: &'a Client, commands: impl Iterator<Item = &'a Command>) -> Self {
+    /// `commands` are all that will be undone, oldest first.
+    pub(super) fn new(client: &'a Client, commands: impl Iterator<Item = &'a Command> + Clone) -> Self {
+        let mut is_created = BTreeMap::new();
+        for command in commands.clone() {
+            if let Command::Delegation(DelegationCommand { owner, operation }) = command
+                && let Some(id) = owners::record_of(operation)
+            {
+                is_created.entry((owner, id)).or_insert(matches!(operation, Delegation::Put { replaces: None, .. }));
+            }
+        }
         let written = commands.filter_map(|command| match command {
             Command::Secret(SecretCommand::Put { secret, .. }) => {
                 Some((&secret.path, secret.generation, secret.version))
@@ -48,6 +58,7 @@ impl<'a> Present<'a> {
         Self {
             client,
             written: written.collect(),
+            is_created,
             configuration: OnceCell::new(),
             keys: OnceCell::new(),
             removed: OnceCell::new(),
@@ -140,6 +151,10 @@ impl<'a> Present<'a> {
         DelegationCommand { owner, operation }: &DelegationCommand,
     ) -> Result<Option<String>, Error> {
         let Some(id) = owners::record_of(operation) else { return Ok(None) };
+        // Only the owner can undo its changes, and that is a change too.
+        if matches!(operation, Delegation::Remove(_)) && self.is_created.get(&(owner, id.clone())) == Some(&true) {
+            return Ok(None);
+        }
         // An owner's records end with it.
         let Some(entry) = self.configuration().await?.access.clients.get(owner) else { return Ok(None) };
         if !entry.access.data_grants.contains(&DataGrant::delegator()) {
