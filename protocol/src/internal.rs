@@ -6,6 +6,7 @@ pub use crate::command::request::confirmation::Confirmation;
 pub use crate::crypto::rsa::RsaError;
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};
+pub use crate::model::mount::{KV_WORDS, TRANSIT_WORDS};
 pub use crate::model::suite::spec::{
     Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, X509Names,
 };
@@ -21,6 +22,11 @@ pub use crate::state::rules::is_known_at;
 pub mod approval {
     pub use crate::command::request::approval::{ApprovalCommand, Replacement, check_justification};
     pub use crate::state::access::proposals::details::ProposalDetails;
+}
+
+/// The entries of a folder of secrets.
+pub mod folder {
+    pub use crate::state::secrets::folder::{FolderPage, end_of, entry_of};
 }
 
 /// Durations as text.
@@ -47,10 +53,11 @@ pub mod config {
 
 /// Owners, their records and their delegated sessions.
 pub mod delegation {
-    pub use crate::command::request::delegation::{Delegation, DelegationCommand, NewToken};
+    pub use crate::command::request::delegation::{Delegation, DelegationCommand, NewToken, TokenEnd};
     pub use crate::model::delegation::{
-        AclPolicy, AuthMethod, AuthMount, AuthRole, Collection, Delegate, LoggedIn, Record, RecordId, SecretId,
-        TokenDetails, TokenKind, login_name_hash,
+        Accessor, AclPolicy, Administration, AuthMethod, AuthMount, AuthRole, Authored, Authors, Collection, Delegate,
+        Entity, ExternalGroup, GroupAlias, LoggedIn, Record, RecordId, SecretId, TokenDetails, TokenKind,
+        login_name_hash,
     };
     pub use crate::state::access::delegation::Shown;
     pub use crate::state::access::delegation::records::Stored;

@@ -1,7 +1,7 @@
 //! An owner's ACL policies, auth methods and delegated sessions (`docs/spec/delegation.md`), for the agent and the command
 //! line. They need state version 4. Any release may change this module.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -9,8 +9,9 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::PublicKey;
 pub use symbolon_protocol::internal::delegation::{
-    AclPolicy, AuthMethod, AuthMount, AuthRole, Collection, Delegate, LoggedIn, NewToken, Record, RecordId, SecretId,
-    Shown, Stored, TokenDetails, TokenKind,
+    Accessor, AclPolicy, Administration, AuthMethod, AuthMount, AuthRole, Authored, Authors, Collection, Delegate,
+    Entity, ExternalGroup, GroupAlias, LoggedIn, NewToken, Record, RecordId, SecretId, Shown, Stored, TokenDetails,
+    TokenEnd, TokenKind,
 };
 use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, login_name_hash};
 use symbolon_protocol::limits::DELEGATION_CACHE_MS;
@@ -18,6 +19,7 @@ use symbolon_protocol::request::DataGrant;
 use symbolon_protocol::state::sessions::Session;
 use symbolon_protocol::wire::Wire;
 
+use super::registry::if_supported;
 use crate::access::logins::session_pages;
 use crate::access::policies::AccessChange;
 use crate::base::clock::millis;
@@ -52,13 +54,13 @@ impl Client {
     /// The clients with the role `delegator`.
     #[doc(hidden)]
     pub async fn owners(&self) -> Result<Vec<Name>, Error> {
-        let grants = super::registry::if_supported(self.list_data_grants().await)?.into_iter();
+        let grants = if_supported(self.list_data_grants().await)?.into_iter();
         Ok(grants.filter(|(_, grants)| grants.contains(&DataGrant::delegator())).map(|(name, _)| name).collect())
     }
 }
 
 impl Delegations {
-    /// Changes take the identity of the owner, or of its own child session. Whoever may list clients can read.
+    /// Changes take the identity of the owner, of its own child session, or of a token if policies may grant administration. Whoever may list clients can read.
     #[must_use]
     pub const fn new(client: Client, owner: Name) -> Self {
         Self { client, owner }
@@ -126,12 +128,54 @@ impl Delegations {
         try_join_all(mounts).await
     }
 
+    /// The accessor of each auth mount, by its path.
+    pub async fn accessors(&self) -> Result<BTreeMap<Name, String>, Error> {
+        // In this order a mount that is created meanwhile is missing, and never has a wrong accessor.
+        let mounts = self.list(&Collection::Mounts).await?;
+        let mut numbers = BTreeMap::new();
+        for stored in if_supported(self.list(&Collection::Accessors).await)? {
+            if let Record::Accessor(Accessor { mount, number }) = stored.record {
+                numbers.insert(mount, number);
+            }
+        }
+        let mut accessors = BTreeMap::new();
+        for Stored { record, created_index, .. } in mounts {
+            if let Record::Mount(AuthMount { path, method, .. }) = record {
+                let number = numbers.get(&path).unwrap_or(&created_index);
+                accessors.insert(path, format!("auth_{method}_{number:08x}"));
+            }
+        }
+        Ok(accessors)
+    }
+
+    /// The external groups, in the order of their ids. There are none below state version 5.
+    pub async fn groups(&self) -> Result<Vec<ExternalGroup>, Error> {
+        let stored = if_supported(self.list(&Collection::Groups).await)?.into_iter();
+        Ok(stored.filter_map(|one| if let Record::Group(group) = one.record { Some(group) } else { None }).collect())
+    }
+
+    /// The subjects whose tokens wrote each auth mount, role and secret id.
+    pub async fn authors(&self) -> Result<BTreeMap<RecordId, Vec<String>>, Error> {
+        let mut all = BTreeMap::new();
+        for stored in if_supported(self.list(&Collection::Authors).await)? {
+            if let Record::Authors(authors) = stored.record {
+                all.insert(authors.of.id(), authors.subjects);
+            }
+        }
+        Ok(all)
+    }
+
+    /// The owner's consent that its policies may grant administration, if it has given it.
+    pub async fn administration(&self) -> Result<Option<Stored>, Error> {
+        if_supported(self.get(&RecordId::Administration).await)
+    }
+
     /// The role that a login names: by its role id for AppRole, and else by its name. Only a hash of that is sent.
     pub async fn find_role(&self, mount: &Name, login_name: &str) -> Result<Option<Stored>, Error> {
         self.ask("auth role", Delegation::FindRole(mount.clone(), login_name_hash(login_name))).await
     }
 
-    /// Stores a policy, mount or role. It fails with `wrong_state` unless `before` and `parent` are still in force.
+    /// Stores any record but a secret id. It fails with `wrong_state` unless `before` and `parent` are still in force.
     pub async fn put(
         &self,
         record: Record,
@@ -164,6 +208,36 @@ impl Delegations {
     ) -> Result<(), Error> {
         self.order(Delegation::LogIn { mount: role.mount.clone(), role: role.name.clone(), checked, secret_id, token })
             .await
+    }
+
+    /// [`Self::log_in`] from state version 5 on, with what the credential has shown about its subject.
+    pub async fn log_in_as(
+        &self,
+        role: &AuthRole,
+        checked: Digest,
+        secret_id: Option<Digest>,
+        token: NewToken,
+        end: TokenEnd,
+        entity: Entity,
+    ) -> Result<(), Error> {
+        let AuthRole { mount, name, .. } = role.clone();
+        self.order(Delegation::LogInAs { mount, role: name, checked, secret_id, token, end, entity }).await
+    }
+
+    /// Opens a session with any policies, from state version 5 on. For a delegated session that is administration.
+    pub async fn issue_token(
+        &self,
+        policies: BTreeSet<Name>,
+        is_orphan: bool,
+        token: NewToken,
+        end: TokenEnd,
+    ) -> Result<(), Error> {
+        self.order(Delegation::IssueToken { policies, is_orphan, token, end }).await
+    }
+
+    /// The entity of one of the owner's sessions, from state version 5 on. It never changes.
+    pub async fn entity(&self, identity: PublicKey) -> Result<Option<Entity>, Error> {
+        self.ask("entity", Delegation::ShowEntity(identity)).await
     }
 
     /// Opens a session with policies. A delegated session may do that too, with a subset of its own.

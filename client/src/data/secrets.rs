@@ -21,6 +21,7 @@ use symbolon_protocol::error::{ErrorCode, Fault, Refusal};
 use symbolon_protocol::evaluate::{Ciphertext, EncryptionContext, Operation, Seed, Unwrapped};
 use symbolon_protocol::id::{KeyId, Name, RequestId};
 use symbolon_protocol::internal::SHORTEST_GAP;
+use symbolon_protocol::internal::folder::{FolderPage, end_of, entry_of};
 use symbolon_protocol::limits;
 pub use symbolon_protocol::request::SecretRules;
 pub use symbolon_protocol::request::{Availability, SecretPath};
@@ -315,6 +316,30 @@ impl Client {
         let page: SecretPage = self.query_list("list of secrets", self.prepare(command)?).await?;
         page_end(&after, page.next.as_ref().map(SecretPath::to_string).unwrap_or_default())?;
         Ok(page)
+    }
+
+    /// A page of the entries of a folder that this client may see, according to one node. `folder` is empty or ends with a slash.
+    #[doc(hidden)]
+    pub async fn list_secret_folder(&self, folder: &str, after: &str) -> Result<FolderPage, Error> {
+        let command = SecretCommand::ListFolder { prefix: folder.to_owned(), after: after.to_owned() };
+        let page = match self.query_list("list of secrets", self.prepare(command)?).await {
+            Err(error) if error.code() == ErrorCode::InvalidArgument => self.folder_from_secrets(folder, after).await?,
+            page => page?,
+        };
+        if page.has_more && page.entries.last().is_none_or(|last| last.as_str() <= after) {
+            return Err(Error::new(ErrorCode::VerificationFailed, "a node's list does not advance"));
+        }
+        Ok(page)
+    }
+
+    /// Below state version 5 a node lists only whole secrets, so each subfolder may cost a page of them.
+    async fn folder_from_secrets(&self, folder: &str, after: &str) -> Result<FolderPage, Error> {
+        let command = SecretCommand::List { prefix: folder.to_owned(), after: end_of(after) };
+        let page: SecretPage = self.query_list("list of secrets", self.prepare(command)?).await?;
+        let mut entries =
+            Vec::from_iter(page.secrets.iter().map(|one| entry_of(folder, one.record.path.as_str()).to_owned()));
+        entries.dedup();
+        Ok(FolderPage { entries, has_more: page.next.is_some() })
     }
 
     /// Makes a kept version current again, without reading it.

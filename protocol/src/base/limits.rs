@@ -26,6 +26,9 @@ pub const SECRET_GRANT_MS: u64 = 366 * 24 * 3_600_000;
 pub const LABELS: usize = 128;
 /// Their names and values together, bytes.
 pub const LABELS_BYTES: usize = 24 * 1024;
+/// The names and values of a secret's labels together, from state version 5 on, bytes. Before, it is [`LABELS_BYTES`].
+#[doc(hidden)]
+pub const SECRET_LABELS_BYTES: usize = 40 * 1024;
 /// The stored size of the catalog, bytes.
 pub const CATALOG_BYTES: u64 = 8 << 20;
 /// An encryption context, bytes: its names and values, and 8 for each pair.
@@ -270,6 +273,15 @@ pub const AUTH_MOUNTS_OF_OWNER: usize = 256;
 pub const POLICIES_OF_TOKEN: usize = 64;
 /// The size of a delegated session's networks, display name and metadata.
 pub const TOKEN_DETAILS_BYTES: usize = 2048;
+/// The size of a delegated session's entity: its name, metadata and groups.
+#[doc(hidden)]
+pub const ENTITY_BYTES: usize = 4096;
+/// The external groups of one owner.
+#[doc(hidden)]
+pub const EXTERNAL_GROUPS_OF_OWNER: usize = 1024;
+/// The subjects that are remembered as the authors of one auth mount, auth role or secret id.
+#[doc(hidden)]
+pub const AUTHORS: usize = 64;
 /// How long an agent uses an owner's records, from when it asked for them. A change returns this long after its barrier.
 pub const DELEGATION_CACHE_MS: u64 = 1_000;
 /// Expired request ids pruned per applied entry.

@@ -258,7 +258,7 @@ pub mod replicated {
         RESTORED_EXPOSURES = 0x86, restored_exposure(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A client with the role `delegator`, by its name.
         OWNERS = 0x87, owner(client: &Name => client.as_str().as_bytes());
-        /// An ACL policy, auth mount, auth role or secret id, by its kind, its owner and its path.
+        /// A record of an owner, such as an ACL policy, by its kind, its owner and its path.
         DELEGATIONS = 0x88, delegation(kind: u8 => [kind], path: &[u8] => path);
         /// An index of auth roles, by the hash of their name and of their role id, and by their owner and path.
         AUTH_ROLE_NAMES = 0x89, auth_role_name(hash: &Digest => hash.as_bytes(), path: &[u8] => path);
@@ -282,6 +282,8 @@ pub mod replicated {
         JUSTIFICATIONS = 0x92, justification(request: &Digest => request.as_bytes());
         /// A replacement that was approved, by the node that it replaces.
         APPROVED_REPLACEMENTS = 0x93, approved_replacement(old: NodeId => old.get().to_be_bytes());
+        /// The entity and the authors behind a delegated principal, by its id.
+        LINEAGES = 0x94, lineage(id: &PublicKey => id.as_bytes());
         /// Who imports or imported a version into this cluster, and its public key.
         IMPORTS = b'\'', import(id: &KeyId => id.as_bytes(), number: KeyVersion => number.get().to_be_bytes());
         /// A credential lease, by mount and id.

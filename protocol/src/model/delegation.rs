@@ -1,4 +1,4 @@
-//! What an owner stores to subdivide its rights: ACL policies, auth mounts, their roles and secret ids
+//! What an owner stores to subdivide its rights: ACL policies, external groups, auth mounts, their roles and secret ids
 //! (`docs/spec/delegation.md`).
 //!
 //! Agents interpret the text of a policy and all `settings`. The cluster reads only the typed fields.
@@ -110,6 +110,106 @@ pub struct SecretId {
 }
 crate::wire_struct!(SecretId { mount, role, hash, expires_ms, uses_left, settings });
 
+/// The value of a claim that makes whoever logs in at a mount a member of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupAlias {
+    /// The path of the auth mount.
+    pub mount: Name,
+    /// The value of the role's `groups_claim`.
+    pub name: String,
+    /// Its id and metadata, in JSON.
+    pub settings: String,
+}
+crate::wire_struct!(GroupAlias { mount, name, settings });
+
+/// Policies for those whose login shows a claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalGroup {
+    /// Its id, which stays when it is renamed.
+    pub id: Name,
+    /// The policies of its members.
+    pub policies: BTreeSet<Name>,
+    /// Who its members are. Removing the mount removes it.
+    pub alias: Option<GroupAlias>,
+    /// Its name and metadata, in JSON.
+    pub settings: String,
+}
+crate::wire_struct!(ExternalGroup { id, policies, alias, settings });
+
+impl ExternalGroup {
+    /// The mount at which its members log in.
+    #[must_use]
+    pub fn mount(&self) -> Option<&Name> {
+        self.alias.as_ref().map(|alias| &alias.mount)
+    }
+}
+
+/// An owner's consent that its policies may grant administration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Administration {
+    /// The policies whose rules took effect by it, for approvers and auditors. Later policies grant administration too.
+    pub gaining: BTreeSet<Name>,
+    /// The revision at which those were found.
+    pub revision: u64,
+}
+crate::wire_struct!(Administration { gaining, revision });
+
+/// A record that admits sessions: an auth mount, one of its roles, or one of that role's secret ids.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Authored {
+    mount: Name,
+    role: Option<(Name, Option<Digest>)>,
+}
+crate::wire_struct!(Authored { mount, role });
+
+impl Authored {
+    /// `None` for a record that admits no session.
+    #[must_use]
+    pub fn of(id: &RecordId) -> Option<Self> {
+        let (mount, role) = match id.clone() {
+            RecordId::Mount(mount) => (mount, None),
+            RecordId::Role(mount, role) => (mount, Some((role, None))),
+            RecordId::SecretId(mount, role, hash) => (mount, Some((role, Some(hash)))),
+            RecordId::Policy(_) | RecordId::Group(_) | RecordId::Administration => return None,
+            RecordId::Authors(_) | RecordId::Accessor(_) => return None,
+        };
+        Some(Self { mount, role })
+    }
+
+    /// The record's id.
+    #[must_use]
+    pub fn id(&self) -> RecordId {
+        let mount = self.mount.clone();
+        match self.role.clone() {
+            None => RecordId::Mount(mount),
+            Some((role, None)) => RecordId::Role(mount, role),
+            Some((role, Some(hash))) => RecordId::SecretId(mount, role, hash),
+        }
+    }
+}
+
+/// The subjects whose tokens wrote a record. The proposals of the sessions that it admits count as theirs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Authors {
+    /// The record.
+    pub of: Authored,
+    /// The subjects, the latest last.
+    pub subjects: Vec<String>,
+    /// Whether backups hold the record, and therefore its authors.
+    pub(crate) is_saved: bool,
+}
+crate::wire_struct!(Authors { of, subjects, is_saved });
+
+/// The number in an auth mount's accessor. Templates name a mount by it, so a restore must keep it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Accessor {
+    /// The path of the mount.
+    pub mount: Name,
+    /// The number. A mount without this record has the index of the entry that created it.
+    pub number: u64,
+}
+crate::wire_struct!(Accessor { mount, number });
+
 /// One record of an owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
@@ -121,8 +221,25 @@ pub enum Record {
     Role(AuthRole),
     /// A secret id.
     SecretId(SecretId),
+    /// An external group.
+    Group(ExternalGroup),
+    /// The consent to administration by policy.
+    Administration(Administration),
+    /// The authors of another record. Only the cluster writes it.
+    Authors(Authors),
+    /// The accessor of an auth mount. Only the cluster writes it.
+    Accessor(Accessor),
 }
-crate::wire_enum!(Record { 1 => Policy(policy), 2 => Mount(mount), 3 => Role(role), 4 => SecretId(secret_id) });
+crate::wire_enum!(Record {
+    1 => Policy(policy),
+    2 => Mount(mount),
+    3 => Role(role),
+    4 => SecretId(secret_id),
+    5 => Group(group),
+    6 => Administration(administration),
+    7 => Authors(authors),
+    8 => Accessor(accessor),
+});
 
 /// Identifies a record among its owner's. A record sorts after its parent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -135,12 +252,24 @@ pub enum RecordId {
     Role(Name, Name),
     /// A mount, a role, and the hash of a secret id.
     SecretId(Name, Name, Digest),
+    /// The id of an external group.
+    Group(Name),
+    /// An owner has at most one.
+    Administration,
+    /// The record whose authors it has.
+    Authors(Authored),
+    /// The path of a mount.
+    Accessor(Name),
 }
 crate::wire_enum!(RecordId {
     1 => Policy(name),
     2 => Mount(path),
     3 => Role(mount, name),
     4 => SecretId(mount, role, hash),
+    5 => Group(id),
+    6 => Administration,
+    7 => Authors(of),
+    8 => Accessor(mount),
 });
 
 /// The records of one kind that have the same parent.
@@ -154,18 +283,48 @@ pub enum Collection {
     Roles(Name),
     /// The secret ids of a mount's role.
     SecretIds(Name, Name),
+    /// All external groups.
+    Groups,
+    /// The authors of all records that have any.
+    Authors,
+    /// The accessors of all mounts.
+    Accessors,
 }
-crate::wire_enum!(Collection { 1 => Policies, 2 => Mounts, 3 => Roles(mount), 4 => SecretIds(mount, role) });
+crate::wire_enum!(Collection {
+    1 => Policies,
+    2 => Mounts,
+    3 => Roles(mount),
+    4 => SecretIds(mount, role),
+    5 => Groups,
+    6 => Authors,
+    7 => Accessors,
+});
 
 impl RecordId {
     /// The record without which this one cannot exist.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
         match self {
-            Self::Policy(_) | Self::Mount(_) => None,
-            Self::Role(mount, _) => Some(Self::Mount(mount.clone())),
+            Self::Policy(_) | Self::Mount(_) | Self::Group(_) | Self::Administration => None,
+            Self::Role(mount, _) | Self::Accessor(mount) => Some(Self::Mount(mount.clone())),
             Self::SecretId(mount, role, _) => Some(Self::Role(mount.clone(), role.clone())),
+            Self::Authors(of) => Some(of.id()),
         }
+    }
+
+    /// Whether the cluster keeps it about its parent, so that no request writes or removes it.
+    pub(crate) const fn is_annotation(&self) -> bool {
+        matches!(self, Self::Authors(_) | Self::Accessor(_))
+    }
+
+    /// Whether adding it can narrow access, since a policy may deny.
+    pub(crate) const fn may_deny(&self) -> bool {
+        matches!(self, Self::Policy(_) | Self::Group(_))
+    }
+
+    /// Whether state version 4, and the second format of backups, have its kind.
+    pub(crate) const fn is_of_version_4(&self) -> bool {
+        matches!(self, Self::Policy(_) | Self::Mount(_) | Self::Role(..) | Self::SecretId(..))
     }
 
     /// Whether it is `other`, or lies below it.
@@ -181,6 +340,10 @@ impl fmt::Display for RecordId {
             Self::Mount(path) => write!(f, "auth mount `{path}`"),
             Self::Role(mount, name) => write!(f, "role `{name}` of auth mount `{mount}`"),
             Self::SecretId(mount, role, hash) => write!(f, "secret id {hash} of role `{role}` of auth mount `{mount}`"),
+            Self::Group(id) => write!(f, "external group {id}"),
+            Self::Administration => write!(f, "administration by policy"),
+            Self::Authors(of) => write!(f, "list of the authors of {}", of.id()),
+            Self::Accessor(mount) => write!(f, "accessor of auth mount `{mount}`"),
         }
     }
 }
@@ -205,12 +368,19 @@ impl Record {
             Self::Mount(mount) => RecordId::Mount(mount.path.clone()),
             Self::Role(role) => RecordId::Role(role.mount.clone(), role.name.clone()),
             Self::SecretId(secret) => RecordId::SecretId(secret.mount.clone(), secret.role.clone(), secret.hash),
+            Self::Group(group) => RecordId::Group(group.id.clone()),
+            Self::Administration(_) => RecordId::Administration,
+            Self::Authors(authors) => RecordId::Authors(authors.of.clone()),
+            Self::Accessor(accessor) => RecordId::Accessor(accessor.mount.clone()),
         }
     }
 
     /// Whether backups hold it. A restore would give a counted secret id its uses back.
     pub(crate) const fn is_saved(&self) -> bool {
-        !matches!(self, Self::SecretId(SecretId { uses_left: Some(_), .. }))
+        !matches!(
+            self,
+            Self::SecretId(SecretId { uses_left: Some(_), .. }) | Self::Authors(Authors { is_saved: false, .. })
+        )
     }
 
     /// Checks its limits.
@@ -223,7 +393,11 @@ impl Record {
             return Err(Refusal::new(ErrorCode::TooLarge, message));
         }
         match self {
-            Self::Policy(_) => Ok(()),
+            Self::Policy(_) | Self::Administration(_) | Self::Authors(_) | Self::Accessor(_) => Ok(()),
+            Self::Group(ExternalGroup { alias: Some(alias), .. }) if check_subject(&alias.name).is_err() => {
+                invalid(format!("a group's alias has 1 to {} bytes, and no control characters", limits::SUBJECT_BYTES))
+            }
+            Self::Group(group) => check_policy_count(&group.policies),
             Self::Mount(AuthMount { path, .. }) => match path.as_str().split('/').collect::<Vec<_>>().as_slice() {
                 [first, ..] if RESERVED_MOUNTS.contains(first) => {
                     invalid(format!("path is already in use at {first}/"))
@@ -257,6 +431,18 @@ impl Record {
                 let uses = uses_left.map_or_else(|| "unlimited".to_owned(), |uses| uses.to_string());
                 format!("expires {expiry}, {uses} uses, settings {settings:?}")
             }
+            Self::Group(ExternalGroup { policies, alias, settings, .. }) => {
+                let members = match alias {
+                    Some(GroupAlias { mount, name, .. }) => format!("members {name:?} of auth mount `{mount}`"),
+                    None => "no members".to_owned(),
+                };
+                format!("{members}, policies {}, settings {settings:?}", listed(policies))
+            }
+            Self::Administration(Administration { gaining, .. }) => {
+                format!("tokens may administer as their policies say; at present {} gain", listed(gaining))
+            }
+            Self::Authors(authors) => format!("{:?}", authors.subjects),
+            Self::Accessor(accessor) => format!("{:08x}", accessor.number),
         }
     }
 }
@@ -309,6 +495,32 @@ pub struct TokenDetails {
     pub metadata: BTreeMap<String, String>,
 }
 crate::wire_struct!(TokenDetails { networks, kind, is_orphan, display_name, metadata });
+
+/// What a login established about a subject. The children of its token inherit it, whatever metadata they ask for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Entity {
+    /// The name of its alias at the auth mount, which templates take.
+    pub name: String,
+    /// The metadata of that alias.
+    pub metadata: BTreeMap<String, String>,
+    /// The values of its claim of groups that were the alias of an external group.
+    pub groups: BTreeSet<String>,
+}
+crate::wire_struct!(Entity { name, metadata, groups });
+
+impl Entity {
+    /// Checks its size.
+    ///
+    /// # Errors
+    /// `too_large`.
+    pub fn check(&self) -> Result<(), Refusal> {
+        if encode(self).len() <= limits::ENTITY_BYTES {
+            return Ok(());
+        }
+        let message = format!("the name, metadata and groups of a login have at most {} bytes", limits::ENTITY_BYTES);
+        Err(Refusal::new(ErrorCode::TooLarge, message))
+    }
+}
 
 /// Whom a delegated session acts for: an owner, within some of its policies.
 #[derive(Debug, Clone, PartialEq, Eq)]

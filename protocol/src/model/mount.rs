@@ -6,6 +6,31 @@ use super::secret::{SecretPath, SecretRules};
 use crate::base::id::Name;
 use crate::base::wire::{Reader, Wire, WireError, Writer};
 
+/// The segments that follow a Transit mount in the paths of Vault's API.
+pub const TRANSIT_WORDS: [&str; 19] = [
+    "keys",
+    "encrypt",
+    "decrypt",
+    "rewrap",
+    "datakey",
+    "sign",
+    "verify",
+    "hmac",
+    "random",
+    "hash",
+    "export",
+    "byok-export",
+    "backup",
+    "restore",
+    "wrapping_key",
+    "cache-config",
+    "cmac",
+    "config",
+    "derivedkeys",
+];
+/// The segments that follow a KV mount in the paths of Vault's API, apart from `config`.
+pub const KV_WORDS: [&str; 6] = ["data", "metadata", "delete", "undelete", "destroy", "subkeys"];
+
 /// What a mount holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! Recorded mounts (`docs/spec/logins.md`). No mount lies inside another, so a path has at most one.
+//! Recorded mounts (`docs/spec/logins.md`). No recorded mount lies inside another, so a path has at most one.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use super::backup::updates::Updater;
 use super::cluster::settings;
 use super::handler::{Executed, Execution, Handler, Query};
 use super::keys::deletion::DeletionStatus;
+use super::rules::Rules;
 use super::secrets::SecretRecord;
 use super::{Stop, leases, pki, records, refuse};
 use crate::base::error::ErrorCode;
@@ -15,11 +16,11 @@ use crate::base::id::{KeyId, Name};
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::{decode, encode};
-use crate::command::request::MountCommand;
+use crate::command::request::{Availability, MountCommand};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
 use crate::model::lifecycle::KeyState;
-use crate::model::mount::{Engine, Mount};
+use crate::model::mount::{Engine, KV_WORDS, Mount, TRANSIT_WORDS};
 use crate::model::secret::{SecretPath, SecretRules};
 use crate::model::settings::Setting;
 use crate::state::counters::{add, counter};
@@ -78,6 +79,23 @@ pub(crate) fn rules_for(tables: &impl Tables, path: &SecretPath) -> Result<Secre
     Ok(holding(tables, path)?.map(|mount| mount.rules).unwrap_or_default())
 }
 
+/// Whether a mount would take paths from a default mount. `rest` follows its first segment, and ends with a slash.
+fn collides_with_default(rules: &Rules, engine: Engine, first: &str, rest: &str) -> bool {
+    let Some(default) = Engine::reserved(first) else { return false };
+    match rest.split_once('/') {
+        None => default != engine,
+        Some((second, _)) => !rules.has_nested_mounts || KV_WORDS.contains(&second) || TRANSIT_WORDS.contains(&second),
+    }
+}
+
+/// Whether a secret keeps its mount from being removed.
+fn keeps_mount(rules: &Rules, secret: &SecretRecord) -> bool {
+    if !rules.keeps_recoverable_secrets {
+        return !secret.closed.contains_key(&secret.current);
+    }
+    secret.versions.keys().any(|number| !matches!(secret.closed.get(number), Some((Availability::Destroyed, _))))
+}
+
 /// Checks that a new mount overlaps no other, and no tenant.
 fn check_place(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Result<(), Stop> {
     let in_use = |at: &str| refuse(ErrorCode::AlreadyExists, format!("path is already in use at {at}/"));
@@ -85,7 +103,7 @@ fn check_place(tables: &impl Tables, Mount { path, engine, .. }: &Mount) -> Resu
     let tenant = tenants::owning(tables, &inside)?.map(|tenant| format!("{tenant}/")).unwrap_or_default();
     match inside.strip_prefix(&tenant).and_then(|own| own.split_once('/')) {
         None => return in_use(path.as_str()),
-        Some((first, rest)) if Engine::reserved(first).is_some_and(|own| own != *engine || !rest.is_empty()) => {
+        Some((first, rest)) if collides_with_default(Rules::in_force(tables)?, *engine, first, rest) => {
             return in_use(&format!("{tenant}{first}"));
         }
         Some(_) => {}
@@ -121,8 +139,8 @@ fn contents(tables: &impl Tables, mount: &Mount) -> Result<Option<&'static str>,
         let mut states = rows(tables, &prefix).map(|row| is_live(&row?.1));
         states.find(|state| !matches!(state, Ok(false))).unwrap_or(Ok(false))
     };
-    let is_live_secret =
-        |value: &[u8]| Ok(decode(value).map(|secret: SecretRecord| !secret.closed.contains_key(&secret.current))?);
+    let rules = Rules::in_force(tables)?;
+    let is_live_secret = |value: &[u8]| Ok(keeps_mount(rules, &decode(value)?));
     let prefix = mount.engine.prefix(mount.path.as_str());
     Ok(match mount.engine {
         Engine::Database if leases::count(tables, &mount.path)? > 0 => Some("leases"),

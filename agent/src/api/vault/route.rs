@@ -5,6 +5,7 @@
 
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_files::escape::excerpt;
+use symbolon_protocol::internal::{KV_WORDS, TRANSIT_WORDS};
 
 use super::call::Verb;
 use super::error::{Error, Result, bad};
@@ -13,28 +14,6 @@ use super::tools;
 use crate::engines::error::NO_EXPORT;
 use crate::engines::lifetimes::lifetimes;
 
-const TRANSIT_WORDS: [&str; 19] = [
-    "keys",
-    "encrypt",
-    "decrypt",
-    "rewrap",
-    "datakey",
-    "sign",
-    "verify",
-    "hmac",
-    "random",
-    "hash",
-    "export",
-    "byok-export",
-    "backup",
-    "restore",
-    "wrapping_key",
-    "cache-config",
-    "cmac",
-    "config",
-    "derivedkeys",
-];
-const KV_WORDS: [&str; 6] = ["data", "metadata", "delete", "undelete", "destroy", "subkeys"];
 const KV_ONLY: &str = "invalid path for a versioned K/V secrets engine: `secret/` is KV version 2 only, and a secret is at \
     `secret/data/PATH`; `vault kv` adds `data/` itself";
 const TRANSIT_ONLY: &str = "unsupported path: `transit/` is Transit only";

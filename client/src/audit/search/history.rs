@@ -8,7 +8,7 @@ use symbolon_protocol::entry::Payload;
 use symbolon_protocol::id::{Digest, KeyId, Name};
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::config::{ConfigCommand, Edit, Piece};
-use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand};
+use symbolon_protocol::internal::delegation::{Delegation, DelegationCommand, TokenEnd};
 use symbolon_protocol::internal::search::Actor;
 use symbolon_protocol::limits;
 use symbolon_protocol::outcome::Outcome;
@@ -63,13 +63,19 @@ fn opened_sessions(command: &Command, opener: Option<&Actor>) -> Vec<(PublicKey,
             .map(|new| (new.identity.public, session(None, Some(format!("{role}:{}", new.subject)))))
             .collect(),
         Command::Session(SessionCommand::OpenChild { identity, .. }) => vec![(identity.public, inherited)],
-        Command::Delegation(DelegationCommand { owner, operation: Delegation::LogIn { mount, role, token, .. } }) => {
+        Command::Delegation(DelegationCommand {
+            owner,
+            operation: Delegation::LogIn { mount, role, token, .. } | Delegation::LogInAs { mount, role, token, .. },
+        }) => {
             vec![(
                 token.identity.public,
                 session(Some(owner), Some(format!("{owner}/{mount}/{role}:{}", token.subject))),
             )]
         }
-        Command::Delegation(DelegationCommand { owner, operation: Delegation::CreateToken { token, .. } }) => {
+        Command::Delegation(DelegationCommand {
+            owner,
+            operation: Delegation::CreateToken { token, .. } | Delegation::IssueToken { token, .. },
+        }) => {
             // The child of a delegated token keeps its parent's subject.
             let subject = opener.and_then(Actor::subject).map(str::to_owned);
             let subject = subject.unwrap_or_else(|| format!("{owner}/token:{}", token.subject));
@@ -77,6 +83,15 @@ fn opened_sessions(command: &Command, opener: Option<&Actor>) -> Vec<(PublicKey,
         }
         _ => Vec::new(),
     }
+}
+
+/// Whether a command opens a token that lives for as long as it is renewed.
+const fn opens_endless(command: &Command) -> bool {
+    let Command::Delegation(DelegationCommand { operation, .. }) = command else { return false };
+    matches!(
+        operation,
+        Delegation::LogInAs { end: TokenEnd::Never, .. } | Delegation::IssueToken { end: TokenEnd::Never, .. }
+    )
 }
 
 /// The identities that a change gives to clients, with their names.
@@ -151,7 +166,7 @@ impl Registry {
         if let Some(name) = line.key {
             self.keys.extend(Event::of(&line.record).key.map(|id| (id, name)));
         }
-        let is_recent = time_ms.saturating_add(limits::SESSION_MS) >= self.since_ms;
+        let is_recent = time_ms.saturating_add(limits::SESSION_MS) >= self.since_ms || opens_endless(&body.action);
         for (identity, actor) in opened_sessions(&body.action, self.actor_at(&body.client, time_ms)) {
             self.has_token |= self.family.contains(&identity);
             if self.family.contains(&body.client) {

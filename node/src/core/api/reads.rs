@@ -284,7 +284,7 @@ impl<P: Platform> Reads<P> {
             Command::Key(KeyCommand::Attest { version, challenge }) => {
                 self.attest(&query.request.body().key.ok_or_else(wrong_call)?, *version, challenge).await
             }
-            Command::Secret(SecretCommand::List { .. })
+            Command::Secret(SecretCommand::List { .. } | SecretCommand::ListFolder { .. })
             | Command::Catalog(CatalogCommand::List { .. })
             | Command::Client(ClientCommand::ListUsers(_))
             | Command::Config(_)

@@ -155,7 +155,7 @@ impl<S: Store> StateMachine<S> {
         batch.0.push(self.position()?);
         self.revisions.change(&touched, || self.store.write(batch)).map_err(io_fault)?;
         self.emit(Event::Applied { index, outcome: applied.outcome.clone(), root: applied.root, recorded });
-        if snapshot::is_due(index, self.genesis.checkpoint_entries) {
+        if snapshot::is_due(&AnyTables::of(&self.store), index, self.genesis.checkpoint_entries).map_err(io_fault)? {
             let view = self.store.view();
             let membership = self.membership.clone();
             *lock(&self.due) = Some(DueSnapshot { view, last_log_id: entry.log_id, membership, root: applied.root });

@@ -9,7 +9,6 @@ use crate::base::error::Refusal;
 use crate::base::id::{KeyVersion, Name};
 use crate::command::request::{RestoreStep, RevertedFor};
 use crate::format::v2::backup::{Origin, unverified};
-use crate::model::delegation::RecordId;
 use crate::model::lifecycle::KeyState;
 use crate::model::secret::SecretPath;
 use crate::state::backup::additions::Additions;
@@ -199,8 +198,8 @@ impl LaterChanges {
         let listed = new.delegations.keys().chain(old.delegations.keys().filter(|_| is_full));
         for place @ (owner, id) in listed.filter(|(owner, _)| owners.contains(owner)) {
             let [before, after] = [old, new].map(|of| of.delegations.get(place).and_then(Option::as_ref));
-            // A new policy may deny, while any other new record only allows.
-            if before != after && (before.is_some() || matches!(id, RecordId::Policy(_))) {
+            // A new policy or group may deny, while any other new record only allows.
+            if before != after && !id.is_annotation() && (before.is_some() || id.may_deny()) {
                 self.changed_owners.insert(owner.clone());
             }
         }

@@ -10,7 +10,9 @@ use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::wire::encode;
-use crate::model::delegation::{Collection, Record, RecordId, TokenDetails, check_policy_count, listed};
+use crate::model::delegation::{
+    Collection, Entity, Record, RecordId, TokenDetails, TokenKind, check_policy_count, listed,
+};
 use crate::model::event_kind::Kind;
 use crate::model::login::{SessionKey, check_subject};
 
@@ -30,8 +32,29 @@ pub struct NewToken {
 }
 crate::wire_struct!(NewToken { identity, subject, ttl_ms, max_ttl_ms, details });
 
+/// When the renewals of a token end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenEnd {
+    /// With its `max_ttl_ms`.
+    AtMaxTtl,
+    /// Only with its parent's. This takes a periodic token.
+    Never,
+}
+crate::wire_enum!(TokenEnd { 1 => AtMaxTtl, 2 => Never });
+
 impl NewToken {
-    fn check(&self) -> Result<(), Refusal> {
+    /// How long it lasts with renewals, in milliseconds.
+    pub(crate) const fn longest_ms(&self, end: TokenEnd) -> u64 {
+        match end {
+            TokenEnd::AtMaxTtl => self.max_ttl_ms,
+            TokenEnd::Never => u64::MAX,
+        }
+    }
+
+    fn check(&self, end: TokenEnd) -> Result<(), Refusal> {
+        if end == TokenEnd::Never && self.details.kind != TokenKind::Periodic {
+            return Err(Refusal::new(ErrorCode::InvalidArgument, "only a periodic token is renewed without an end"));
+        }
         if encode(&self.details).len() > limits::TOKEN_DETAILS_BYTES {
             let message = format!("a token's metadata and networks have at most {} bytes", limits::TOKEN_DETAILS_BYTES);
             return Err(Refusal::new(ErrorCode::TooLarge, message));
@@ -47,7 +70,7 @@ impl NewToken {
 /// A command about one owner's records or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationCommand {
-    /// The owner. Only it, and its own child sessions, change anything.
+    /// The owner. Only it and its own child sessions change anything, and its delegated sessions if it has consented.
     pub owner: Name,
     /// What is asked for.
     pub operation: Delegation,
@@ -110,6 +133,36 @@ pub enum Delegation {
     ShowToken(PublicKey),
     /// Asks for a page of the owner's sessions, after an identity.
     ListTokens(Option<PublicKey>),
+    /// [`Delegation::LogIn`], with what the credential has shown about its subject.
+    LogInAs {
+        /// The path of the auth mount.
+        mount: Name,
+        /// The role.
+        role: Name,
+        /// The digest of the mount and role against which it checked, which must still be in force.
+        checked: Digest,
+        /// For AppRole, the hash of the secret id. It loses one use.
+        secret_id: Option<Digest>,
+        /// The session.
+        token: NewToken,
+        /// When its renewals end.
+        end: TokenEnd,
+        /// What templates and groups take.
+        entity: Entity,
+    },
+    /// Opens a session with any policies. Unlike [`Delegation::CreateToken`], this is administration.
+    IssueToken {
+        /// The names of the policies, which need not exist.
+        policies: BTreeSet<Name>,
+        /// Whether it outlives the session that asks. An orphan has no entity.
+        is_orphan: bool,
+        /// The session.
+        token: NewToken,
+        /// When its renewals end.
+        end: TokenEnd,
+    },
+    /// Asks for the optional [`Entity`] of one of the owner's sessions.
+    ShowEntity(PublicKey),
 }
 crate::wire_enum!(Delegation {
     1 => Put { record, replaces, parent },
@@ -123,6 +176,9 @@ crate::wire_enum!(Delegation {
     9 => FindRole(mount, login_name),
     10 => ShowToken(identity),
     11 => ListTokens(after),
+    12 => LogInAs { mount, role, checked, secret_id, token, end, entity },
+    13 => IssueToken { policies, is_orphan, token, end },
+    14 => ShowEntity(identity),
 });
 
 impl Area for DelegationCommand {
@@ -132,42 +188,56 @@ impl Area for DelegationCommand {
         let put = |name, effect| change(name, effect).decided_as("add client");
         let remove = |name| change(name, Withdraws).decided_as("remove client");
         match &self.operation {
-            Delegation::Put { record: Record::Policy(_), .. } => put("put acl policy", Withdraws),
-            Delegation::Put { record: Record::Mount(_), .. } => put("put auth mount", Withdraws),
-            Delegation::Put { record: Record::Role(_), .. } => put("put auth role", Withdraws),
-            Delegation::Put { record: Record::SecretId(_), .. } => put("add auth secret id", Neutral),
-            // The policy may be one that denies.
-            Delegation::Remove(RecordId::Policy(_)) => put("remove acl policy", Withdraws),
-            Delegation::Remove(RecordId::Mount(_)) => remove("remove auth mount"),
-            Delegation::Remove(RecordId::Role(..)) => remove("remove auth role"),
-            Delegation::Remove(RecordId::SecretId(..)) => remove("remove auth secret id"),
-            Delegation::LogIn { .. } | Delegation::CreateToken { .. } => {
-                change("open delegated session", Neutral).decided_as("open session")
-            }
+            Delegation::Put { record, .. } => match record {
+                Record::Policy(_) => put("put acl policy", Withdraws),
+                Record::Mount(_) | Record::Authors(_) | Record::Accessor(_) => put("put auth mount", Withdraws),
+                Record::Role(_) => put("put auth role", Withdraws),
+                Record::SecretId(_) => put("add auth secret id", Neutral),
+                Record::Group(_) => put("put external group", Withdraws),
+                Record::Administration(_) => put("delegate administration", Withdraws),
+            },
+            Delegation::Remove(id) => match id {
+                // The policy, or one of the group's, may deny.
+                RecordId::Policy(_) => put("remove acl policy", Withdraws),
+                RecordId::Group(_) => put("remove external group", Withdraws),
+                RecordId::Mount(_) | RecordId::Authors(_) | RecordId::Accessor(_) => remove("remove auth mount"),
+                RecordId::Role(..) => remove("remove auth role"),
+                RecordId::SecretId(..) => remove("remove auth secret id"),
+                RecordId::Administration => remove("end delegated administration"),
+            },
+            Delegation::LogIn { .. }
+            | Delegation::LogInAs { .. }
+            | Delegation::CreateToken { .. }
+            | Delegation::IssueToken { .. } => change("open delegated session", Neutral).decided_as("open session"),
             Delegation::RenewToken(..) => change("renew delegated session", Neutral),
             Delegation::RevokeToken(_) => change("revoke delegated session", Withdraws),
             Delegation::Show(_)
             | Delegation::List { .. }
             | Delegation::FindRole(..)
             | Delegation::ShowToken(_)
+            | Delegation::ShowEntity(_)
             | Delegation::ListTokens(_) => row("show delegation", Path::Read, About::Cluster, Neutral, Access::Always),
         }
     }
 
     fn check(&self) -> Result<(), Refusal> {
         match &self.operation {
-            Delegation::Put { record, .. } => record.check(),
-            Delegation::LogIn { token, .. } => token.check(),
-            Delegation::CreateToken { policies, token, .. } => check_policy_count(policies).and(token.check()),
+            Delegation::Put { record, .. } => check_writable(&record.id()).and_then(|()| record.check()),
+            Delegation::Remove(id) => check_writable(id),
+            Delegation::LogIn { token, .. } => token.check(TokenEnd::AtMaxTtl),
+            Delegation::LogInAs { token, end, entity, .. } => token.check(*end).and(entity.check()),
+            Delegation::CreateToken { policies, token, .. } => {
+                check_policy_count(policies).and(token.check(TokenEnd::AtMaxTtl))
+            }
+            Delegation::IssueToken { policies, token, end, .. } => check_policy_count(policies).and(token.check(*end)),
             Delegation::RenewToken(_, ttl_ms) => check_lifetime(*ttl_ms),
             Delegation::Show(ids) if ids.len() > limits::POLICIES_OF_TOKEN => Err(Refusal::new(
                 ErrorCode::TooLarge,
                 format!("at most {} records are shown at once", limits::POLICIES_OF_TOKEN),
             )),
-            Delegation::Remove(_) | Delegation::RevokeToken(_) | Delegation::Show(_) | Delegation::List { .. } => {
-                Ok(())
-            }
-            Delegation::FindRole(..) | Delegation::ShowToken(_) | Delegation::ListTokens(_) => Ok(()),
+            Delegation::RevokeToken(_) | Delegation::Show(_) | Delegation::List { .. } => Ok(()),
+            Delegation::FindRole(..) | Delegation::ShowToken(_) => Ok(()),
+            Delegation::ShowEntity(_) | Delegation::ListTokens(_) => Ok(()),
         }
     }
 
@@ -178,10 +248,10 @@ impl Area for DelegationCommand {
                 of_owner(format!("{}: {}", record.id(), record.describe())).with_summary(record.id().to_string())
             }
             Delegation::Remove(id) => of_owner(id.to_string()),
-            Delegation::LogIn { mount, role, token, .. } => {
+            Delegation::LogIn { mount, role, token, .. } | Delegation::LogInAs { mount, role, token, .. } => {
                 of_owner(format!("{} under role `{role}` of auth mount `{mount}`", token.describe()))
             }
-            Delegation::CreateToken { policies, token, .. } => {
+            Delegation::CreateToken { policies, token, .. } | Delegation::IssueToken { policies, token, .. } => {
                 of_owner(format!("{} with policies {}", token.describe(), listed(policies)))
             }
             Delegation::RenewToken(identity, _) | Delegation::RevokeToken(identity) => {
@@ -191,6 +261,7 @@ impl Area for DelegationCommand {
             | Delegation::List { .. }
             | Delegation::FindRole(..)
             | Delegation::ShowToken(_)
+            | Delegation::ShowEntity(_)
             | Delegation::ListTokens(_) => Description::default(),
         }
     }
@@ -201,9 +272,17 @@ impl Area for DelegationCommand {
             | Delegation::Remove(RecordId::SecretId(..))
             | Delegation::RevokeToken(_) => Some(Kind::ClientChanged),
             Delegation::Put { .. } | Delegation::Remove(_) => Some(Kind::PolicyChanged),
-            Delegation::LogIn { .. } | Delegation::CreateToken { .. } | Delegation::RenewToken(..) => None,
+            Delegation::LogIn { .. } | Delegation::LogInAs { .. } => None,
+            Delegation::CreateToken { .. } | Delegation::IssueToken { .. } | Delegation::RenewToken(..) => None,
             Delegation::Show(_) | Delegation::List { .. } | Delegation::FindRole(..) => None,
-            Delegation::ShowToken(_) | Delegation::ListTokens(_) => None,
+            Delegation::ShowToken(_) | Delegation::ShowEntity(_) | Delegation::ListTokens(_) => None,
         }
     }
+}
+
+fn check_writable(id: &RecordId) -> Result<(), Refusal> {
+    if id.is_annotation() {
+        return Err(Refusal::new(ErrorCode::InvalidArgument, format!("only the cluster writes the {id}")));
+    }
+    Ok(())
 }

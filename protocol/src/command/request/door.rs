@@ -25,6 +25,8 @@ pub(crate) struct LargeRequests {
     pub(crate) has_delegation: bool,
     /// Whether storing certificates is one.
     pub(crate) has_stored_certificates: bool,
+    /// Whether changing a secret's labels is one.
+    pub(crate) has_large_labels: bool,
 }
 
 /// A decoded request whose signatures are not yet verified.
@@ -110,22 +112,27 @@ impl SignedRequest {
             has_atomic_changes: true,
             has_delegation: true,
             has_stored_certificates: true,
+            has_large_labels: true,
         })
     }
 
     /// Like [`SignedRequest::check_size`], for any state version.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
-        let LargeRequests { bytes, has_rsa, has_atomic_changes, has_delegation, has_stored_certificates } = large;
         let size = self.body.0.len();
         let stores = |body: RequestBody<Command>| match body.action {
             Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
-            Command::Restore(RestoreCommand::Activate { core, .. }) => has_rsa && core.key.suite() == KeySuite::Rsa,
-            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => has_atomic_changes,
-            Command::Delegation(_) => has_delegation,
-            Command::Pki(_) => has_stored_certificates,
+            Command::Restore(RestoreCommand::Activate { core, .. }) => {
+                large.has_rsa && core.key.suite() == KeySuite::Rsa
+            }
+            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => large.has_atomic_changes,
+            Command::Delegation(_) => large.has_delegation,
+            Command::Pki(_) => large.has_stored_certificates,
+            Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
+                large.has_large_labels
+            }
             _ => false,
         };
-        if size <= limits::REQUEST_BODY_BYTES || (size <= bytes && self.unverified_body().is_ok_and(stores)) {
+        if size <= limits::REQUEST_BODY_BYTES || (size <= large.bytes && self.unverified_body().is_ok_and(stores)) {
             return Ok(());
         }
         let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);

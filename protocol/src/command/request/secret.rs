@@ -139,6 +139,14 @@ pub enum SecretCommand {
         /// New rules.
         rules: Option<SecretRules>,
     },
+    /// Asks for a page of a folder's entries: the paths of its secrets, and of its folders with their final slash.
+    #[doc(hidden)]
+    ListFolder {
+        /// The folder's path with its final slash; empty for the root.
+        prefix: String,
+        /// Entries after this one.
+        after: String,
+    },
 }
 crate::wire_enum!(SecretCommand {
     1 => Show(path),
@@ -156,6 +164,7 @@ crate::wire_enum!(SecretCommand {
     13 => ShowDetails(path),
     14 => FetchWithDetails(path),
     15 => ChangeMetadataIf { exists, path, labels, rules },
+    16 => ListFolder { prefix, after },
 });
 
 impl SecretCommand {
@@ -163,7 +172,7 @@ impl SecretCommand {
     #[must_use]
     pub const fn path(&self) -> Option<&SecretPath> {
         match self {
-            Self::List { .. } => None,
+            Self::List { .. } | Self::ListFolder { .. } => None,
             Self::Put { secret, .. } | Self::Rewrap { secret, .. } => Some(&secret.path),
             Self::Show(path)
             | Self::ShowDetails(path)
@@ -203,7 +212,7 @@ impl Area for SecretCommand {
                     .decided_as("delete secret")
             }
             Self::Show(_) | Self::ShowDetails(_) => row("show secret", Read, Secret, Neutral, VIEWER),
-            Self::List { .. } => row("list secrets", Read, Cluster, Neutral, Access::Always),
+            Self::List { .. } | Self::ListFolder { .. } => row("list secrets", Read, Cluster, Neutral, Access::Always),
             Self::Fetch { .. } | Self::FetchWithDetails(_) => {
                 row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret")
             }
@@ -224,7 +233,9 @@ impl Area for SecretCommand {
     fn check(&self) -> Result<(), Refusal> {
         let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
-            Self::List { prefix, after } if prefix.len().max(after.len()) > limits::PATH_BYTES => {
+            Self::List { prefix, after } | Self::ListFolder { prefix, after }
+                if prefix.len().max(after.len()) > limits::PATH_BYTES =>
+            {
                 invalid(format!("a path has at most {} bytes", limits::PATH_BYTES))
             }
             Self::Put { ciphertext, .. } if ciphertext.plaintext_len() > limits::SECRET_BYTES => {
@@ -245,6 +256,7 @@ impl Area for SecretCommand {
             | Self::ShowDetails(_)
             | Self::FetchWithDetails(_)
             | Self::List { .. }
+            | Self::ListFolder { .. }
             | Self::Fetch { .. }
             | Self::Prepare { .. }
             | Self::Put { .. }
@@ -260,7 +272,7 @@ impl Area for SecretCommand {
     fn describe(&self) -> Description {
         let grace = |grace_ms: &u64| format!("grace period {} s", grace_ms / 1000);
         Description::new(match self {
-            Self::List { prefix, .. } => format!("under {prefix:?}"),
+            Self::List { prefix, .. } | Self::ListFolder { prefix, .. } => format!("under {prefix:?}"),
             Self::Put { secret, ciphertext, grace_ms, .. } => {
                 format!("{secret}, {} bytes, {}", ciphertext.plaintext_len(), grace(grace_ms))
             }
@@ -294,7 +306,7 @@ impl Area for SecretCommand {
     fn event(&self) -> Option<Kind> {
         match self {
             Self::Show(_) | Self::ShowDetails(_) | Self::List { .. } | Self::Prepare { .. } => None,
-            Self::Fetch { .. } | Self::FetchWithDetails(_) => None,
+            Self::Fetch { .. } | Self::FetchWithDetails(_) | Self::ListFolder { .. } => None,
             Self::Put { .. }
             | Self::Rewrap { .. }
             | Self::Rollback { .. }

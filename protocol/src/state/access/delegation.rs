@@ -3,6 +3,9 @@
 //! The cluster keeps an owner's [`records`] and opens its delegated sessions, the [`tokens`]. Holders decide such a session
 //! as its owner, and agents narrow it by its ACL policies.
 
+mod accessors;
+mod groups;
+pub(crate) mod lineage;
 pub(crate) mod records;
 pub(crate) mod restore;
 pub(super) mod tokens;
@@ -10,6 +13,7 @@ pub(super) mod tokens;
 use std::collections::BTreeSet;
 
 use self::records::Stored;
+use self::tokens::Login;
 use super::policy::{Approval, Circumstances};
 use super::principals::{self, Owner, RightsSource};
 use super::rights::find_case;
@@ -19,11 +23,11 @@ use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::encode;
-use crate::command::request::delegation::{Delegation, DelegationCommand};
+use crate::command::request::delegation::{Delegation, DelegationCommand, TokenEnd};
 use crate::command::request::{Command, RequestBody};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
-use crate::model::delegation::{Collection, Record, RecordId};
+use crate::model::delegation::{Collection, Delegate, ExternalGroup, Record, RecordId};
 use crate::state::backup::updates::Updater;
 use crate::state::handler::{Executed, Execution, Handler, Query};
 use crate::state::records::ClientRecord;
@@ -34,7 +38,7 @@ use crate::state::{Stop, refuse};
 struct OwnerRecord {
     /// The entry that gave it the role, its identity or its tenant. Delegated sessions from before have ended.
     since_index: u64,
-    /// The last entry that changed one of its policies.
+    /// The last entry that changed one of its policies or groups, or its consent to administration by policy.
     revision: u64,
 }
 crate::wire_struct!(OwnerRecord { since_index, revision });
@@ -43,7 +47,7 @@ crate::wire_struct!(OwnerRecord { since_index, revision });
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Shown {
-    /// Changes whenever one of the owner's policies does.
+    /// Changes whenever one of the owner's policies or groups does, or its consent to administration by policy.
     pub revision: u64,
     /// The records.
     pub records: Vec<Stored>,
@@ -125,6 +129,38 @@ fn is_client(tables: &impl Tables, requester: &ClientRecord, name: &Name) -> Res
     })
 }
 
+/// Whether a requester is a delegated session of this owner.
+fn is_delegate(tables: &impl Tables, requester: &ClientRecord, owner: &Name) -> Result<bool, StoreFault> {
+    Ok(principals::delegate(tables, &requester.key)?.is_some_and(|delegate| delegate.owner == *owner))
+}
+
+/// Whether a requester is a delegated session whose owner lets policies grant administration. Agents decide those policies.
+fn may_administer(tables: &impl Tables, requester: &ClientRecord, owner: &Name) -> Result<bool, StoreFault> {
+    Ok(is_delegate(tables, requester, owner)?
+        && records::get(tables, owner, &RecordId::Administration)?.is_some()
+        // What it wrote would outlive the overlap.
+        && !lineage::of(tables, &requester.key)?.is_from_former_identity)
+}
+
+/// Whether a requester may send an operation at all. `signer` is the identity that signed it.
+fn is_entitled(
+    tables: &impl Tables,
+    requester: &ClientRecord,
+    signer: &PublicKey,
+    DelegationCommand { owner, operation }: &DelegationCommand,
+) -> Result<bool, StoreFault> {
+    let is_owner = is_client(tables, requester, owner)?;
+    Ok(match operation {
+        // Not even a child session, which ends while the consent stays.
+        Delegation::Put { record: Record::Administration(_), .. } => is_owner && requester.key == *signer,
+        Delegation::Remove(RecordId::Administration) | Delegation::LogIn { .. } | Delegation::LogInAs { .. } => {
+            is_owner
+        }
+        Delegation::CreateToken { .. } => is_owner || is_delegate(tables, requester, owner)?,
+        _ => is_owner || may_administer(tables, requester, owner)?,
+    })
+}
+
 /// Checks that a requester may run an owner's command, and returns the approvals that it needs first.
 pub(super) fn approvals(
     tables: &impl Tables,
@@ -132,12 +168,10 @@ pub(super) fn approvals(
     body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let Command::Delegation(DelegationCommand { owner, operation }) = &body.action else {
+    let Command::Delegation(command @ DelegationCommand { owner, operation }) = &body.action else {
         return refuse(ErrorCode::Internal, "no command of an owner");
     };
-    let creates_child = matches!(operation, Delegation::CreateToken { .. })
-        && principals::delegate(tables, &requester.key)?.is_some_and(|parent| parent.owner == *owner);
-    if !creates_child && !is_client(tables, requester, owner)? {
+    if !is_entitled(tables, requester, &body.client, command)? {
         let message = format!("only client `{owner}` itself may {} as that owner", body.properties().name);
         return refuse(ErrorCode::PermissionDenied, message);
     }
@@ -149,7 +183,10 @@ pub(super) fn approvals(
             // They stay within the owner's own rights, and so within its tenant.
             Ok(case()?.unconfined().judge_forbids(circumstances)?)
         }
-        Delegation::LogIn { .. } | Delegation::CreateToken { .. } => {
+        Delegation::LogIn { .. }
+        | Delegation::LogInAs { .. }
+        | Delegation::CreateToken { .. }
+        | Delegation::IssueToken { .. } => {
             case()?.check(circumstances)?;
             Ok(BTreeSet::new())
         }
@@ -157,13 +194,78 @@ pub(super) fn approvals(
     }
 }
 
-/// Makes agents read an owner's policies again. What was proposed under the former text lapses.
-fn policy_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, policy: &Name) -> Result<(), Stop> {
+/// Makes agents read an owner's policies and groups again.
+fn next_revision(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), Stop> {
     let record = existing_owner(tables, owner)?;
     tables.put(schema::owner(owner), &OwnerRecord { revision: cx.index, ..record });
+    Ok(())
+}
+
+/// Whether a delegate has logged in where a group has its members.
+fn may_be_member(delegate: &Delegate, group: &ExternalGroup) -> bool {
+    delegate.login.as_ref().is_some_and(|login| group.mount() == Some(&login.mount))
+}
+
+/// Ends what was proposed under a policy's former text.
+fn policy_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, policy: &Name) -> Result<(), Stop> {
+    next_revision(tables, cx, owner)?;
+    let mut groups = groups::all(tables, owner)?;
+    groups.retain(|group| group.policies.contains(policy));
     Ok(proposals::expire_of_delegates(tables, cx.cluster.time_ms, |delegate| {
-        delegate.owner == *owner && delegate.policies.contains(policy)
+        delegate.owner == *owner
+            && (delegate.policies.contains(policy) || groups.iter().any(|group| may_be_member(delegate, group)))
     })?)
+}
+
+/// Ends what the possible members of a group have proposed. It does nothing for any other record.
+fn group_changed(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
+    let Record::Group(group) = record else { return Ok(()) };
+    next_revision(tables, cx, owner)?;
+    Ok(proposals::expire_of_delegates(tables, cx.cluster.time_ms, |delegate| {
+        delegate.owner == *owner && may_be_member(delegate, group)
+    })?)
+}
+
+fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &Record) -> Result<(), Stop> {
+    let before = records::get(tables, owner, &record.id())?;
+    records::put(tables, cx, owner, record)?;
+    lineage::note_authors(tables, cx, owner, record)?;
+    match record {
+        Record::Policy(policy) => {
+            accessors::pin(tables, cx, owner)?;
+            policy_changed(tables, cx, owner, &policy.name)
+        }
+        Record::Group(_) => {
+            accessors::pin(tables, cx, owner)?;
+            before.map_or(Ok(()), |before| group_changed(tables, cx, owner, &before.record))?;
+            group_changed(tables, cx, owner, record)
+        }
+        // Otherwise a policy that it does not name could gain.
+        Record::Administration(consent) if consent.revision != existing_owner(tables, owner)?.revision => {
+            refuse(ErrorCode::WrongState, "a policy was changed meanwhile")
+        }
+        Record::Administration(_) => next_revision(tables, cx, owner),
+        Record::Mount(_) | Record::Role(_) | Record::SecretId(_) | Record::Authors(_) | Record::Accessor(_) => Ok(()),
+    }
+}
+
+fn remove(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, id: &RecordId) -> Result<(), Stop> {
+    let before = records::existing(tables, owner, id)?;
+    records::remove(tables, owner, id)?;
+    match id {
+        RecordId::Policy(name) => policy_changed(tables, cx, owner, name)?,
+        RecordId::Group(_) => group_changed(tables, cx, owner, &before.record)?,
+        RecordId::Administration => next_revision(tables, cx, owner)?,
+        RecordId::Mount(mount) => {
+            tables.put(schema::session_revocation(), &cx.index);
+            if groups::detach(tables, owner, mount)? {
+                next_revision(tables, cx, owner)?;
+            }
+        }
+        RecordId::Role(..) => tables.put(schema::session_revocation(), &cx.index),
+        RecordId::SecretId(..) | RecordId::Authors(_) | RecordId::Accessor(_) => {}
+    }
+    Ok(())
 }
 
 impl Handler for DelegationCommand {
@@ -175,28 +277,28 @@ impl Handler for DelegationCommand {
                 let id = record.id();
                 records::check_unchanged(tables, owner, &id, *replaces)?;
                 id.parent().map_or(Ok(()), |id| records::check_unchanged(tables, owner, &id, *parent))?;
-                records::put(tables, cx, owner, record)?;
-                match record {
-                    Record::Policy(policy) => policy_changed(tables, cx, owner, &policy.name)?,
-                    Record::SecretId(_) => return Ok(Change::SecretId),
-                    Record::Mount(_) | Record::Role(_) => {}
+                put(tables, cx, owner, record)?;
+                if matches!(record, Record::SecretId(_)) {
+                    return Ok(Change::SecretId);
                 }
             }
-            Delegation::Remove(id) => {
-                records::existing(tables, owner, id)?;
-                records::remove(tables, owner, id)?;
-                match id {
-                    RecordId::Policy(name) => policy_changed(tables, cx, owner, name)?,
-                    RecordId::Mount(_) | RecordId::Role(..) => tables.put(schema::session_revocation(), &cx.index),
-                    RecordId::SecretId(..) => {}
-                }
-            }
+            Delegation::Remove(id) => remove(tables, cx, owner, id)?,
             Delegation::LogIn { mount, role, checked, secret_id, token } => {
                 let role = tokens::checked_role(tables, owner, mount, role, checked)?;
-                return tokens::log_in(tables, cx, owner, role, *secret_id, token);
+                let login = Login { role, secret_id: *secret_id, entity: None };
+                return tokens::log_in(tables, cx, owner, login, token, TokenEnd::AtMaxTtl);
+            }
+            Delegation::LogInAs { mount, role, checked, secret_id, token, end, entity } => {
+                let role = tokens::checked_role(tables, owner, mount, role, checked)?;
+                let login = Login { role, secret_id: *secret_id, entity: Some(entity) };
+                return tokens::log_in(tables, cx, owner, login, token, *end);
             }
             Delegation::CreateToken { policies, is_orphan, token } => {
-                return tokens::create(tables, cx, owner, policies, *is_orphan, token);
+                tokens::check_narrower(tables, cx, policies, *is_orphan)?;
+                return tokens::create(tables, cx, owner, policies, *is_orphan, token, TokenEnd::AtMaxTtl);
+            }
+            Delegation::IssueToken { policies, is_orphan, token, end } => {
+                return tokens::create(tables, cx, owner, policies, *is_orphan, token, *end);
             }
             Delegation::RenewToken(identity, ttl_ms) => {
                 let (record, session) = tokens::existing(tables, owner, identity, time_ms)?;
@@ -210,6 +312,7 @@ impl Handler for DelegationCommand {
             | Delegation::List { .. }
             | Delegation::FindRole(..)
             | Delegation::ShowToken(_)
+            | Delegation::ShowEntity(_)
             | Delegation::ListTokens(_) => return cx.not_ordered(),
         }
         Ok(Change::Access { name: owner.clone() })
@@ -217,7 +320,7 @@ impl Handler for DelegationCommand {
 
     fn read(&self, tables: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
         let owner = &self.owner;
-        if !is_client(tables, cx.client, owner)? && !cx.viewer(tables)?.lists_clients()? {
+        if !is_entitled(tables, cx.client, &cx.body.client, self)? && !cx.viewer(tables)?.lists_clients()? {
             let message = format!("client `{}` may not see what `{owner}` has delegated", cx.client.name);
             return refuse(ErrorCode::PermissionDenied, message);
         }
@@ -232,14 +335,18 @@ impl Handler for DelegationCommand {
             }
             Delegation::FindRole(mount, name) => Ok(encode(&records::find_role(tables, owner, mount, name)?)),
             Delegation::ShowToken(identity) => Ok(encode(&tokens::existing(tables, owner, identity, cx.now_ms)?.1)),
+            Delegation::ShowEntity(identity) => {
+                let (record, _) = tokens::existing(tables, owner, identity, cx.now_ms)?;
+                Ok(encode(&lineage::of(tables, &record.principal)?.entity))
+            }
             Delegation::ListTokens(after) => {
                 let is_own = |session: &sessions::Session| session.owner.client_name() == Some(owner);
                 Ok(encode(&sessions::page(tables, after.as_ref(), cx.now_ms, is_own)?))
             }
-            Delegation::Put { .. } | Delegation::Remove(_) | Delegation::LogIn { .. } => cx.not_from_tables(),
-            Delegation::CreateToken { .. } | Delegation::RenewToken(..) | Delegation::RevokeToken(_) => {
-                cx.not_from_tables()
-            }
+            Delegation::Put { .. } | Delegation::Remove(_) => cx.not_from_tables(),
+            Delegation::LogIn { .. } | Delegation::LogInAs { .. } => cx.not_from_tables(),
+            Delegation::CreateToken { .. } | Delegation::IssueToken { .. } => cx.not_from_tables(),
+            Delegation::RenewToken(..) | Delegation::RevokeToken(_) => cx.not_from_tables(),
         }
     }
 
@@ -248,10 +355,11 @@ impl Handler for DelegationCommand {
             Delegation::Put { record, .. } => restore::follow_put(updater, &self.owner, record),
             Delegation::Remove(id) => restore::follow_removal(updater, &self.owner, id),
             // No session is restored, and no secret id whose uses are counted.
-            Delegation::LogIn { .. } | Delegation::CreateToken { .. } => {}
+            Delegation::LogIn { .. } | Delegation::LogInAs { .. } => {}
+            Delegation::CreateToken { .. } | Delegation::IssueToken { .. } => {}
             Delegation::RenewToken(..) | Delegation::RevokeToken(_) => {}
             Delegation::Show(_) | Delegation::List { .. } | Delegation::FindRole(..) => {}
-            Delegation::ShowToken(_) | Delegation::ListTokens(_) => {}
+            Delegation::ShowToken(_) | Delegation::ShowEntity(_) | Delegation::ListTokens(_) => {}
         }
     }
 }

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use super::delegation::lineage::{self, Lineage};
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Asker;
 use super::sessions::store::{self, Expiring};
 use super::{delegation, identities, removals};
-use crate::base::id::Name;
+use crate::base::id::{Digest, Name};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::table::{StoreFault, Tables, Transaction, read};
 use crate::base::wire::{Wire as _, joined};
@@ -63,10 +64,7 @@ impl Owner {
 
     /// The id of its principal: a hash in the form of a public key, whose private key nobody has.
     pub(crate) fn id(&self) -> Result<PublicKey, StoreFault> {
-        let candidate = |attempt: u32| tagged_hash("symbolon/principal/v1", &joined!(self, attempt));
-        // Half of all hashes are points.
-        let id = (0..256).find_map(|attempt| PublicKey::from_bytes(candidate(attempt).as_bytes()).ok());
-        id.ok_or_else(|| StoreFault("a principal has no id".to_owned()))
+        hash_to_id(|attempt| tagged_hash("symbolon/principal/v1", &joined!(self, attempt)))
     }
 
     /// Its login role, if it is a subject.
@@ -151,6 +149,37 @@ impl Owner {
     }
 }
 
+fn hash_to_id(candidate: impl Fn(u32) -> Digest) -> Result<PublicKey, StoreFault> {
+    // Half of all hashes are points.
+    let id = (0..256).find_map(|attempt| PublicKey::from_bytes(candidate(attempt).as_bytes()).ok());
+    id.ok_or_else(|| StoreFault("a principal has no id".to_owned()))
+}
+
+/// All that tells one principal from another.
+pub(super) struct Principal {
+    pub(super) owner: Owner,
+    pub(super) lineage: Lineage,
+}
+
+impl From<Owner> for Principal {
+    fn from(owner: Owner) -> Self {
+        Self { owner, lineage: Lineage::default() }
+    }
+}
+
+impl Principal {
+    pub(super) fn has_lineage(&self) -> bool {
+        self.lineage != Lineage::default()
+    }
+
+    pub(super) fn id(&self) -> Result<PublicKey, StoreFault> {
+        if !self.has_lineage() {
+            return self.owner.id();
+        }
+        hash_to_id(|attempt| tagged_hash("symbolon/principal/v2", &joined!(self.owner, self.lineage, attempt)))
+    }
+}
+
 pub(super) enum RightsSource {
     Role(LoginRoleRecord),
     Client(ClientRecord),
@@ -192,6 +221,9 @@ pub(super) fn save(
         return Ok(());
     }
     tables.remove(schema::principal(id));
+    if tables.get(&schema::lineage(id))?.is_some() {
+        tables.remove(schema::lineage(id));
+    }
     store::remember(tables, id, &principal.owner, time_ms)
 }
 
@@ -230,24 +262,28 @@ pub(crate) fn stored_requester(tables: &impl Tables, key: &PublicKey) -> Result<
 }
 
 /// Whether a requester's requests count as those of `client`: it is that client, a session of it or delegated by it, one of
-/// its subjects, or any subject of a role that it brokers.
+/// its subjects, admitted by a record that one of those wrote, or any subject of a role that it brokers.
 pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &PublicKey) -> Result<bool, StoreFault> {
-    let logs_in_as = |subject: &String| {
-        let name: Option<Name> = read(tables, &schema::client_name(client))?;
-        let subjects = name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))?;
-        Ok::<_, StoreFault>(subjects.contains(subject))
-    };
     Ok(match record(tables, requester)?.map(|principal| principal.owner) {
         None => identities::current(tables, requester)? == *client,
         Some(Owner::Client { key, .. }) => identities::current(tables, &key)? == *client,
         Some(Owner::Delegate(delegate)) => {
-            identities::current(tables, &delegate.key)? == *client || logs_in_as(&delegate.subject)?
+            let subjects = subjects_of(tables, client)?;
+            identities::current(tables, &delegate.key)? == *client
+                || subjects.contains(&delegate.subject)
+                || !subjects.is_disjoint(&lineage::of(tables, requester)?.authors)
         }
         Some(Owner::Subject { role, subject, .. }) => {
-            logs_in_as(&subject)?
+            subjects_of(tables, client)?.contains(&subject)
                 || login_roles::record(tables, &role)?.is_some_and(|record| record.valid_after.contains_key(client))
         }
     })
+}
+
+/// The subjects that are linked to the client with an identity.
+fn subjects_of(tables: &impl Tables, client: &PublicKey) -> Result<BTreeSet<String>, StoreFault> {
+    let name: Option<Name> = read(tables, &schema::client_name(client))?;
+    name.map_or(Ok(BTreeSet::new()), |name| login_roles::subjects(tables, &name))
 }
 
 /// The rights of a client or principal.

@@ -11,7 +11,7 @@ pub(crate) use self::store::sweep;
 use self::store::{Origin, SessionRecord};
 use super::login_roles::{self, LoginRoleRecord};
 use super::policy::Circumstances;
-use super::principals::{self, Owner, Rights, RightsSource};
+use super::principals::{self, Owner, Principal, Rights, RightsSource};
 use super::rights::find_case;
 use super::{delegation, identities};
 use crate::base::date::rfc3339;
@@ -49,10 +49,19 @@ pub struct Session {
     pub ttl_ms: u64,
     /// When it ends, unless it and its ancestors are renewed.
     pub ends_ms: u64,
-    /// When it ends at the latest.
+    /// When it ends at the latest; `u64::MAX` if it can be renewed for ever.
     pub limit_ms: u64,
 }
 crate::wire_struct!(Session { identity, owner, depth, opened_ms, ttl_ms, ends_ms, limit_ms });
+
+impl Session {
+    /// When it ends at the latest; `None` for a periodic token that lives for as long as it is renewed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn limit(&self) -> Option<u64> {
+        Some(self.limit_ms).filter(|limit_ms| *limit_ms < u64::MAX)
+    }
+}
 
 /// The answer to [`SessionCommand::ShowOwn`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -218,7 +227,7 @@ pub(super) fn open(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     key: &SessionKey,
-    owner: Owner,
+    principal: Principal,
     origin: Origin,
     ttl_ms: u64,
     max_ttl_ms: u64,
@@ -232,7 +241,7 @@ pub(super) fn open(
     let ttl_ms = ttl_ms.min(max_ttl_ms);
     let session = SessionRecord {
         identity,
-        principal: owner.id()?,
+        principal: principal.id()?,
         origin,
         opened_index: cx.index,
         opened_ms,
@@ -240,10 +249,13 @@ pub(super) fn open(
         expires_ms: opened_ms.saturating_add(ttl_ms),
         limit_ms: opened_ms.saturating_add(max_ttl_ms),
     };
-    if store::full_quota(tables, &session.principal, &owner)?.is_some() {
+    if store::full_quota(tables, &session.principal, &principal.owner)?.is_some() {
         remove_invalid(tables, &identity, opened_ms)?;
     }
-    store::insert(tables, &session, owner).map(|()| Change::Session)
+    if principal.has_lineage() {
+        tables.put(schema::lineage(&session.principal), &principal.lineage);
+    }
+    store::insert(tables, &session, principal.owner).map(|()| Change::Session)
 }
 
 /// Opens a session that ends with its parent.
@@ -251,7 +263,7 @@ pub(super) fn open_child(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     key: &SessionKey,
-    owner: Owner,
+    principal: Principal,
     parent: &Session,
     ttl_ms: u64,
     max_ttl_ms: u64,
@@ -263,7 +275,7 @@ pub(super) fn open_child(
         );
     }
     let max_ttl_ms = parent.limit_ms.saturating_sub(cx.cluster.time_ms).min(max_ttl_ms);
-    open(tables, cx, key, owner, Origin::Parent(parent.identity), ttl_ms, max_ttl_ms)
+    open(tables, cx, key, principal, Origin::Parent(parent.identity), ttl_ms, max_ttl_ms)
 }
 
 pub(super) fn renew(
@@ -391,15 +403,24 @@ impl Handler for SessionCommand {
                     let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
                     let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
                     let owner = Owner::subject(&record, subject);
-                    open(tables, cx, identity, owner, Origin::Broker(cx.client.key), ttl_ms, max_ttl_ms)?;
+                    open(tables, cx, identity, owner.into(), Origin::Broker(cx.client.key), ttl_ms, max_ttl_ms)?;
                 }
                 Ok(Change::Session)
             }
-            (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((_, parent))) => {
-                open_child(tables, cx, identity, parent.owner.clone(), &parent, *ttl_ms, *max_ttl_ms)
+            (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, Some((record, parent))) => {
+                let lineage = delegation::lineage::of(tables, &record.principal)?;
+                open_child(
+                    tables,
+                    cx,
+                    identity,
+                    Principal { owner: parent.owner.clone(), lineage },
+                    &parent,
+                    *ttl_ms,
+                    *max_ttl_ms,
+                )
             }
             (Self::OpenChild { identity, ttl_ms, max_ttl_ms }, None) => {
-                open(tables, cx, identity, Owner::client(cx.client), Origin::Owner, *ttl_ms, *max_ttl_ms)
+                open(tables, cx, identity, Owner::client(cx.client).into(), Origin::Owner, *ttl_ms, *max_ttl_ms)
             }
             (Self::Renew(ttl_ms), Some((record, session))) => {
                 renew(tables, cx.cluster.time_ms, record, &session, *ttl_ms)

@@ -127,7 +127,7 @@ pub enum Format {
     First,
     /// With the additions of state version 4.
     Second,
-    /// With the settings and the client statuses of state version 5.
+    /// With the settings, the client statuses and the owners' records of state version 5.
     Third,
 }
 
@@ -157,6 +157,11 @@ impl Format {
         if self < Self::Third && !tables.scan(schema::SUSPENSIONS, b"", 1)?.is_empty() {
             let message = "a client is suspended, which this format of backups cannot hold: use the newest format and \
                            release, or remove or resume that client";
+            return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
+        }
+        if self < Self::Third && delegation::records::has_later_rules(tables)? {
+            let message = "an owner has external groups or administration by policy, which this format of backups cannot \
+                           hold: use the newest format and release";
             return Ok(Err(Refusal::new(ErrorCode::WrongState, message)));
         }
         if self < Self::Second { steps::admit_released_format(tables) } else { Ok(Ok(())) }
@@ -296,7 +301,10 @@ impl Increment {
     /// Whether it has something that came with state version 5.
     pub(crate) fn needs_third_format(&self) -> bool {
         let mut settings = self.rules.iter().flat_map(|rules| &rules.settings);
-        !self.clients.is_empty() || settings.any(|setting| setting.state_version() > 4)
+        let mut records = self.additions.iter().flat_map(|additions| additions.delegations.keys());
+        !self.clients.is_empty()
+            || settings.any(|setting| setting.state_version() > 4)
+            || records.any(|(_, id)| !id.is_of_version_4())
     }
 
     /// What a reader of a format gets of it. A setting that the format lacks becomes a step of the restore.
@@ -304,8 +312,11 @@ impl Increment {
         if format < Format::Third {
             self.clients = ClientStatuses::default();
             let steps = self.rules.as_mut().map(|rules| take_later_settings(&mut rules.settings)).unwrap_or_default();
-            if let Some(rules) = self.additions.as_mut().and_then(|additions| additions.rules.as_mut()) {
-                rules.steps.extend(steps);
+            if let Some(additions) = &mut self.additions {
+                additions.delegations.retain(|(_, id), _| id.is_of_version_4());
+                if let Some(rules) = &mut additions.rules {
+                    rules.steps.extend(steps);
+                }
             }
         }
         if format < Format::Second {

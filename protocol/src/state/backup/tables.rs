@@ -77,7 +77,7 @@ impl Table {
             Self::FORMER_IDENTITIES | Self::PROPOSALS | Self::CONSENTS | Self::ACCESS_PIECES => Dropped(OnlyAllows),
             Self::APPROVED_REPLACEMENTS => Dropped(OnlyAllows),
             // No session is restored, so neither is what ends one.
-            Self::SESSIONS | Self::PRINCIPALS | Self::ENDED_SESSIONS => Dropped(OnlyAllows),
+            Self::SESSIONS | Self::PRINCIPALS | Self::LINEAGES | Self::ENDED_SESSIONS => Dropped(OnlyAllows),
             Self::SESSION_EXPIRIES | Self::SESSION_COUNTS | Self::SESSION_REVOCATION => Dropped(OnlyAllows),
 
             // That a version was imported is part of its certificate.

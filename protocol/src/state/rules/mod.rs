@@ -125,6 +125,14 @@ pub(crate) struct Rules {
     pub(crate) remembers_removed_clients: bool,
     /// Whether a session can withdraw a proposal of its own principal.
     pub(crate) lets_sessions_withdraw: bool,
+    /// Whether an auth mount's accessor is recorded, and a delegated session has a lineage.
+    pub(crate) has_entities: bool,
+    /// Whether a mount is kept by every version of a secret that can be recovered, and not only by a current one.
+    pub(crate) keeps_recoverable_secrets: bool,
+    /// Whether a mount can lie inside a default mount that is not recorded.
+    pub(crate) has_nested_mounts: bool,
+    /// Whether a secret's labels may be as large as Vault's, and a request that changes them as large as one that stores a secret.
+    pub(crate) has_large_labels: bool,
 }
 
 /// The maximum numbers of records that `apply` allows. [`crate::limits`] describes each quota and has its newest value.
@@ -197,6 +205,7 @@ impl Rules {
             has_atomic_changes: self.has_atomic_changes,
             has_delegation: self.has_delegation,
             has_stored_certificates: self.has_stored_certificates,
+            has_large_labels: self.has_large_labels,
         }
     }
 

@@ -58,6 +58,10 @@ pub(super) const RULES: Rules = Rules {
     expires_revoked_proposals: false,
     remembers_removed_clients: false,
     lets_sessions_withdraw: false,
+    has_entities: false,
+    keeps_recoverable_secrets: false,
+    has_nested_mounts: false,
+    has_large_labels: false,
 };
 
 static POLICIES: Dialect = Dialect::new(include_str!("v1.cedarschema"), include_str!("v1.cedar"));

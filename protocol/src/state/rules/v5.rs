@@ -10,6 +10,10 @@ pub(super) const RULES: Rules = Rules {
     expires_revoked_proposals: true,
     remembers_removed_clients: true,
     lets_sessions_withdraw: true,
+    has_entities: true,
+    keeps_recoverable_secrets: true,
+    has_nested_mounts: true,
+    has_large_labels: true,
     ..v4::RULES
 };
 
@@ -17,7 +21,13 @@ const TAGS: Tags = &[
     ("Action", &[144..=144]),
     ("ApprovalCommand", &[1..=3]),
     ("ClientCommand", &[5..=9]),
+    ("Collection", &[5..=7]),
+    ("Delegation", &[12..=14]),
+    ("Record", &[5..=8]),
+    ("RecordId", &[5..=8]),
+    ("SecretCommand", &[16..=16]),
     ("ServiceCommand", &[15..=15]),
     ("Setting", &[6..=6]),
+    ("TokenEnd", &[1..=2]),
     ("UsageCommand", &[4..=5]),
 ];

@@ -9,9 +9,9 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
-use crate::command::request::check_labels;
 use crate::format::schema::replicated as schema;
 use crate::model::secret::{SecretId, SecretPath, SecretRules};
+use crate::state::rules::Rules;
 use crate::state::{Stop, leases, mounts, refuse};
 
 /// The request attribute with which a writer says that it has checked which version it replaces, and the
@@ -137,7 +137,13 @@ pub(crate) fn rewind(tables: &mut Transaction<'_>, from_ms: u64, to_ms: u64) -> 
 /// Validates and writes metadata.
 pub(crate) fn import(tables: &mut Transaction<'_>, path: &SecretPath, metadata: &SecretMetadata) -> Result<(), Stop> {
     metadata.rules.check()?;
-    check_labels(metadata.labels.iter().map(|(name, value)| name.len() + value.len()))?;
+    let sizes = metadata.labels.iter().map(|(name, value)| name.len() + value.len());
+    let bytes =
+        if Rules::in_force(tables)?.has_large_labels { limits::SECRET_LABELS_BYTES } else { limits::LABELS_BYTES };
+    if sizes.len() > limits::LABELS || sizes.sum::<usize>() > bytes {
+        let message = format!("a secret has at most {} labels, of {bytes} bytes together", limits::LABELS);
+        return refuse(ErrorCode::TooLarge, message);
+    }
     if metadata.expiries.len() > limits::SECRET_VERSIONS {
         return Err(Refusal::new(ErrorCode::TooLarge, format!("secret `{path}` has too many expiries")).into());
     }

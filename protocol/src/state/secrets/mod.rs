@@ -1,5 +1,6 @@
 //! Secrets in the replicated state (`docs/spec/secrets.md`): their ciphertexts and versions. No node can decrypt one.
 
+pub(crate) mod folder;
 pub mod metadata;
 mod on_restore;
 pub(crate) mod sharing;
@@ -293,6 +294,7 @@ impl Handler for SecretCommand {
             Self::Show(_)
             | Self::ShowDetails(_)
             | Self::List { .. }
+            | Self::ListFolder { .. }
             | Self::Fetch { .. }
             | Self::FetchWithDetails(_)
             | Self::Prepare { .. } => cx.not_ordered(),

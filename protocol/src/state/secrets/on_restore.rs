@@ -70,6 +70,7 @@ impl Updater<'_> {
             | SecretCommand::ShowDetails(_)
             | SecretCommand::FetchWithDetails(_)
             | SecretCommand::List { .. }
+            | SecretCommand::ListFolder { .. }
             | SecretCommand::Fetch { .. }
             | SecretCommand::Prepare { .. } => None,
         }

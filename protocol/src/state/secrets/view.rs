@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::metadata::{self, SecretDetails};
-use super::{SecretRecord, existing, key_name, next_id, not_found, value};
+use super::{SecretRecord, existing, folder, key_name, next_id, not_found, value};
 use crate::base::error::{Detail, ErrorCode, Refusal};
 use crate::base::id::{KeyId, Name};
 use crate::base::identity::PublicKey;
@@ -82,6 +82,7 @@ pub fn answer(
         SecretCommand::Show(path) => Ok(encode(&named(tables, existing(tables, path)?)?)),
         SecretCommand::ShowDetails(path) => Ok(encode(&details(tables, path)?)),
         SecretCommand::List { prefix, after } => Ok(encode(&page(tables, viewer, prefix, after)?)),
+        SecretCommand::ListFolder { prefix, after } => Ok(encode(&folder::page(tables, viewer, prefix, after)?)),
         SecretCommand::Fetch { path, version } => Ok(encode(&sealed(tables, path, *version, now_ms)?)),
         SecretCommand::FetchWithDetails(path) => {
             Ok(encode(&(sealed(tables, path, None, now_ms)?, details(tables, path)?)))

@@ -17,7 +17,7 @@ use symbolon_protocol::id::{Digest, NodeId};
 use symbolon_protocol::identity::Signature;
 use symbolon_protocol::limits;
 use symbolon_protocol::schema::replicated as schema;
-use symbolon_protocol::state::{StreamDigest, members};
+use symbolon_protocol::state::{StreamDigest, members, records};
 use symbolon_protocol::table::{StoreFault, Tables};
 use symbolon_protocol::wire::{Bytes, decode, encode};
 
@@ -36,17 +36,44 @@ const ROWS: usize = 128;
 /// The pause between two chunks that are written or sent. It leaves the disk and the cores to signing most of the time.
 pub(super) const CHUNK_PAUSE: Duration = Duration::from_millis(10);
 
-/// The largest snapshot interval, as a multiple of the genesis interval.
+/// The largest snapshot interval that the history alone causes, as a multiple of the genesis interval.
 const MAX_SPACING: u64 = 4;
+/// The first state version at which the interval also grows with the state. All nodes must sign at the same indices.
+const SPACES_BY_SIZE: u32 = 5;
+/// The bytes of secrets and labels that weigh as much as one holder's share of a key.
+const BYTES_PER_SHARE: u64 = 1024;
 
 /// Whether every node takes a snapshot after an entry; `distance` is the genesis interval.
+pub(super) fn is_due(tables: &impl Tables, index: u64, distance: u64) -> Result<bool, StoreFault> {
+    let Some(number) = index.checked_div(distance).filter(|number| *number > 0 && index.is_multiple_of(distance))
+    else {
+        return Ok(false);
+    };
+    Ok(number.is_multiple_of(spacing(number, weight(tables)? / distance)))
+}
+
+/// The number of genesis intervals between two snapshots: a power of two.
 ///
-/// A snapshot copies the whole state, which grows with the history, so the interval doubles whenever the history has
-/// doubled. It is capped because a node that installs a snapshot must apply all later entries.
-pub(super) fn is_due(index: u64, distance: u64) -> bool {
-    let number = index / distance.max(1);
-    let spacing = (number / 16).checked_ilog2().map_or(1, |doubled| 1 << doubled);
-    number > 0 && index.is_multiple_of(distance) && number.is_multiple_of(spacing.min(MAX_SPACING))
+/// A snapshot copies the whole state, so its cost for each entry stays flat only if the interval grows with the state. It
+/// grows no faster, because a node that installs a snapshot must apply all later entries. Both arguments count intervals.
+fn spacing(history: u64, weight: u64) -> u64 {
+    (history / 16).min(MAX_SPACING).max(weight).checked_ilog2().map_or(1, |doubled| 1 << doubled)
+}
+
+/// The size of the state, as the number of entries that pay for one copy of it.
+fn weight(tables: &impl Tables) -> Result<u64, StoreFault> {
+    if records::cluster(tables)?.state_version < SPACES_BY_SIZE {
+        return Ok(0);
+    }
+    let mut weight: u64 = 0;
+    for (counters, unit) in
+        [(schema::HOLDING_COUNTS, 1), (schema::SECRETS_SIZE, BYTES_PER_SHARE), (schema::CATALOG_SIZE, BYTES_PER_SHARE)]
+    {
+        for (_, count) in tables.scan(counters, b"", limits::MEMBERS)? {
+            weight = weight.saturating_add(decode::<u64>(&count)? / unit);
+        }
+    }
+    Ok(weight)
 }
 
 /// A snapshot's stored metadata. Its chunks are separate rows.
@@ -311,11 +338,30 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_become_rarer_as_the_history_grows() {
-        let due = |from: u64, to: u64| (from..to).filter(|index| is_due(*index, 100)).collect::<Vec<_>>();
-        assert_eq!(due(0, 401), [100, 200, 300, 400]);
-        assert_eq!(due(3_000, 3_601), [3_000, 3_100, 3_200, 3_400, 3_600]);
-        assert_eq!(due(100_000, 101_000), [100_000, 100_400, 100_800], "and never further apart than that");
-        assert!(!is_due(0, 0), "genesis does not allow it, and nothing here divides by it");
+    fn snapshots_become_rarer_as_the_history_and_the_state_grow() {
+        let mut tables = Rows::new();
+        let cluster = |state_version| records::ClusterRecord {
+            cluster: symbolon_protocol::id::ClusterId::from_bytes([1; 32]),
+            name: symbolon_protocol::id::Name::new("test").unwrap(),
+            state_version,
+            membership: 0,
+            time_ms: 0,
+            started: true,
+            checkpoint_entries: 100,
+        };
+        let due = |tables: &Rows, from: u64, to: u64| {
+            Vec::from_iter((from..to).filter(|index| is_due(tables, *index, 100).unwrap()))
+        };
+        tables.insert(schema::cluster(), encode(&cluster(5)));
+        assert_eq!(due(&tables, 0, 401), [100, 200, 300, 400]);
+        assert_eq!(due(&tables, 3_000, 3_601), [3_000, 3_100, 3_200, 3_400, 3_600]);
+        assert_eq!(due(&tables, 100_000, 101_000), [100_000, 100_400, 100_800]);
+        assert!(!is_due(&tables, 0, 0).unwrap(), "genesis does not allow it, and nothing here divides by it");
+
+        tables.insert(schema::holding_count(NodeId::new(1).unwrap()), encode(&1_000_u64));
+        tables.insert(schema::secrets_size(), encode(&(700 * BYTES_PER_SHARE)));
+        assert_eq!(due(&tables, 100_000, 103_000), [100_800, 102_400]);
+        tables.insert(schema::cluster(), encode(&cluster(4)));
+        assert_eq!(due(&tables, 100_000, 101_000), [100_000, 100_400, 100_800], "where nodes of 0.4.0 sign");
     }
 }

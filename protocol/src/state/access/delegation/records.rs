@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::{accessors, groups};
 use crate::base::collect::CollectMap as _;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, Name};
@@ -10,7 +11,9 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, paged, read, rows};
 use crate::base::wire::{Wire as _, decode, encode, joined};
 use crate::format::schema::replicated as schema;
-use crate::model::delegation::{AuthMethod, AuthMount, AuthRole, Collection, Record, RecordId, login_name_hash};
+use crate::model::delegation::{
+    AuthMethod, AuthMount, AuthRole, Authored, Collection, Record, RecordId, login_name_hash,
+};
 use crate::state::access::clients;
 use crate::state::access::principals::Rights;
 use crate::state::counters::{add, counter};
@@ -21,6 +24,10 @@ const POLICIES: u8 = 1;
 const MOUNTS: u8 = 2;
 const ROLES: u8 = 3;
 const SECRET_IDS: u8 = 4;
+const GROUPS: u8 = 5;
+const ADMINISTRATION: u8 = 6;
+const AUTHORS: u8 = 7;
+const ACCESSORS: u8 = 8;
 /// A page ends once it has this size.
 const PAGE_BYTES: usize = 256 * 1024;
 /// How many secret ids each new one checks for expiry.
@@ -60,15 +67,25 @@ fn path(names: &[&Name]) -> Vec<u8> {
     names.iter().flat_map(|name| name.as_str().bytes().chain([0])).collect()
 }
 
-fn row(owner: &Name, id: &RecordId) -> Vec<u8> {
+/// The table of a record, and its path there.
+fn place(owner: &Name, id: &RecordId) -> (u8, Vec<u8>) {
     match id {
-        RecordId::Policy(name) => schema::delegation(POLICIES, &path(&[owner, name])),
-        RecordId::Mount(mount) => schema::delegation(MOUNTS, &path(&[owner, mount])),
-        RecordId::Role(mount, role) => schema::delegation(ROLES, &path(&[owner, mount, role])),
+        RecordId::Policy(name) => (POLICIES, path(&[owner, name])),
+        RecordId::Mount(mount) => (MOUNTS, path(&[owner, mount])),
+        RecordId::Role(mount, role) => (ROLES, path(&[owner, mount, role])),
         RecordId::SecretId(mount, role, hash) => {
-            schema::delegation(SECRET_IDS, &[&path(&[owner, mount, role]), hash.as_bytes().as_slice()].concat())
+            (SECRET_IDS, [&path(&[owner, mount, role]), hash.as_bytes().as_slice()].concat())
         }
+        RecordId::Group(id) => (GROUPS, path(&[owner, id])),
+        RecordId::Administration => (ADMINISTRATION, path(&[owner])),
+        RecordId::Authors(of) => (AUTHORS, place(owner, &of.id()).1),
+        RecordId::Accessor(mount) => (ACCESSORS, path(&[owner, mount])),
     }
+}
+
+fn row(owner: &Name, id: &RecordId) -> Vec<u8> {
+    let (kind, path) = place(owner, id);
+    schema::delegation(kind, &path)
 }
 
 fn prefix(owner: &Name, collection: &Collection) -> Vec<u8> {
@@ -77,6 +94,9 @@ fn prefix(owner: &Name, collection: &Collection) -> Vec<u8> {
         Collection::Mounts => schema::delegation(MOUNTS, &path(&[owner])),
         Collection::Roles(mount) => schema::delegation(ROLES, &path(&[owner, mount])),
         Collection::SecretIds(mount, role) => schema::delegation(SECRET_IDS, &path(&[owner, mount, role])),
+        Collection::Groups => schema::delegation(GROUPS, &path(&[owner])),
+        Collection::Authors => schema::delegation(AUTHORS, &path(&[owner])),
+        Collection::Accessors => schema::delegation(ACCESSORS, &path(&[owner])),
     }
 }
 
@@ -90,6 +110,20 @@ pub(super) fn existing(tables: &impl Tables, owner: &Name, id: &RecordId) -> Res
 
 fn below(tables: &impl Tables, prefix: &[u8]) -> Result<Vec<Stored>, StoreFault> {
     rows(tables, prefix).map(|row| Ok(decode(&row?.1)?)).collect()
+}
+
+pub(super) fn collection(tables: &impl Tables, owner: &Name, which: &Collection) -> Result<Vec<Stored>, StoreFault> {
+    below(tables, &prefix(owner, which))
+}
+
+/// Whether some owner has a record that state version 4 lacks, other than an accessor.
+pub(crate) fn has_later_rules(tables: &impl Tables) -> Result<bool, StoreFault> {
+    for kind in [GROUPS, ADMINISTRATION, AUTHORS] {
+        if !tables.scan(&schema::delegation(kind, b""), b"", 1)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Every owner's records.
@@ -204,7 +238,8 @@ fn check_fit(tables: &impl Tables, owner: &Name, record: &Record) -> Result<(), 
     let id = record.id();
     let parent = id.parent().map(|parent| existing(tables, owner, &parent)).transpose()?.map(|parent| parent.record);
     match (record, get(tables, owner, &id)?.map(|before| before.record), parent) {
-        (Record::Policy(_), ..) => Ok(()),
+        (Record::Policy(_) | Record::Administration(_) | Record::Authors(_) | Record::Accessor(_), ..) => Ok(()),
+        (Record::Group(group), ..) => groups::check(tables, owner, group),
         (Record::Mount(mount), None, _) => check_new_mount(tables, owner, mount),
         (Record::Mount(mount), Some(Record::Mount(before)), _) if mount.method == before.method => Ok(()),
         (Record::Role(role), _, Some(Record::Mount(mount)))
@@ -234,6 +269,7 @@ pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name
     };
     let before = get(tables, owner, &id)?;
     let freed = before.as_ref().map_or(0, size);
+    let is_new = before.is_none();
     let stored = before.map_or(new, |before| Stored { record: record.clone(), ..before });
     let quotas =
         [(owner.as_str(), "an owner", limits::DELEGATION_BYTES_OF_OWNER), ("", "a cluster", limits::DELEGATION_BYTES)];
@@ -243,7 +279,21 @@ pub(super) fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name
             return refuse(ErrorCode::TooLarge, message);
         }
     }
-    Ok(write(tables, &stored)?)
+    write(tables, &stored)?;
+    match record {
+        Record::Mount(mount) if is_new => Ok(accessors::draw(tables, cx, owner, &mount.path)?),
+        _ => Ok(()),
+    }
+}
+
+/// Stores what the cluster knows about another record. A full quota does not stop that, since the write may narrow access.
+pub(super) fn annotate(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    owner: &Name,
+    record: Record,
+) -> Result<(), StoreFault> {
+    write(tables, &Stored { owner: owner.clone(), record, created_index: cx.index, created_ms: cx.cluster.time_ms })
 }
 
 /// Removes the expired among a few secret ids. Their hashes are random, so each call looks at others.
@@ -253,7 +303,7 @@ fn sweep(tables: &mut Transaction<'_>, prefix: &[u8], after: &[u8], time_ms: u64
     for (_, value) in found {
         let Stored { owner, record, .. } = decode(&value)?;
         if matches!(&record, Record::SecretId(secret) if secret.expires_ms.is_some_and(|end_ms| end_ms <= time_ms)) {
-            erase(tables, &owner, &record.id())?;
+            remove(tables, &owner, &record.id())?;
         }
     }
     Ok(())
@@ -291,17 +341,25 @@ fn erase(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<()
 /// Removes a record, and all below it.
 pub(super) fn remove(tables: &mut Transaction<'_>, owner: &Name, id: &RecordId) -> Result<(), StoreFault> {
     match id {
-        RecordId::Mount(mount) => clear(tables, owner, &Collection::Roles(mount.clone()))?,
+        RecordId::Mount(mount) => {
+            clear(tables, owner, &Collection::Roles(mount.clone()))?;
+            erase(tables, owner, &RecordId::Accessor(mount.clone()))?;
+        }
         RecordId::Role(mount, role) => clear(tables, owner, &Collection::SecretIds(mount.clone(), role.clone()))?,
-        RecordId::Policy(_) | RecordId::SecretId(..) => {}
+        RecordId::Policy(_) | RecordId::SecretId(..) | RecordId::Group(_) | RecordId::Administration => {}
+        RecordId::Authors(_) | RecordId::Accessor(_) => {}
     }
+    Authored::of(id).map_or(Ok(()), |of| erase(tables, owner, &RecordId::Authors(of)))?;
     erase(tables, owner, id)
 }
 
-fn clear(tables: &mut Transaction<'_>, owner: &Name, collection: &Collection) -> Result<(), StoreFault> {
-    below(tables, &prefix(owner, collection))?.iter().try_for_each(|stored| remove(tables, owner, &stored.record.id()))
+fn clear(tables: &mut Transaction<'_>, owner: &Name, which: &Collection) -> Result<(), StoreFault> {
+    collection(tables, owner, which)?.iter().try_for_each(|stored| remove(tables, owner, &stored.record.id()))
 }
 
 pub(super) fn remove_all(tables: &mut Transaction<'_>, owner: &Name) -> Result<(), StoreFault> {
-    [Collection::Policies, Collection::Mounts].iter().try_for_each(|collection| clear(tables, owner, collection))
+    erase(tables, owner, &RecordId::Administration)?;
+    [Collection::Policies, Collection::Groups, Collection::Mounts]
+        .iter()
+        .try_for_each(|which| clear(tables, owner, which))
 }

@@ -65,7 +65,12 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
         if lost.iter().any(|parent| id.is_within(parent)) {
             continue;
         }
-        if let Err(refusal) = split_stop(records::put(tables, cx, owner, &record))? {
+        if id.is_annotation() {
+            // An expired secret id is swept while the others return.
+            if id.parent().map_or(Ok(None), |parent| records::get(tables, owner, &parent))?.is_some() {
+                records::annotate(tables, cx, owner, record)?;
+            }
+        } else if let Err(refusal) = split_stop(records::put(tables, cx, owner, &record))? {
             steps::add(tables, &RestoreStep::Lost(format!("{id} of `{owner}` is not restored: {}", refusal.message)));
             lost.push(id);
         }
@@ -73,12 +78,12 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
     Ok(())
 }
 
-/// A later record replaces the saved one, since it may be stricter. Of new ones only a policy comes back, which may deny.
+/// A later record replaces the saved one, since it may be stricter. Of new ones only those come back that may deny.
 pub(super) fn follow_put(updater: &mut Updater<'_>, owner: &Name, record: &Record) {
     let id = record.id();
     let is_followed = updater.change_supplement(|supplement| {
         let saved = supplement.additions.owners.get_mut(owner)?;
-        (matches!(id, RecordId::Policy(_)) || saved.contains_key(&id)).then(|| saved.insert(id.clone(), record.clone()))
+        (id.may_deny() || saved.contains_key(&id)).then(|| saved.insert(id.clone(), record.clone()))
     });
     match (is_followed.flatten(), &id) {
         (Some(_), _) => updater.report_once(format!("{id} of `{owner}` was written")),
@@ -91,8 +96,13 @@ pub(super) fn follow_put(updater: &mut Updater<'_>, owner: &Name, record: &Recor
 
 pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &RecordId) {
     let was_saved = updater.change_supplement(|supplement| {
-        let saved = supplement.additions.owners.get_mut(owner);
-        saved.is_some_and(|saved| saved.extract_if(.., |id, _| id.is_within(removed)).count() > 0)
+        let Some(saved) = supplement.additions.owners.get_mut(owner) else { return false };
+        for record in saved.values_mut() {
+            if let (Record::Group(group), RecordId::Mount(mount)) = (record, removed) {
+                group.alias.take_if(|alias| alias.mount == *mount);
+            }
+        }
+        saved.extract_if(.., |id, _| id.is_within(removed)).count() > 0
     });
     if was_saved == Some(true) {
         updater.report_once(format!("{removed} of `{owner}` was removed"));

@@ -2,22 +2,24 @@
 
 use std::collections::BTreeSet;
 
+use super::lineage::{self, Lineage};
 use super::records::{self, Stored};
-use super::{existing_owner, owner_record};
+use super::{existing_owner, groups, owner_record};
 use crate::base::error::ErrorCode;
 use crate::base::id::{Digest, Name};
 use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, Transaction, read};
-use crate::command::request::delegation::NewToken;
+use crate::command::request::delegation::{NewToken, TokenEnd};
 use crate::format::schema::replicated as schema;
 use crate::model::change::Change;
-use crate::model::delegation::{Delegate, LoggedIn, Record, RecordId, TokenDetails};
-use crate::state::access::clients;
-use crate::state::access::principals::Owner;
+use crate::model::delegation::{Delegate, Entity, LoggedIn, Record, RecordId, TokenDetails};
+use crate::state::access::principals::{Owner, Principal};
 use crate::state::access::sessions::store::{Origin, SessionRecord};
 use crate::state::access::sessions::{self, Session};
+use crate::state::access::{clients, identities};
 use crate::state::handler::Execution;
 use crate::state::records::ClientRecord;
+use crate::state::rules::Rules;
 use crate::state::{Stop, refuse};
 
 /// The owner as which a delegate is decided; `None` once that has lost its role or identity, or the auth role is removed.
@@ -103,34 +105,77 @@ fn new_delegate(
     })
 }
 
+/// The lineage of a session that the owner itself opens.
+fn new_lineage(tables: &impl Tables, cx: &Execution<'_>) -> Result<Lineage, StoreFault> {
+    let is_former = identities::overlap_end(tables, &cx.client.name, &cx.body().client)?.is_some();
+    Ok(Lineage { is_from_former_identity: is_former && Rules::in_force(tables)?.has_entities, ..Lineage::default() })
+}
+
 fn open_orphan(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
-    delegate: Delegate,
+    principal: Principal,
     token: &NewToken,
+    end: TokenEnd,
 ) -> Result<Change, Stop> {
-    let owner = Owner::Delegate(Box::new(delegate));
-    sessions::open(tables, cx, &token.identity, owner, Origin::Owner, token.ttl_ms, token.max_ttl_ms)
+    sessions::open(tables, cx, &token.identity, principal, Origin::Owner, token.ttl_ms, token.longest_ms(end))
+}
+
+/// What an agent has checked for a login.
+pub(super) struct Login<'a> {
+    pub(super) role: Stored,
+    pub(super) secret_id: Option<Digest>,
+    /// `None` from an agent that knows no entities.
+    pub(super) entity: Option<&'a Entity>,
 }
 
 pub(super) fn log_in(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
     owner: &Name,
-    stored: Stored,
-    secret_id: Option<Digest>,
+    Login { role: stored, secret_id, entity }: Login<'_>,
     token: &NewToken,
+    end: TokenEnd,
 ) -> Result<Change, Stop> {
+    let role_id = stored.record.id();
     let Record::Role(role) = stored.record else { return Err(StoreFault("a role is damaged".to_owned()).into()) };
+    // The token would lack its groups' policies, which may deny.
+    if entity.is_none() && groups::all(tables, owner)?.iter().any(|group| group.mount() == Some(&role.mount)) {
+        let message = format!("auth mount `{}` has external groups, which this agent lacks: upgrade it", role.mount);
+        return refuse(ErrorCode::Unsupported, message);
+    }
+    let secret_id = secret_id.map(|hash| RecordId::SecretId(role.mount.clone(), role.name.clone(), hash));
+    let mut lineage = Lineage { entity: entity.cloned(), ..new_lineage(tables, cx)? };
+    for id in [&RecordId::Mount(role.mount.clone()), &role_id].into_iter().chain(&secret_id) {
+        lineage.authors.extend(lineage::authors_of(tables, owner, id)?);
+    }
     if role.role_id.is_some() {
-        let id = secret_id.map(|hash| RecordId::SecretId(role.mount.clone(), role.name.clone(), hash));
-        spend(tables, owner, id, cx.cluster.time_ms)?;
+        spend(tables, owner, secret_id, cx.cluster.time_ms)?;
     }
     let login = Some(LoggedIn { mount: role.mount, role: role.name, role_index: stored.created_index });
     let delegate = Delegate { login, ..new_delegate(tables, owner, &role.policies, token)? };
-    open_orphan(tables, cx, delegate, token)
+    open_orphan(tables, cx, Principal { owner: Owner::Delegate(Box::new(delegate)), lineage }, token, end)
 }
 
+/// Refuses a delegated session an orphan, and a child with policies that it lacks itself.
+pub(super) fn check_narrower(
+    tables: &impl Tables,
+    cx: &Execution<'_>,
+    policies: &BTreeSet<Name>,
+    is_orphan: bool,
+) -> Result<(), Stop> {
+    match sessions::valid(tables, &cx.body().client, cx.cluster.time_ms)?.map(|(_, session)| session.owner) {
+        Some(Owner::Delegate(_)) if is_orphan => {
+            refuse(ErrorCode::PermissionDenied, "only the owner creates an orphan token")
+        }
+        Some(Owner::Delegate(parent)) if !policies.is_subset(&parent.policies) => {
+            refuse(ErrorCode::InvalidArgument, "child policies must be subset of parent")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Opens a session with policies. One that a delegated session asks for keeps its subject, role, networks and authors.
 pub(super) fn create(
     tables: &mut Transaction<'_>,
     cx: &Execution<'_>,
@@ -138,26 +183,25 @@ pub(super) fn create(
     policies: &BTreeSet<Name>,
     is_orphan: bool,
     token: &NewToken,
+    end: TokenEnd,
 ) -> Result<Change, Stop> {
-    let parent = sessions::valid(tables, &cx.body().client, cx.cluster.time_ms)?.map(|(_, session)| session);
-    let delegate = match parent.as_ref().map(|parent| &parent.owner) {
-        Some(Owner::Delegate(_)) if is_orphan => {
-            return refuse(ErrorCode::PermissionDenied, "only the owner creates an orphan token");
-        }
-        Some(Owner::Delegate(parent)) if !policies.is_subset(&parent.policies) => {
-            return refuse(ErrorCode::InvalidArgument, "child policies must be subset of parent");
-        }
-        Some(Owner::Delegate(parent)) => {
+    let creator = sessions::valid(tables, &cx.body().client, cx.cluster.time_ms)?;
+    let (delegate, mut lineage) = match &creator {
+        Some((record, Session { owner: Owner::Delegate(parent), .. })) => {
             let details = TokenDetails { networks: parent.details.networks.clone(), ..token.details.clone() };
-            Delegate { policies: policies.clone(), details, ..Delegate::clone(parent) }
+            let delegate = Delegate { policies: policies.clone(), details, ..Delegate::clone(parent) };
+            (delegate, lineage::of(tables, &record.principal)?)
         }
-        _ => new_delegate(tables, owner, policies, token)?,
+        _ => (new_delegate(tables, owner, policies, token)?, new_lineage(tables, cx)?),
     };
-    match parent.filter(|_| !is_orphan) {
-        Some(parent) => {
-            let owner = Owner::Delegate(Box::new(delegate));
-            sessions::open_child(tables, cx, &token.identity, owner, &parent, token.ttl_ms, token.max_ttl_ms)
+    if is_orphan {
+        lineage.entity = None;
+    }
+    let principal = Principal { owner: Owner::Delegate(Box::new(delegate)), lineage };
+    match creator.filter(|_| !is_orphan) {
+        Some((_, parent)) => {
+            sessions::open_child(tables, cx, &token.identity, principal, &parent, token.ttl_ms, token.longest_ms(end))
         }
-        None => open_orphan(tables, cx, delegate, token),
+        None => open_orphan(tables, cx, principal, token, end),
     }
 }

@@ -10,6 +10,7 @@ use crate::base::wire::{Wire as _, joined};
 use crate::command::request::RestoreStep;
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
+use crate::model::delegation::RecordId;
 use crate::model::deletion::check_wait;
 use crate::model::earlier::{EarlierSigning, EarlierVersions};
 use crate::model::mount::Engine;
@@ -141,7 +142,9 @@ impl Supplement {
     pub fn fit_to_version_4(&mut self) -> bool {
         self.clients.removed.clear();
         self.additions.steps.extend(take_later_settings(&mut self.settings));
-        self.clients.suspended.is_empty()
+        let owners = &mut self.additions.owners;
+        owners.values_mut().for_each(|records| records.retain(|id, _| !matches!(id, RecordId::Accessor(_))));
+        self.clients.suspended.is_empty() && owners.values().flat_map(BTreeMap::keys).all(RecordId::is_of_version_4)
     }
 
     /// The digest by which a restore names a snapshot with this supplement.

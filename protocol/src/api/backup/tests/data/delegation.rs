@@ -1,5 +1,7 @@
 //! Owners: what their records and delegated sessions may do, what ends them, and what a restore keeps.
 
+mod administration;
+
 use super::sessions::{child, role};
 use super::*;
 use crate::command::request::RestoreCommand::{BeginStrict, ConfirmClients};
@@ -162,7 +164,8 @@ impl Cluster {
     }
 
     fn delegated(&self) -> Vec<Record> {
-        stored::all(&self.world.tables).unwrap().into_iter().map(|stored| stored.record).collect()
+        let all = stored::all(&self.world.tables).unwrap().into_iter().map(|stored| stored.record);
+        all.filter(|record| !record.id().is_annotation()).collect()
     }
 }
 
@@ -530,7 +533,7 @@ fn later_restrictions_are_carried_over_or_keep_the_owner_out() {
         let mut saved = backup.saved(None);
         saved.updater().replay(&old.history, after);
         let followed = saved.supplement.additions.owners.into_values().flat_map(BTreeMap::into_values);
-        assert_eq!(Vec::from_iter(followed), old.delegated());
+        assert_eq!(Vec::from_iter(followed.filter(|record| !record.id().is_annotation())), old.delegated());
 
         let mut new = backup.restore(backup.until(&old), BeginStrict);
         assert!(new.step("ACL policies").is_some());

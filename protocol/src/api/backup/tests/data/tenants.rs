@@ -311,6 +311,64 @@ fn mounts_do_not_overlap_and_are_removed_only_when_empty() {
 }
 
 #[test]
+fn a_mount_nests_in_a_default_one_unless_it_would_take_its_paths() {
+    let mut cluster = Cluster::with_tenant();
+    for at in ["secret/data", "secret/config", "secret/metadata/a", "transit/keys", "acme/secret/data"] {
+        assert_eq!(code(cluster.ask(mount(at, Engine::Kv))), AlreadyExists, "{at}");
+    }
+    for at in ["secret/team-a", "acme/secret/team-a"] {
+        cluster.ask(mount(at, Engine::Kv)).unwrap();
+    }
+    cluster.set_state_version(4);
+    assert_eq!(code(cluster.ask(mount("secret/team-b", Engine::Kv))), AlreadyExists);
+}
+
+#[test]
+fn a_mount_stays_while_any_version_of_a_secret_can_be_recovered() {
+    use crate::command::request::Availability::{Destroyed, Disabled};
+    let (mut cluster, key) = Cluster::with_data();
+    cluster.ask(mount("team", Engine::Kv)).unwrap();
+    let [first, second] = [(); 2].map(|()| cluster.put("@team/db", key, 1).version);
+    let removals =
+        [(second, Disabled), (first, Disabled), (second, Destroyed), (first, Destroyed)].map(|(version, to)| {
+            cluster
+                .ask(SecretCommand::SetAvailability { path: path("@team/db"), versions: [version].into(), to })
+                .unwrap();
+            cluster.ask(MountCommand::Remove(name("team"), Engine::Kv)).map(drop).map_err(|refusal| refusal.code)
+        });
+    assert_eq!(removals, [Err(WrongState), Err(WrongState), Err(WrongState), Ok(())]);
+}
+
+#[test]
+fn a_secret_has_room_for_as_many_labels_as_in_vault() {
+    let (mut cluster, _) = Cluster::with_data();
+    let labels = |numbers: std::ops::Range<u8>| {
+        let labels = numbers.map(|number| (format!("{number:0128}"), Some("v".repeat(512)))).collect();
+        SecretCommand::ChangeMetadata { path: path("labelled"), labels, rules: None }
+    };
+    [0..32, 32..64].into_iter().for_each(|numbers| drop(cluster.ask(labels(numbers)).unwrap()));
+    assert_eq!(code(cluster.ask(labels(64..65))), ErrorCode::TooLarge);
+}
+
+#[test]
+fn a_folder_lists_each_entry_that_a_client_may_see_once() {
+    let (mut cluster, key) = Cluster::with_data();
+    let many = (0..20).map(|number| format!("top/a/{number}"));
+    for at in many.chain(["top/a", "top/a-b", "top/a0", "top/b/c/d", "top/z/y", "topmost"].map(str::to_owned)) {
+        cluster.put(&at, key, 1);
+    }
+    let grant = DataGrant { role: DataRole::SecretReader, pattern: "top/a/9".to_owned() };
+    cluster.ask(GrantCommand::Add { name: name("guest"), key: identity(199).public(), grant }).unwrap();
+    let mut list = |by, after: &str| {
+        let list = SecretCommand::ListFolder { prefix: "top/".to_owned(), after: after.to_owned() };
+        cluster.answer_to::<crate::state::secrets::folder::FolderPage>(by, list).unwrap().entries
+    };
+    assert_eq!(list(ROOT, ""), ["top/a", "top/a-b", "top/a/", "top/a0", "top/b/", "top/z/"]);
+    assert_eq!(list(ROOT, "top/a/"), ["top/a0", "top/b/", "top/z/"]);
+    assert_eq!(list(199, ""), ["top/a/"]);
+}
+
+#[test]
 fn changing_a_kv_mount_takes_a_right_on_all_its_secrets() {
     let mut cluster = Cluster::with_custodians();
     for (pattern, expected) in [("@apps/prod/db*", Err(PermissionDenied)), ("@apps/prod/*", Ok(()))] {

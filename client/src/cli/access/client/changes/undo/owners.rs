@@ -16,23 +16,26 @@ pub(super) fn record_of(operation: &Delegation) -> Option<RecordId> {
 pub(super) fn undo(operation: &Delegation, now: Option<&Record>) -> Option<String> {
     match (operation, now) {
         // Each login changes a secret id.
-        (Delegation::Put { record: Record::SecretId(_), .. }, Some(now)) => Some(remove(&now.id())),
-        (Delegation::Put { record, replaces: None, .. }, Some(_)) => Some(remove(&record.id())),
+        (Delegation::Put { record: Record::SecretId(_), .. }, Some(now)) => remove(&now.id()),
+        (Delegation::Put { record, replaces: None, .. }, Some(_)) => remove(&record.id()),
         (Delegation::Put { record, .. }, Some(now)) if record == now => write_again(&record.id()),
         (Delegation::Remove(id), None) => write_again(id),
         _ => None,
     }
 }
 
-fn remove(id: &RecordId) -> String {
-    match id {
+fn remove(id: &RecordId) -> Option<String> {
+    Some(match id {
         RecordId::Policy(name) => format!("policy delete {name}"),
         RecordId::Mount(path) => format!("auth disable {path}"),
         RecordId::Role(mount, role) => format!("delete auth/{mount}/role/{role}"),
         RecordId::SecretId(mount, role, hash) => {
             format!("write auth/{mount}/role/{role}/secret-id-accessor/destroy secret_id_accessor={hash}")
         }
-    }
+        RecordId::Group(id) => format!("delete identity/group/id/{id}"),
+        RecordId::Administration => "write sys/config/administration by_policy=false".to_owned(),
+        RecordId::Authors(_) | RecordId::Accessor(_) => return None,
+    })
 }
 
 /// A secret id never comes back.
@@ -41,7 +44,9 @@ fn write_again(id: &RecordId) -> Option<String> {
         RecordId::Policy(name) => Some(format!("policy write {name} EARLIER_FILE")),
         RecordId::Mount(path) => Some(format!("write auth/{path}/config EARLIER_OPTIONS")),
         RecordId::Role(mount, role) => Some(format!("write auth/{mount}/role/{role} EARLIER_OPTIONS")),
-        RecordId::SecretId(..) => None,
+        RecordId::Group(_) => Some("write identity/group EARLIER_OPTIONS".to_owned()),
+        RecordId::Administration => Some("write sys/config/administration by_policy=true".to_owned()),
+        RecordId::SecretId(..) | RecordId::Authors(_) | RecordId::Accessor(_) => None,
     }
 }
 

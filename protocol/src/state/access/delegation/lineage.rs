@@ -1,0 +1,81 @@
+//! Where a delegated session comes from, and who wrote the records that admitted it (`docs/spec/delegation.md`).
+//!
+//! An approver whose token may make secret ids could otherwise log in under another subject, propose, and approve that.
+
+use std::collections::BTreeSet;
+
+use super::records;
+use crate::base::error::ErrorCode;
+use crate::base::id::Name;
+use crate::base::identity::PublicKey;
+use crate::base::limits;
+use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
+use crate::base::wire::decode;
+use crate::format::schema::replicated as schema;
+use crate::model::delegation::{Authored, Authors, Entity, Record, RecordId};
+use crate::state::access::principals;
+use crate::state::handler::Execution;
+use crate::state::{Stop, refuse};
+
+/// What a delegated session passes on to its children. It is part of its principal's id.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Lineage {
+    pub(crate) entity: Option<Entity>,
+    /// The authors of the mount, role and secret id with which it logged in.
+    pub(crate) authors: BTreeSet<String>,
+    /// Whether a former identity of the owner opened it.
+    pub(crate) is_from_former_identity: bool,
+}
+crate::wire_struct!(Lineage { entity, authors, is_from_former_identity });
+
+/// The lineage of a principal; empty if it has none.
+pub(crate) fn of(tables: &impl Tables, principal: &PublicKey) -> Result<Lineage, StoreFault> {
+    Ok(read(tables, &schema::lineage(principal))?.unwrap_or_default())
+}
+
+/// The subjects whose tokens wrote a record, the latest last.
+pub(super) fn authors_of(tables: &impl Tables, owner: &Name, id: &RecordId) -> Result<Vec<String>, StoreFault> {
+    let Some(of) = Authored::of(id) else { return Ok(Vec::new()) };
+    Ok(match records::get(tables, owner, &RecordId::Authors(of))?.map(|stored| stored.record) {
+        Some(Record::Authors(authors)) => authors.subjects,
+        _ => Vec::new(),
+    })
+}
+
+/// Adds a delegated requester, and the authors behind it, to those of a record. Earlier ones stay, since a write changes
+/// only some of a record's settings.
+pub(super) fn note_authors(
+    tables: &mut Transaction<'_>,
+    cx: &Execution<'_>,
+    owner: &Name,
+    record: &Record,
+) -> Result<(), Stop> {
+    let id = record.id();
+    let (Some(authored), Some(writer)) = (Authored::of(&id), principals::delegate(tables, &cx.client.key)?) else {
+        return Ok(());
+    };
+    let mut writers = of(tables, &cx.client.key)?.authors;
+    writers.insert(writer.subject);
+    let mut subjects = authors_of(tables, owner, &id)?;
+    subjects.retain(|subject| !writers.contains(subject));
+    subjects.extend(writers);
+    let excess = subjects.len().saturating_sub(limits::AUTHORS);
+    if excess > 0 {
+        // A pipeline may have a new subject in each run. Only one that is linked to a client can approve.
+        let linked = linked_subjects(tables)?;
+        if subjects.extract_if(.., |subject| !linked.contains(subject)).take(excess).count() < excess {
+            let message = format!("{id} has {} authors who are clients: remove it, and write it anew", limits::AUTHORS);
+            return refuse(ErrorCode::TooLarge, message);
+        }
+    }
+    let authors = Authors { of: authored, subjects, is_saved: record.is_saved() };
+    Ok(records::annotate(tables, cx, owner, Record::Authors(authors))?)
+}
+
+fn linked_subjects(tables: &impl Tables) -> Result<BTreeSet<String>, StoreFault> {
+    let mut linked = BTreeSet::new();
+    for row in rows(tables, schema::SUBJECTS) {
+        linked.extend(decode::<BTreeSet<String>>(&row?.1)?);
+    }
+    Ok(linked)
+}
