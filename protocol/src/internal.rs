@@ -55,8 +55,8 @@ pub mod config {
 pub mod delegation {
     pub use crate::command::request::delegation::{Delegation, DelegationCommand, NewToken, TokenEnd};
     pub use crate::model::delegation::{
-        Accessor, AclPolicy, Administration, AuthMethod, AuthMount, AuthRole, Authored, Authors, Collection, Delegate,
-        Entity, ExternalGroup, GroupAlias, LoggedIn, Record, RecordId, SecretId, TokenDetails, TokenKind,
+        Accessor, AclPolicy, Administration, AuthMethod, AuthMount, AuthRole, Author, Authored, Authors, Collection,
+        Delegate, Entity, ExternalGroup, GroupAlias, LoggedIn, Record, RecordId, SecretId, TokenDetails, TokenKind,
         login_name_hash,
     };
     pub use crate::state::access::delegation::Shown;

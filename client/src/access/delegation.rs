@@ -159,7 +159,7 @@ impl Delegations {
         let mut all = BTreeMap::new();
         for stored in if_supported(self.list(&Collection::Authors).await)? {
             if let Record::Authors(authors) = stored.record {
-                all.insert(authors.of.id(), authors.subjects);
+                all.insert(authors.of.id(), authors.subjects.iter().map(ToString::to_string).collect());
             }
         }
         Ok(all)

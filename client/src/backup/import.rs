@@ -194,7 +194,7 @@ impl Client {
         let (handovers, mut state, mut warnings) = open(files, &view)?;
         let Applied { updates, known_until_ms } = evidence.apply(&mut state)?;
         if self.state_version().await? < STATE_VERSION_5 && !state.supplement.fit_to_version_4() {
-            let message = "the backup has suspended clients, external groups or administration by policy, which this cluster lacks";
+            let message = "the backup needs state version 5: it has suspended clients, external groups, administration by policy or large labels";
             return Err(Error::new(ErrorCode::WrongState, message).with_hint("run `symbolon cluster upgrade` first"));
         }
         if !is_upgraded && relies_on_tenancy(&state.snapshot) {

@@ -188,13 +188,42 @@ impl Authored {
     }
 }
 
+/// Whose token wrote a record.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Author {
+    /// The token's subject.
+    Subject(String),
+    /// A restore carried the write over from an export, which does not tell the subject.
+    Unknown,
+}
+crate::wire_enum!(Author { 1 => Subject(subject), 2 => Unknown });
+
+impl Author {
+    /// Whether it may be one of these subjects.
+    pub(crate) fn may_be_among(&self, subjects: &BTreeSet<String>) -> bool {
+        match self {
+            Self::Subject(subject) => subjects.contains(subject),
+            Self::Unknown => !subjects.is_empty(),
+        }
+    }
+}
+
+impl fmt::Display for Author {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subject(subject) => f.write_str(subject),
+            Self::Unknown => f.write_str("(unknown since a restore)"),
+        }
+    }
+}
+
 /// The subjects whose tokens wrote a record. The proposals of the sessions that it admits count as theirs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Authors {
     /// The record.
     pub of: Authored,
     /// The subjects, the latest last.
-    pub subjects: Vec<String>,
+    pub subjects: Vec<Author>,
     /// Whether backups hold the record, and therefore its authors.
     pub(crate) is_saved: bool,
 }

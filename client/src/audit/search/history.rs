@@ -143,9 +143,9 @@ impl Registry {
         registry
     }
 
-    /// Whether [`Self::family`] has every session that was alive in the searched period.
+    /// Whether [`Self::family`] has every descendant. A periodic one may have been opened at any time since the token.
     pub(super) fn has_whole_family(&self) -> bool {
-        self.start.is_some_and(|start| start.covers(self.since_ms.saturating_sub(limits::SESSION_MS)))
+        self.start.is_some_and(|start| self.has_token || start.covers(0))
     }
 
     pub(super) fn actor_at(&self, identity: &PublicKey, time_ms: u64) -> Option<&Actor> {

@@ -244,6 +244,11 @@ fn put(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name, record: &
         Record::Administration(consent) if consent.revision != existing_owner(tables, owner)?.revision => {
             refuse(ErrorCode::WrongState, "a policy was changed meanwhile")
         }
+        // The tokens that a former identity opened before state version 5 are not marked as such.
+        Record::Administration(_) if identities::last_overlap_end(tables, owner)? > cx.cluster.time_ms => refuse(
+            ErrorCode::InvalidArgument,
+            format!("a former identity of `{owner}` is still valid: end its overlap first"),
+        ),
         Record::Administration(_) => next_revision(tables, cx, owner),
         Record::Mount(_) | Record::Role(_) | Record::SecretId(_) | Record::Authors(_) | Record::Accessor(_) => Ok(()),
     }
@@ -350,9 +355,12 @@ impl Handler for DelegationCommand {
         }
     }
 
-    fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
+    fn on_restore(&self, updater: &mut Updater<'_>, cx: &Executed<'_>) {
         match &self.operation {
-            Delegation::Put { record, .. } => restore::follow_put(updater, &self.owner, record),
+            Delegation::Put { record, .. } => {
+                restore::follow_put(updater, &self.owner, record);
+                restore::follow_author(updater, &self.owner, record, &cx.body.client);
+            }
             Delegation::Remove(id) => restore::follow_removal(updater, &self.owner, id),
             // No session is restored, and no secret id whose uses are counted.
             Delegation::LogIn { .. } | Delegation::LogInAs { .. } => {}

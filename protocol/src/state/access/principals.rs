@@ -271,7 +271,7 @@ pub(crate) fn acts_for(tables: &impl Tables, requester: &PublicKey, client: &Pub
             let subjects = subjects_of(tables, client)?;
             identities::current(tables, &delegate.key)? == *client
                 || subjects.contains(&delegate.subject)
-                || !subjects.is_disjoint(&lineage::of(tables, requester)?.authors)
+                || lineage::of(tables, requester)?.authors.iter().any(|author| author.may_be_among(&subjects))
         }
         Some(Owner::Subject { role, subject, .. }) => {
             subjects_of(tables, client)?.contains(&subject)

@@ -28,6 +28,8 @@ pub struct Updater<'a> {
     pub(crate) has_movable_seats: bool,
     /// The uploaded pieces of atomic changes of access, by digest.
     pub(crate) pieces: BTreeMap<Digest, Piece>,
+    /// The owners that have let policies grant administration after the snapshot.
+    pub(crate) consenting_owners: BTreeSet<Name>,
     changes: Vec<String>,
     /// The changes that are reported only once.
     reported: BTreeSet<String>,
@@ -43,6 +45,7 @@ impl<'a> Updater<'a> {
             has_secret_rules: false,
             has_movable_seats: false,
             pieces: BTreeMap::new(),
+            consenting_owners: BTreeSet::new(),
             changes: Vec::new(),
             reported: BTreeSet::new(),
             lost_names: BTreeSet::new(),

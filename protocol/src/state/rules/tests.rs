@@ -177,6 +177,7 @@ fn the_newest_version_lists_exactly_the_tags_that_this_release_reads() {
         crate::command::request::config::Edit, crate::command::request::SessionCommand,
         crate::command::request::delegation::Delegation, crate::model::delegation::Record,
         crate::model::delegation::RecordId, crate::model::delegation::Collection, crate::model::delegation::AuthMethod,
+        crate::model::delegation::Author,
         crate::model::delegation::TokenKind, crate::command::request::delegation::TokenEnd,
         crate::command::request::approval::ApprovalCommand,
     }

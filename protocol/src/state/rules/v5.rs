@@ -20,6 +20,7 @@ pub(super) const RULES: Rules = Rules {
 const TAGS: Tags = &[
     ("Action", &[144..=144]),
     ("ApprovalCommand", &[1..=3]),
+    ("Author", &[1..=2]),
     ("ClientCommand", &[5..=9]),
     ("Collection", &[5..=7]),
     ("Delegation", &[12..=14]),

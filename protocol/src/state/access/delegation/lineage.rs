@@ -12,7 +12,7 @@ use crate::base::limits;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::base::wire::decode;
 use crate::format::schema::replicated as schema;
-use crate::model::delegation::{Authored, Authors, Entity, Record, RecordId};
+use crate::model::delegation::{Author, Authored, Authors, Entity, Record, RecordId};
 use crate::state::access::principals;
 use crate::state::handler::Execution;
 use crate::state::{Stop, refuse};
@@ -22,7 +22,7 @@ use crate::state::{Stop, refuse};
 pub(crate) struct Lineage {
     pub(crate) entity: Option<Entity>,
     /// The authors of the mount, role and secret id with which it logged in.
-    pub(crate) authors: BTreeSet<String>,
+    pub(crate) authors: BTreeSet<Author>,
     /// Whether a former identity of the owner opened it.
     pub(crate) is_from_former_identity: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) fn of(tables: &impl Tables, principal: &PublicKey) -> Result<Lineage,
 }
 
 /// The subjects whose tokens wrote a record, the latest last.
-pub(super) fn authors_of(tables: &impl Tables, owner: &Name, id: &RecordId) -> Result<Vec<String>, StoreFault> {
+pub(super) fn authors_of(tables: &impl Tables, owner: &Name, id: &RecordId) -> Result<Vec<Author>, StoreFault> {
     let Some(of) = Authored::of(id) else { return Ok(Vec::new()) };
     Ok(match records::get(tables, owner, &RecordId::Authors(of))?.map(|stored| stored.record) {
         Some(Record::Authors(authors)) => authors.subjects,
@@ -55,7 +55,7 @@ pub(super) fn note_authors(
         return Ok(());
     };
     let mut writers = of(tables, &cx.client.key)?.authors;
-    writers.insert(writer.subject);
+    writers.insert(Author::Subject(writer.subject));
     let mut subjects = authors_of(tables, owner, &id)?;
     subjects.retain(|subject| !writers.contains(subject));
     subjects.extend(writers);
@@ -63,7 +63,12 @@ pub(super) fn note_authors(
     if excess > 0 {
         // A pipeline may have a new subject in each run. Only one that is linked to a client can approve.
         let linked = linked_subjects(tables)?;
-        if subjects.extract_if(.., |subject| !linked.contains(subject)).take(excess).count() < excess {
+        if subjects
+            .extract_if(.., |author| *author != Author::Unknown && !author.may_be_among(&linked))
+            .take(excess)
+            .count()
+            < excess
+        {
             let message = format!("{id} has {} authors who are clients: remove it, and write it anew", limits::AUTHORS);
             return refuse(ErrorCode::TooLarge, message);
         }

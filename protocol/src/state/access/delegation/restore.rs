@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{appoint, records};
 use crate::base::id::Name;
+use crate::base::identity::PublicKey;
 use crate::base::table::{StoreFault, Tables, Transaction, read, rows};
 use crate::command::request::{DataGrant, RestoreStep};
 use crate::format::schema::replicated as schema;
-use crate::model::delegation::{Record, RecordId};
+use crate::model::delegation::{Author, Authored, Authors, Record, RecordId};
 use crate::state::access::clients;
 use crate::state::access::principals::Rights;
 use crate::state::backup::restore::steps;
@@ -48,7 +49,7 @@ pub(crate) fn stage(tables: &mut Transaction<'_>, owners: Owners) -> Result<(), 
 
 /// Gives a client that was just confirmed its role and its records. What no longer fits becomes a step.
 pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &Name) -> Result<(), Stop> {
-    let Some(saved) = read::<Vec<Record>>(tables, &schema::restored_owner(owner))? else { return Ok(()) };
+    let Some(mut saved) = read::<Vec<Record>>(tables, &schema::restored_owner(owner))? else { return Ok(()) };
     tables.remove(schema::restored_owner(owner));
     let client = clients::named(tables, owner)?;
     let mut grants = Rights::of(tables, &client)?.data_grants;
@@ -59,6 +60,8 @@ pub(crate) fn confirm(tables: &mut Transaction<'_>, cx: &Execution<'_>, owner: &
     }
     tables.put(schema::data_grants(owner), &grants);
     appoint(tables, cx.index, owner)?;
+    // If the quota runs out, a role must not return without a group that denies.
+    saved.sort_by_key(|record| record.id().parent().is_some());
     let mut lost: Vec<RecordId> = Vec::new();
     for record in saved {
         let id = record.id();
@@ -92,6 +95,29 @@ pub(super) fn follow_put(updater: &mut Updater<'_>, owner: &Name, record: &Recor
         }
         (None, _) => updater.report_lost(format!("{id} of `{owner}` was written, and is not restored")),
     }
+}
+
+/// Gives a saved record an unknown author if a token may have written it.
+pub(super) fn follow_author(updater: &mut Updater<'_>, owner: &Name, record: &Record, signer: &PublicKey) {
+    if matches!(record, Record::Administration(_)) {
+        updater.consenting_owners.insert(owner.clone());
+    }
+    let has_consented = updater.consenting_owners.contains(owner);
+    let is_owner =
+        updater.snapshot.clients.iter().any(|saved| saved.record.name == *owner && saved.record.key == *signer);
+    let Some(of) = Authored::of(&record.id()).filter(|_| !is_owner) else { return };
+    updater.change_supplement(|supplement| {
+        let Some(saved) = supplement.additions.owners.get_mut(owner) else { return };
+        if !saved.contains_key(&of.id()) || !(has_consented || saved.contains_key(&RecordId::Administration)) {
+            return;
+        }
+        let none = Record::Authors(Authors { of, subjects: Vec::new(), is_saved: true });
+        if let Record::Authors(Authors { subjects, .. }) = saved.entry(none.id()).or_insert(none)
+            && !subjects.contains(&Author::Unknown)
+        {
+            subjects.push(Author::Unknown);
+        }
+    });
 }
 
 pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &RecordId) {

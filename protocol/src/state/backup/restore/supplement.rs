@@ -7,7 +7,7 @@ use crate::base::id::{Digest, KeyId, Name};
 use crate::base::identity::tagged_hash;
 use crate::base::table::{StoreFault, Transaction};
 use crate::base::wire::{Wire as _, joined};
-use crate::command::request::RestoreStep;
+use crate::command::request::{RestoreStep, check_labels};
 use crate::format::schema::replicated as schema;
 use crate::format::v2::backup::VersionId;
 use crate::model::delegation::RecordId;
@@ -144,7 +144,10 @@ impl Supplement {
         self.additions.steps.extend(take_later_settings(&mut self.settings));
         let owners = &mut self.additions.owners;
         owners.values_mut().for_each(|records| records.retain(|id, _| !matches!(id, RecordId::Accessor(_))));
-        self.clients.suspended.is_empty() && owners.values().flat_map(BTreeMap::keys).all(RecordId::is_of_version_4)
+        let mut labels = self.secret_metadata.values().map(|saved| &saved.labels);
+        labels.all(|labels| check_labels(labels.iter().map(|(name, value)| name.len() + value.len())).is_ok())
+            && self.clients.suspended.is_empty()
+            && owners.values().flat_map(BTreeMap::keys).all(RecordId::is_of_version_4)
     }
 
     /// The digest by which a restore names a snapshot with this supplement.

@@ -71,7 +71,7 @@ impl Cluster {
 
     fn authors(&self, record: &Record) -> Vec<String> {
         match self.stored("platform", &RecordId::Authors(Authored::of(&record.id()).unwrap())).map(|one| one.record) {
-            Some(Record::Authors(authors)) => authors.subjects,
+            Some(Record::Authors(authors)) => authors.subjects.iter().map(ToString::to_string).collect(),
             _ => Vec::new(),
         }
     }
@@ -141,6 +141,10 @@ fn the_tokens_of_a_former_identity_administer_nothing() {
     cluster.ask_about(RIVAL, None, create(APPROVER, &["app"], true)).unwrap();
     assert_eq!([NEXT, THIRD, ADMITTED].map(|by| code(cluster.store(by, policy("new", "")))), [PermissionDenied; 3]);
     cluster.store(APPROVER, policy("new", "")).unwrap();
+
+    let revision = cluster.answer_to::<Shown>(RIVAL, of("platform", Delegation::Show([].into()))).unwrap().revision;
+    let consent = Record::Administration(Administration { gaining: [].into(), revision });
+    assert!(cluster.store(RIVAL, consent).unwrap_err().message.contains("end its overlap"));
 }
 
 #[test]
@@ -174,7 +178,7 @@ fn many_authors_do_not_displace_one_that_can_approve() {
     cluster.add_linked_approver();
     let limit = crate::base::limits::AUTHORS;
     let subjects = ["alice".to_owned()].into_iter().chain((0..limit).map(|run| format!("run-{run}")));
-    for (subject, session) in subjects.zip(1_000..) {
+    for (subject, session) in subjects.zip(185..) {
         cluster.ask_about(OWNER, None, issue(named(&subject, session), true, TokenEnd::AtMaxTtl)).unwrap();
         cluster.store(session, mount("approle")).unwrap();
     }
@@ -227,6 +231,7 @@ fn a_periodic_token_lives_for_as_long_as_it_is_renewed() {
 fn a_group_binds_every_login_of_its_mount_and_leaves_with_it() {
     let (mut cluster, key) = Cluster::with_owner();
     cluster.add_linked_approver();
+    let backup = cluster.whole_backup();
     assert_eq!(code(cluster.store(OWNER, group("a", "absent", "extra"))), NotFound);
     cluster.store(OWNER, group("a", "approle", "extra")).unwrap();
     assert_eq!(code(cluster.store(OWNER, group("b", "approle", "extra"))), AlreadyExists);
@@ -240,7 +245,7 @@ fn a_group_binds_every_login_of_its_mount_and_leaves_with_it() {
         assert_eq!(code(cluster.ask_about(LEAD, None, Action::Approve { proposal })), WrongState);
     }
 
-    let mut saved = cluster.whole_backup().saved(None);
+    let mut saved = backup.with_state(&cluster, cluster.state_file().increment).saved(None);
     let after = cluster.history.len() as u64;
     cluster.remove_record(&mount("approle"));
     saved.updater().replay(&cluster.history, after);
@@ -260,11 +265,13 @@ fn a_restore_keeps_consent_groups_authors_and_accessors_and_no_earlier_format_dr
     assert_ne!(old.accessor("drawn"), Some(first));
     let increment = old.state_file().increment;
     assert!(increment.needs_third_format() && !increment.in_format(Format::Second).needs_third_format());
-    assert!(old.whole_backup().saved(None).supplement.fit_to_version_4());
+    let backup = old.whole_backup();
+    assert!(backup.saved(None).supplement.fit_to_version_4());
 
     old.store(OWNER, group("a", "drawn", "deny")).unwrap();
     assert!(Format::Second.admit(&old.world.tables).unwrap().is_err());
-    assert!(!old.whole_backup().saved(None).supplement.fit_to_version_4());
+    let backup = backup.with_state(&old, old.state_file().increment);
+    assert!(!backup.saved(None).supplement.fit_to_version_4());
     let consent = old.consent();
     old.store(OWNER, consent).unwrap();
     old.store(TOKEN, secret_id(2, None, None)).unwrap();
@@ -273,10 +280,32 @@ fn a_restore_keeps_consent_groups_authors_and_accessors_and_no_earlier_format_dr
     };
     let kept = all(&old);
     old.store(TOKEN, secret_id(3, None, Some(1))).unwrap();
-    let mut new = old.whole_backup().restore(None, BeginStrict);
+    let mut new = backup.with_state(&old, old.state_file().increment).restore(None, BeginStrict);
     new.ask(ConfirmClients([name("platform")].into())).unwrap();
     assert_eq!(all(&new), kept);
 
     old.ask(dismissal()).unwrap();
     assert!(old.rows(schema::DELEGATIONS).is_empty());
+}
+
+#[test]
+fn a_write_that_an_export_carries_over_may_be_that_of_any_approver() {
+    for (writer, is_hers) in [(OWNER, false), (TOKEN, true)] {
+        let (mut old, _) = Cluster::with_owner();
+        let mut saved = old.whole_backup().saved(None);
+        let after = old.history.len() as u64;
+        let consent = old.consent();
+        old.store(OWNER, consent).unwrap();
+        old.store(writer, mount("approle")).unwrap();
+        saved.updater().replay(&old.history, after);
+        let followed = saved.supplement.additions.owners.remove(&name("platform")).unwrap();
+        assert!(!followed.contains_key(&RecordId::Administration));
+        let is_alices = |record: &Record| match record {
+            Record::Authors(authors) => {
+                authors.subjects.iter().any(|one| one.may_be_among(&["alice".to_owned()].into()))
+            }
+            _ => false,
+        };
+        assert_eq!(followed.values().any(is_alices), is_hers);
+    }
 }
