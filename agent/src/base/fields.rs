@@ -37,7 +37,8 @@ pub(crate) fn decode(engine: &GeneralPurpose, text: &str) -> Option<Bytes> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Malformed(pub(crate) String);
 
-/// A JSON object. `null` counts as absent, and numbers and booleans may come as text.
+/// A JSON object. Numbers and booleans may come as text, which if empty is zero or false. `null` counts as absent: where it
+/// empties a setting, the parameter table has replaced it.
 #[derive(Clone, Default)]
 pub(crate) struct Fields {
     values: Arc<Map<String, Value>>,
@@ -123,7 +124,7 @@ impl Fields {
     }
 
     pub(crate) fn integer(&self, name: &str) -> Result<Option<i64>, Malformed> {
-        self.typed(name, "an integer", integer)
+        self.typed(name, "an integer", |value| if value == "" { Some(0) } else { integer(value) })
     }
 
     pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Malformed> {
@@ -192,6 +193,15 @@ pub(crate) fn is_set(value: &Value) -> bool {
 
 pub(crate) fn integer(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str()?.parse().ok())
+}
+
+/// The entries of a map as the `vault` command sends them: `KEY=VALUE`, or a list of such texts.
+pub(crate) fn pairs(value: &Value) -> Option<Vec<(String, String)>> {
+    let pair = |item: &Value| {
+        let (key, value) = item.as_str()?.split_once('=').filter(|(key, _)| !key.is_empty())?;
+        Some((key.to_owned(), value.to_owned()))
+    };
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().map(pair).collect()
 }
 
 /// A number of seconds, or a duration such as `1h30m`.

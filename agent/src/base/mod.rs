@@ -10,6 +10,7 @@ pub(crate) mod fields;
 pub(crate) mod files;
 pub(crate) mod metrics;
 pub(crate) mod parameters;
+pub(crate) mod pem;
 pub(crate) mod random;
 pub(crate) mod socket;
 pub(crate) mod stacks;

@@ -9,7 +9,7 @@ use symbolon_files::escape::excerpt;
 
 use super::error::{Error, Result, bad};
 pub(super) use crate::auth::methods::settings::matches;
-use crate::base::fields::{Fields, PADDED, decode};
+use crate::base::fields::{Fields, PADDED, decode, pairs};
 
 pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {
     /// Refuses values that would not work, and fills in those that depend on others.
@@ -117,7 +117,8 @@ fn object(fields: &Fields, name: &str) -> Result<Value> {
     given.filter(Value::is_object).ok_or_else(|| Error::bad(format!("`{name}` must be an object")))
 }
 
-/// An object of strings, or a list of such objects, as HCL encodes a block. Either may come in JSON text.
+/// An object of strings, or a list of such objects, as HCL encodes a block. Either may come in JSON text. The `vault`
+/// command's `KEY=VALUE` may stand for an object.
 pub(crate) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String>> {
     #[derive(serde::Deserialize)]
     #[serde(untagged)]
@@ -128,13 +129,16 @@ pub(crate) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String
     let given = match fields.get(name) {
         None => return Ok(BTreeMap::new()),
         Some(Value::String(text)) if text.trim().is_empty() => return Ok(BTreeMap::new()),
-        Some(Value::String(text)) => serde_json::from_str(text),
-        Some(value) => serde_json::from_value(value.clone()),
+        Some(Value::String(text)) if text.trim_start().starts_with(['{', '[']) => serde_json::from_str(text),
+        Some(value) => match pairs(value) {
+            Some(pairs) => Ok(Given::Several(pairs.into_iter().map(|pair| [pair].into()).collect())),
+            None => serde_json::from_value(value.clone()),
+        },
     };
     let objects = match given {
         Ok(Given::One(object)) => vec![object],
         Ok(Given::Several(objects)) => objects,
-        Err(_) => return bad(format!("`{name}` must be an object of strings, or a list of such objects")),
+        Err(_) => return bad(format!("`{name}` must be an object of strings or KEY=VALUE, or a list of those")),
     };
     let mut merged = BTreeMap::new();
     for (key, value) in objects.into_iter().flatten() {
@@ -144,6 +148,16 @@ pub(crate) fn map(fields: &Fields, name: &str) -> Result<BTreeMap<String, String
         merged.insert(key, value);
     }
     Ok(merged)
+}
+
+/// As [`map`], or one text such as `a=1,b=2`. Vault reads that in lower case.
+pub(crate) fn map_with_commas(fields: &Fields, name: &str) -> Result<BTreeMap<String, String>> {
+    let mut fields = fields.clone();
+    if let Some(text) = fields.get(name).and_then(Value::as_str).filter(|text| !text.trim().starts_with(['{', '['])) {
+        let items = Vec::from_iter(split(text).map(str::to_lowercase));
+        fields.set(name, items);
+    }
+    map(&fields, name)
 }
 
 /// Refuses a default lifetime above the longest one.
@@ -190,8 +204,11 @@ mod tests {
             assert_eq!(read(value).unwrap(), expected);
         }
         assert_eq!(read(json!([])).unwrap(), json!({}));
+        assert_eq!(read(json!(["a=", "b=1"])).unwrap(), expected);
+        assert_eq!(read(json!("a=B,c=d")).unwrap(), json!({"a": "B,c=d"}));
+        assert_eq!(json!(map_with_commas(&given(json!("A=, b=1")), "given").unwrap()), expected);
         assert!(read(json!([{"a": "1"}, {"a": "2"}])).unwrap_err().contains("two values"));
-        for value in [json!(["a"]), json!("a"), json!([[{"a": ""}]]), json!({"a": null})] {
+        for value in [json!(["a"]), json!("a"), json!("=a"), json!([[{"a": ""}]]), json!({"a": null})] {
             assert!(read(value).unwrap_err().contains("object of strings"));
         }
     }

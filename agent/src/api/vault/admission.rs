@@ -69,10 +69,11 @@ impl<'a> Admission<'a> {
     /// Completes the handler's reply.
     pub(super) fn finish(&self, mut reply: Reply) -> Reply {
         let warning = if reply.status < 300 { warning(&self.admitted) } else { ignored(&self.admitted.unknown) };
-        if warning.is_some() && reply.status == NO_CONTENT && self.always_warns {
+        let null_warning = self.admitted.null_warning().filter(|_| reply.status < 300);
+        if reply.status == NO_CONTENT && (null_warning.is_some() || (warning.is_some() && self.always_warns)) {
             reply.status = 200;
         }
-        reply.warnings.extend(warning);
+        reply.warnings.extend(warning.into_iter().chain(null_warning));
         reply
     }
 }

@@ -11,6 +11,7 @@ use x509_cert::der::Decode as _;
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 
 use crate::base::fields::URL_SAFE;
+use crate::base::pem::stored_blocks;
 
 const MAX_KEYS: usize = 64;
 /// 2048 to 8192 bits, which is what the library verifies.
@@ -29,9 +30,9 @@ pub(in crate::auth) struct IssuerKey {
 }
 
 impl IssuerKey {
-    /// A public key or a certificate.
+    /// The public key or certificate with which a stored text begins.
     pub(in crate::auth) fn from_pem(text: &str) -> Option<Self> {
-        let block = pem::parse(text.trim()).ok()?;
+        let block = stored_blocks(text).into_iter().next()?;
         let info = match block.tag() {
             "CERTIFICATE" => {
                 Certificate::from_der(block.contents()).ok()?.tbs_certificate().subject_public_key_info().clone()

@@ -12,6 +12,7 @@ use symbolon_protocol::error::ErrorCode;
 
 use crate::auth::login::issuers::Issuer;
 use crate::base::config::IssuerSettings;
+use crate::base::pem::stored_blocks;
 
 /// The issuers whose keys are kept.
 const KEPT: usize = 1024;
@@ -44,7 +45,7 @@ fn spelling(url: &str) -> Option<String> {
 }
 
 fn certificates(text: &str) -> Vec<Vec<u8>> {
-    pem::parse_many(text).unwrap_or_default().into_iter().map(pem::Pem::into_contents).collect()
+    stored_blocks(text).into_iter().map(pem::Pem::into_contents).collect()
 }
 
 impl Servers {
@@ -118,12 +119,14 @@ fn ca_pem(entry: &IssuerSettings, given: &str) -> Result<Option<String>, Error> 
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
+    use crate::base::pem::Content;
+    use crate::base::pem::tests::sample;
 
     #[test]
     fn only_the_certificates_that_were_checked_are_trusted() {
-        let checked = "x-----BEGIN X\n-----AAAA\n-----END X\n";
-        let hidden = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
-        let trusted = ca_pem(&IssuerSettings::default(), &format!("{checked}{hidden}")).unwrap().unwrap();
-        assert!(trusted.contains("AAAA") && !trusted.contains("BBBB"), "{trusted}");
+        let [checked, hidden] = [(); 2].map(|()| sample(Content::Certificates));
+        let in_headers = hidden.replacen('\n', "\nA: b\n\n", 1);
+        let trusted = ca_pem(&IssuerSettings::default(), &format!("x{checked}{in_headers}")).unwrap().unwrap();
+        assert_eq!(pem::parse_many(trusted).unwrap(), [pem::parse(checked).unwrap()]);
     }
 }

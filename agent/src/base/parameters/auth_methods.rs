@@ -1,8 +1,9 @@
 //! What an owner administers: Vault's ACL policies, `sys/auth`, and the configuration and roles of each auth method.
 
 use super::system::{PLUGIN, TUNING};
-use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Only, Refused, Shared};
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Only, Pem, Refused, Shared};
 use super::table::Table;
+use crate::base::pem::Content;
 
 const NO_ENTITIES: &str = "there are no entities or groups, so no policy depends on it";
 const FORMER_NAME: &str = "as the earlier name of a parameter that is not given";
@@ -82,7 +83,8 @@ pub(super) const TABLES: &[Table] = &[
     Table {
         endpoints: &["POST auth/kubernetes/config"],
         rows: &[
-            Applied("kubernetes_host kubernetes_ca_cert issuer disable_iss_validation"),
+            Applied("kubernetes_host issuer disable_iss_validation"),
+            Pem("kubernetes_ca_cert", Content::Certificates),
             Kept(
                 "token_reviewer_jwt",
                 "the reviewer's token in the agent's configuration is used; without one it is refused",
@@ -105,7 +107,9 @@ pub(super) const TABLES: &[Table] = &[
     Table {
         endpoints: &["POST auth/jwt/config", "POST auth/oidc/config"],
         rows: &[
-            Applied("oidc_discovery_url oidc_discovery_ca_pem jwks_url jwks_ca_pem jwt_validation_pubkeys"),
+            Applied("oidc_discovery_url jwks_url"),
+            Pem("oidc_discovery_ca_pem jwks_ca_pem", Content::Certificates),
+            Pem("jwt_validation_pubkeys", Content::PublicKey),
             Applied("oidc_client_id jwt_supported_algs bound_issuer default_role"),
             Kept("oidc_client_secret", "it must be the secret in the agent's configuration, and is not stored"),
             Kept("namespace_in_state", "the namespace comes from the header or the path"),

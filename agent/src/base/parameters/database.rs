@@ -1,7 +1,8 @@
 //! Vault's database engine, with the parameters of its PostgreSQL plugin.
 
-use super::table::Row::{self, Applied, Inert, Only, Refused};
+use super::table::Row::{self, Applied, Inert, Only, Pem, Refused};
 use super::table::Table;
+use crate::base::pem::Content;
 
 const NAME: Row = Inert("name", "the one in the path counts");
 
@@ -10,7 +11,8 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST database/config/{name}"],
         rows: &[
             Applied("plugin_name verify_connection allowed_roles root_rotation_statements"),
-            Applied("connection_url username password tls_ca max_open_connections password_authentication"),
+            Applied("connection_url username password max_open_connections password_authentication"),
+            Pem("tls_ca", Content::Certificates),
             Refused("username_template", "a user is named after its role and its lease"),
             Refused("password_policy", "a password has 128 random bits and each class of character"),
             Refused(

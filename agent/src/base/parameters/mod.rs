@@ -11,19 +11,23 @@ mod kubernetes;
 mod kv;
 mod leases;
 pub(crate) mod logins;
+mod null;
 mod pki;
 mod ssh;
 pub(crate) mod sts;
 pub(crate) mod system;
 mod table;
+#[cfg(test)]
+mod tests;
 mod tokens;
 pub(crate) mod transit;
 
 use serde_json::{Map, Value, json};
 
+use self::null::Null;
 pub(crate) use self::table::{Admitted, Refusal, Table};
 use self::table::{describe_rows, matches};
-use super::fields::Fields;
+use super::fields::{Fields, extend, pairs};
 
 /// The tables of one part of a service.
 struct Section {
@@ -54,21 +58,54 @@ const SECTIONS: &[Section] = &[
     Section { service: "Kubernetes KMS v2", title: "", tables: kubernetes::TABLES },
 ];
 
+fn find(service: &str, method: &str, path: &[&str]) -> Option<&'static Table> {
+    let mut tables = SECTIONS.iter().filter(|section| section.service == service).flat_map(|section| section.tables);
+    tables.find(|table| table.endpoints.iter().any(|endpoint| matches(endpoint, method, path)))
+}
+
+/// Whether a table is that of a write to settings in Vault's API, which are what can be read back. Only there has `null`
+/// something to withdraw.
+fn has_settings(service: &str, table: &Table) -> bool {
+    let is_readable = |path: &str| find(VAULT, "GET", &Vec::from_iter(path.split('/'))).is_some();
+    let mut endpoints = table.endpoints.iter().filter_map(|endpoint| endpoint.split_once(' '));
+    service == VAULT
+        && endpoints.any(|(methods, path)| {
+            (methods.contains("POST") || methods.contains("PATCH")) && (is_readable(path) || path.ends_with("/config"))
+        })
+}
+
 /// Passes a request through the first table of its service that has its method and path, or its operation as the method.
 pub(crate) fn admit(service: &str, method: &str, path: &[&str], fields: Fields) -> Result<Admitted, Refusal> {
-    let mut tables = SECTIONS.iter().filter(|section| section.service == service).flat_map(|section| section.tables);
-    match tables.find(|table| table.endpoints.iter().any(|endpoint| matches(endpoint, method, path))) {
-        Some(table) => table.admit(fields),
-        None => Ok(Admitted { endpoint: None, fields, unknown: Vec::new() }),
+    let Some(table) = find(service, method, path) else {
+        return Ok(Admitted { endpoint: None, fields, unknown: Vec::new(), kept: Vec::new() });
+    };
+    let mut values = fields.into_values();
+    let has_null_settings = values.values().any(Value::is_null) && has_settings(service, table);
+    let kept = if has_null_settings { null::resolve(table, &mut values) } else { Vec::new() };
+    // The `vault` command sends a mount's options as `options=version=2`.
+    if let Some(options) = values.get_mut("options").filter(|_| service == VAULT)
+        && let Some(pairs) = pairs(options)
+    {
+        *options = pairs.into_iter().collect();
     }
+    Ok(Admitted { kept, ..table.admit(values.into())? })
+}
+
+fn described(service: &str, table: &Table) -> Map<String, Value> {
+    let mut parameters = Map::new();
+    describe_rows(table.rows, "", &mut parameters);
+    let has_settings = has_settings(service, table);
+    for (name, description) in parameters.iter_mut().filter(|(name, _)| has_settings && table.passes_on(name)) {
+        extend(description, json!({"null": if Null::of(name) == Null::Keeps { "keeps" } else { "empties" }}));
+    }
+    parameters
 }
 
 /// All tables, for `--parameters`.
 pub(crate) fn describe() -> Value {
     let tables = SECTIONS.iter().flat_map(|section| {
         section.tables.iter().map(move |table| {
-            let mut parameters = Map::new();
-            describe_rows(table.rows, "", &mut parameters);
+            let parameters = described(section.service, table);
             json!({"service": section.service, "section": section.title, "endpoints": table.endpoints, "parameters": parameters})
         })
     });

@@ -1,8 +1,11 @@
 //! Vault's PKI engine.
 
-use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Refused, Shared};
+use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Only, Pem, Refused, Shared};
 use super::table::Table;
+use crate::base::pem::Content;
 
+const CSR: Row = Pem("csr", Content::Request);
+const CERTIFICATE: Row = Pem("certificate", Content::Certificates);
 const NO_OCSP: Row = Refused("delta_crl_distribution_points ocsp_servers", "only complete revocation lists are served");
 const NO_MANAGED_KEYS: Row =
     Refused("managed_key_id managed_key_name", "use generate/existing, and name a key of the cluster in `key_ref`");
@@ -63,7 +66,7 @@ pub(super) const TABLES: &[Table] = &[
     },
     Table {
         endpoints: &["POST pki/sign/{role}", "POST pki/issuer/{issuer_ref}/sign/{role}"],
-        rows: &[Applied("csr"), Shared(LEAF)],
+        rows: &[CSR, Shared(LEAF)],
     },
     Table {
         endpoints: &[
@@ -73,7 +76,8 @@ pub(super) const TABLES: &[Table] = &[
             "POST pki/issuer/{issuer_ref}/sign-verbatim/{role}",
         ],
         rows: &[
-            Applied("csr signature_bits"),
+            CSR,
+            Applied("signature_bits"),
             AppliedWhen("ext_key_usage key_usage", "when the CSR has no such usages; otherwise it draws a warning"),
             AppliedWhen("alt_names common_name ip_sans uri_sans", "for a warning if the CSR lacks one of these names"),
             Inert("exclude_cn_from_sans", "only the CSR's alternative names are certified"),
@@ -83,7 +87,8 @@ pub(super) const TABLES: &[Table] = &[
     Table {
         endpoints: &["POST pki/root/sign-intermediate", "POST pki/issuer/{issuer_ref}/sign-intermediate"],
         rows: &[
-            Applied("csr issuer_ref max_path_length use_csr_values"),
+            CSR,
+            Applied("issuer_ref max_path_length use_csr_values"),
             Inert("enforce_leaf_not_after_behavior", "the issuer's `leaf_not_after_behavior` always applies"),
             Shared(CA),
         ],
@@ -100,10 +105,10 @@ pub(super) const TABLES: &[Table] = &[
             Shared(NEW_CA),
         ],
     },
-    Table { endpoints: &["POST pki/intermediate/set-signed"], rows: &[Applied("certificate key_ref")] },
+    Table { endpoints: &["POST pki/intermediate/set-signed"], rows: &[CERTIFICATE, Applied("key_ref")] },
     Table {
         endpoints: &["POST pki/config/ca", "POST pki/issuers/import/cert", "POST pki/issuers/import/bundle"],
-        rows: &[Applied("key_ref pem_bundle")],
+        rows: &[Pem("pem_bundle", Content::Certificates), Applied("key_ref")],
     },
     Table {
         endpoints: &["POST|PATCH pki/issuer/{issuer_ref}"],
@@ -159,7 +164,7 @@ pub(super) const TABLES: &[Table] = &[
             NO_USAGE_OIDS,
         ],
     },
-    Table { endpoints: &["POST pki/revoke"], rows: &[Applied("certificate serial_number")] },
+    Table { endpoints: &["POST pki/revoke"], rows: &[CERTIFICATE, Applied("serial_number")] },
     Table {
         endpoints: &["POST pki/tidy"],
         rows: &[

@@ -5,6 +5,12 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use crate::base::fields::{Fields, Malformed, is_set};
+use crate::base::pem::{self, Content};
+
+/// The parameters that may hold a private key: those that are encrypted before they are stored, and those that a ciphertext
+/// is bound to.
+const UNSEARCHED: [&str; 5] =
+    ["data", "password", "EncryptionContext", "SourceEncryptionContext", "DestinationEncryptionContext"];
 
 /// The parameters of one or more endpoints.
 pub(crate) struct Table {
@@ -24,6 +30,8 @@ type Note = &'static str;
 pub(super) enum Row {
     /// The handler reads these in every call that succeeds.
     Applied(Names),
+    /// Applied, and refused unless each text in it has this content and nothing else but comments.
+    Pem(Names, Content),
     /// The handler reads these only in the case that the note names. Otherwise they have no meaning in the original either.
     AppliedWhen(Names, Note),
     /// Refused unless false, zero or empty. The note says what to do instead.
@@ -44,6 +52,7 @@ impl Row {
     const fn names(self) -> Names {
         match self {
             Self::Applied(names)
+            | Self::Pem(names, _)
             | Self::AppliedWhen(names, _)
             | Self::Refused(names, _)
             | Self::Only(names, ..)
@@ -67,12 +76,27 @@ impl Row {
 pub(crate) struct Refusal {
     /// As the table has it, so that it never repeats the caller's text.
     pub(crate) name: String,
-    note: Note,
+    /// Continues a sentence that begins with the name.
+    problem: String,
+}
+
+impl Refusal {
+    fn unsupported(name: String, note: Note) -> Self {
+        Self { name, problem: format!("is not supported: {note}") }
+    }
+
+    fn of_private_key(name: String, rows: &[Row]) -> Self {
+        let advice = match Row::find(rows, "key_ref") {
+            Some(_) => "run `symbolon key import`, and then send only its certificate, with its name as `key_ref`",
+            None => "send only what is public",
+        };
+        Self { name, problem: format!("holds a private key, so nothing was stored: {advice}") }
+    }
 }
 
 impl From<Refusal> for Malformed {
-    fn from(Refusal { name, note }: Refusal) -> Self {
-        Self(format!("`{name}` is not supported: {note}"))
+    fn from(Refusal { name, problem }: Refusal) -> Self {
+        Self(format!("`{name}` {problem}"))
     }
 }
 
@@ -84,9 +108,16 @@ pub(crate) struct Admitted {
     pub(crate) fields: Fields,
     /// The names at the top level that the table does not have, in order.
     pub(crate) unknown: Vec<String>,
+    /// The settings that were given as `null`, and that it does not empty.
+    pub(super) kept: Vec<String>,
 }
 
 impl Admitted {
+    pub(crate) fn null_warning(&self) -> Option<String> {
+        let names = self.kept.join(" ");
+        (!names.is_empty()).then(|| format!("null counts as not given for [{names}]: to change one, give its value"))
+    }
+
     /// To be called when the handler has succeeded. Logs and returns the parameters that were set and that it did not read.
     pub(crate) fn finish(&self) -> Vec<String> {
         let unread = self.fields.unread();
@@ -105,13 +136,21 @@ impl Table {
         Row::find(self.rows, name).is_some()
     }
 
+    /// Whether the handler sees a parameter, and it is no object with parameters of its own.
+    pub(super) fn passes_on(&self, name: &str) -> bool {
+        matches!(
+            Row::find(self.rows, name),
+            Some(Row::Applied(_) | Row::Pem(..) | Row::AppliedWhen(..) | Row::Kept(..))
+        )
+    }
+
     pub(crate) fn admit(&self, fields: Fields) -> Result<Admitted, Refusal> {
         let mut values = fields.into_values();
         let mut expected = BTreeSet::new();
         let mut unknown = filter(self.rows, "", &mut values, &mut expected)?;
         unknown.sort_unstable();
         let endpoint = self.endpoints.first().copied();
-        Ok(Admitted { endpoint, fields: Fields::expecting(values, expected), unknown })
+        Ok(Admitted { endpoint, fields: Fields::expecting(values, expected), unknown, kept: Vec::new() })
     }
 }
 
@@ -148,11 +187,20 @@ fn filter(
         let row = Row::find(rows, head).filter(|row| head == name || matches!(row, Row::Refused(..)));
         let full_name = || format!("{prefix}{head}");
         match row {
-            Some(Row::Refused(_, note)) if is_set(&value) => return Err(Refusal { name: full_name(), note }),
+            Some(Row::Refused(_, note)) if is_set(&value) => return Err(Refusal::unsupported(full_name(), note)),
             Some(Row::Only(_, allowed, note)) if !is_among(&value, allowed) => {
-                return Err(Refusal { name: full_name(), note });
+                return Err(Refusal::unsupported(full_name(), note));
             }
             Some(Row::Refused(..) | Row::Only(..) | Row::Inert(..) | Row::Shared(_)) => continue,
+            Some(Row::Applied(_) | Row::Pem(..) | Row::AppliedWhen(..) | Row::Kept(..))
+                if !UNSEARCHED.contains(&head) && pem::holds_private_key(&value) =>
+            {
+                return Err(Refusal::of_private_key(full_name(), rows));
+            }
+            Some(Row::Pem(_, content)) => {
+                check_pem(&value, content).map_err(|problem| Refusal { name: full_name(), problem })?;
+                expected.extend(is_set(&value).then(full_name));
+            }
             Some(Row::Applied(_)) => expected.extend(is_set(&value).then(full_name)),
             Some(Row::AppliedWhen(..) | Row::Kept(..)) => {}
             Some(Row::Nested(_, rows)) => {
@@ -176,6 +224,17 @@ fn filter(
     Ok(unknown)
 }
 
+/// Public keys come as a list, or in one text with commas.
+fn check_pem(value: &Value, content: Content) -> Result<(), String> {
+    let check = |text: &str| if text.trim().is_empty() { Ok(()) } else { pem::read(text, content).map(drop) };
+    let texts = match value {
+        Value::String(text) if content == Content::PublicKey => Some(text.split(',').collect()),
+        Value::Array(items) => items.iter().map(Value::as_str).collect(),
+        _ => value.as_str().map(|text| vec![text]),
+    };
+    texts.ok_or_else(|| format!("must be a string with {}", content.describe()))?.into_iter().try_for_each(check)
+}
+
 fn is_among(value: &Value, allowed: &[&str]) -> bool {
     let is_listed = |text: &str| allowed.iter().any(|one| one.eq_ignore_ascii_case(text));
     match value {
@@ -189,6 +248,7 @@ pub(super) fn describe_rows(rows: &[Row], prefix: &str, described: &mut Map<Stri
     for row in rows {
         let description = match *row {
             Row::Applied(_) | Row::Nested(..) => json!({"treatment": "applied"}),
+            Row::Pem(_, content) => json!({"treatment": "applied", "pem": content.describe()}),
             Row::AppliedWhen(_, note) => json!({"treatment": "applied", "note": note}),
             Row::Refused(_, note) => json!({"treatment": "refused", "note": note}),
             Row::Only(_, allowed, note) => json!({"treatment": "refused", "except": allowed, "note": note}),

@@ -7,7 +7,6 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{self, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -20,6 +19,8 @@ use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 use x509_cert::{Certificate, Version};
+
+use crate::base::pem::stored_blocks;
 
 /// What is checked of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +35,8 @@ pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, 
     if check != Check::Nothing && ca_pem.is_empty() {
         return tls_config(None);
     }
-    let given = Vec::from_iter(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).flatten());
+    let given =
+        Vec::from_iter(stored_blocks(ca_pem).into_iter().map(|block| CertificateDer::from(block.into_contents())));
     let trusted = Vec::from_iter(given.iter().filter_map(|der| Certificate::from_der(der).ok()));
     if check != Check::Nothing && roots(given.iter()).is_empty() && trusted.is_empty() {
         return Err("`tls_ca` has no certificate".to_owned());

@@ -4,21 +4,15 @@ use x509_cert::Certificate;
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
 
-use crate::engines::error::{Error, NO_EXPORT, Result, bad};
+use crate::base::pem::{Content, read};
+use crate::engines::error::{Error, Result, bad};
 
 /// The most certificates in one text.
 const BUNDLE: usize = 8;
 
 /// The certificates in a PEM text.
 pub(super) fn certificates(text: &str) -> Result<Vec<Certificate>> {
-    let blocks = pem::parse_many(text).map_err(|_| Error::bad("the PEM text is damaged"))?;
-    if blocks.iter().any(|block| block.tag().contains("PRIVATE KEY")) {
-        return bad(format!("{NO_EXPORT}; then send its certificate, with its name as `key_ref`"));
-    }
-    // The parser drops a block that does not end.
-    if text.matches("-----BEGIN ").count() != blocks.len() {
-        return bad("the PEM text is cut short: a block has no END line");
-    }
+    let blocks = read(text, Content::Certificates).or_else(|problem| bad(format!("the text {problem}")))?;
     if !(1..=BUNDLE).contains(&blocks.len()) {
         return bad(format!("1 to {BUNDLE} certificates in PEM are expected"));
     }

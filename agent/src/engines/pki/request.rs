@@ -12,6 +12,7 @@ use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use super::role::{Role, host_name};
 use crate::base::fields::Fields;
+use crate::base::pem::{self, Content};
 use crate::engines::error::{Error, Result, bad};
 use crate::engines::mounted::Mounted;
 use crate::engines::settings::{Settings as _, list};
@@ -35,9 +36,8 @@ pub(super) fn read_request(mounted: &Mounted<'_>) -> Result<Request> {
     let text = Some(mounted.required("csr")?)
         .filter(|text| text.len() <= REQUEST_BYTES)
         .ok_or_else(|| invalid("it is too long"))?;
-    let block = pem::parse(text).ok().filter(|block| block.tag().ends_with("CERTIFICATE REQUEST"));
-    request::parse(block.ok_or_else(|| invalid("a CERTIFICATE REQUEST in PEM is expected"))?.contents())
-        .map_err(|problem| invalid(&problem))
+    let blocks = pem::read(text, Content::Request).map_err(|problem| invalid(&format!("it {problem}")))?;
+    request::parse(blocks.first().map_or(&[], |block| block.contents())).map_err(|problem| invalid(&problem))
 }
 
 pub(super) fn common_name_of(subject: &Subject) -> Option<String> {

@@ -193,7 +193,14 @@ pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
     match (mounted.text("serial_number")?, mounted.text("certificate")?) {
         (Some(text), None) => Box::pin(revoke_serial(mounted, &issuers, &parse_serial(text)?)).await,
         (None, Some(text)) => {
-            let first = certificates(text)?.into_iter().next().ok_or_else(Error::absent)?;
+            let chain = certificates(text)?;
+            let is_issuer = |one: &x509_cert::Certificate| {
+                chain.iter().any(|issued| issued.tbs_certificate().issuer() == one.tbs_certificate().subject())
+            };
+            if !chain.iter().skip(1).all(is_issuer) {
+                return bad("`certificate` has more than one certificate and its chain: revoke each with its own call");
+            }
+            let first = chain.into_iter().next().ok_or_else(Error::absent)?;
             Box::pin(revoke_certificate(mounted, &issuers, &Document::new(first)?)).await
         }
         _ => bad("The serial number or certificate to revoke must be provided, and not both."),

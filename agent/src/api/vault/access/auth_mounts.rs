@@ -14,6 +14,7 @@ use crate::api::vault::reply::{Reply, data, warned};
 use crate::auth::methods::settings::{LONGEST_S, MountSettings, parse};
 use crate::auth::methods::{jwt, kubernetes};
 use crate::base::fields::{Fields, extend};
+use crate::base::pem::withhold_private_keys;
 use crate::engines::error::Result as EngineResult;
 use crate::engines::settings::{Settings, check_lifetimes};
 
@@ -120,10 +121,18 @@ fn tuned(mut settings: MountSettings, fields: &Fields, config: &Fields) -> Resul
         }
     }
     check_lifetimes(settings.default_lease_ttl, settings.max_lease_ttl)?;
-    if let Some(visibility) = config.text("listing_visibility")?.filter(|visibility| !visibility.is_empty()) {
+    if let Some(visibility) = config.text("listing_visibility")? {
         visibility.clone_into(&mut settings.listing_visibility);
     }
     Ok(settings)
+}
+
+/// Release 0.4.0 stored whatever followed the first block of a PEM text.
+fn shown_config(mut config: Value, warning: Option<String>) -> Reply {
+    const WITHHELD: &str = "a stored PEM text has a private key or other data, which is not shown: \
+        replace that key, and write the configuration again";
+    let withheld = withhold_private_keys(&mut config).then(|| WITHHELD.to_owned());
+    Reply { warnings: warning.into_iter().chain(withheld).collect(), ..Reply::new(config) }
 }
 
 fn text(settings: &impl Serialize) -> String {
@@ -216,7 +225,7 @@ impl Administration<'_> {
                     "token_reviewer_jwt_set": config.check(servers).unwrap_or_default(),
                 });
                 extend(&mut shown, json!(config));
-                data(shown)
+                Ok(shown_config(shown, None))
             }
             (Verb::Write, AuthMethod::Kubernetes) => {
                 let config = kubernetes::Config::default().updated(fields)?;
@@ -233,7 +242,7 @@ impl Administration<'_> {
                     "unsupported_critical_cert_extensions": [],
                 });
                 extend(&mut shown, json!(config));
-                Ok(Reply { warnings: Vec::from_iter(config.warning(servers)), ..Reply::new(shown) })
+                Ok(shown_config(shown, config.warning(servers)))
             }
             (Verb::Write, AuthMethod::Jwt | AuthMethod::Oidc) => {
                 let config = jwt::Config { namespace_in_state: true, ..jwt::Config::default() }.updated(fields)?;

@@ -18,7 +18,7 @@ use crate::auth::methods::approle::{RoleSettings, SecretIdSettings, is_live};
 use crate::auth::methods::settings::{LONGEST_S, lie_within, parse};
 use crate::base::fields::{Fields, extend};
 use crate::base::random::random_uuid;
-use crate::engines::settings::{list, map};
+use crate::engines::settings::{list, map_with_commas};
 
 /// Whoever reads the cluster's history has the hash, and could guess a shorter one.
 const CHOSEN_BYTES: std::ops::RangeInclusive<usize> = 32..=1024;
@@ -126,7 +126,7 @@ impl Administration<'_> {
                 .or_else(|_| bad("`num_uses` is out of range"))?;
             let uses = within("num_uses", uses.map(u64::from), limits.secret_id_num_uses.into())?;
             let settings = SecretIdSettings {
-                metadata: map(fields, "metadata")?,
+                metadata: map_with_commas(fields, "metadata")?,
                 cidr_list: subnets(fields, "cidr_list", &limits.secret_id_bound_cidrs)?,
                 token_bound_cidrs: subnets(fields, "token_bound_cidrs", &limits.token.token_bound_cidrs)?,
                 secret_id_ttl: ttl_s,

@@ -61,7 +61,7 @@ pub(crate) async fn config(call: &Call<'_>, path: &str) -> Result<Reply> {
 }
 
 /// A write replaces all labels if it gives any, and a patch merges them.
-pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDetails, body: &[u8]) -> Result<Reply> {
+pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDetails) -> Result<Reply> {
     let is_new = !super::exists(&details);
     let writes = match call.verb {
         Verb::Patch if is_new => return Err(Error::absent()),
@@ -71,9 +71,7 @@ pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDe
     writes.check(!is_new)?;
     let present = details.metadata.unwrap_or_default();
     let mut labels: BTreeMap<String, Option<String>> = BTreeMap::new();
-    let is_cleared =
-        serde_json::from_slice::<Value>(body).is_ok_and(|body| body.get(LABELS).is_some_and(Value::is_null));
-    if (call.verb == Verb::Write && call.fields.get(LABELS).is_some()) || (call.verb == Verb::Patch && is_cleared) {
+    if call.fields.get(LABELS).is_some_and(|given| call.verb == Verb::Write || given == "") {
         labels.extend(present.labels.keys().map(|name| (name.clone(), None)));
     }
     labels.extend(given_labels(&call.fields)?);
@@ -101,7 +99,11 @@ fn given_labels(fields: &Fields) -> Result<BTreeMap<String, Option<String>>> {
         Value::Bool(_) | Value::Number(_) => Some((name.clone(), Some(value.to_string()))),
         Value::Array(_) | Value::Object(_) => None,
     };
-    match fields.get(LABELS).map(|labels| labels.as_object()?.iter().map(label).collect()) {
+    match fields
+        .get(LABELS)
+        .filter(|labels| *labels != "")
+        .map(|labels| labels.as_object()?.iter().map(label).collect())
+    {
         None => Ok(BTreeMap::new()),
         Some(Some(labels)) => Ok(labels),
         Some(None) => bad(format!("`{LABELS}` must be an object of strings")),

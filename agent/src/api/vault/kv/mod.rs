@@ -76,9 +76,7 @@ pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) 
         (Verb::Write, "undelete") => secret.set(Some(versions(call)?), Availability::Enabled).await,
         (Verb::Write, "destroy") => secret.set(Some(versions(call)?), Availability::Destroyed).await,
         (Verb::Read, "metadata") => metadata::read(&secret.details().await?),
-        (Verb::Write | Verb::Patch, "metadata") => {
-            metadata::change(call, &secret.path, secret.details().await?, body).await
-        }
+        (Verb::Write | Verb::Patch, "metadata") => metadata::change(call, &secret.path, secret.details().await?).await,
         (Verb::Delete, "metadata") => {
             found(call.backend.lifecycle.delete_secret(&secret.path, None).await)?;
             no_content()
