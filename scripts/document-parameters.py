@@ -23,7 +23,8 @@ differences. `symbolon-agent --parameters` prints the same as JSON, and `scripts
 
 `a.b` is the field `b` of the object `a`, or of each item in the list `a`. Vault's engines are shown at their usual mounts, and
 `{name..}` stands for several segments. A parameter that is not listed is unknown to the original service too, and is
-[ignored](compatibility.md#in-every-api).
+[ignored](compatibility.md#in-every-api). That page also has the rules for [`null`](compatibility.md#null) and for
+[PEM and private keys](compatibility.md#pem-and-private-keys).
 """  # noqa: E501
 
 
@@ -38,7 +39,7 @@ def rows(parameters: dict[str, Any]) -> Iterator[str]:
         treatment = parameter["treatment"].capitalize()
         if exceptions := parameter.get("except"):
             treatment += f", except {code(exceptions)}"
-        groups.setdefault((treatment, parameter.get("note", "")), []).append(name)
+        groups.setdefault((treatment, parameter.get("note") or parameter.get("pem", "")), []).append(name)
     for (treatment, note), names in sorted(groups.items()):
         yield f"| {code(names)} | {treatment} | {note} |"
 

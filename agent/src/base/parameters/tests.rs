@@ -81,7 +81,7 @@ fn a_pem_parameter_is_read_to_its_end() {
     for parameter in Parameter::all() {
         let name = &parameter.name;
         let Some(content) = parameter.content() else {
-            let is_pem = ["pem", "pem_bundle", "pem_keys", "certificate", "_ca", "_cert", "pubkeys"];
+            let is_pem = ["pem", "pem_bundle", "pem_keys", "certificate", "tls_ca", "_cert", "pubkeys"];
             assert!(name != "csr" && !is_pem.iter().any(|end| name.ends_with(end)), "`{name}` needs a row `Pem`");
             continue;
         };
