@@ -41,6 +41,7 @@ pub(crate) struct Bearer {
     pub(crate) minter: Arc<Minter>,
     /// `None` for a token from a file.
     pub(crate) session: Option<Session>,
+    pub(crate) purpose: Purpose,
     /// For a delegated session.
     pub(crate) delegate: Option<Arc<Delegate>>,
 }
@@ -158,8 +159,12 @@ impl Credentials {
 
     /// Like [`Self::by_token`], and also for a delegated session, whose policies the caller must enforce.
     pub(crate) async fn by_any_token(&self, token: &str) -> Result<Option<Bearer>, Error> {
-        let Some(bearer) = self.by_session(Purpose::Delegated, token).await? else { return self.by_token(token).await };
-        Ok(Some(Bearer { delegate: Some(bearer.backend.delegate().await?), ..bearer }))
+        for purpose in Purpose::DELEGATED {
+            if let Some(bearer) = self.by_session(purpose, token).await? {
+                return Ok(Some(Bearer { delegate: Some(bearer.backend.delegate().await?), ..bearer }));
+            }
+        }
+        self.by_token(token).await
     }
 
     /// `None` unless the token is in a file, or belongs to a session that the cluster still knows.
@@ -170,6 +175,7 @@ impl Credentials {
             backend: Arc::clone(minter.owner()),
             minter: Arc::clone(minter),
             session: None,
+            purpose: Purpose::Token,
             delegate: None,
         }))
     }
@@ -194,7 +200,7 @@ impl Credentials {
         // Also for a session that has ended, so that the log shows who still tries its token.
         note_caller(|| backend.client().identity().to_string(), session.as_ref().ok().and_then(Option::as_ref));
         let session = session?;
-        Ok(session.is_some().then_some(Bearer { backend, minter, session, delegate: None }))
+        Ok(session.is_some().then_some(Bearer { backend, minter, session, purpose, delegate: None }))
     }
 
     pub(crate) fn by_access_key(&self, id: &str) -> Option<(&AccessKey, &Arc<Backend>)> {

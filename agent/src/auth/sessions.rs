@@ -39,15 +39,20 @@ pub(crate) enum Purpose {
     Console,
     /// A delegated session. Only the Vault API of an agent that enforces its policies takes it.
     Delegated,
+    /// A delegated session whose entity has groups. An agent that knows no groups would miss their denials, and refuses it.
+    GroupMember,
 }
 
 impl Purpose {
+    pub(super) const DELEGATED: [Self; 2] = [Self::Delegated, Self::GroupMember];
+
     const fn name(self) -> &'static str {
         match self {
             Self::Token => "token",
             Self::Aws => "aws",
             Self::Console => "console",
             Self::Delegated => "delegated",
+            Self::GroupMember => "group member",
         }
     }
 }
@@ -145,14 +150,16 @@ impl Sessions {
     /// Whether a token looks like a session's, but is none that this agent accepts as a bearer token.
     pub(crate) fn is_foreign(&self, token: &str) -> bool {
         token.starts_with(PREFIX)
-            && [Purpose::Token, Purpose::Delegated].into_iter().all(|purpose| self.find(purpose, token).is_none())
+            && [Purpose::Token].into_iter().chain(Purpose::DELEGATED).all(|purpose| self.find(purpose, token).is_none())
     }
 
     pub(crate) fn find(&self, purpose: Purpose, token: &str) -> Option<(Arc<Minter>, Arc<Backend>)> {
         let bytes = decode(&URL_SAFE, token.strip_prefix(PREFIX)?)?;
         let (hint, rest) = bytes.split_first_chunk::<HINT_BYTES>()?;
-        let minter =
-            self.minters.get(hint).filter(|minter| purpose != Purpose::Delegated || minter.delegator.is_some())?;
+        let minter = self
+            .minters
+            .get(hint)
+            .filter(|minter| !Purpose::DELEGATED.contains(&purpose) || minter.delegator.is_some())?;
         let nonce = rest.get(..NONCE_BYTES)?;
         if !bool::from(minter.token(purpose, nonce).as_bytes().ct_eq(token.as_bytes())) {
             return None;

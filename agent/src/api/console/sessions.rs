@@ -43,7 +43,7 @@ fn session_table(heading: &'static str, sessions: &[Session], query: &Query) -> 
             optional(session.owner.role()),
             moment(session.opened_ms),
             moment(session.ends_ms),
-            moment(session.limit_ms),
+            session.limit().map_or_else(|| text("no end"), moment),
             code(session.identity),
         ]
     };

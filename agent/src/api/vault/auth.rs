@@ -203,7 +203,7 @@ impl Entrance<'_> {
     pub(super) async fn log_in(&self, found: &Found<'_>, login: Login<'_>) -> Result<Reply> {
         match found {
             Found::Delegated(mount, role) => match mount.log_in(role, &login).await {
-                Ok(granted) => Ok(Terms::of_login(&granted).grant(&granted.text, &granted.token.identity.public)),
+                Ok(granted) => Ok(Terms::grant_login(granted)),
                 Err(failure @ Failure::Refused(_)) if mount.method() == AuthMethod::Kubernetes => {
                     Err(Error::from(failure).with_status(403))
                 }

@@ -16,7 +16,7 @@ use crate::auth::methods::jwt::check_tokens;
 use crate::base::fields::{Fields, URL_SAFE, decode};
 
 const LIFETIME_MS: u64 = 600_000;
-const REDIRECT_BYTES: usize = 256;
+pub(super) const REDIRECT_BYTES: usize = 256;
 
 #[derive(Serialize, Deserialize)]
 struct State {

@@ -15,10 +15,11 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
+use super::claims::{Accepted, Rule};
 use super::failure::Failure;
 use super::issuers::{Issuer, Issuers, client_secret};
 use super::jwt::{self, Expected, LEEWAY_S, Nonce};
-use super::limiter::{Limiter, Source, network};
+use super::limiter::{Limits, Source, network};
 use super::token_review::Reviewer;
 use super::web_identity::WebIdentity;
 use crate::auth::sessions::Minter;
@@ -83,8 +84,7 @@ pub(crate) struct Broker {
     listing: Cache<(), ()>,
     /// The warnings about its set-up that it has logged.
     warned: Mutex<HashSet<String>>,
-    limiter: Limiter,
-    exchanges: Limiter,
+    limits: Limits,
     pub(crate) console: Option<ConsoleLogin>,
 }
 
@@ -106,8 +106,7 @@ impl Broker {
             listed: Mutex::default(),
             listing: Cache::default(),
             warned: Mutex::default(),
-            limiter: Limiter::default(),
-            exchanges: Limiter::default(),
+            limits: Limits::default(),
             console: console.transpose()?,
         })
     }
@@ -179,13 +178,8 @@ impl Broker {
         role: &str,
         exchange: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Failure> {
-        if !self.exchanges.allows(&self.source(peer, role), Instant::now()) {
-            return Err(Failure::Limited);
-        }
-        exchange.await.map_err(|error| {
-            self.exchanges.admits_failure(self.source(peer, role), Instant::now());
-            self.logged(peer, role, Failure::Unavailable(error))
-        })
+        let logged = async { exchange.await.map_err(|error| self.logged(peer, role, Failure::Unavailable(error))) };
+        self.limits.call(self.source(peer, role), logged).await
     }
 
     fn source(&self, peer: IpAddr, role: &str) -> Source {
@@ -217,7 +211,7 @@ impl Broker {
         role: &str,
         step: impl Fn(Age) -> F,
     ) -> Result<T, Failure> {
-        let is_within_limit = || self.limiter.admits_failure(self.source(peer, role), Instant::now());
+        let is_within_limit = || self.limits.logins.admits_failure(self.source(peer, role), Instant::now());
         match step(Age::Recent).await {
             Ok(done) => return Ok(done),
             Err(Failure::Unavailable(error)) if is_outdated(&error) => {}
@@ -298,10 +292,9 @@ impl Broker {
             is_reviewed: settings.token_review.is_some() && matches!(role.role.method, LoginMethod::Kubernetes(_)),
             needs_key_id: false,
         };
-        let mut claims = jwt::verify(&issuer, &expected, login.credential).await?;
-        jwt::check_party(rule, &expected.audiences, &claims)?;
-        jwt::add_user_info(&mut claims, login.user_info.as_ref());
-        let subject = jwt::subject(rule, &claims, login.nonce)?;
+        let signed = jwt::verify(&issuer, &expected, login.credential).await?;
+        let required = Rule::of_login_role(rule, &expected.audiences);
+        let Accepted { subject, claims } = required.check(signed, login.user_info.as_ref(), login.nonce)?;
         if claims.get("kubernetes.io").is_some() && self.issuers.may_miss_review(&rule.issuer) {
             let message = "the agent has a `token_review`, but no [[login.issuer]] whose `url` is this role's issuer";
             return Err(Failure::IssuerDown(Error::new(ErrorCode::Unreachable, message)));
@@ -311,7 +304,7 @@ impl Broker {
             Reviewer::of(review).user(login.credential.trim(), &expected.audiences).await?;
         }
         // Some providers never send that claim, so its absence cannot be refused.
-        if jwt::is_email_verified(rule, &claims).is_none() {
+        if required.is_email_verified(&claims).is_none() {
             self.warn_once(format!(
                 "login role {} trusts `email` in a token without `email_verified`: if people can choose their address, \
                  require `--claim email_verified=true` or use another claim",

@@ -9,9 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto, get_current_timestamp};
 use serde::Deserialize;
 use serde_json::Value;
-use symbolon_client::logins::TokenRule;
 use symbolon_client::oidc::NONCE_PREFIX;
-use symbolon_protocol::internal::check_subject;
 
 pub(in crate::auth) use self::registered::Expected;
 use super::failure::{Failure, refused};
@@ -20,9 +18,7 @@ use super::key_set::IssuerKey;
 
 const TOKEN_BYTES: usize = 32 * 1024;
 /// How far the issuer's clock may differ, in seconds.
-pub(in crate::auth) const LEEWAY_S: u64 = 30;
-/// From here on, different numbers share one floating-point value.
-const INEXACT_FLOAT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+pub(super) const LEEWAY_S: u64 = 30;
 const UNKNOWN_KEY: &str = "no key of the issuer has signed the token";
 /// Algorithms that a refusal may name.
 const OTHER_ALGORITHMS: [&str; 7] = ["none", "HS256", "HS384", "HS512", "ES256K", "Ed25519", "Ed448"];
@@ -156,22 +152,6 @@ pub(in crate::auth) fn check_access_token(id_token: &str, access_token: &str) ->
     }
 }
 
-/// Adds the claims that only the UserInfo endpoint has, if it speaks of the same subject.
-pub(in crate::auth) fn add_user_info(claims: &mut Value, user_info: Option<&Value>) {
-    let user_info = user_info.filter(|info| info.get("sub").is_some_and(|sub| claims.get("sub") == Some(sub)));
-    let (Some(claims), Some(Value::Object(more))) = (claims.as_object_mut(), user_info) else { return };
-    // `email_verified` counts only beside the address that it is about.
-    let has_other_email = claims.get("email").is_some_and(|email| more.get("email") != Some(email));
-    if !claims.contains_key("email") && more.contains_key("email") {
-        claims.remove("email_verified");
-    }
-    // Only the signed token says which sign-in it belongs to.
-    let is_taken = |name: &str| name != "nonce" && !(has_other_email && name == "email_verified");
-    for (name, value) in more.iter().filter(|(name, _)| is_taken(name)) {
-        claims.entry(name).or_insert_with(|| value.clone());
-    }
-}
-
 fn parse(token: &str) -> Result<Signed<'_>, Failure> {
     if token.len() > TOKEN_BYTES {
         return refused(format!("a token has at most {TOKEN_BYTES} bytes"));
@@ -202,55 +182,6 @@ fn parse(token: &str) -> Result<Signed<'_>, Failure> {
     }
 }
 
-/// Refuses the ID token of another application, unless the rule decides about `azp` itself. An ID token lists its own
-/// application in `aud`. In other tokens, such as those of Google's service accounts, `azp` names the caller.
-pub(super) fn check_party(rule: &TokenRule, accepted: &[&str], claims: &Value) -> Result<(), Failure> {
-    let party = claims.get("azp").filter(|party| accepted.iter().all(|own| party != own));
-    let audiences = claims.get("aud").and_then(Value::as_array);
-    let is_foreign = party.zip(audiences).is_some_and(|(party, audiences)| audiences.contains(party));
-    if is_foreign && !requires(rule, "azp") {
-        return refused(
-            "the token was issued to another application, which its `azp` names; a role accepts that with `--claim azp=`",
-        );
-    }
-    Ok(())
-}
-
-fn names_claim(name_or_pointer: &str, name: &str) -> bool {
-    name_or_pointer.strip_prefix('/').unwrap_or(name_or_pointer) == name
-}
-
-fn requires(rule: &TokenRule, name: &str) -> bool {
-    rule.claims.keys().any(|required| names_claim(required, name))
-}
-
-/// Whether the issuer has verified the email address that the rule relies on. `None` if it does not say.
-pub(super) fn is_email_verified(rule: &TokenRule, claims: &Value) -> Option<bool> {
-    if !requires(rule, "email") && !names_claim(&rule.subject_claim, "email") {
-        return Some(true);
-    }
-    let verified = claims.get("email_verified").filter(|verified| !verified.is_null())?;
-    Some(verified == true || verified == "true")
-}
-
-pub(in crate::auth) fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) }
-}
-
-/// Whether a number may have lost digits in parsing.
-fn is_rounded(value: &Value) -> bool {
-    value.is_f64() && value.as_f64().is_some_and(|number| number.abs() >= INEXACT_FLOAT)
-}
-
-pub(in crate::auth) fn text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(_) if is_rounded(value) => None,
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-    }
-}
-
 /// The nonce that a token must have. One that a sign-in has asked for opens no other session.
 #[derive(Clone, Copy)]
 pub(crate) enum Nonce<'a> {
@@ -261,7 +192,7 @@ pub(crate) enum Nonce<'a> {
 }
 
 impl Nonce<'_> {
-    pub(in crate::auth) fn check(self, claims: &Value) -> Result<(), Failure> {
+    pub(super) fn check(self, claims: &Value) -> Result<(), Failure> {
         let given = claims.get("nonce").and_then(Value::as_str).filter(|given| given.starts_with(NONCE_PREFIX));
         let fits = match self {
             Self::None => given.is_none(),
@@ -269,46 +200,6 @@ impl Nonce<'_> {
             Self::Required(asked) => given == Some(asked),
         };
         if fits { Ok(()) } else { refused("the token was issued for another login") }
-    }
-}
-
-/// An address with its domain in lower case. Only the part before that may depend on case.
-fn with_lowercase_domain(address: &str) -> Option<String> {
-    let (local, domain) = address.rsplit_once('@')?;
-    Some(format!("{local}@{}", domain.to_ascii_lowercase()))
-}
-
-/// The subject of verified claims that meet the rule.
-pub(super) fn subject(rule: &TokenRule, claims: &Value, nonce: Nonce<'_>) -> Result<String, Failure> {
-    nonce.check(claims)?;
-    for (name, patterns) in &rule.claims {
-        let values = claim(claims, name)
-            .map_or(&[][..], |value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
-        let spellings =
-            |value: String| [with_lowercase_domain(&value).filter(|_| names_claim(name, "email")), Some(value)];
-        if !values
-            .iter()
-            .filter_map(text)
-            .flat_map(spellings)
-            .flatten()
-            .any(|value| patterns.iter().any(|pattern| pattern.covers(&value)))
-        {
-            return refused(format!("the claim `{name}` does not have a value that the login role allows"));
-        }
-    }
-    if is_email_verified(rule, claims) == Some(false) {
-        return refused("the issuer has not verified the email address");
-    }
-    let subject = claim(claims, &rule.subject_claim);
-    if subject.is_some_and(is_rounded) {
-        let name = &rule.subject_claim;
-        return refused(format!(
-            "the claim `{name}` is a number that cannot be read exactly: have it sent as a string"
-        ));
-    }
-    match subject.and_then(text).filter(|subject| check_subject(subject).is_ok()) {
-        Some(subject) => Ok(subject),
-        None => refused(format!("the claim `{}` is missing, or unfit as a subject", rule.subject_claim)),
     }
 }
 

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use symbolon_client::Name;
 
+use super::failure::Failure;
+
 /// Failures that are allowed at once.
 const BURST: u32 = 20;
 /// After those, one is allowed in this time.
@@ -27,6 +29,28 @@ pub(in crate::auth) fn network(address: IpAddr) -> IpAddr {
 
 fn has_room(forgiven: Instant, now: Instant) -> bool {
     forgiven.saturating_duration_since(now) <= INTERVAL * (BURST - 1)
+}
+
+/// The limits of a broker, or of one owner. They are not shared, so that one tenant's failures never delay another's logins.
+#[derive(Default)]
+pub(in crate::auth) struct Limits {
+    pub(in crate::auth) logins: Limiter,
+    /// Counts the failed calls to issuers and API servers.
+    calls: Limiter,
+}
+
+impl Limits {
+    /// Makes a call to another server, unless too many have failed: anybody can cause one.
+    pub(in crate::auth) async fn call<T>(
+        &self,
+        source: Source,
+        call: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        if !self.calls.allows(&source, Instant::now()) {
+            return Err(Failure::Limited);
+        }
+        call.await.inspect_err(|_| _ = self.calls.admits_failure(source, Instant::now()))
+    }
 }
 
 /// For each source, when all its failures are forgiven.

@@ -2,6 +2,7 @@
 //! credential goes no further.
 
 mod broker;
+pub(super) mod claims;
 mod failure;
 pub(super) mod issuers;
 pub(super) mod jwt;

@@ -1,26 +1,28 @@
 //! JWT and OIDC: a signed token, which the caller brings or gets by signing in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
-use symbolon_client::delegation::AuthRole;
+use symbolon_client::delegation::{AuthRole, Entity};
 use symbolon_client::oidc::{SignIn, Tokens};
 use symbolon_client::{Error, now_ms};
-use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::internal::check_subject;
 
 use super::servers::{Named, Servers};
-use super::settings::{Subject, TokenSettings, matches};
+use super::settings::{Subject, TokenSettings, display_prefix};
+pub(crate) use crate::auth::login::claims::items;
+use crate::auth::login::claims::{Accepted, Bound, Email, Globs, Location, Party, Rule, Scalars, UserInfo};
 use crate::auth::login::issuers::{Issuer, client_secret};
-use crate::auth::login::jwt::{self, Expected, LEEWAY_S};
+use crate::auth::login::jwt::{self, Expected};
 use crate::auth::login::key_set::IssuerKey;
 use crate::auth::login::{Failure, Login, Nonce, refused};
 
+/// How far the issuer's clock may differ, unless the role says.
+const CLOCK_SKEW_LEEWAY_S: u64 = 60;
 /// How long before its expiry a token is valid that has no other time, unless the role says.
 const NOT_BEFORE_LEEWAY_S: u64 = 150;
 /// The algorithm of ID tokens, unless the mount lists others.
@@ -115,16 +117,17 @@ pub(crate) struct RoleSettings {
     pub(crate) claim_mappings: BTreeMap<String, String>,
     pub(crate) oidc_scopes: Vec<String>,
     pub(crate) allowed_redirect_uris: Vec<String>,
-    pub(crate) clock_skew_leeway: u64,
-    pub(crate) expiration_leeway: u64,
-    pub(crate) not_before_leeway: u64,
+    /// In each leeway, zero stands for the default and a negative number for none. Release 0.4.0 cannot read a negative one,
+    /// and refuses the login.
+    pub(crate) clock_skew_leeway: i64,
+    pub(crate) expiration_leeway: i64,
+    pub(crate) not_before_leeway: i64,
     #[serde(flatten)]
     pub(crate) token: TokenSettings,
 }
 
-/// The items of a list, or else the value itself.
-pub(crate) fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+fn leeway_s(setting: i64, default_s: u64) -> u64 {
+    if setting == 0 { default_s } else { u64::try_from(setting).unwrap_or(0) }
 }
 
 /// Refuses registered claims of a type that RFC 7519 does not give them, which the library lets through.
@@ -141,19 +144,6 @@ fn check_types(claims: &Value) -> Result<(), Failure> {
 /// Refuses the answer to a sign-in unless its two tokens belong together.
 pub(crate) fn check_tokens(tokens: Tokens) -> Result<Tokens, Failure> {
     tokens.access().map_or(Ok(()), |access| jwt::check_access_token(&tokens.id, access)).map(|()| tokens)
-}
-
-/// Refuses an ID token unless it has a subject, and was issued to this application (OpenID Connect Core, 3.1.3.7).
-fn check_id_token(claims: &Value, client_id: &str) -> Result<(), Failure> {
-    let has_others = claims.get("aud").is_some_and(|audiences| items(audiences).len() > 1);
-    match claims.get("azp") {
-        _ if claims.get("sub").and_then(Value::as_str).is_none_or(str::is_empty) => refused("the token has no subject"),
-        Some(party) if party != client_id => {
-            refused("the token was issued to another application, which its `azp` names")
-        }
-        None if has_others => refused("the token has several audiences, and no `azp`"),
-        _ => Ok(()),
-    }
 }
 
 impl RoleSettings {
@@ -193,12 +183,11 @@ impl RoleSettings {
             issuer: issuers.next().map(String::as_str),
             audiences: audiences.iter().map(String::as_str).collect(),
             algorithms: if has_signed_in && listed.is_empty() { &usual } else { listed },
-            leeway_s: if self.clock_skew_leeway == 0 { LEEWAY_S } else { self.clock_skew_leeway },
+            leeway_s: leeway_s(self.clock_skew_leeway, CLOCK_SKEW_LEEWAY_S),
             is_reviewed: false,
             needs_key_id: config.jwt_validation_pubkeys.is_empty(),
         };
-        let mut claims = jwt::verify(&*config.issuer(servers)?, &expected, login.credential).await?;
-        login.nonce.check(&claims)?;
+        let claims = jwt::verify(&*config.issuer(servers)?, &expected, login.credential).await?;
         check_types(&claims)?;
         let has = |name: &str, wanted: &str| {
             claims.get(name).is_some_and(|given| items(given).iter().any(|one| one == wanted))
@@ -209,25 +198,21 @@ impl RoleSettings {
         if !self.bound_audiences.is_empty() && !self.bound_audiences.iter().any(|bound| has("aud", bound)) {
             return refused("the token is for another audience");
         }
-        match has_signed_in {
-            true => check_id_token(&claims, &config.oidc_client_id)?,
-            false => self.check_start(&claims, expected.leeway_s)?,
+        if !has_signed_in {
+            self.check_start(&claims, expected.leeway_s)?;
         }
-        jwt::add_user_info(&mut claims, login.user_info.as_ref());
-        self.check_claims(&claims)?;
-        // Where both have a claim, Vault believes UserInfo. So each must meet the bounds.
-        if let Some(mut user_info) = login.user_info.clone().filter(|info| info.get("sub") == claims.get("sub")) {
-            jwt::add_user_info(&mut user_info, Some(&claims));
-            self.check_claims(&user_info)?;
-        }
-        self.subject(role, &claims)
+        let rule = self.rule(if has_signed_in { Party::Application(&config.oidc_client_id) } else { Party::Any });
+        let Accepted { subject, claims } = rule.check(claims, login.user_info.as_ref(), login.nonce)?;
+        let alias =
+            Entity { name: rule.subject(&claims)?, metadata: self.mapped(&claims)?, groups: self.groups(&claims)? };
+        Ok(self::subject(role, subject, alias))
     }
 
     /// Vault takes a token with neither `nbf` nor `iat` only shortly before it expires.
     fn check_start(&self, claims: &Value, skew_s: u64) -> Result<(), Failure> {
         let is_given = |name| claims.get(name).and_then(Value::as_f64).is_some_and(|seconds| seconds >= 1.0);
-        let leeway_s = if self.not_before_leeway == 0 { NOT_BEFORE_LEEWAY_S } else { self.not_before_leeway };
-        let latest_s = (now_ms() / 1_000).saturating_add(leeway_s).saturating_add(skew_s);
+        let lead_s = leeway_s(self.not_before_leeway, NOT_BEFORE_LEEWAY_S);
+        let latest_s = (now_ms() / 1_000).saturating_add(lead_s).saturating_add(skew_s);
         let ends_soon = claims.get("exp").and_then(Value::as_u64).is_some_and(|end_s| end_s <= latest_s);
         if is_given("nbf") || is_given("iat") || ends_soon {
             return Ok(());
@@ -235,47 +220,54 @@ impl RoleSettings {
         refused("the token has neither `nbf` nor `iat`, and its `exp` lies beyond the role's `not_before_leeway`")
     }
 
-    fn check_claims(&self, claims: &Value) -> Result<(), Failure> {
-        if !self.bound_subject.is_empty() && claims.get("sub").is_none_or(|given| *given != self.bound_subject) {
-            return refused("the token has another subject than `bound_subject`");
+    fn rule<'a>(&'a self, party: Party<'a>) -> Rule<'a> {
+        let mut bounds = Vec::new();
+        for (name, allowed) in &self.bound_claims {
+            bounds.push(Bound { claim: Location::of(name), allowed: items(allowed).to_vec() });
         }
-        let fits = |bound: &Value, given: &Value| match (bound, given) {
-            (Value::String(pattern), Value::String(text)) if self.bound_claims_type == "glob" => matches(pattern, text),
-            _ => bound == given,
-        };
-        for (name, bound) in &self.bound_claims {
-            let claim = jwt::claim(claims, name).unwrap_or(&Value::Null);
-            // Vault matches no number but a claim that is an integer.
-            let mut given = items(claim).iter().filter(|one| !one.is_null() && (!one.is_number() || claim.is_i64()));
-            if !given.any(|given| items(bound).iter().any(|bound| fits(bound, given))) {
-                return refused(format!("claim {:?} does not match any associated bound claim values", excerpt(name)));
-            }
+        let user = &self.user_claim;
+        Rule {
+            bounds,
+            globs: if self.bound_claims_type == "glob" { Globs::AnyText } else { Globs::Literal },
+            scalars: Scalars::Typed,
+            bound_subject: Some(self.bound_subject.as_str()).filter(|subject| !subject.is_empty()),
+            subject: if self.user_claim_json_pointer { Location::of(user) } else { Location::Name(user) },
+            party,
+            email: Email::LikeAnyClaim,
+            user_info: UserInfo::Wins,
         }
-        let are_names = |groups: &Value| items(groups).iter().all(Value::is_string);
-        if !self.groups_claim.is_empty() && !jwt::claim(claims, &self.groups_claim).is_some_and(are_names) {
-            return refused(format!("claim {:?} is missing, or no list of groups", excerpt(&self.groups_claim)));
-        }
-        Ok(())
     }
 
-    fn subject(&self, role: &AuthRole, claims: &Value) -> Result<Subject, Failure> {
-        let user = match self.user_claim_json_pointer {
-            true => jwt::claim(claims, &self.user_claim),
-            false => claims.get(&self.user_claim),
-        };
-        let Some(name) = user.and_then(Value::as_str).filter(|name| check_subject(name).is_ok()) else {
-            return refused(format!("claim {:?} is missing, or unfit as a subject", excerpt(&self.user_claim)));
-        };
+    /// The values of `groups_claim`.
+    fn groups(&self, claims: &Value) -> Result<BTreeSet<String>, Failure> {
+        if self.groups_claim.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let claim = Location::of(&self.groups_claim);
+        let names = claim
+            .find(claims)
+            .and_then(|given| items(given).iter().map(|one| one.as_str().map(str::to_owned)).collect());
+        names.map_or_else(|| refused(format!("{claim} is missing, or no list of groups")), Ok)
+    }
+
+    /// The metadata that `claim_mappings` takes from the claims.
+    fn mapped(&self, claims: &Value) -> Result<BTreeMap<String, String>, Failure> {
         let mut metadata = BTreeMap::new();
         for (claim, key) in &self.claim_mappings {
-            match jwt::claim(claims, claim) {
+            let claim = Location::of(claim);
+            match claim.find(claims) {
                 None | Some(Value::Null) => {}
                 Some(Value::String(text)) => _ = metadata.insert(key.clone(), text.clone()),
-                Some(_) => return refused(format!("claim {:?} of `claim_mappings` is no string", excerpt(claim))),
+                Some(_) => return refused(format!("{claim} of `claim_mappings` is no string")),
             }
         }
-        metadata.insert("role".to_owned(), role.name.to_string());
-        let display_name = format!("{}-{name}", role.mount.as_str().replace('/', "-"));
-        Ok(Subject { name: name.to_owned(), display_name, metadata })
+        Ok(metadata)
     }
+}
+
+/// Whom a token logs in, given what its claims say of the entity.
+pub(crate) fn subject(role: &AuthRole, name: String, mut entity: Entity) -> Subject {
+    entity.metadata.insert("role".to_owned(), role.name.to_string());
+    let display_name = format!("{}-{name}", display_prefix(&role.mount));
+    Subject { name, display_name, metadata: entity.metadata.clone(), entity }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use symbolon_client::Error;
-use symbolon_client::delegation::AuthRole;
+use symbolon_client::delegation::{AuthRole, Entity};
 use symbolon_protocol::error::ErrorCode;
 
 use super::servers::{Named, Servers};
-use super::settings::{Subject, TokenSettings, matches};
+use super::settings::{Subject, TokenSettings, display_prefix, matches};
 use crate::auth::login::token_review::Reviewer;
 use crate::auth::login::{Failure, jwt, refused};
 
@@ -107,17 +107,41 @@ impl RoleSettings {
         let user = reviewer.user(token, &audiences).await?;
         let (namespace, name) = self.account(user.get("username"))?;
         let claims = jwt::unverified_claims(token)?;
-        let metadata = [
-            ("role", role.name.as_str()),
+        let secret_name = claims.get(SECRET_NAME).and_then(Value::as_str).unwrap_or_default();
+        let uid = user.get("uid").and_then(Value::as_str).unwrap_or_default();
+        Ok(self.subject(role, &Account { namespace, name, uid, secret_name }))
+    }
+
+    pub(crate) fn subject(&self, role: &AuthRole, account: &Account<'_>) -> Subject {
+        let Account { namespace, name, uid, secret_name } = *account;
+        let of_alias = [
             ("service_account_name", name),
             ("service_account_namespace", namespace),
-            ("service_account_secret_name", claims.get(SECRET_NAME).and_then(Value::as_str).unwrap_or_default()),
-            ("service_account_uid", user.get("uid").and_then(Value::as_str).unwrap_or_default()),
+            ("service_account_secret_name", secret_name),
+            ("service_account_uid", uid),
         ];
-        Ok(Subject {
+        let mut metadata = BTreeMap::from(of_alias.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let alias = match self.alias_name_source.as_str() {
+            "serviceaccount_name" => format!("{namespace}/{name}"),
+            _ => uid.to_owned(),
+        };
+        let entity = Entity { name: alias, metadata: metadata.clone(), ..Entity::default() };
+        metadata.insert("role".to_owned(), role.name.to_string());
+        Subject {
             name: format!("{ACCOUNT_PREFIX}{namespace}:{name}"),
-            display_name: format!("{}-{namespace}-{name}", role.mount.as_str().replace('/', "-")),
-            metadata: BTreeMap::from(metadata.map(|(key, value)| (key.to_owned(), value.to_owned()))),
-        })
+            display_name: format!("{}-{namespace}-{name}", display_prefix(&role.mount)),
+            metadata,
+            entity,
+        }
     }
+}
+
+/// A service account.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Account<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) uid: &'a str,
+    /// Empty unless its token is that of a legacy Secret.
+    pub(crate) secret_name: &'a str,
 }

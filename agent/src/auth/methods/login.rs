@@ -7,7 +7,9 @@ use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use symbolon_client::delegation::{AuthMethod, AuthMount, AuthRole, Collection, NewToken, Record, RecordId, Stored};
+use symbolon_client::delegation::{
+    AuthMethod, AuthMount, AuthRole, Collection, Entity, NewToken, Record, RecordId, Stored,
+};
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::SignIn;
 use symbolon_client::{Error, Name};
@@ -16,6 +18,8 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::internal::secret_id_hash;
 use zeroize::Zeroizing;
 
+use super::entity::{self, ShownEntity};
+use super::lifetime::Lifetime;
 use super::settings::{MountSettings, Subject, TokenSettings, admits, parse};
 use super::{Sought, approle, jwt, kubernetes};
 use crate::auth::delegator::{Delegator, is_no_owner};
@@ -48,6 +52,8 @@ pub(crate) struct Granted {
     pub(crate) text: Zeroizing<String>,
     pub(crate) policies: BTreeSet<Name>,
     pub(crate) token: NewToken,
+    pub(crate) entity: ShownEntity,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Mount {
@@ -68,7 +74,9 @@ impl Mount {
 
     async fn of(delegator: &Arc<Delegator>, path: &str, age: Age) -> Result<Option<Self>, Error> {
         let list = || async {
-            match async { delegator.own().await?.list(&Collection::Mounts).await }.await {
+            let mounts = async { delegator.own().await?.list(&Collection::Mounts).await };
+            // The state version is cached as long as the mounts. Asked beside them, it costs a login no time.
+            match tokio::join!(mounts, entity::is_supported(delegator)).0 {
                 // That must not stop other logins.
                 Err(error) if is_no_owner(&error) => Ok(Some(Arc::default())),
                 listed => Ok(Some(Arc::new(listed?))),
@@ -123,7 +131,7 @@ impl Mount {
             return ask.await;
         }
         let _turn = methods.searches.acquire().await;
-        if methods.failures.allows(source, Instant::now()) { ask.await } else { Ok(None) }
+        if methods.limits.logins.allows(source, Instant::now()) { ask.await } else { Ok(None) }
     }
 
     fn remember(&self, sought: Sought, is_valid: bool) {
@@ -167,7 +175,7 @@ impl Mount {
     }
 
     fn limited(&self, peer: IpAddr, role: Option<&Role>, failure: Failure) -> Failure {
-        if self.delegator.methods.failures.admits_failure(self.source(peer, role), Instant::now()) {
+        if self.delegator.methods.limits.logins.admits_failure(self.source(peer, role), Instant::now()) {
             let role = role.map_or("an unknown role", |role| role.record.name.as_str());
             let reason = escape::line(&failure.to_string());
             tracing::warn!("a login at auth/{} as {role} from {peer} failed: {reason}", self.record.path);
@@ -183,12 +191,7 @@ impl Mount {
         role: &Role,
         call: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let calls = &self.delegator.methods.calls;
-        let source = self.source(peer, Some(role));
-        if !calls.allows(&source, Instant::now()) {
-            return Err(Failure::Limited);
-        }
-        call.await.inspect_err(|_| _ = calls.admits_failure(source, Instant::now()))
+        self.delegator.methods.limits.call(self.source(peer, Some(role)), call).await
     }
 
     /// The application with which a role's people sign in, if the role allows this redirect.
@@ -231,15 +234,42 @@ impl Mount {
         if self.method() != AuthMethod::AppRole && !admits(&settings.token_bound_cidrs, login.peer) {
             return Err(Failure::Refused(format!("source address {} unauthorized by CIDR restrictions", login.peer)));
         }
-        let (text, identity) = Minter::of_orphans(&self.delegator).mint(Purpose::Delegated);
-        let token = settings.token(&parse(&self.record.settings)?, SessionKey::of(&identity), subject);
+        let entity = self.entity(&subject).await?;
+        let is_member = entity.as_ref().is_some_and(|entity| !entity.groups.is_empty());
+        let purpose = if is_member { Purpose::GroupMember } else { Purpose::Delegated };
+        let (text, identity) = Minter::of_orphans(&self.delegator).mint(purpose);
+        let lifetime = Lifetime::of_role(&settings, &parse(&self.record.settings)?);
+        let token = settings.token(&lifetime, SessionKey::of(&identity), &subject);
+        let end = lifetime.end(entity.is_some());
         let secret_id = role.record.role_id.as_ref().map(|_| secret_id_hash(login.credential));
         let checked = self.stored.requirements(&role.stored);
-        match self.delegator.own().await?.log_in(&role.record, checked, secret_id, token.clone()).await {
+        let records = self.delegator.own().await?;
+        let mut shown = ShownEntity::default();
+        let opened = match entity {
+            Some(entity) => {
+                // First, so that no secret id is spent on a login that then fails.
+                shown = ShownEntity::of(&self.delegator, &self.record.path, &entity).await?;
+                records.log_in_as(&role.record, checked, secret_id, token.clone(), end, entity).await
+            }
+            None => records.log_in(&role.record, checked, secret_id, token.clone()).await,
+        };
+        match opened {
             Err(error) if error.code() == ErrorCode::NotFound => refused(approle::INVALID),
             Err(error) => Err(error.into()),
-            Ok(()) => Ok(Granted { text, policies: role.record.policies.clone(), token }),
+            Ok(()) => {
+                let policies = role.record.policies.clone();
+                Ok(Granted { text, policies, token, entity: shown, warnings: lifetime.warnings(end) })
+            }
         }
+    }
+
+    /// A subject's entity with only the groups that exist here. `None` below state version 5.
+    async fn entity(&self, subject: &Subject) -> Result<Option<Entity>, Error> {
+        if !entity::is_supported(&self.delegator).await? {
+            return Ok(None);
+        }
+        let groups = entity::aliases_among(&self.delegator, &self.record.path, &subject.entity.groups).await?;
+        Ok(Some(Entity { groups, ..subject.entity.clone() }))
     }
 
     async fn authenticate(&self, role: &Role, login: &Login<'_>) -> Result<(Subject, TokenSettings), Failure> {
@@ -255,7 +285,7 @@ impl Mount {
                 let sought = Sought::SecretId(hash);
                 let checked = match self.look_up(&source, &sought, delegations.get(&id)).await? {
                     Some(Stored { record: Record::SecretId(secret_id), .. }) => {
-                        parse::<approle::RoleSettings>(&record.settings)?.check(&secret_id, login.peer)
+                        parse::<approle::RoleSettings>(&record.settings)?.check(record, &secret_id, login.peer)
                     }
                     _ => refused(approle::INVALID),
                 };

@@ -2,13 +2,16 @@
 //! a delegated session with the owner's identity. The credential goes no further.
 
 pub(crate) mod approle;
+pub(crate) mod entity;
 pub(crate) mod jwt;
 pub(crate) mod kubernetes;
+pub(crate) mod lifetime;
 mod login;
 mod servers;
 pub(crate) mod settings;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use symbolon_client::delegation::Stored;
@@ -18,7 +21,7 @@ use tokio::sync::Semaphore;
 
 pub(crate) use self::login::{Granted, Mount, Role};
 pub(crate) use self::servers::Servers;
-use super::login::limiter::Limiter;
+use super::login::limiter::Limits;
 use crate::backend::Cache;
 use crate::base::config::IssuerSettings;
 
@@ -43,9 +46,11 @@ pub(crate) struct Methods {
     /// The roles that were found, and the secret ids that were accepted, when they were last sought.
     known: Mutex<HashSet<Sought>>,
     searches: Semaphore,
-    failures: Limiter,
-    /// Counts the failed calls to issuers and API servers.
-    calls: Limiter,
+    limits: Limits,
+    /// Whether the cluster has reached state version 5, which it never leaves.
+    has_entities: AtomicBool,
+    version_check: Cache<(), bool>,
+    accessors: Cache<(), Arc<BTreeMap<Name, String>>>,
 }
 
 impl Methods {
@@ -56,8 +61,10 @@ impl Methods {
             roles: Cache::default(),
             known: Mutex::default(),
             searches: Semaphore::new(SEARCHES),
-            failures: Limiter::default(),
-            calls: Limiter::default(),
+            limits: Limits::default(),
+            has_entities: AtomicBool::new(false),
+            version_check: Cache::default(),
+            accessors: Cache::default(),
         })
     }
 }

@@ -7,12 +7,15 @@ use ipnet::IpNet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use symbolon_client::Error;
-use symbolon_client::delegation::{NewToken, TokenDetails, TokenKind};
+use symbolon_client::delegation::{Entity, NewToken, TokenDetails, TokenKind};
 use symbolon_client::logins::SessionKey;
+use symbolon_client::{Error, Name};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::SESSION_MS;
-use symbolon_protocol::payload::Pattern;
+use symbolon_protocol::limits::{SESSION_MS, TOKEN_DETAILS_BYTES};
+use symbolon_protocol::wire::encode;
+
+use super::lifetime::Lifetime;
+pub(crate) use crate::auth::login::claims::matches;
 
 /// The lifetime of a token that nothing else limits, which is Vault's too.
 pub(crate) const LONGEST_S: u64 = SESSION_MS / 1_000;
@@ -61,27 +64,8 @@ pub(crate) struct TokenSettings {
     pub(crate) token_type: String,
 }
 
-/// The least of the limits that are not zero.
-fn least(limits: &[u64]) -> u64 {
-    limits.iter().copied().filter(|limit| *limit > 0).fold(LONGEST_S, u64::min)
-}
-
 impl TokenSettings {
-    /// How long a token lasts with renewals. Only its explicit limit binds a periodic one.
-    pub(crate) fn max_ttl_s(&self, mount: &MountSettings) -> u64 {
-        match self.token_period {
-            0 => least(&[self.token_max_ttl, self.token_explicit_max_ttl, mount.max_lease_ttl]),
-            _ => least(&[self.token_explicit_max_ttl]),
-        }
-    }
-
-    /// How long it lasts unless it is renewed.
-    pub(crate) fn ttl_s(&self, mount: &MountSettings) -> u64 {
-        let asked = [self.token_period, self.token_ttl, mount.default_lease_ttl].into_iter().find(|ttl| *ttl > 0);
-        least(&[asked.unwrap_or(0), self.token_max_ttl, self.token_explicit_max_ttl, mount.max_lease_ttl])
-    }
-
-    pub(crate) fn token(&self, mount: &MountSettings, identity: SessionKey, subject: Subject) -> NewToken {
+    fn details(&self, subject: &Subject) -> TokenDetails {
         let mut details = TokenDetails::default();
         details.networks = BTreeSet::from_iter(self.token_bound_cidrs.iter().cloned());
         details.kind = match self.token_type.as_str() {
@@ -90,11 +74,30 @@ impl TokenSettings {
             _ => TokenKind::Renewable,
         };
         details.is_orphan = true;
-        details.display_name = subject.display_name;
-        details.metadata = subject.metadata;
-        let ttl_s = self.ttl_s(mount);
-        let max_ttl_s = if details.kind == TokenKind::Batch { ttl_s } else { self.max_ttl_s(mount) };
-        NewToken { identity, subject: subject.name, ttl_ms: ttl_s * 1_000, max_ttl_ms: max_ttl_s * 1_000, details }
+        details.display_name.clone_from(&subject.display_name);
+        details.metadata.clone_from(&subject.metadata);
+        details
+    }
+
+    /// Refuses settings under which the cluster would refuse the token of this subject.
+    pub(crate) fn check_size(&self, subject: &Subject) -> Result<(), Error> {
+        let size = encode(&self.details(subject)).len();
+        if size <= TOKEN_DETAILS_BYTES {
+            return Ok(());
+        }
+        let message = format!(
+            "no login would succeed: `token_bound_cidrs` and the metadata of a token would have {size} bytes, and \
+             {TOKEN_DETAILS_BYTES} are allowed"
+        );
+        Err(Error::new(ErrorCode::InvalidArgument, message))
+    }
+
+    pub(super) fn token(&self, lifetime: &Lifetime, identity: SessionKey, subject: &Subject) -> NewToken {
+        let details = self.details(subject);
+        let ttl_s = lifetime.first_s();
+        let max_ttl_s = if details.kind == TokenKind::Batch { ttl_s } else { lifetime.limit_s().unwrap_or(LONGEST_S) };
+        let subject = subject.name.clone();
+        NewToken { identity, subject, ttl_ms: ttl_s * 1_000, max_ttl_ms: max_ttl_s * 1_000, details }
     }
 }
 
@@ -104,6 +107,13 @@ pub(crate) struct Subject {
     pub(crate) name: String,
     pub(crate) display_name: String,
     pub(crate) metadata: BTreeMap<String, String>,
+    /// With the name and metadata that Vault gives its alias, and all the groups that its credential claims.
+    pub(crate) entity: Entity,
+}
+
+/// What the display name of a token that has logged in at a mount starts with.
+pub(crate) fn display_prefix(mount: &Name) -> String {
+    mount.as_str().replace('/', "-")
 }
 
 /// A network in CIDR notation, or one address.
@@ -122,11 +132,6 @@ pub(crate) fn admits<'a>(networks: impl IntoIterator<Item = &'a String>, peer: I
 pub(crate) fn lie_within(networks: &[String], outer: &[String]) -> bool {
     let contains = |outer, inner| network(outer).zip(network(inner)).is_some_and(|(a, b)| a.contains(&b));
     outer.is_empty() || networks.iter().all(|inner| outer.iter().any(|outer| contains(outer, inner)))
-}
-
-/// Whether a pattern with `*` matches a text.
-pub(crate) fn matches(pattern: &str, text: &str) -> bool {
-    pattern == text || Pattern::new(pattern).is_ok_and(|pattern| pattern.covers(text))
 }
 
 #[cfg(test)]

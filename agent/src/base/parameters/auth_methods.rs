@@ -5,7 +5,7 @@ use super::table::Row::{self, Applied, AppliedWhen, Inert, Kept, Nested, Only, P
 use super::table::Table;
 use crate::base::pem::Content;
 
-const NO_ENTITIES: &str = "there are no entities or groups, so no policy depends on it";
+const IN_PATH: &str = "as in Vault, the path names the role";
 const FORMER_NAME: &str = "as the earlier name of a parameter that is not given";
 
 const MOUNT_TUNING: &[Row] = &[
@@ -21,7 +21,7 @@ const TOKEN: &[Row] = &[
     Applied("token_policies token_no_default_policy token_bound_cidrs"),
     AppliedWhen("policies period", FORMER_NAME),
     Refused("token_num_uses", "a token's uses are not counted; give a short `token_ttl`"),
-    Inert("alias_metadata", NO_ENTITIES),
+    Inert("alias_metadata", "it is an alias's custom metadata, which no template can name"),
 ];
 
 const FORMER_TOKEN: &[Row] = &[
@@ -54,6 +54,7 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST auth/approle/role/{name}"],
         rows: &[
             Applied("role_id secret_id_bound_cidrs secret_id_num_uses secret_id_ttl"),
+            Inert("role_name", IN_PATH),
             AppliedWhen("bound_cidr_list", FORMER_NAME),
             Only("bind_secret_id", &["true"], "a role id is no secret here, since the cluster's history has it"),
             Refused("local_secret_ids", "no mount is replicated to another cluster"),
@@ -91,15 +92,15 @@ pub(super) const TABLES: &[Table] = &[
             ),
             Kept("disable_local_ca_jwt", "the agent reads only the files that its configuration names"),
             Refused("pem_keys", "the API server verifies each token"),
-            Refused("use_annotations_as_alias_metadata", "there are no entities"),
+            Refused("use_annotations_as_alias_metadata", "an alias has only the metadata of the login"),
         ],
     },
     Table {
         endpoints: &["POST auth/kubernetes/role/{name}"],
         rows: &[
-            Applied("bound_service_account_names bound_service_account_namespaces audience"),
+            Applied("bound_service_account_names bound_service_account_namespaces audience alias_name_source"),
             Refused("bound_service_account_namespace_selector", "list the namespaces, or give a pattern"),
-            Kept("alias_name_source", NO_ENTITIES),
+            Inert("name", IN_PATH),
             Shared(TOKEN),
             Shared(FORMER_TOKEN),
         ],
@@ -128,6 +129,7 @@ pub(super) const TABLES: &[Table] = &[
             Applied("clock_skew_leeway not_before_leeway"),
             Kept("expiration_leeway", "it replaces a missing `exp`, and a token without one is refused"),
             Refused("max_age", "have the provider limit the age of its sessions"),
+            Inert("name", IN_PATH),
             Inert("verbose_oidc_logging", "it would put tokens into the log"),
             Shared(TOKEN),
             Shared(FORMER_TOKEN),

@@ -3,7 +3,7 @@
 use super::table::Row::{self, Applied, AppliedWhen, Inert, Only, Refused};
 use super::table::Table;
 
-const NO_ROLES: &str = "there are no token roles or entities; give `policies`, or log in under an auth role";
+const NO_ROLES: &str = "there are no token roles; give `policies`, or log in under an auth role";
 const INCREMENT: Row = AppliedWhen("increment", "unless the token is from a file, and so never expires");
 const OWN_TOKEN: Row = Inert("token", "Vault too acts on the caller's own token");
 

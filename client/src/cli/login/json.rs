@@ -108,6 +108,7 @@ pub(crate) struct Session {
     pub(crate) subject: String,
     pub(crate) opened: String,
     pub(crate) ends: String,
+    /// [`NO_END`] for a token that lives for as long as it is renewed.
     pub(crate) renewable_until: String,
     /// Null unless an owner's ACL policies bound it.
     pub(crate) delegated: Option<Delegated>,
@@ -123,6 +124,9 @@ pub(crate) struct Delegated {
     pub(crate) policies: Vec<String>,
 }
 
+/// The last time that RFC 3339 can spell, so that programs still read a time.
+pub(crate) const NO_END: &str = "9999-12-31T23:59:59Z";
+
 impl Session {
     pub(crate) fn new(session: &logins::Session) -> Self {
         Self {
@@ -134,7 +138,7 @@ impl Session {
             },
             opened: rfc3339(session.opened_ms),
             ends: rfc3339(session.ends_ms),
-            renewable_until: rfc3339(session.limit_ms),
+            renewable_until: session.limit().map_or_else(|| NO_END.to_owned(), rfc3339),
             delegated: match &session.owner {
                 Owner::Delegate(delegate) => Some(Delegated {
                     owner: delegate.owner.to_string(),

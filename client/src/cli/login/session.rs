@@ -116,7 +116,11 @@ pub(super) fn print_table(context: &Context, sessions: Vec<json::Session>) -> Do
     let mut headings = vec!["ID", "LOGIN ROLE", "SUBJECT", "OPENED", "ENDS"];
     headings.extend(sessions.iter().any(|one| one.delegated.is_some()).then_some("ACL POLICIES"));
     let row = |one: json::Session| {
-        let mut row = vec![one.id, one.login_role.unwrap_or_default(), one.subject, one.opened, one.ends];
+        let ends = match one.renewable_until.as_str() {
+            json::NO_END => format!("{}, no end if renewed", one.ends),
+            _ => one.ends,
+        };
+        let mut row = vec![one.id, one.login_role.unwrap_or_default(), one.subject, one.opened, ends];
         row.extend(one.delegated.map(|delegated| delegated.policies.join(", ")));
         row
     };

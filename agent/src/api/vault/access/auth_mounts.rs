@@ -1,5 +1,7 @@
 //! `sys/auth`, and the `config` of a mount.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use symbolon_client::Name;
@@ -11,6 +13,7 @@ use super::Administration;
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, warned};
+use crate::auth::methods::lifetime::MOUNT_TOO_LONG;
 use crate::auth::methods::settings::{LONGEST_S, MountSettings, parse};
 use crate::auth::methods::{jwt, kubernetes};
 use crate::base::fields::{Fields, extend};
@@ -23,6 +26,7 @@ const ALGORITHMS: [&str; 10] =
 const NO_REVIEWER: &str =
     "`token_reviewer_jwt` is not stored: put it into the `token_file` of the agent's [[client.issuer]] for this host";
 const OWN_REVIEWER: &str = "`token_reviewer_jwt` is not stored: the agent uses the token in its own configuration";
+const DISABLED: &str = "the mount was disabled meanwhile";
 
 pub(super) struct Found {
     pub(super) record: AuthMount,
@@ -39,8 +43,10 @@ impl Found {
         Ok(parse(&self.record.settings)?)
     }
 
-    fn shown(&self) -> Result<Value> {
-        Ok(shown(self.record.method.name(), self.created_index, &self.settings()?))
+    /// `accessors` are those of all mounts, by their paths.
+    fn shown(&self, accessors: &BTreeMap<Name, String>) -> Result<Value> {
+        let accessor = accessors.get(&self.record.path).ok_or_else(|| Error::bad(DISABLED))?;
+        Ok(shown(self.record.method.name(), accessor, self.created_index, &self.settings()?))
     }
 }
 
@@ -75,7 +81,7 @@ pub(super) async fn holding<'a, 's>(records: &Delegations, path: &'a [&'s str]) 
     })
 }
 
-fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
+fn shown(method: &str, accessor: &str, created_index: u64, settings: &MountSettings) -> Value {
     let mut config = json!({
         "default_lease_ttl": settings.default_lease_ttl, "max_lease_ttl": settings.max_lease_ttl, "force_no_cache": false,
         "token_type": "default-service",
@@ -84,7 +90,7 @@ fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
         extend(&mut config, json!({"listing_visibility": settings.listing_visibility}));
     }
     json!({
-        "type": method, "accessor": format!("auth_{method}_{created_index:08x}"), "config": config,
+        "type": method, "accessor": accessor, "config": config,
         "uuid": Uuid::from_u64_pair(0, created_index).to_string(), "description": settings.description,
         "local": settings.local, "seal_wrap": settings.seal_wrap, "external_entropy_access": false, "options": {},
         "plugin_version": "", "running_plugin_version": "", "running_sha256": "", "deprecation_status": "supported",
@@ -93,7 +99,12 @@ fn shown(method: &str, created_index: u64, settings: &MountSettings) -> Value {
 
 /// Tokens are no mount here, but clients expect one.
 fn token_mount() -> Value {
-    shown("token", 0, &MountSettings { description: "token based credentials".to_owned(), ..MountSettings::default() })
+    shown(
+        "token",
+        "auth_token_00000000",
+        0,
+        &MountSettings { description: "token based credentials".to_owned(), ..MountSettings::default() },
+    )
 }
 
 fn tuning(mut shown: Value) -> Value {
@@ -135,6 +146,25 @@ fn shown_config(mut config: Value, warning: Option<String>) -> Reply {
     Reply { warnings: warning.into_iter().chain(withheld).collect(), ..Reply::new(config) }
 }
 
+/// Adds a warning if a mount is set to give its tokens more time than the cluster does.
+fn with_lifetime_warning(reply: Reply, set: &MountSettings) -> Result<Reply> {
+    if set.max_lease_ttl.max(set.default_lease_ttl) > LONGEST_S { warned(MOUNT_TOO_LONG.to_owned()) } else { Ok(reply) }
+}
+
+/// What takes the place of one of Vault's other auth methods, after a colon.
+fn instead_of(method: &str) -> &'static str {
+    match method {
+        "userpass" | "ldap" | "okta" | "radius" | "github" | "kerberos" | "saml" => {
+            ": let people sign in with oidc, at your identity provider or at Dex or Keycloak in front of a directory"
+        }
+        "aws" | "aws-ec2" | "azure" | "gcp" | "alicloud" | "oci" | "cf" => {
+            ": use jwt with the identity token that the cloud gives a workload, or kubernetes, or approle"
+        }
+        "cert" => ": give a machine an approle, bound to its network",
+        _ => "",
+    }
+}
+
 fn text(settings: &impl Serialize) -> String {
     json!(settings).to_string()
 }
@@ -151,13 +181,15 @@ impl Administration<'_> {
             (Verb::Read, ["token", "tune"]) => data(tuning(token_mount())),
             (_, ["token", ..]) => bad("path is already in use at token/, which has no settings and cannot be disabled"),
             (Verb::Read, [path @ .., "tune"]) if !path.is_empty() => {
-                Ok(Reply::flat(tuning(self.existing(&name(path)?).await?.shown()?)))
+                Ok(Reply::flat(tuning(self.show_mount(&name(path)?).await?)))
             }
             (Verb::Write, [path @ .., "tune"]) if !path.is_empty() => {
                 let fields = &self.call.fields;
-                self.change_mount(&self.existing(&name(path)?).await?, |settings| tuned(settings, fields, fields)).await
+                let found = self.existing(&name(path)?).await?;
+                let reply = self.change_mount(&found, |settings| tuned(settings, fields, fields)).await?;
+                with_lifetime_warning(reply, &tuned(MountSettings::default(), fields, fields)?)
             }
-            (Verb::Read, _) => data(self.existing(&name(path)?).await?.shown()?),
+            (Verb::Read, _) => data(self.show_mount(&name(path)?).await?),
             (Verb::Write, _) => self.enable(name(path)?).await,
             (Verb::Delete, _) => self.remove(RecordId::Mount(name(path)?)).await,
             (Verb::List | Verb::Patch, _) => Err(Error::unsupported_operation()),
@@ -169,18 +201,29 @@ impl Administration<'_> {
         found.ok_or_else(|| Error::bad(format!("No auth engine at {path}/")))
     }
 
+    async fn show_mount(&self, path: &Name) -> Result<Value> {
+        self.existing(path).await?.shown(&self.records.accessors().await?)
+    }
+
     async fn list_mounts(&self) -> Result<Reply> {
         let mut all = Map::from_iter([("token/".to_owned(), token_mount())]);
-        for found in self.records.list(&Collection::Mounts).await?.into_iter().filter_map(Found::of) {
-            all.insert(format!("{}/", found.record.path), found.shown()?);
+        let mounts = self.records.list(&Collection::Mounts).await?;
+        let accessors = self.records.accessors().await?;
+        for found in mounts.into_iter().filter_map(Found::of).filter(|found| accessors.contains_key(&found.record.path))
+        {
+            all.insert(format!("{}/", found.record.path), found.shown(&accessors)?);
         }
         Ok(Reply::flat(all.into()))
     }
 
     async fn enable(&self, path: Name) -> Result<Reply> {
         let fields = &self.call.fields;
-        let Some(method) = fields.text("type")?.and_then(AuthMethod::named) else {
-            return bad("only the auth methods approle, kubernetes, jwt and oidc are supported");
+        let kind = fields.text("type")?.unwrap_or_default();
+        let Some(method) = AuthMethod::named(kind) else {
+            return bad(format!(
+                "only the auth methods approle, kubernetes, jwt and oidc are supported{}",
+                instead_of(kind)
+            ));
         };
         let settings = MountSettings {
             local: fields.is_set("local"),
@@ -192,7 +235,7 @@ impl Administration<'_> {
             Some(_) => bad(format!("path is already in use at {path}/")),
             None => Ok(record.clone()),
         };
-        self.update(&record.id(), new).await
+        with_lifetime_warning(self.update(&record.id(), new).await?, &settings)
     }
 
     async fn change_mount(
@@ -204,7 +247,7 @@ impl Administration<'_> {
             Some(Record::Mount(mount)) if mount.method == found.record.method => {
                 Ok(Record::Mount(AuthMount { settings: text(&change(parse(&mount.settings)?)?), ..mount.clone() }))
             }
-            _ => bad("the mount was disabled meanwhile"),
+            _ => bad(DISABLED),
         };
         self.update(&RecordId::Mount(found.record.path.clone()), changed).await
     }

@@ -1,26 +1,27 @@
-//! The roles of an auth mount. A write changes the parameters that it gives, and keeps the others.
+//! The roles of an auth mount. A write changes the parameters that it gives, and keeps the others, but for those that Vault resets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use symbolon_client::Name;
-use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Record, RecordId};
+use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Entity, Record, RecordId};
 use symbolon_files::escape::excerpt;
 
 use super::auth_mounts::Found;
 use super::{Administration, named, policy_names};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
-use crate::api::vault::reply::{Reply, data, listing, warned};
+use crate::api::vault::reply::{Reply, data, listing};
+use crate::api::vault::sign_in::REDIRECT_BYTES;
+use crate::api::vault::token::missing_policies;
 use crate::auth::acl::{DEFAULT, ROOT};
-use crate::auth::methods::settings::{LONGEST_S, TokenSettings, network, parse};
-use crate::auth::methods::{approle, jwt, kubernetes};
+use crate::auth::methods::lifetime::Lifetime;
+use crate::auth::methods::settings::{LONGEST_S, MountSettings, Subject, TokenSettings, network, parse};
+use crate::auth::methods::{approle, entity, jwt, kubernetes};
 use crate::base::fields::{Fields, extend};
 use crate::base::random::random_uuid;
 use crate::engines::error::{Error as EngineError, Result as EngineResult};
 use crate::engines::settings::Settings;
-
-const PERIOD_ENDS: &str = "a periodic token ends after 32 days at the latest, and its holder must then log in again";
 
 /// Vault's earlier names of parameters, each before its present one.
 const FORMER_NAMES: [(&str, &str); 6] = [
@@ -32,9 +33,24 @@ const FORMER_NAMES: [(&str, &str); 6] = [
     ("bound_cidr_list", "secret_id_bound_cidrs"),
 ];
 
+const LEEWAYS: [&str; 3] = ["clock_skew_leeway", "expiration_leeway", "not_before_leeway"];
+const NO_SIGN_IN: &str = "this role has the type oidc, and nobody can sign in without `oidc_client_id` in the mount's \
+                          configuration: for signed tokens, give `role_type=jwt` in each write of the role";
+
 /// The settings of one method's roles.
 trait RoleSettings: Settings {
     fn token(&self) -> &TokenSettings;
+
+    /// The subject whose token is the smallest that a role with these settings gives.
+    fn smallest_subject(&self, role: &AuthRole) -> Subject;
+
+    /// Names the settings that will not do what they seem to.
+    fn warnings(&self, mount: &MountSettings) -> Vec<String>;
+
+    /// The settings after a write.
+    fn rewritten(self, fields: &Fields) -> EngineResult<Self> {
+        self.updated(fields)
+    }
 }
 
 fn invalid(message: impl Into<String>) -> EngineResult<()> {
@@ -54,11 +70,6 @@ fn choose(name: &str, setting: &mut String, words: &[&str]) -> EngineResult<()> 
         setting.push_str(words.first().unwrap_or(&""));
     }
     if words.contains(&setting.as_str()) { Ok(()) } else { invalid(format!("`{name}` is one of {}", words.join(", "))) }
-}
-
-fn warning(token: &TokenSettings) -> Option<String> {
-    let is_cut_short = token.token_period > 0 && !(1..=LONGEST_S).contains(&token.token_explicit_max_ttl);
-    is_cut_short.then(|| PERIOD_ENDS.to_owned())
 }
 
 fn validate_token(token: &mut TokenSettings) -> EngineResult<()> {
@@ -128,7 +139,7 @@ impl Settings for jwt::RoleSettings {
             _ if !self.bound_claims.values().flat_map(jwt::items).all(is_plain) => {
                 invalid("a bound claim is a string, a number or a boolean, or a list of those; a glob is a string")
             }
-            _ if self.clock_skew_leeway > LONGEST_S => invalid("`clock_skew_leeway` is at most 32 days"),
+            _ if self.clock_skew_leeway.unsigned_abs() > LONGEST_S => invalid("`clock_skew_leeway` is at most 32 days"),
             _ if keys.contains("role") => invalid("metadata key \"role\" is reserved"),
             _ if keys.len() < self.claim_mappings.len() => invalid("multiple claims are mapped to one metadata key"),
             _ => validate_token(&mut self.token),
@@ -150,17 +161,121 @@ impl RoleSettings for approle::RoleSettings {
     fn token(&self) -> &TokenSettings {
         &self.token
     }
+
+    fn smallest_subject(&self, role: &AuthRole) -> Subject {
+        approle::subject(role, BTreeMap::new())
+    }
+
+    fn warnings(&self, mount: &MountSettings) -> Vec<String> {
+        Vec::from_iter(approle::shortened(self.secret_id_ttl, mount))
+    }
 }
 
 impl RoleSettings for kubernetes::RoleSettings {
     fn token(&self) -> &TokenSettings {
         &self.token
     }
+
+    fn smallest_subject(&self, role: &AuthRole) -> Subject {
+        fn shortest(globs: &[String]) -> String {
+            globs.iter().map(|glob| glob.replace('*', "")).min_by_key(String::len).unwrap_or_default()
+        }
+        let account = kubernetes::Account {
+            namespace: &shortest(&self.bound_service_account_namespaces),
+            name: &shortest(&self.bound_service_account_names),
+            uid: &random_uuid(),
+            secret_name: "",
+        };
+        self.subject(role, &account)
+    }
+
+    fn warnings(&self, _: &MountSettings) -> Vec<String> {
+        let globs = self.bound_service_account_names.iter().chain(&self.bound_service_account_namespaces);
+        let impossible =
+            globs.filter(|glob| !glob.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '.' | '-' | '*')));
+        let why = "matches no service account or namespace, whose names have only a-z 0-9 . -";
+        impossible.map(|glob| format!("{:?} {why}", excerpt(glob))).collect()
+    }
 }
 
 impl RoleSettings for jwt::RoleSettings {
     fn token(&self) -> &TokenSettings {
         &self.token
+    }
+
+    fn smallest_subject(&self, role: &AuthRole) -> Subject {
+        let metadata = self.claim_mappings.values().map(|key| (key.clone(), String::new())).collect();
+        jwt::subject(role, "x".to_owned(), Entity { metadata, ..Entity::default() })
+    }
+
+    fn warnings(&self, mount: &MountSettings) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (name, bound) in &self.bound_claims {
+            let problem = bound_claim_problem(jwt::items(bound), &self.bound_claims_type);
+            warnings.extend(problem.map(|problem| format!("the bound claim {:?} {problem}", excerpt(name))));
+        }
+        let literals = [
+            ("bound_subject", std::slice::from_ref(&self.bound_subject)),
+            ("bound_audiences", self.bound_audiences.as_slice()),
+            ("allowed_redirect_uris", self.allowed_redirect_uris.as_slice()),
+        ];
+        for (name, _) in literals.iter().filter(|(_, values)| values.iter().any(|value| value.contains('*'))) {
+            warnings.push(format!("a `*` in `{name}` matches only itself: only `bound_claims` takes globs"));
+        }
+        if self.allowed_redirect_uris.iter().any(|uri| uri.len() > REDIRECT_BYTES) {
+            warnings.push(format!("no sign-in can use a redirect URI of more than {REDIRECT_BYTES} bytes"));
+        }
+        let config = mount.config::<jwt::Config>().ok().flatten();
+        if self.is_oidc() && config.is_some_and(|config| config.oidc_client_id.is_empty()) {
+            warnings.push(NO_SIGN_IN.to_owned());
+        }
+        warnings
+    }
+
+    fn rewritten(mut self, fields: &Fields) -> EngineResult<Self> {
+        // Vault gives both types their default in a write that leaves them out. Without a redirect URI it refuses that
+        // write, and here the role keeps its type.
+        self.bound_claims_type.clear();
+        let has_redirect = match fields.get("allowed_redirect_uris") {
+            Some(_) => fields.is_set("allowed_redirect_uris"),
+            None => !self.allowed_redirect_uris.is_empty(),
+        };
+        if has_redirect {
+            self.role_type.clear();
+        }
+        let mut unsigned = fields.clone();
+        let signs = LEEWAYS.map(|name| take_sign(&mut unsigned, name));
+        let mut changed = self.updated(&unsigned)?;
+        let leeways = [&mut changed.clock_skew_leeway, &mut changed.expiration_leeway, &mut changed.not_before_leeway];
+        for (leeway, sign) in leeways.into_iter().zip(signs) {
+            *leeway = leeway.saturating_mul(sign);
+        }
+        Ok(changed)
+    }
+}
+
+/// Why some of a bound claim's values match no token, or not what they seem to.
+fn bound_claim_problem(values: &[Value], claims_type: &str) -> Option<&'static str> {
+    if values.is_empty() {
+        Some("has no value, so no token meets it")
+    } else if values.iter().any(|value| value.is_number() && !value.is_i64()) {
+        Some("has a number that is no integer, which matches nothing")
+    } else if claims_type != "glob" && values.iter().filter_map(Value::as_str).any(|text| text.contains('*')) {
+        Some("has a `*`, which matches only itself: give `bound_claims_type=glob` in each write of the role")
+    } else {
+        None
+    }
+}
+
+/// Removes the minus sign of a duration, and returns -1 if it had one, and else 1.
+fn take_sign(fields: &mut Fields, name: &str) -> i64 {
+    let text = fields.get(name).map(|given| given.as_str().map_or_else(|| given.to_string(), str::to_owned));
+    match text.as_deref().and_then(|text| text.strip_prefix('-')).filter(|rest| !rest.is_empty()) {
+        Some(magnitude) => {
+            fields.set(name, magnitude);
+            -1
+        }
+        None => 1,
     }
 }
 
@@ -206,9 +321,11 @@ impl Administration<'_> {
                 let settings = parse::<S>(&existing().await?.settings)?;
                 let mut shown = settings.shown();
                 extend(&mut shown, json!({"token_num_uses": 0, "alias_metadata": {}}));
-                Ok(Reply { warnings: Vec::from_iter(warning(settings.token())), ..Reply::new(shown) })
+                let lifetime = Lifetime::of_role(settings.token(), &found.settings()?);
+                let early_end = lifetime.early_end(lifetime.end(entity::is_supported(self.delegator).await?));
+                Ok(Reply { warnings: Vec::from_iter(early_end), ..Reply::new(shown) })
             }
-            (Verb::Write, []) => self.write_role::<S>(mount, name, is_app_role).await,
+            (Verb::Write, []) => self.write_role::<S>(found, name).await,
             (Verb::Delete, []) => self.remove(id).await,
             (Verb::Read, ["role-id"]) if is_app_role => data(json!({"role_id": existing().await?.role_id})),
             (Verb::Write, ["role-id"]) if is_app_role => {
@@ -230,27 +347,38 @@ impl Administration<'_> {
         Ok(self.call.fields.text("role_id")?.map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned))
     }
 
-    async fn write_role<S: RoleSettings>(&self, mount: &Name, name: Name, is_app_role: bool) -> Result<Reply> {
+    async fn write_role<S: RoleSettings>(&self, found: &Found, name: Name) -> Result<Reply> {
+        let mount = &found.record.path;
+        let is_app_role = found.record.method == AuthMethod::AppRole;
+        let tuning = found.settings()?;
+        let is_at_version_5 = entity::is_supported(self.delegator).await?;
         let fields = with_present_names(&self.call.fields);
         let chosen_id = self.role_id()?;
-        let mut role_warning = None;
+        let mut warnings = Vec::new();
+        let mut named_policies = BTreeSet::new();
         let change = |before: Option<&Record>| {
             let before = if let Some(Record::Role(role)) = before { Some(role) } else { None };
             let settings =
-                before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().updated(&fields)?;
+                before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().rewritten(&fields)?;
             let token = settings.token();
-            role_warning = warning(token);
+            let lifetime = Lifetime::of_role(token, &tuning);
+            warnings = [lifetime.warnings_of_role(lifetime.end(is_at_version_5)), settings.warnings(&tuning)].concat();
             let mut policies = policy_names(&token.token_policies)?;
             if policies.iter().any(|policy| policy.as_str() == ROOT) {
                 return bad("auth methods cannot create root tokens");
             }
+            named_policies.clone_from(&policies);
             policies.extend(Name::new(DEFAULT).ok().filter(|_| !token.token_no_default_policy));
             let role_id = chosen_id.clone().or_else(|| before?.role_id.clone()).unwrap_or_else(random_uuid);
             let role_id = is_app_role.then_some(role_id);
-            let settings = json!(settings).to_string();
-            Ok(Record::Role(AuthRole { mount: mount.clone(), name: name.clone(), role_id, policies, settings }))
+            let text = json!(settings).to_string();
+            let role = AuthRole { mount: mount.clone(), name: name.clone(), role_id, policies, settings: text };
+            token.check_size(&settings.smallest_subject(&role))?;
+            Ok(Record::Role(role))
         };
         let reply = self.update(&RecordId::Role(mount.clone(), name.clone()), change).await?;
-        role_warning.map_or(Ok(reply), warned)
+        // The role is stored, so a failure of this read must not fail the call.
+        warnings.extend(missing_policies(self.delegator, named_policies).await.unwrap_or_default());
+        Ok(if warnings.is_empty() { reply } else { Reply { warnings, ..Reply::new(Value::Null) } })
     }
 }

@@ -14,8 +14,8 @@ use super::{ATTEMPTS, Administration};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Reply, data, listing, no_content};
-use crate::auth::methods::approle::{RoleSettings, SecretIdSettings, is_live};
-use crate::auth::methods::settings::{LONGEST_S, lie_within, parse};
+use crate::auth::methods::approle::{RoleSettings, SecretIdSettings, is_live, longest_s, shortened, subject};
+use crate::auth::methods::settings::{lie_within, parse};
 use crate::base::fields::{Fields, extend};
 use crate::base::random::random_uuid;
 use crate::engines::settings::{list, map_with_commas};
@@ -102,8 +102,7 @@ impl Administration<'_> {
 
     async fn add_secret_id(&self, parent: &Found, role: &Name, text: &str) -> Result<Reply> {
         let mount = &parent.record.path;
-        // As in Vault, it shortens a lifetime, but gives none to a secret id that has none.
-        let longest_s = Some(parent.settings()?.max_lease_ttl).filter(|limit| *limit > 0).unwrap_or(LONGEST_S);
+        let tuning = parent.settings()?;
         let fields = &self.call.fields;
         let id = RecordId::Role(mount.clone(), role.clone());
         // Nobody would learn a secret id that waited for approvals.
@@ -118,7 +117,9 @@ impl Administration<'_> {
             let limits: RoleSettings = parse(&record.settings)?;
             let ttl = fields.get("ttl").map(|_| fields.duration("ttl")).transpose()?;
             let ttl_s = within("ttl", ttl.map(|ttl| ttl.unwrap_or_default().as_secs()), limits.secret_id_ttl)?;
-            let ttl_s = ttl_s.min(longest_s);
+            let warnings = Vec::from_iter(shortened(ttl_s, &tuning));
+            // As in Vault, the mount shortens a lifetime, but gives none to a secret id that has none.
+            let ttl_s = ttl_s.min(longest_s(&tuning));
             let uses = fields
                 .integer("num_uses")?
                 .map(u32::try_from)
@@ -131,6 +132,7 @@ impl Administration<'_> {
                 token_bound_cidrs: subnets(fields, "token_bound_cidrs", &limits.token.token_bound_cidrs)?,
                 secret_id_ttl: ttl_s,
             };
+            settings.token(limits.token).check_size(&subject(record, settings.metadata.clone()))?;
             let secret_id = SecretId {
                 mount: mount.clone(),
                 role: role.clone(),
@@ -150,7 +152,7 @@ impl Administration<'_> {
                         return bad("SecretID is already registered");
                     }
                 }
-                added => return added.map_err(Error::from).and_then(|()| data(reply)),
+                added => return added.map_err(Error::from).map(|()| Reply { warnings, ..Reply::new(reply) }),
             }
         }
         Err(Error::new(503, format!("{id} keeps changing: try again")))

@@ -5,55 +5,88 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use symbolon_client::delegation::{NewToken, RecordId, TokenDetails, TokenKind};
-use symbolon_client::logins::SessionKey;
+use symbolon_client::delegation::{Delegate, NewToken, RecordId, TokenDetails, TokenEnd, TokenKind};
+use symbolon_client::logins::{Session, SessionKey};
 use symbolon_client::{Name, millis};
 
-use super::{MAX_TTL, Terms, current};
+use super::{OPT_IN, Terms, current, is_by_policy};
 use crate::api::vault::access::policy_names;
 use crate::api::vault::call::Call;
 use crate::api::vault::error::{Result, bad};
 use crate::api::vault::guard::denied;
 use crate::api::vault::namespace::Namespace;
 use crate::api::vault::reply::Reply;
-use crate::auth::acl;
+use crate::auth::acl::{self, Capability};
 use crate::auth::credentials::Bearer;
 use crate::auth::delegator::Delegator;
+use crate::auth::methods::entity;
+use crate::auth::methods::lifetime::{Lifetime, capped};
+use crate::auth::methods::settings::LONGEST_S;
 use crate::auth::sessions::{Minter, Purpose};
 use crate::base::fields::Fields;
 use crate::engines::settings::{list, map};
 
 /// The lifetime of a child without policies that asks for none.
-const DEFAULT_TTL: Duration = Duration::from_secs(3600);
+const DEFAULT_TTL_S: u64 = 3600;
+const NO_SUBSET: &str = "child policies must be subset of parent";
+const ENDS_WITH_PARENT: &str = "this periodic token ends with its parent's max TTL; an orphan has no end";
 const SAME_RIGHTS: &str = "a child token has all of its parent's rights; for fewer, log in under a login role, or use the \
                            token of a client with the role `delegator`, and `delegator = true` in the agent's configuration";
 
-/// The lifetimes that a call asks for.
-struct Lifetime {
-    ttl: Option<Duration>,
-    max_ttl: Duration,
+/// The kind of token and the lifetimes that a call asks for.
+struct Asked {
     kind: TokenKind,
+    lifetime: Lifetime,
 }
 
-impl Lifetime {
+impl Asked {
     fn of(fields: &Fields) -> Result<Self> {
-        let period = fields.duration("period")?;
-        let ttl = period.or(fields.duration("ttl")?.or(fields.duration("lease")?));
+        let seconds = |name| fields.duration(name).map(|given| given.map(|duration| duration.as_secs()));
+        let lifetime = Lifetime {
+            ttl_s: seconds("ttl")?.or(seconds("lease")?).unwrap_or(0),
+            period_s: seconds("period")?.unwrap_or(0),
+            explicit_max_ttl_s: seconds("explicit_max_ttl")?.unwrap_or(0),
+            ..Lifetime::default()
+        };
         let kind = match (fields.text("type")?.unwrap_or_default(), fields.flag("renewable")?) {
+            ("batch", _) if lifetime.is_periodic() => return bad("batch tokens cannot have \"period\" set"),
             ("batch", _) => TokenKind::Batch,
             ("" | "service", Some(false)) => TokenKind::Fixed,
-            ("" | "service", _) if period.is_some() => TokenKind::Periodic,
+            ("" | "service", _) if lifetime.is_periodic() => TokenKind::Periodic,
             ("" | "service", _) => TokenKind::Renewable,
             _ => return bad("invalid 'token_type' value: `type` is service or batch"),
         };
-        Ok(Self { ttl, max_ttl: fields.duration("explicit_max_ttl")?.unwrap_or(MAX_TTL).min(MAX_TTL), kind })
+        Ok(Self { kind, lifetime })
     }
 
-    /// The first lifetime and the longest.
-    fn or(&self, default: Duration) -> [Duration; 2] {
-        let ttl = self.ttl.unwrap_or(default).min(self.max_ttl);
-        [ttl, if matches!(self.kind, TokenKind::Fixed | TokenKind::Batch) { ttl } else { self.max_ttl }]
+    /// The first lifetime, which is `default_s` unless the call gives one, and the longest.
+    fn durations(&self, default_s: u64) -> [Duration; 2] {
+        let first_s = self.lifetime.first_s().min(if self.lifetime.asked_s() > 0 { LONGEST_S } else { default_s });
+        let longest_s = match self.kind {
+            TokenKind::Fixed | TokenKind::Batch => first_s,
+            TokenKind::Renewable | TokenKind::Periodic => self.lifetime.limit_s().unwrap_or(LONGEST_S),
+        };
+        [first_s, longest_s].map(Duration::from_secs)
     }
+
+    /// The warnings if the session that was opened lasts less long.
+    fn warnings(&self, session: &Session, end: TokenEnd) -> Vec<String> {
+        let early_end = match end {
+            _ if self.kind != TokenKind::Periodic => None,
+            TokenEnd::Never => session.limit().map(|_| ENDS_WITH_PARENT.to_owned()),
+            TokenEnd::AtMaxTtl => self.lifetime.early_end(end),
+        };
+        let cut = capped(self.lifetime.name(), self.lifetime.asked_s(), session.ttl_ms.div_ceil(1_000));
+        cut.into_iter().chain(early_end).collect()
+    }
+}
+
+/// A token with policies that its parent may create.
+struct Child {
+    policies: BTreeSet<Name>,
+    is_orphan: bool,
+    /// Whether it is more than a child with some of a delegated parent's policies.
+    takes_administration: bool,
 }
 
 /// A token is refused in a namespace that should confine it further than its parent.
@@ -61,7 +94,7 @@ pub(super) async fn create(
     call: &Call<'_>,
     parent: &Bearer,
     namespace: &Namespace<'_>,
-    is_orphan: bool,
+    endpoint: &str,
 ) -> Result<Reply> {
     if !namespace.is_callers() {
         return bad(
@@ -70,7 +103,7 @@ pub(super) async fn create(
         );
     }
     let fields = &call.fields;
-    let is_orphan = fields.flag("no_parent")? == Some(true) || is_orphan;
+    let is_orphan = fields.flag("no_parent")? == Some(true) || endpoint == "create-orphan";
     let Some(delegator) = &parent.minter.delegator else {
         // Not `is_set`, because a policy may be named `0` or `false`.
         let is_empty = |given: &Value| given == "" || given.as_array().is_some_and(Vec::is_empty);
@@ -81,35 +114,74 @@ pub(super) async fn create(
             _ => with_all_rights(call, parent, is_orphan).await,
         };
     };
-    let mut policies = policy_names(&list(fields, "policies")?)?;
+    let policies = policy_names(&list(fields, "policies")?)?;
     // An unset variable in a script must not yield a token with all rights.
     if policies.is_empty() && fields.get("policies").is_some_and(|given| !given.as_array().is_some_and(Vec::is_empty)) {
         return bad("the name of a policy is empty");
     }
     let is_root = policies.iter().any(|name| name.as_str() == acl::ROOT);
-    let mut default = Name::new(acl::DEFAULT).ok();
-    match &parent.delegate {
+    let child = match &parent.delegate {
         None if is_root || policies.is_empty() => {
             fields.flag("no_default_policy")?;
             return with_all_rights(call, parent, is_orphan).await;
         }
-        None => {}
-        Some(own) if own.details.kind == TokenKind::Batch => return bad("batch tokens cannot create more tokens"),
-        Some(_) if is_orphan || fields.is_set("period") => {
-            return Err(denied("only an owner's token creates an orphan or a periodic token"));
-        }
-        Some(own) => {
-            default.take_if(|default| !own.policies.contains(default));
-            if policies.is_empty() {
-                policies.clone_from(&own.policies);
-            }
-        }
-    }
-    policies.extend(default);
+        None => Child { policies: with_default(policies, true, fields)?, is_orphan, takes_administration: false },
+        Some(_) if is_root => return bad("root tokens may not be created without parent token being root"),
+        Some(own) => child_of_delegate(call, delegator, own, endpoint, policies, is_orphan).await?,
+    };
+    Box::pin(with_policies(call, parent, delegator, child)).await
+}
+
+/// Adds the policy `default` if the parent may give it, unless the call asks for a token without it.
+fn with_default(mut policies: BTreeSet<Name>, may_give: bool, fields: &Fields) -> Result<BTreeSet<Name>> {
+    policies.extend(Name::new(acl::DEFAULT).ok().filter(|_| may_give));
     if fields.flag("no_default_policy")? == Some(true) {
         policies.retain(|name| name.as_str() != acl::DEFAULT);
     }
-    Box::pin(with_policies(call, parent, delegator, policies, is_orphan)).await
+    Ok(policies)
+}
+
+/// Decides as Vault does what a token with policies may create. The cluster checks only that the owner has opted in.
+async fn child_of_delegate(
+    call: &Call<'_>,
+    delegator: &Delegator,
+    parent: &Delegate,
+    endpoint: &str,
+    asked: BTreeSet<Name>,
+    is_orphan: bool,
+) -> Result<Child> {
+    if parent.details.kind == TokenKind::Batch {
+        return bad("batch tokens cannot create more tokens");
+    }
+    let fields = &call.fields;
+    let is_periodic = fields.duration("period")?.is_some();
+    let path = format!("auth/token/{endpoint}");
+    let has_sudo = call.permit.is_some_and(|permit| permit.acl.at(&path).allows(Capability::Sudo));
+    let by_policy = (has_sudo || is_orphan || is_periodic) && is_by_policy(delegator).await?;
+    let may_give_any = has_sudo && by_policy;
+    let has_default = parent.policies.iter().any(|name| name.as_str() == acl::DEFAULT);
+    let policies = match asked.is_empty() {
+        true => with_default(parent.policies.clone(), has_default, fields)?,
+        false => with_default(asked, has_default || may_give_any, fields)?,
+    };
+    let is_subset = policies.is_subset(&parent.policies);
+    let child = Child { policies, is_orphan, takes_administration: is_orphan || is_periodic || !is_subset };
+    if may_give_any {
+        return Ok(child);
+    }
+    if !by_policy && (is_orphan || is_periodic) {
+        return Err(denied(&format!("only an owner's token creates an orphan or a periodic token; {OPT_IN}")));
+    }
+    if !is_subset {
+        return bad(if has_sudo { format!("{NO_SUBSET}, despite `sudo`: {OPT_IN}") } else { NO_SUBSET.to_owned() });
+    }
+    if is_periodic {
+        return bad("root or sudo privileges required to create periodic token");
+    }
+    if fields.flag("no_parent")? == Some(true) {
+        return bad("root or sudo privileges required to create orphan token");
+    }
+    Ok(child)
 }
 
 async fn with_all_rights(call: &Call<'_>, parent: &Bearer, is_orphan: bool) -> Result<Reply> {
@@ -119,12 +191,15 @@ async fn with_all_rights(call: &Call<'_>, parent: &Bearer, is_orphan: bool) -> R
     if call.fields.is_set("period") {
         return bad("`period` is not supported: give a token without policies `ttl` and `explicit_max_ttl`");
     }
-    let [ttl, max_ttl] = Lifetime::of(&call.fields)?.or(DEFAULT_TTL);
+    let asked = Asked::of(&call.fields)?;
+    let [ttl, max_ttl] = asked.durations(DEFAULT_TTL_S);
     let (token, identity) = parent.minter.mint(Purpose::Token);
     call.backend.client().open_child_session(SessionKey::of(&identity), ttl, max_ttl).await?;
     let session = current(&call.backend.for_session(identity)).await?;
-    let warnings = Vec::from_iter(call.fields.is_set("meta").then(|| "`meta` is not kept".to_owned()));
-    Ok(Reply { warnings, ..Terms::of(&session, parent.as_owner().is_some()).grant(&token, &session.identity) })
+    let mut warnings = asked.warnings(&session, TokenEnd::AtMaxTtl);
+    warnings.extend(call.fields.is_set("meta").then(|| "`meta` is not kept".to_owned()));
+    let terms = Terms::of(&session, parent.minter.delegator.as_deref()).await?;
+    Ok(Reply { warnings, ..terms.grant(&token, &session.identity) })
 }
 
 /// As Vault spells it.
@@ -137,19 +212,24 @@ async fn with_policies(
     call: &Call<'_>,
     parent: &Bearer,
     delegator: &Arc<Delegator>,
-    policies: BTreeSet<Name>,
-    is_orphan: bool,
+    Child { policies, is_orphan, takes_administration }: Child,
 ) -> Result<Reply> {
-    let lifetime = Lifetime::of(&call.fields)?;
-    let [ttl, max_ttl] = lifetime.or(MAX_TTL);
+    let asked = Asked::of(&call.fields)?;
+    let [ttl, max_ttl] = asked.durations(LONGEST_S);
+    let end = match asked.kind {
+        TokenKind::Periodic => asked.lifetime.end(entity::is_supported(delegator).await?),
+        TokenKind::Renewable | TokenKind::Fixed | TokenKind::Batch => TokenEnd::AtMaxTtl,
+    };
     let name = call.fields.text("display_name")?.filter(|name| !name.is_empty());
     let mut details = TokenDetails::default();
-    details.kind = lifetime.kind;
+    details.kind = asked.kind;
     details.is_orphan = is_orphan;
     details.display_name = display_name(name.unwrap_or_default());
     details.metadata = map(&call.fields, "meta")?;
     let minter = if is_orphan { Minter::of_orphans(delegator) } else { Arc::clone(&parent.minter) };
-    let (text, identity) = minter.mint(Purpose::Delegated);
+    // A child has its parent's entity, and so its groups. An orphan has none.
+    let is_member = parent.purpose == Purpose::GroupMember && !is_orphan;
+    let (text, identity) = minter.mint(if is_member { Purpose::GroupMember } else { Purpose::Delegated });
     let token = NewToken {
         identity: SessionKey::of(&identity),
         subject: name.unwrap_or("token").to_owned(),
@@ -157,14 +237,23 @@ async fn with_policies(
         max_ttl_ms: millis(max_ttl),
         details,
     };
-    delegator.seen_by(call.backend.patient_client()).await?.create_token(policies.clone(), is_orphan, token).await?;
+    let records = delegator.seen_by(call.backend.patient_client()).await?;
+    if takes_administration || end == TokenEnd::Never {
+        records.issue_token(policies.clone(), is_orphan, token, end).await?;
+    } else {
+        records.create_token(policies.clone(), is_orphan, token).await?;
+    }
     let session = current(&call.backend.for_session(identity)).await?;
-    let warnings = missing_policies(delegator, policies).await.unwrap_or_default();
-    Ok(Reply { warnings, ..Terms::of(&session, false).grant(&text, &session.identity) })
+    let mut warnings = asked.warnings(&session, end);
+    warnings.extend(missing_policies(delegator, policies).await.unwrap_or_default());
+    Ok(Reply { warnings, ..Terms::of(&session, Some(delegator)).await?.grant(&text, &session.identity) })
 }
 
 /// Vault's warning for each policy that does not exist.
-async fn missing_policies(delegator: &Delegator, mut names: BTreeSet<Name>) -> Result<Vec<String>> {
+pub(in crate::api::vault) async fn missing_policies(
+    delegator: &Delegator,
+    mut names: BTreeSet<Name>,
+) -> Result<Vec<String>> {
     let shown = delegator.own().await?.show(names.iter().cloned().map(RecordId::Policy).collect()).await?;
     let is_stored =
         |name: &Name| shown.records.iter().any(|stored| stored.record.id() == RecordId::Policy(name.clone()));

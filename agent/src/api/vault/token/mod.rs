@@ -1,38 +1,38 @@
 //! Tokens: `auth/token/`. Every token that the agent issues is a session in the cluster, whose identity is its accessor.
 
 mod create;
+mod renew;
 mod terms;
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use serde_json::json;
-use symbolon_client::delegation::{Delegate, Record, RecordId, TokenKind};
 use symbolon_client::logins::{Owner, Session};
-use symbolon_client::now_ms;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::{SESSION_MS, SESSIONS};
+use symbolon_protocol::limits::SESSIONS;
 
+pub(super) use self::create::missing_policies;
+use self::renew::Renewal;
 pub(super) use self::terms::Terms;
 use self::terms::{look_up, look_up_static};
 use super::access::{self, enforced};
 use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
+use super::guard::denied;
 use super::namespace::Namespace;
 use super::reply::{Reply, data, listing, no_content};
+use crate::auth::acl::Capability;
 use crate::auth::credentials::{Bearer, Credentials};
 use crate::auth::delegator::Delegator;
-use crate::auth::methods::settings::{MountSettings, TokenSettings, parse};
+use crate::auth::methods::entity;
 use crate::auth::sessions::FILE_ACCESSOR;
 use crate::backend::{Age, Backend, logging_out};
 use crate::base::fields::extend;
 
-const MAX_TTL: Duration = Duration::from_millis(SESSION_MS);
-/// The cluster's clock sets the end of a token, and the agent's gives the time that is left.
-const CLOCK_MARGIN: Duration = Duration::from_secs(5);
-const NOT_SHORTENED: &str =
-    "a renewal does not shorten a token's life: revoke it, or use a child token with that `ttl`";
+const OPT_IN: &str =
+    "policies grant that only after the owner's `vault write sys/config/administration by_policy=true`";
 const FROM_FILE: &str = "this token is revoked by removing it from the agent's token file";
-const UNSUPPORTED: &str = "only create, lookup, renew and revoke are supported, and for an owner's token the same by \
+const UNSUPPORTED: &str = "only create, lookup, renew and revoke are supported, and under an owner the same by \
                            accessor: `symbolon session` lists and revokes every session";
 
 /// Who makes a call.
@@ -53,7 +53,7 @@ pub(super) async fn dispatch(
 ) -> Result<Reply> {
     match (call.verb, path) {
         (Verb::Write, [word @ ("create" | "create-orphan")]) => {
-            create::create(call, caller.bearer, namespace, *word == "create-orphan").await
+            create::create(call, caller.bearer, namespace, word).await
         }
         (Verb::Read | Verb::Write, ["lookup-self"]) => use_token(call, caller, "lookup").await,
         (Verb::Write, [action @ ("renew-self" | "revoke-self")]) => {
@@ -82,14 +82,33 @@ pub(super) async fn dispatch(
         _ if caller.bearer.minter.delegator.is_none() => bad(UNSUPPORTED),
         (Verb::List, ["roles"]) => Err(Error::absent()),
         (Verb::List, ["accessors"]) => {
-            let delegations = access::owner(caller.bearer)?.seen_by(call.backend.patient_client()).await?;
+            let owner = administered(caller.bearer).await?;
+            if call.permit.is_some_and(|permit| !permit.acl.for_list("auth/token/accessors/").allows(Capability::Sudo))
+            {
+                return Err(denied("the token's policies do not allow `sudo` at auth/token/accessors"));
+            }
+            let delegations = owner.seen_by(call.backend.patient_client()).await?;
             let sessions = delegations.tokens(None, usize::try_from(SESSIONS).unwrap_or(usize::MAX)).await?;
             listing(sessions.iter().map(|session| session.identity.to_string()), false)
         }
         (Verb::Write, [action @ ("lookup-accessor" | "renew-accessor" | "revoke-accessor")]) => {
-            use_accessor(call, access::owner(caller.bearer)?, action).await
+            use_accessor(call, administered(caller.bearer).await?, action).await
         }
         _ => bad(UNSUPPORTED),
+    }
+}
+
+/// Whether an owner lets its policies grant administration.
+async fn is_by_policy(owner: &Delegator) -> Result<bool> {
+    Ok(entity::is_supported(owner).await? && owner.own().await?.administration().await?.is_some())
+}
+
+/// The owner whose tokens a caller may use by their accessors, as far as its policies allow.
+async fn administered(bearer: &Bearer) -> Result<&Arc<Delegator>> {
+    match &bearer.minter.delegator {
+        Some(owner) if bearer.delegate.is_none() || is_by_policy(owner).await? => Ok(owner),
+        Some(_) => Err(denied(&format!("only an owner's token uses accessors; {OPT_IN}"))),
+        None => access::owner(bearer),
     }
 }
 
@@ -97,9 +116,10 @@ async fn use_token(call: &Call<'_>, Caller { bearer, token, .. }: Caller<'_>, ac
     let backend = &bearer.backend;
     let identity = backend.client().identity();
     let is_owner = bearer.as_owner().is_some();
+    let owner = bearer.minter.delegator.as_deref();
     match (action, &bearer.session) {
         ("lookup", None) => data(look_up_static(&identity, &bearer.minter.file_accessor(), token, is_owner)),
-        ("lookup", Some(_)) => data(look_up(&current(backend).await?, token, is_owner)),
+        ("lookup", Some(_)) => data(look_up(&current(backend).await?, token, owner).await?),
         ("renew", None) => {
             let mut reply = Terms::of_file(is_owner).grant(token, &identity);
             extend(
@@ -109,8 +129,9 @@ async fn use_token(call: &Call<'_>, Caller { bearer, token, .. }: Caller<'_>, ac
             Ok(reply)
         }
         ("renew", Some(session)) => {
-            backend.client().renew_session(increment(call, session, bearer.delegated()).await?).await?;
-            renewed(call, &current(backend).await?, token, is_owner)
+            let renewal = Renewal::of(call, session, bearer.delegated()).await?;
+            backend.client().renew_session(renewal.ttl).await?;
+            renewal.reply(&current(backend).await?, token, owner).await
         }
         (_, None) => bad(FROM_FILE),
         (_, Some(_)) => backend.lifecycle.end_session().await.map_err(Error::from).and_then(|()| no_content()),
@@ -140,53 +161,12 @@ async fn use_accessor(call: &Call<'_>, delegator: &Delegator, action: &str) -> R
     }
     let session = by_accessor(call, delegator).await?;
     if action == "lookup-accessor" {
-        return data(look_up(&session, "", true));
+        return data(look_up(&session, "", Some(delegator)).await?);
     }
     let delegated = if let Owner::Delegate(delegate) = &session.owner { Some((delegator, &**delegate)) } else { None };
-    delegations.renew_token(session.identity, increment(call, &session, delegated).await?).await?;
-    renewed(call, &by_accessor(call, delegator).await?, "", true)
-}
-
-/// How long a session may last from this renewal on.
-async fn increment(call: &Call<'_>, session: &Session, delegated: Option<(&Delegator, &Delegate)>) -> Result<Duration> {
-    let first = Duration::from_millis(session.ttl_ms);
-    let asked = call.fields.duration("increment")?.unwrap_or(first).min(MAX_TTL);
-    let Some((delegator, delegate)) = delegated else { return Ok(asked) };
-    let asked = match delegate.details.kind {
-        TokenKind::Renewable => asked,
-        TokenKind::Periodic => first,
-        TokenKind::Fixed | TokenKind::Batch => return bad("lease is not renewable"),
-    };
-    // A child ends with the token that has logged in.
-    let Some(login) = delegate.login.as_ref().filter(|_| session.depth == 0) else { return Ok(asked) };
-    let ids = [RecordId::Mount(login.mount.clone()), RecordId::Role(login.mount.clone(), login.role.clone())];
-    let shown = delegator.seen_by(delegator.backend().client().by_majority()).await?.show(ids.into()).await?;
-    let records = Vec::from_iter(shown.records.iter().map(|stored| &stored.record));
-    let [Record::Mount(mount), Record::Role(role)] = records.as_slice() else { return Err(Error::invalid_token()) };
-    if role.policies != delegate.policies {
-        return bad("the role's policies have changed, not renewing: log in again");
-    }
-    let settings: TokenSettings =
-        serde_json::from_str(&role.settings).map_err(|_| Error::bad("the role cannot be read"))?;
-    let mount: MountSettings = parse(&mount.settings)?;
-    let limit_ms = session.opened_ms.saturating_add(settings.max_ttl_s(&mount) * 1_000);
-    let mut left = Duration::from_millis(limit_ms.saturating_sub(now_ms()));
-    if left.is_zero() {
-        return bad("past the max TTL, cannot renew");
-    }
-    if settings.token_period > 0 {
-        left = left.min(Duration::from_secs(settings.ttl_s(&mount)));
-    }
-    // The cluster takes no less than a second.
-    Ok(asked.min(left).max(Duration::from_secs(1)))
-}
-
-fn renewed(call: &Call<'_>, session: &Session, token: &str, is_owner: bool) -> Result<Reply> {
-    let terms = Terms::of(session, is_owner);
-    let is_longer =
-        call.fields.duration("increment")?.is_some_and(|asked| terms.ttl > asked.saturating_add(CLOCK_MARGIN));
-    let warnings = Vec::from_iter(is_longer.then(|| NOT_SHORTENED.to_owned()));
-    Ok(Reply { warnings, ..terms.grant(token, &session.identity) })
+    let renewal = Renewal::of(call, &session, delegated).await?;
+    delegations.renew_token(session.identity, renewal.ttl).await?;
+    renewal.reply(&by_accessor(call, delegator).await?, "", Some(delegator)).await
 }
 
 async fn current(backend: &Backend) -> Result<Session> {

@@ -3,10 +3,12 @@ use std::sync::Arc;
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use serde_json::json;
+use symbolon_client::logins::TokenRule;
 use symbolon_protocol::payload::Pattern;
 
 use super::registered::check_age;
 use super::*;
+use crate::auth::login::claims::Rule;
 use crate::base::fields::URL_SAFE;
 
 fn key() -> Ed25519KeyPair {
@@ -194,62 +196,6 @@ fn an_id_token_is_bound_to_its_access_token() {
 }
 
 #[test]
-fn user_info_adds_claims_only_about_the_same_subject_and_address() {
-    for (signed, info, added) in [
-        (json!({}), json!({"sub": "other", "team": "ops"}), json!({})),
-        (json!({"team": "dev"}), json!({"team": "ops", "nonce": "n", "site": "a"}), json!({"site": "a"})),
-        (json!({"email": "a@x"}), json!({"email": "a@x", "email_verified": true}), json!({"email_verified": true})),
-        (json!({"email": "a@x"}), json!({"email": "b@x", "email_verified": true, "site": "a"}), json!({"site": "a"})),
-        (json!({"email_verified": true}), json!({"email": "b@x"}), json!({"email": "b@x", "email_verified": null})),
-        (json!({"email_verified": true}), json!({}), json!({})),
-    ] {
-        let mut merged = claims(&signed);
-        add_user_info(&mut merged, Some(&claims(&info)));
-        let mut changes = signed;
-        changes.as_object_mut().unwrap().extend(added.as_object().unwrap().clone());
-        assert_eq!(merged, claims(&changes), "{info}");
-    }
-}
-
-fn requiring(claim: &str, pattern: &str) -> TokenRule {
-    let mut rule = TokenRule::new("https://issuer.test".to_owned(), "kms".to_owned());
-    rule.claims.insert(claim.to_owned(), [Pattern::new(pattern).unwrap()].into());
-    rule
-}
-
-#[test]
-fn the_id_token_of_another_application_needs_a_rule_about_it() {
-    for (required, claims, is_valid) in [
-        ("sub", json!({"azp": "kms", "aud": ["kms", "app"]}), true),
-        ("sub", json!({"azp": "caller", "aud": ["kms"]}), true),
-        ("sub", json!({"azp": "app", "aud": ["kms", "app"]}), false),
-        ("/azp", json!({"azp": "app", "aud": ["kms", "app"]}), true),
-    ] {
-        assert_eq!(check_party(&requiring(required, "*"), &["kms"], &claims).is_ok(), is_valid, "{required} {claims}");
-    }
-}
-
-#[test]
-fn an_address_must_be_verified_only_where_the_rule_relies_on_it() {
-    let by_address = requiring("email", "a@example.com");
-    let mut as_subject = requiring("sub", "*");
-    as_subject.subject_claim = "email".to_owned();
-    let rules = [by_address, as_subject, requiring("sub", "*")];
-    for (verified, expected) in
-        [(json!(true), [true; 3]), (json!("true"), [true; 3]), (json!(false), [false, false, true])]
-    {
-        let claims = claims(&json!({"email": "a@Example.COM", "email_verified": verified}));
-        assert_eq!(rules.each_ref().map(|rule| subject(rule, &claims, Nonce::None).is_ok()), expected, "{verified}");
-    }
-}
-
-#[test]
-fn a_number_that_may_have_lost_digits_is_no_value() {
-    let texts = [json!(1.5), json!(u64::MAX), json!(9_007_199_254_740_992.0)].map(|number| text(&number));
-    assert_eq!(texts, [Some("1.5".to_owned()), Some(u64::MAX.to_string()), None]);
-}
-
-#[test]
 fn the_nonce_of_a_sign_in_opens_no_other_session() {
     let checks = [Nonce::None, Nonce::IfAny("symbolon.a"), Nonce::Required("symbolon.a")];
     for (given, expected) in
@@ -259,40 +205,13 @@ fn the_nonce_of_a_sign_in_opens_no_other_session() {
     }
 }
 
-#[test]
-fn every_claim_must_match_and_name_a_subject() {
-    let mut rule = TokenRule::new(String::new(), String::new());
-    for (name, pattern) in [("groups", "ops"), ("/repo/owner", "acme*"), ("email", "*@example.com")] {
-        rule.claims.entry(name.to_owned()).or_default().insert(Pattern::new(pattern).unwrap());
-    }
-    let good =
-        json!({"sub": 7, "groups": ["dev", "ops"], "repo": {"owner": "acme"}, "email": "a@example.com", "nonce": "x"});
-    assert_eq!(subject(&rule, &good, Nonce::None).ok().as_deref(), Some("7"));
-    assert!(subject(&rule, &good, Nonce::Required("symbolon.asked")).is_err());
-    for (name, value) in [
-        ("groups", json!([["ops"]])),
-        ("groups", json!("devops")),
-        ("repo", json!({"owner": null})),
-        ("email", json!("a@example.com.test")),
-        ("email_verified", json!(false)),
-        ("email_verified", json!("false")),
-        ("email_verified", json!([false])),
-        ("nonce", json!("symbolon.other")),
-        ("sub", json!("line\nbreak")),
-        ("sub", json!(["7"])),
-    ] {
-        let mut claims = good.clone();
-        claims.as_object_mut().unwrap().insert(name.to_owned(), value);
-        assert!(subject(&rule, &claims, Nonce::None).is_err(), "{claims}");
-    }
-}
-
 /// The input as a token, and as claims that the issuer has signed.
 #[test]
 fn fuzz_token() {
     let key = key();
     let issuer = issuer(None);
-    let rule = requiring("/team/name", "ops*");
+    let mut rule = TokenRule::new("https://issuer.test".to_owned(), "kms".to_owned());
+    rule.claims.insert("/team/name".to_owned(), [Pattern::new("ops*").unwrap()].into());
     let seed = claims(&json!({"nbf": 1, "team": {"name": "ops"}}));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     symbolon_fuzz::run([seed.to_string()], move |bytes| {
@@ -312,7 +231,8 @@ fn fuzz_token() {
             claim == wanted || claim.as_array().is_some_and(|all| all.contains(&wanted.into()))
         };
         assert!(has("iss", &rule.issuer) && has("aud", &rule.audience) && claims.get("exp").unwrap().is_number());
-        let subject = subject(&rule, &claims, Nonce::None);
+        let subject =
+            Rule::of_login_role(&rule, &["kms"]).check(claims.clone(), None, Nonce::None).map(|one| one.subject);
         subject.map(|subject| assert!(!subject.is_empty() && !subject.contains(char::is_control), "{claims}")).is_ok()
     });
 }
