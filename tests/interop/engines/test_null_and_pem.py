@@ -1,4 +1,4 @@
-"""`null` and PEM texts in the parameters of Vault's API, beside a real Vault. The agent's unit tests walk all tables."""
+"""`null` and PEM texts in Vault's API, beside a real Vault. The agent's unit tests walk all parameter tables."""
 
 import json
 import re

@@ -795,8 +795,8 @@ def test_bad_input_is_named(site, ca, name):
     csr = request().splitlines()
     altered = "\n".join([*csr[:-3], csr[-3][::-1], *csr[-2:]])
     for path, body, words in (
-        ("sign/web", {"csr": "text"}, "certificate request"),
-        ("sign/web", {"csr": ca.root}, "certificate request"),
+        ("sign/web", {"csr": "text"}, "CERTIFICATE REQUEST.*no PEM block"),
+        ("sign/web", {"csr": ca.root}, "a block of CERTIFICATE"),
         ("sign/web", {"csr": altered}, "certificate request"),
         ("issue/web", {"common_name": WWW, "ttl": "soon"}, "ttl"),
         ("issue/web", {"common_name": WWW, "ttl": "-1h"}, "ttl"),
