@@ -150,9 +150,9 @@ pub use self::base::clock::millis;
 #[doc(hidden)]
 pub use self::base::error::{UNCONFIRMED, UNJUSTIFIED, WAITING};
 #[doc(hidden)]
-pub use self::base::names;
-#[doc(hidden)]
 pub use self::base::request_ids::RequestIds;
+#[doc(hidden)]
+pub use self::base::{json_text, names, secret_names};
 #[doc(hidden)]
 pub use self::format::{ssh_certificate, x509};
 #[doc(hidden)]

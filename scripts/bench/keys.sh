@@ -30,8 +30,9 @@ meanwhile() {
   printf '%-44s%8s\n' '  longest / usual p99' "$(ratio "$(figure max_ms)" "$usual_ms")"
 }
 
-# A snapshot is due at every multiple of this index.
+# A snapshot is due at every multiple of this index. The interval grows with the keys, also with those that fill the log.
 SNAPSHOT_ENTRIES=16384
+while ((SNAPSHOT_ENTRIES <= 2 * keys)); do ((SNAPSHOT_ENTRIES *= 2)); done
 # Fills the log up to a few entries before the next snapshot. A new key takes at most eight.
 approach_snapshot() {
   due=$((($(applied) + 100) / SNAPSHOT_ENTRIES * SNAPSHOT_ENTRIES + SNAPSHOT_ENTRIES))

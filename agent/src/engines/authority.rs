@@ -23,6 +23,8 @@ use crate::backend::{Age, Backend, Input, Key, Scope, Template};
 use crate::base::fields::Fields;
 use crate::base::random::random;
 
+/// What the name of a generated key starts with, after its mount.
+pub(crate) const KEY_PREFIX: &str = "ca-";
 /// How long a generated key can be undeleted, as for Transit.
 const DELETION_WAIT: Duration = Duration::from_hours(7 * 24);
 
@@ -122,7 +124,7 @@ impl Mounted<'_> {
 
     /// Generates a key below the mount. The name of a key is never used again, so it has a random part.
     async fn generate_key(&self, suite: KeySuite, payloads: ContentRule) -> Result<Key> {
-        let name = named(&format!("{}/", self.mount.path), &format!("ca-{}", hex::encode(random(4))))?;
+        let name = named(&format!("{}/", self.mount.path), &format!("{KEY_PREFIX}{}", hex::encode(random(4))))?;
         self.caller.authorise("sign", name.as_str()).await?;
         let mut template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
         template.set_min_deletion_wait(DELETION_WAIT);

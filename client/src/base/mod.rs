@@ -1,12 +1,16 @@
-//! What everything else builds on: the error type, the clock, names of keys, ids of requests, the user's directories and the identity's file.
+//! What everything else builds on: the error type, the clock, names of keys and secrets, ids of requests, the user's directories and the identity's file.
 
 pub(crate) mod clock;
 pub(crate) mod directories;
 pub mod error;
+#[doc(hidden)]
+pub mod json_text;
 pub mod keyfile;
 #[doc(hidden)]
 pub mod names;
 pub(crate) mod request_ids;
+#[doc(hidden)]
+pub mod secret_names;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

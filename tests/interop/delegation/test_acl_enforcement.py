@@ -186,9 +186,12 @@ def test_a_secret_has_no_path_through_another_mount(root, tokens):
         *(("GET", f"secret/{word}/{at}kv/db") for word in ("data", "metadata", "subkeys") for at in ("@", "%40")),
         ("GET", "secret/data/@db/config/shop"),
         ("LIST", "secret/metadata/@kv"),
-        ("DELETE", "secret/metadata/@kv/db"),
     ]:
-        assert token.call(method, path).status == 403, path
+        assert token.call(method, path).status == 404, path
+    token.ok("POST", "secret/data/@kv/db", {"data": {"n": 1}})
+    assert token.ok("GET", "secret/data/@kv/db")["data"]["data"] == {"n": 1}
+    token.ok("DELETE", "secret/metadata/@kv/db")
+    assert root.ok("GET", "kv/data/db")["data"]["data"] == {"n": 0}
     for caller in (root, token):
         assert caller.ok("LIST", "secret/metadata")["data"]["keys"] == ["top"]
     root.ok("POST", "kv/data/team/db", {"data": {"n": 0}})

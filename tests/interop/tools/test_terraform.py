@@ -84,9 +84,10 @@ resource "vault_kv_secret_v2" "db" {
 }
 
 resource "vault_kv_secret_v2" "plain" {
-  mount     = vault_mount.kv.path
-  name      = "plain"
-  data_json = jsonencode({ n = "1" })
+  mount               = vault_mount.kv.path
+  name                = "application,prod"
+  data_json           = jsonencode({ n = "1" })
+  delete_all_versions = true
 }
 """
 

@@ -4,16 +4,20 @@ The agent never reports success where Vault refuses, and whatever both read is t
 """
 
 import random
+from urllib.parse import quote
 
 import pytest
 
 from harness import Agent, Cluster
+from owners import Owner
 from sweeps import seeded
 from vault_support import DevVault, Server
 
 CALLS = 250
 # Names that are also endpoints of an engine.
 WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
+# Names that are stored in another form, and some of those forms.
+NAMES = ["a,b", "a+2Cb+@", "a+2B2Cb+2B+40+@", "-a", "+2Da+@", "@z", "+40z+@", "a b", "é", "*", "%2C", "#?", "a"]
 # A method, an endpoint and a body. A written secret gets the number of its call.
 KV = [("POST", "data", "data"), ("GET", "data", None)] * 3 + [
     *((method, "metadata", None) for method in ("GET", "LIST", "DELETE")),
@@ -86,3 +90,64 @@ def test_the_agent_succeeds_only_where_vault_does(servers, seed):
         assert expected.ok, (number, method, path, body, mounts, expected.text)
         assert content(reply) == content(expected), (number, method, path, body, mounts)
     assert successes > CALLS // 5
+
+
+@pytest.fixture(scope="module", params=[None, "acme"], ids=["root", "tenant"])
+def nesting_servers(request, tool, tmp_path_factory):
+    """Vault without `secret/`, so that it takes mounts below that path, and an owner's token at the agent."""
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        owner = Owner(cluster, "platform", tenant=request.param)
+        directories = map(tmp_path_factory.mktemp, ("vault", "agent"))
+        with DevVault(tool("vault"), next(directories)) as vault, owner.agent(next(directories)) as agent:
+            vault.client.sys.disable_secrets_engine("secret")
+            yield vault, Server(vault.url, vault.token), Server(agent.vault, owner.token)
+
+
+@seeded("SYMBOLON_PATH_SEEDS", range(3), quick=1)
+def test_names_nested_mounts_and_disabling_have_vaults_effects(nesting_servers, seed):
+    (vault, theirs, ours), chance = nesting_servers, random.Random(seed)
+    nested = {f"secret/m{seed}/a": "kv-v2", f"secret/m{seed}/b": "kv-v2", f"secret/v{seed}": "kv"}
+    for mount, engine in nested.items():
+        assert ours.call("POST", f"sys/mounts/{mount}", {"type": engine}).ok
+        vault.mount(mount, engine)
+    # In Vault, this stands for the agent's default mount.
+    vault.mount(default := f"default{seed}", "kv-v2")
+    written = {mount: set() for mount in (*nested, "secret")}
+
+    def both(method, mount, word, path, body=None):
+        rest = quote(path) if nested.get(mount) == "kv" else f"{word}/{quote(path)}"
+        reply = ours.call(method, f"{mount}/{rest}", body)
+        expected = theirs.call(method, f"{default if mount == 'secret' else mount}/{rest}", body)
+        assert (reply.status_code, content(reply)) == (expected.status_code, content(expected)), (method, mount, rest)
+
+    def empty(mount, word, method, body=None):
+        for path in sorted(written[mount]):
+            both(method, mount, word, path, body)
+
+    for number in range(CALLS):
+        mount = chance.choice(list(written))
+        new = "/".join(chance.choices(NAMES, k=chance.randint(1, 2)))
+        path = chance.choice([new, chance.choice(sorted(written[mount] | {new}))])
+        match chance.choice(["write", "write", "read", "read", "list", "delete"]):
+            case "write":
+                both("POST", mount, "data", path, {"data": {"n": number}})
+                written[mount].add(path)
+            case "read":
+                both("GET", mount, "data", path)
+            case "list":
+                both("LIST", mount, "metadata", path.rpartition("/")[0])
+            case "delete":
+                both("DELETE", mount, chance.choice(["data", "metadata"]), path)
+
+    mount = next(iter(nested))
+    empty(mount, "data", "DELETE")
+    assert not ours.call("DELETE", f"sys/mounts/{mount}").ok
+    empty(mount, "destroy", "POST", {"versions": list(range(1, 17))})
+    for server in (ours, theirs):
+        assert server.call("DELETE", f"sys/mounts/{mount}").ok
+    assert ours.call("POST", f"sys/mounts/{mount}", {"type": "kv-v2"}).ok
+    vault.mount(mount, "kv-v2")
+    for other in written:
+        empty(other, "metadata", "GET")
+        both("LIST", other, "metadata", "")
+    empty("secret", "metadata", "DELETE")

@@ -480,7 +480,12 @@ def kv_metadata(kv):
     kv.post("config", max_versions=0, cas_required=False, delete_version_after="0s")
     kv.post("metadata/a", max_versions=0, delete_version_after="0s")
     kv.patch("metadata/absent", max_versions=0)
-    kv.post("data/a%20b", data={}, differs=KV_PATHS)
+    for path in ("application,prod", "My%20App/db:5432", "My%20App/a=%25%23%3F*", "-%C3%A9", "@a", "a,b", "a+2Cb+@"):
+        kv.post(f"data/names/{path}", data={"path": path})
+        kv.get(f"data/names/{path}")
+    kv.list("metadata/names")
+    kv.list("metadata/names/My%20App")
+    kv.post(f"data/{'a' * 256}", data={}, differs=KV_PATHS)
     for _ in range(10):
         kv.post("data/a", data={})
     kv.get("data/a?version=1", differs=KV_HISTORY)
@@ -507,6 +512,8 @@ def kv_settings(kv):
     kv.get("config")
     kv.post("data/b", data={}, says="check-and-set")
     kv.post("data/b", data={}, options={"cas": 0})
+    kv.get("metadata/b")
+    kv.post("metadata/b", custom_metadata={f"{number:0128}": "v" * 512 for number in range(64)})
     kv.get("metadata/b")
     kv.post("metadata/b", max_versions=17, differs=KV_VERSION_LIMIT)
 

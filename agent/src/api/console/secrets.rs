@@ -2,6 +2,7 @@
 
 use symbolon_client::describe::secret::{client_name, key_name, shares, version_state};
 use symbolon_client::describe::time::format_rounded;
+use symbolon_client::secret_names::{self, Position};
 use symbolon_client::secrets::{SecretDetails, SecretPath, SecretVersion, SecretView};
 use symbolon_client::{Client, Error, now_ms};
 use symbolon_files::escape::shell;
@@ -16,12 +17,21 @@ use super::time::utc;
 const NO_VALUES: &str = "The console never shows a value.";
 
 fn path(query: &Query, parameter: &str) -> Result<Option<SecretPath>, Error> {
-    query.parsed(parameter, "the path of a secret", |text| SecretPath::new(text).ok())
+    query.parsed(parameter, "the path of a secret", |text| SecretPath::new(&secret_names::encode_typed_path(text)).ok())
+}
+
+/// A path, and what Vault's clients call it if that differs.
+fn title(path: &SecretPath) -> String {
+    match secret_names::decode(path.as_str(), Position::StartOrMount) {
+        name if name == path.as_str() => name,
+        name => format!("{path} ({name})"),
+    }
 }
 
 pub(super) async fn list(client: &Client, query: &Query) -> Page {
-    let read =
-        async { client.list_secrets(query.get("prefix").unwrap_or_default(), path(query, "after")?.as_ref()).await };
+    let pattern = secret_names::encode_typed_pattern(&format!("{}*", query.get("prefix").unwrap_or_default()));
+    let prefix = pattern.strip_suffix('*').unwrap_or_default();
+    let read = async { client.list_secrets(prefix, path(query, "after")?.as_ref()).await };
     let section = Section::of("Secrets", read.await, |heading, page| {
         let columns = &["Path", "Version", "State", "Written", "By", "Key", "Shared with"];
         let empty = if page.next.is_some() { "None so far." } else { "No secret that you may see matches." };
@@ -37,7 +47,7 @@ fn row(secret: &SecretView) -> Option<[Cell; 7]> {
     let record = &secret.record;
     let current = record.versions.get(&record.current)?;
     Some([
-        text(&record.path).linked("/secret", [("path", record.path.as_str())]),
+        text(title(&record.path)).linked("/secret", [("path", record.path.as_str())]),
         text(record.current),
         state(secret, record.current),
         moment(current.created_ms),
@@ -73,7 +83,7 @@ async fn read(client: &Client, query: &Query) -> Result<Page, Error> {
         details => details?,
     };
     let sections = vec![metadata(&secret, &details), versions(&secret, &details)];
-    Ok(Page::new(client, &format!("Secret {path}"), sections))
+    Ok(Page::new(client, &format!("Secret {}", title(&path)), sections))
 }
 
 fn metadata(secret: &SecretView, details: &SecretDetails) -> Section {

@@ -133,11 +133,6 @@ impl<'a> Permit<'a> {
     /// Completes the decision for a path in a mount.
     pub(super) fn check_route(&self, verb: Verb, mount: &Mount, route: &Route<'_>, own: &[&str]) -> Result<()> {
         let creates = match (mount.engine, route.endpoint) {
-            (_, Endpoint::Kv(_, [first, ..]) | Endpoint::KvV1 { path: [first, ..], .. })
-                if first.starts_with('@') && mount.engine.prefix(mount.path.as_str()).is_empty() =>
-            {
-                return Err(denied("a path that starts with `@` names a secret of another mount"));
-            }
             (_, Endpoint::Key(id, _)) if is_literal_name(mount, id) => {
                 return Err(denied("this is how the agent itself names a key, which a token with policies may not do"));
             }

@@ -11,12 +11,15 @@ use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::format::any::to_pem;
 use symbolon_client::names::COMPANION_TAG;
+use symbolon_client::secrets::DEFAULT_KEY;
 use symbolon_client::{KeyPurpose, Name, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::payload::ContentRule;
+use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
 
 use super::call::Call;
@@ -25,6 +28,7 @@ use super::guard::denied;
 use super::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, Writes, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
+use crate::engines::authority::KEY_PREFIX;
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";
@@ -69,6 +73,22 @@ pub(super) fn is_derived(key: &Key) -> bool {
 
 pub(super) fn is_companion(key: &Key) -> bool {
     key.tag(COMPANION_TAG).is_some()
+}
+
+/// What the cluster itself uses the key with this name for. In Vault, no Transit key has such a use.
+fn reserved_use(name: &Name) -> Option<&'static str> {
+    match name.as_str() {
+        DEFAULT_KEY => Some("protects the secrets of KV"),
+        LOG_KEY => Some("signs the audit log"),
+        _ => None,
+    }
+}
+
+/// Whether a PKI or SSH mount generated it. It outlives that mount, whose path a Transit mount may then take.
+fn is_authority(key: &Key) -> bool {
+    let random = key.name().as_str().rsplit_once('/').and_then(|(_, own)| own.strip_prefix(KEY_PREFIX));
+    random.is_some_and(|random| random.len() == 8 && hex::decode(random).is_ok())
+        && matches!(key.view.policy.content, ContentRule::X509(_) | ContentRule::SshCertificate(_))
 }
 
 /// A companion has the access and the deletion rules of its key.
@@ -198,8 +218,11 @@ impl<'a> Named<'a> {
         Ok(Self { backend, scope, id, name: scope.name(id)?, delegated: None })
     }
 
-    pub(super) fn delegated(self, delegated: Option<Writes>) -> Self {
-        Self { delegated, ..self }
+    pub(super) fn delegated(self, delegated: Option<Writes>) -> Result<Self> {
+        match delegated.and(reserved_use(&self.name)) {
+            Some(used) => Err(denied(&format!("the name `{}` is reserved for the key that {used}", self.id))),
+            None => Ok(Self { delegated, ..self }),
+        }
     }
 
     /// The last key that had this name, deleted or not. An earlier one that is brought back does not regain it.
@@ -213,7 +236,8 @@ impl<'a> Named<'a> {
             Some(successor) => self.backend.key(&successor, age).await?.or(first),
             None => first,
         };
-        let is_elsewhere = |key: &Key| is_companion(key) || Scope::of(key) != (self.scope.clone(), self.id);
+        let is_elsewhere =
+            |key: &Key| is_companion(key) || is_authority(key) || Scope::of(key) != (self.scope.clone(), self.id);
         if self.delegated.is_some() && last.as_ref().is_some_and(is_elsewhere) {
             return Err(denied("this name stands for a key that has another path"));
         }
@@ -287,6 +311,9 @@ impl<'a> Named<'a> {
         let key = self.provide(options, Creation::Explicit).await?;
         let one_cipher = "every type of encryption key uses Symbolon's one cipher, which is built on AES-256-GCM";
         let mut warnings = Vec::from_iter(key.tag(TYPE).map(|_| one_cipher.to_owned()));
+        warnings.extend(reserved_use(&self.name).map(|used| {
+            format!("the cluster takes the key with this name for the one that {used}, and tokens with policies cannot use it")
+        }));
         if !has_options(&key, options)? {
             warnings.push(format!("key {} already existed, and keeps its type and settings", self.id));
         }
@@ -427,7 +454,12 @@ impl<'a> Named<'a> {
 }
 
 pub(super) async fn list(call: &Call<'_>, scope: &Scope) -> Result<Reply> {
-    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && !is_companion(key);
+    let is_delegated = call.permit.is_some();
+    let is_hidden = |key: &Key| {
+        let is_reserved = scope.name(Scope::of(key).1).is_ok_and(|name| reserved_use(&name).is_some());
+        is_companion(key) || (is_delegated && (is_reserved || is_authority(key)))
+    };
+    let is_listed = |key: &Key| Scope::of(key).0 == *scope && !key.is_deleted() && !is_hidden(key);
     let (keys, has_more) = call.backend.list((&scope.listed_prefix(), ""), LISTED, is_listed).await?;
     listing(keys.iter().map(|key| Scope::of(key).1.to_owned()).collect::<BTreeSet<_>>(), has_more)
 }

@@ -34,7 +34,7 @@ use self::call::{Call, Verb};
 use self::engine_routes::leases;
 use self::error::{Error, Result, bad};
 use self::guard::Permit;
-use self::kv::lookup::secret_path;
+use self::kv::lookup::{Location, secret_path};
 use self::namespace::Namespace;
 use self::reply::{Reply, data};
 use self::route::{Endpoint, KeyAction, Route};
@@ -175,7 +175,8 @@ async fn use_engine(call: &Call<'_>, namespace: &Namespace<'_>, own: &[&str], bo
     };
     // Any field of such a body is the secret's own.
     if let Endpoint::KvV1 { path, lease_s } = route.endpoint {
-        return Box::pin(kv::unversioned::route(call, &secret_path(route.mount, path), lease_s, body)).await;
+        let location = Box::pin(Location::of(call, route.mount, path)).await?;
+        return Box::pin(kv::unversioned::route(call, &location, lease_s, body)).await;
     }
     // The table of such a call depends on the mount's engine, which is looked up there.
     if matches!(route.endpoint, Endpoint::Engine(_)) {
@@ -190,16 +191,17 @@ async fn dispatch(call: &Call<'_>, namespace: &Namespace<'_>, route: &Route<'_>,
     match route.endpoint {
         Endpoint::KvConfig => Box::pin(kv::config(call, &route.mount.join("/"))).await,
         Endpoint::Kv(word, path) => {
-            let path = secret_path(route.mount, path);
             if call.verb == Verb::Delete
                 && let Some(other) = route.other_secret()
             {
-                Box::pin(kv::check_deletion(call.backend, &path, &other)).await?;
+                Box::pin(kv::check_deletion(call.backend, &secret_path(route.mount, path), &other)).await?;
             }
-            Box::pin(kv::route(call, word, &path, body)).await
+            let location = Box::pin(Location::of(call, route.mount, path)).await?;
+            Box::pin(kv::route(call, word, &location, body)).await
         }
         Endpoint::Key(id, action) => {
-            let named = keys::Named::new(call.backend, scope, id)?.delegated(call.permit.map(|permit| permit.writes));
+            let named =
+                keys::Named::new(call.backend, scope, id)?.delegated(call.permit.map(|permit| permit.writes))?;
             use_key(call, &named, action).await
         }
         Endpoint::KvV1 { .. } => error::unsupported_path(),

@@ -4,21 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
-use symbolon_client::Name;
 use symbolon_client::delegation::outlast_caches;
 use symbolon_client::mounts::{Engine, Mount, MountPage};
+use symbolon_client::{Name, STATE_VERSION_5};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::MOUNT_PATH_BYTES;
+use symbolon_protocol::limits::{MOUNT_PATH_BYTES, PATH_BYTES};
 
 use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
 use super::guard::check_tenant;
 use super::keys::Named;
 use super::kv::lookup::{is_visible, secret_path};
+use super::kv::removal::empty_mount;
 use super::namespace::Namespace;
 use super::reply::{Reply, data, no_content, warned};
-use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned};
+use super::route::{Endpoint, Route, UNVERSIONED, is_kv_word, is_unversioned, is_word};
 use crate::backend::{Age, Backend, Failure, Scope};
 use crate::base::fields::{Fields, extend};
 use crate::engines::lifetimes::{LEASES, lease, lifetimes};
@@ -73,14 +74,17 @@ impl Place {
 
     /// Whether a folder has a secret that lies in no recorded mount.
     async fn has_loose_secret(&self, backend: &Backend, path: &str) -> Result<bool> {
+        let folder = format!("@{path}/");
         let mounted = kv_prefixes(&self.page, &self.path);
-        let mut is_found = false;
-        let goes_on = |secret: &str| {
-            is_found = !mounted.iter().any(|prefix| secret.starts_with(prefix));
-            !is_found
-        };
-        backend.scan_secrets(&format!("@{path}/"), goes_on).await?;
-        Ok(is_found)
+        Ok(folder.len() <= PATH_BYTES && backend.has_secret_outside(&folder, &mounted).await?)
+    }
+
+    /// The default mount that it lies inside and its path in there, unless a recorded mount has the place.
+    fn nesting(&self) -> Option<(Mount, &str)> {
+        let own = if self.page.is_tenant { self.path.split_once('/')?.1 } else { &self.path };
+        let (first, inner) = own.split_once('/').filter(|_| self.recorded().is_none())?;
+        let path = self.path.strip_suffix(inner)?.trim_end_matches('/');
+        Some((Mount::new(Name::new(path).ok()?, Engine::reserved(first)?), inner))
     }
 
     /// The mount that it is.
@@ -348,8 +352,8 @@ fn configured(mut mount: Mount, fields: &Fields, config: &Fields) -> Result<Moun
 /// A new KV mount as one of version 1. That keeps no earlier values, so no secret of version 2 may lie at its path.
 async fn unversioned(call: &Call<'_>, mut mount: Mount, place: &Place) -> Result<Mount> {
     let prefix = mount.engine.prefix(mount.path.as_str());
-    let is_elsewhere = |secret: &str| prefix.is_empty() && secret.starts_with('@');
-    if place.recorded().is_some() || !call.backend.scan_secrets(&prefix, is_elsewhere).await? {
+    let is_own = |entry: &str| !(prefix.is_empty() && entry.starts_with('@'));
+    if place.recorded().is_some() || call.backend.has_secret_entry(&prefix, is_own).await? {
         return bad(format!("path is already in use at {}/, by KV version 2", mount.path));
     }
     // Terraform expects the options back as it gave them.
@@ -381,7 +385,12 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     }
     let in_use = |mount: &Mount| bad(format!("path is already in use at {}/, by {}", mount.path, mount.engine));
     let name = Name::new(&place.path).ok().filter(|_| place.path.len() <= MOUNT_PATH_BYTES);
-    let why = match (place.mount(), name) {
+    let default = place.nesting().map(|(default, _)| default);
+    // Without a record, all that lies inside a default mount has its engine.
+    let is_strict = is_strict || default.as_ref().is_some_and(|default| default.engine != engine);
+    let obstacle = Box::pin(obstacle_to_nesting(call, place)).await?;
+    let why = match (place.mount().filter(|_| default.is_none()), name) {
+        _ if let Some(obstacle) = obstacle => obstacle,
         (Some(mount), _) if mount.engine != engine => return in_use(&mount),
         (Some(mount), _) if mount.path.as_str() == place.path => {
             return match (is_unversioned(&mount), is_v1) {
@@ -425,10 +434,10 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
                             .await?
                             .is_some_and(|now| now.engine == engine && is_unversioned(&now) == is_v1) =>
                 {
-                    return changed(is_v1).await;
+                    return changed(is_v1 || default.is_some()).await;
                 }
                 Err(error) => return Err(error.into()),
-                Ok(()) => return changed(is_v1).await,
+                Ok(()) => return changed(is_v1 || default.is_some()).await,
             }
         }
     };
@@ -438,9 +447,28 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     enable_unrecorded(own, engine, Some(&why))
 }
 
-/// The reply to a change of a mount. After one of its KV version, other agents would misread paths until they know it.
-async fn changed(has_other_version: bool) -> Result<Reply> {
-    if has_other_version {
+/// Why a place inside a default mount cannot be recorded.
+async fn obstacle_to_nesting(call: &Call<'_>, place: &Place) -> Result<Option<String>> {
+    let Some((default, inner)) = place.nesting() else { return Ok(None) };
+    let folder = format!("{}{inner}/", default.engine.prefix(default.path.as_str()));
+    let why = if let Some(word) = inner.split('/').next().filter(is_word) {
+        format!("where `{word}` names an endpoint")
+    } else if call.backend.client().state_version().await? < STATE_VERSION_5 {
+        "which takes `symbolon cluster upgrade --to 5`".to_owned()
+    } else if default.engine == Engine::Kv
+        && place.path.len() <= MOUNT_PATH_BYTES
+        && call.backend.has_secret_outside(&folder, &[]).await?
+    {
+        format!("which has secrets in the folder {}/", excerpt(inner))
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(format!("it lies inside {}/, {why}", default.path)))
+}
+
+/// The reply to a change of a mount. After some changes, other agents would misread paths until they know of them.
+async fn changed(has_other_paths: bool) -> Result<Reply> {
+    if has_other_paths {
         outlast_caches().await;
     }
     no_content()
@@ -510,6 +538,9 @@ async fn disable(call: &Call<'_>, place: &Place) -> Result<Reply> {
     if mount.engine == Engine::Pki {
         check_understood(call.backend, mount).await?;
         pki = call.in_mount(&place.path).await.ok();
+    }
+    if mount.engine == Engine::Kv {
+        Box::pin(empty_mount(call.backend, mount)).await?;
     }
     call.backend.remove_mount(mount).await?;
     if let Some(pki) = pki

@@ -29,7 +29,7 @@ pub(super) fn is_kv_word(segment: &&str) -> bool {
     KV_WORDS.contains(segment)
 }
 
-fn is_word(segment: &&str) -> bool {
+pub(super) fn is_word(segment: &&str) -> bool {
     is_kv_word(segment) || TRANSIT_WORDS.contains(segment)
 }
 

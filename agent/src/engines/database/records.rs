@@ -36,16 +36,12 @@ impl Folder {
         SecretPath::new(&format!("{}{name}", self.prefix(mount))).map_err(|error| Error::bad(error.to_string()))
     }
 
-    /// The names that an identity may see, and whether those are all.
-    pub(crate) async fn names(self, backend: &Backend, mount: &Name) -> Result<(Vec<String>, bool)> {
+    /// The names that an identity may see.
+    pub(crate) async fn names(self, backend: &Backend, mount: &Name) -> Result<Vec<String>> {
         let prefix = self.prefix(mount);
-        let mut names = Vec::new();
-        let note = |path: &str| {
-            names.extend(path.strip_prefix(&prefix).map(str::to_owned));
-            true
-        };
-        let is_complete = backend.scan_secrets(&prefix, note).await?;
-        Ok((names, is_complete))
+        let entries = backend.secret_folder(&prefix).await?;
+        let names = entries.iter().filter_map(|entry| entry.strip_prefix(&prefix));
+        Ok(names.filter(|name| !name.ends_with('/')).map(str::to_owned).collect())
     }
 }
 

@@ -14,7 +14,7 @@ use symbolon_protocol::limits::CREDENTIAL_LEASES_PER_REQUEST;
 use super::postgres::{Standing, User};
 use super::records::Folder;
 use crate::backend::Age;
-use crate::engines::error::{Error, ErrorKind, Result, own};
+use crate::engines::error::{Error, Result, own};
 use crate::engines::state::Engines;
 
 /// The users that a search is about.
@@ -72,7 +72,7 @@ pub(super) struct Search {
 impl Engines {
     /// Searches all connections of a mount. For a role that exists, only its own connection must answer.
     pub(super) async fn find_strays(&self, mount: &Name, scope: &Scope) -> Result<Search> {
-        let (names, is_complete) = Folder::Connections.names(&self.backend, mount).await?;
+        let names = Folder::Connections.names(&self.backend, mount).await?;
         let usual = match scope.role() {
             Some(role) => self.role(mount, role, Age::Recent).await.ok().flatten(),
             None => None,
@@ -80,9 +80,7 @@ impl Engines {
         let usual = usual.map(|role| role.db_name);
         let connections = BTreeSet::from_iter(names.iter().chain(&usual).filter_map(|name| Name::new(name).ok()));
         let found = join_all(connections.iter().map(|connection| self.strays_of(mount, connection, scope))).await;
-        let failure =
-            (!is_complete).then(|| Error::new(ErrorKind::Internal, "the mount has too many connections to search"));
-        let mut search = Search { failure, ..Search::default() };
+        let mut search = Search::default();
         for (connection, strays) in connections.iter().zip(found) {
             match strays {
                 Ok(strays) => search.strays.extend(strays),

@@ -69,7 +69,7 @@ impl Args {
         let now = now_ms();
         let mut filter = UseFilter::default();
         filter.key = self.key.clone();
-        filter.secret = self.secret.clone();
+        filter.secret = self.secret.as_deref().map(symbolon_client::secret_names::encode_typed_pattern);
         filter.action = self.action.clone();
         filter.subject = self.subject.clone();
         filter.requests = self.request.iter().copied().collect();

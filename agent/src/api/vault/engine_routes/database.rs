@@ -25,8 +25,7 @@ pub(super) async fn dispatch(
         (_, ["creds", _]) => Err(Error::unsupported_operation()),
         (Verb::List, [word @ ("config" | "roles")]) => {
             let folder = if *word == "config" { Folder::Connections } else { Folder::Roles };
-            let (names, is_complete) = folder.names(mounted.caller, mount).await?;
-            listing(names, !is_complete)
+            listing(folder.names(mounted.caller, mount).await?, false)
         }
         (_, ["roles", name]) => role(mounted, verb, &Folder::Roles.path(mount, &named("", name)?)?).await,
         (Verb::Read, ["config", name]) => data(administration::show(mounted, &named("", name)?).await?),

@@ -1,14 +1,99 @@
 //! Finds the secret that a path names. Routing asks this too.
 
 use symbolon_client::mounts::Engine;
+use symbolon_client::secret_names::{self, Position};
 use symbolon_client::secrets::SecretPath;
+use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
 
-use crate::api::vault::error::Result;
-use crate::backend::{Backend, Failure};
+use crate::api::vault::call::{Call, Verb};
+use crate::api::vault::error::{Error, Result};
+use crate::api::vault::reply::{Reply, no_content};
+use crate::backend::{Age, Backend, Failure};
 
+/// A secret or folder as a call names it.
+pub(crate) struct Location {
+    /// What the stored paths of its mount start with.
+    pub(super) prefix: String,
+    /// Its path in the mount.
+    pub(super) name: String,
+    pub(super) position: Position,
+    /// The stored prefixes of the mounts that are recorded inside its own.
+    pub(super) nested: Vec<String>,
+}
+
+impl Location {
+    pub(crate) async fn of(call: &Call<'_>, mount: &[&str], path: &[&str]) -> Result<Self> {
+        let prefix = Engine::Kv.prefix(&mount.join("/"));
+        let position = match prefix.is_empty() {
+            true if names_other_mounts(call, path).await? => Position::StartOrMount,
+            true => Position::Start,
+            false => Position::Inner,
+        };
+        Ok(Self { nested: nested_prefixes(call, mount).await?, prefix, name: path.join("/"), position })
+    }
+
+    /// The stored path, if a secret of this mount can have it.
+    pub(super) fn stored(&self) -> Result<SecretPath> {
+        let path = secret_names::stored_path(&self.prefix, &self.name, self.position)?;
+        match self.nested.iter().find(|nested| path.as_str().starts_with(*nested)) {
+            None => Ok(path),
+            Some(nested) => Err(Error::bad(format!(
+                "no secret of this mount can have the path {:?}: that folder is the mount {}",
+                excerpt(&self.name),
+                nested.trim_start_matches('@')
+            ))),
+        }
+    }
+
+    /// The reply to a call at a path that [`Self::stored`] has refused. No secret is there, so none is left to delete.
+    pub(super) fn unstorable(&self, verb: Verb, refusal: Error) -> Result<Reply> {
+        match verb {
+            Verb::Read if self.name.is_empty() || self.name.ends_with('/') => Err(Error::absent()),
+            Verb::Read | Verb::List => Err(refusal.with_status(404)),
+            Verb::Delete if self.nested.is_empty() => no_content(),
+            Verb::Delete | Verb::Write | Verb::Patch => Err(refusal),
+        }
+    }
+}
+
+/// Whether a leading `@` in the root's default mount names another mount, or is part of a secret's name as in Vault.
+///
+/// An owner's token writes what tokens with policies read, so for it `@NAME` is a mount only if something has that name.
+async fn names_other_mounts(call: &Call<'_>, path: &[&str]) -> Result<bool> {
+    let Some(name) = path.first().and_then(|first| first.strip_prefix('@')).filter(|_| call.permit.is_none()) else {
+        return Ok(!call.has_owner);
+    };
+    let stored = format!("@{name}");
+    if !call.has_owner || SecretPath::new(&stored).is_err() {
+        return Ok(!call.has_owner);
+    }
+    if path.len() == 1 && call.verb != Verb::List {
+        return is_visible(call.backend, &stored).await;
+    }
+    let page = call.backend.mounts(name, Age::Recent).await?;
+    let is_recorded = page.mounts.iter().any(|mount| mount.path.as_str().split('/').next() == Some(name));
+    Ok(is_recorded || page.is_tenant || call.backend.has_secret_outside(&format!("{stored}/"), &[]).await?)
+}
+
+/// Only a tenant's default mount stores its secrets where those of a recorded mount can be.
+async fn nested_prefixes(call: &Call<'_>, mount: &[&str]) -> Result<Vec<String>> {
+    let &[tenant, own] = mount else { return Ok(Vec::new()) };
+    if Engine::reserved(own) != Some(Engine::Kv) {
+        return Ok(Vec::new());
+    }
+    let backend = call.permit.map_or(call.backend, |permit| &permit.delegator.majority);
+    let page = backend.mounts(tenant, Age::Recent).await?;
+    let inside = format!("{tenant}/{own}/");
+    let nested = page.mounts.iter().filter(|mount| page.is_tenant && mount.path.as_str().starts_with(&inside));
+    Ok(nested.map(|mount| Engine::Kv.prefix(mount.path.as_str())).collect())
+}
+
+/// The stored form of a path that a token without an owner gives. It need not be valid.
 pub(crate) fn secret_path(mount: &[&str], path: &[&str]) -> String {
-    Engine::Kv.prefix(&mount.join("/")) + &path.join("/")
+    let prefix = Engine::Kv.prefix(&mount.join("/"));
+    let position = if prefix.is_empty() { Position::StartOrMount } else { Position::Inner };
+    prefix + &secret_names::encode(&path.join("/"), position)
 }
 
 /// Whether a secret exists and the caller may see it.

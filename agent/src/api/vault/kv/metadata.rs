@@ -1,17 +1,18 @@
 //! The settings of a KV mount, and the settings, labels and versions of a secret.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Map, Value, json};
 use symbolon_client::describe::time::format_as_go;
 use symbolon_client::mounts::{Engine, Mount};
 use symbolon_client::secrets::{Availability, SecretDetails, SecretPath, SecretRules};
-use symbolon_client::{Name, millis};
+use symbolon_client::{Name, STATE_VERSION_5, millis};
 use symbolon_protocol::date::rfc3339_ms;
+use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
+use super::KEEPS_CHANGING;
+use super::labels::{self, Changes, LABELS};
 use crate::api::vault::call::{Call, Verb};
-use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::error::{Error, Result};
 use crate::api::vault::mounts;
 use crate::api::vault::reply::{Reply, data, no_content};
 use crate::backend::Writes;
@@ -19,7 +20,6 @@ use crate::base::fields::{Fields, extend};
 
 /// The widest range of versions for which metadata also lists those that are gone.
 const SHOWN_VERSIONS: u32 = 256;
-const LABELS: &str = "custom_metadata";
 
 /// The rules after the settings that a request gives.
 fn changed(mut rules: SecretRules, fields: &Fields) -> Result<SecretRules> {
@@ -70,44 +70,42 @@ pub(super) async fn change(call: &Call<'_>, path: &SecretPath, details: SecretDe
     };
     writes.check(!is_new)?;
     let present = details.metadata.unwrap_or_default();
-    let mut labels: BTreeMap<String, Option<String>> = BTreeMap::new();
+    let mut labels = Changes::new();
     if call.fields.get(LABELS).is_some_and(|given| call.verb == Verb::Write || given == "") {
         labels.extend(present.labels.keys().map(|name| (name.clone(), None)));
     }
-    labels.extend(given_labels(&call.fields)?);
+    labels.extend(labels::given(&call.fields)?);
     labels.retain(|name, value| present.labels.get(name) != value.as_ref());
     let rules = Some(changed(present.rules, &call.fields)?).filter(|rules| *rules != present.rules);
     if rules.is_some() || !labels.is_empty() || (is_new && call.backend.is_upgraded().await?) {
         let client = call.backend.client();
-        if writes == Writes::Both {
-            client.change_secret_metadata(path, labels, rules).await?;
-        } else if client.change_secret_metadata_if(!is_new, path, labels, rules).await?.is_none() {
+        let mut requests = labels::requests(&present.labels, labels)?.into_iter();
+        let first = requests.next().unwrap_or_default();
+        let changed = match writes {
+            Writes::Both => client.change_secret_metadata(path, first, rules).await.map(Some),
+            _ => client.change_secret_metadata_if(!is_new, path, first, rules).await,
+        };
+        match changed {
+            Err(error) if error.code() == ErrorCode::TooLarge => return Err(too_large(call, &error).await),
+            Err(error) => return Err(error.into()),
             // Another call has just created or deleted it.
-            if call.verb == Verb::Patch {
-                return Err(Error::absent());
-            }
-            writes.check(is_new)?;
+            Ok(None) if call.verb == Verb::Patch => return Err(Error::absent()),
+            Ok(None) => writes.check(is_new)?,
+            Ok(Some(_)) => {}
+        }
+        for further in requests {
+            // The rest of the labels must not bring back a secret that was deleted meanwhile.
+            let changed = client.change_secret_metadata_if(true, path, further, None).await?;
+            changed.ok_or_else(|| Error::new(503, KEEPS_CHANGING))?;
         }
     }
     no_content()
 }
 
-fn given_labels(fields: &Fields) -> Result<BTreeMap<String, Option<String>>> {
-    let label = |(name, value): (&String, &Value)| match value {
-        Value::Null => Some((name.clone(), None)),
-        Value::String(text) => Some((name.clone(), Some(text.clone()))),
-        Value::Bool(_) | Value::Number(_) => Some((name.clone(), Some(value.to_string()))),
-        Value::Array(_) | Value::Object(_) => None,
-    };
-    match fields
-        .get(LABELS)
-        .filter(|labels| *labels != "")
-        .map(|labels| labels.as_object()?.iter().map(label).collect())
-    {
-        None => Ok(BTreeMap::new()),
-        Some(Some(labels)) => Ok(labels),
-        Some(None) => bad(format!("`{LABELS}` must be an object of strings")),
-    }
+async fn too_large(call: &Call<'_>, refusal: &symbolon_client::Error) -> Error {
+    let is_older = call.backend.client().state_version().await.is_ok_and(|version| version < STATE_VERSION_5);
+    let hint = if is_older { "; more takes `symbolon cluster upgrade --to 5`" } else { "" };
+    Error::bad(format!("`{LABELS}` is too large: {}{hint}", refusal.message()))
 }
 
 fn labels(details: &SecretDetails) -> Value {

@@ -1,16 +1,20 @@
 //! KV over secrets. A secret's value is the JSON object as the client wrote it, so no number is ever rounded.
 
+mod folder;
+mod labels;
 pub(super) mod lookup;
 mod metadata;
+pub(super) mod removal;
 pub(super) mod unversioned;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
-use symbolon_client::mounts::Engine;
+use symbolon_client::json_text::fit_secret;
 use symbolon_client::now_ms;
 use symbolon_client::secrets::{Availability, PutOptions, SecretDetails, SecretPath, SecretRecord};
 use symbolon_files::escape::excerpt;
@@ -18,14 +22,13 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::limits;
 
-use self::lookup::{found, is_visible};
+use self::lookup::{Location, found, is_visible};
 pub(crate) use self::metadata::config;
 use self::metadata::numbered;
 use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
-use super::mounts;
-use super::reply::{Reply, data, listing, no_content};
-use crate::backend::{Age, Backend, Writes};
+use super::reply::{Reply, data, no_content};
+use crate::backend::{Backend, Writes};
 use crate::base::fields::{base64, integer};
 use crate::engines::default_key::provide_key;
 
@@ -50,20 +53,18 @@ pub(super) async fn check_deletion(backend: &Backend, path: &str, other: &str) -
     ))
 }
 
-pub(super) async fn route(call: &Call<'_>, word: &str, path: &str, body: &[u8]) -> Result<Reply> {
+pub(super) async fn route(call: &Call<'_>, word: &str, location: &Location, body: &[u8]) -> Result<Reply> {
     match (call.verb, word) {
-        (Verb::List, "metadata") => return list(call, path).await,
+        (Verb::List, "metadata") => return folder::list(call, location).await,
         (Verb::List, _) => {
             let warnings = vec!["secrets are listed below `metadata/`, or with `vault kv list`".to_owned()];
             return Ok(Reply { status: 404, warnings, ..Reply::new(Value::Null) });
         }
         _ => {}
     }
-    let path = match SecretPath::new(path) {
+    let path = match location.stored() {
         Ok(path) => path,
-        Err(_) if call.verb == Verb::Read => return Err(Error::absent()),
-        Err(_) if call.verb == Verb::Delete => return no_content(),
-        Err(error) => return bad(error.to_string()),
+        Err(refusal) => return location.unstorable(call.verb, refusal),
     };
     let secret = Secret { call, backend: call.backend, path };
     match (call.verb, word) {
@@ -93,11 +94,12 @@ const fn exists(details: &SecretDetails) -> bool {
 /// The parameter `data`, as the body spells it.
 fn given(call: &Call<'_>, body: &[u8]) -> Result<Box<RawValue>> {
     let given = call.fields.get("data").and_then(|_| serde_json::from_slice::<Object>(body).ok()?.remove("data"));
-    // Before a patch is merged, which copies it at each level.
-    if given.as_ref().is_some_and(|given| given.get().len() > limits::SECRET_BYTES) {
-        return bad(format!("a secret has at most {} bytes", limits::SECRET_BYTES));
-    }
     given.filter(|given| given.get().starts_with('{')).ok_or_else(|| Error::bad("no data provided"))
+}
+
+/// JSON text as it is stored.
+fn fitted(json: &str) -> Result<Cow<'_, str>> {
+    fit_secret(json).map_err(|error| Error::bad(format!("the secret's `data` is too large: {}", error.message())))
 }
 
 /// A list, one number, or text with commas.
@@ -182,6 +184,7 @@ impl Secret<'_> {
     }
 
     async fn write(&self, value: &str) -> Result<Reply> {
+        let value = &fitted(value)?;
         if self.call.writes() != Writes::Both {
             return self.create_or_update(value).await;
         }
@@ -213,6 +216,9 @@ impl Secret<'_> {
     }
 
     async fn patch(&self, patch: &RawValue) -> Result<Reply> {
+        // Before it is merged, which copies it at each level.
+        let patch =
+            &RawValue::from_string(fitted(patch.get())?.into_owned()).map_err(|_| Error::bad("no data provided"))?;
         for _ in 0..ATTEMPTS {
             let details = self.details().await?;
             let record = details.record.as_ref().ok_or_else(Error::absent)?;
@@ -221,7 +227,7 @@ impl Secret<'_> {
                 return Ok(Reply { status: 404, ..Reply::new(numbered(&details, record.current)) });
             };
             let after = merged(Some(&as_object(&before.value)?), patch)?;
-            if let Some(response) = self.put(after.get(), Some(latest)).await? {
+            if let Some(response) = self.put(&fitted(after.get())?, Some(latest)).await? {
                 return Ok(response);
             }
         }
@@ -302,43 +308,6 @@ fn subkeys(object: &Map<String, Value>, depth: i64) -> Value {
         _ => Value::Null,
     };
     Value::Object(object.iter().map(|(name, value)| (name.clone(), below(value))).collect())
-}
-
-async fn list(call: &Call<'_>, folder: &str) -> Result<Reply> {
-    let backend = call.backend;
-    let prefix = if folder.is_empty() || folder.ends_with('/') { folder.to_owned() } else { format!("{folder}/") };
-    let hidden = match call.permit {
-        _ if call.has_owner && prefix.is_empty() => vec!["@".to_owned()],
-        // Recorded mounts do not overlap, so only the default one has others inside it.
-        Some(_) => Vec::new(),
-        None => other_mounts(backend, &prefix).await?,
-    };
-    let mut names = BTreeSet::new();
-    let note_child = |path: &str| {
-        let own = path.strip_prefix(&prefix).filter(|_| !hidden.iter().any(|mount| is_in_mount(path, mount)));
-        names.extend(own.and_then(|rest| rest.split_inclusive('/').next()).map(str::to_owned));
-        true
-    };
-    let has_more = !backend.browse_secrets(&prefix, note_child).await?;
-    listing(names, has_more)
-}
-
-/// The prefixes of the mounts that a listing of a folder leaves out. Under `strict-mounts`, a tool that deletes all that it
-/// finds in one mount must not find another's secrets.
-async fn other_mounts(backend: &Backend, folder: &str) -> Result<Vec<String>> {
-    let first = match folder.strip_prefix('@').and_then(|path| path.split_once('/')) {
-        Some((first, _)) => first,
-        None if folder.is_empty() => Engine::Kv.default_path(),
-        None => return Ok(Vec::new()),
-    };
-    let page = backend.mounts(first, Age::Recent).await?;
-    let mut mounts = if folder.is_empty() { vec!["@".to_owned()] } else { mounts::kv_prefixes(&page, first) };
-    mounts.retain(|mount| page.is_strict && !folder.starts_with(mount));
-    Ok(mounts)
-}
-
-fn is_in_mount(path: &str, prefix: &str) -> bool {
-    path.starts_with(prefix) && path.contains('/')
 }
 
 #[cfg(test)]

@@ -4,20 +4,18 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use symbolon_client::secrets::SecretPath;
 
-use super::lookup::found;
-use super::{Secret, as_object, list};
+use super::lookup::{Location, found};
+use super::{Secret, as_object, folder};
 use crate::api::vault::call::{Call, Verb};
-use crate::api::vault::error::{Error, Result, bad};
+use crate::api::vault::error::{Error, Result};
 use crate::api::vault::reply::{Reply, no_content};
 use crate::base::fields::{Fields, seconds};
 
-pub(crate) async fn route(call: &Call<'_>, path: &str, lease_s: u64, body: &[u8]) -> Result<Reply> {
-    let path = match (call.verb, SecretPath::new(path)) {
-        (Verb::List, _) => return list(call, path).await,
+pub(crate) async fn route(call: &Call<'_>, location: &Location, lease_s: u64, body: &[u8]) -> Result<Reply> {
+    let path = match (call.verb, location.stored()) {
+        (Verb::List, _) => return folder::list(call, location).await,
         (_, Ok(path)) => path,
-        (Verb::Read, Err(_)) => return Err(Error::absent()),
-        (Verb::Delete, Err(_)) => return no_content(),
-        (_, Err(error)) => return bad(error.to_string()),
+        (_, Err(refusal)) => return location.unstorable(call.verb, refusal),
     };
     match call.verb {
         Verb::Read => read(call, &path, lease_s).await,

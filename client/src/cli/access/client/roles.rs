@@ -79,7 +79,11 @@ impl Args {
             }
             AnyRole::Data(role) => {
                 let patterns = self.patterns(role.name(), role.is_for_secrets())?;
-                patterns.map(|pattern| Assignment::Data(DataGrant { role, pattern })).collect()
+                let stored = |pattern: String| match role.is_for_secrets() {
+                    true => symbolon_client::secret_names::encode_typed_pattern(&pattern),
+                    false => pattern,
+                };
+                patterns.map(stored).map(|pattern| Assignment::Data(DataGrant { role, pattern })).collect()
             }
         })
     }
