@@ -161,7 +161,8 @@ def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
     everything = {"kv_mount": 3, "secret": 5, "policy": 2, "auth_mount": 4, "role": 4}
     assert move.run("--dry-run") == (0, {}), move.report
     assert (move.copied(), move.writes) == (everything, [])
-    assert move.run() == (0, {}), move.report
+    assert move.run() == (5, {("role", "ci/apps/shop"): "partial"}), move.report
+    assert 'Policy "unwritten" does not exist' in move.reason("ci/apps/shop")
     assert move.copied() == everything
     assert move.run("--to-namespace", move.owner.name) == (0, {})
     assert (move.copied(), move.writes) == ({}, [])
@@ -309,7 +310,7 @@ def test_secrets_wait_for_their_lifetime_and_warnings_are_repeated(move):
     new.put("sys/mounts/taken", type="transit")
     old.put("sys/policies/acl/admin", policy='path "sys/policies/*" { capabilities = ["update"] }')
     old.put("sys/auth/approle", type="approle")
-    old.put("auth/approle/role/daemon", token_period="1h")
+    old.put("auth/approle/role/daemon", token_period="1h", token_explicit_max_ttl="8760h")
 
     mounts = {("kv_mount", "secret"): "differs", ("folder", "secret/"): "held", ("kv_mount", "taken"): "differs"}
     warned = dict.fromkeys([("policy", "admin"), ("role", "approle/daemon")], "partial")

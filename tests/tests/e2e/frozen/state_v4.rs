@@ -33,7 +33,7 @@ fn the_proposed_configuration_takes_effect(sh: &Shell) {
     sh.ok("symbolon approval approve $(<config.proposal) --identity auditor; symbolon config plan cluster.toml");
 }
 
-/// The counted secret id has one use left.
+/// The counted secret id has one use left. A token from before the upgrade is still not renewed under other policies.
 fn the_owners_credentials_go_on(sh: &Shell) {
     RELEASE.run(
         sh,
@@ -41,6 +41,8 @@ fn the_owners_credentials_go_on(sh: &Shell) {
            vault POST auth/apps/login "$login"
            refused vault POST auth/apps/login "$login"
            for token in approle periodic; do vault_as $token.delegated POST auth/token/renew-self; done
+           as_owner POST auth/apps/role/shop '{"token_policies":"other"}'
+           refused vault_as approle.delegated POST auth/token/renew-self
            as_owner DELETE sys/auth/apps
            refused vault_as approle.delegated GET auth/token/lookup-self
            is_bound jwt.delegated"#,
