@@ -17,7 +17,7 @@ use symbolon_protocol::payload::ContentRule;
 use super::catalog::{Labels, entries, named};
 use super::error::{Error, ErrorKind, Result, bad, own};
 use super::mounted::Mounted;
-use super::settings::Settings;
+use super::settings::{Settings, size, text_within};
 use super::state::Engines;
 use crate::backend::{Age, Backend, Input, Key, Scope, Template};
 use crate::base::fields::Fields;
@@ -213,16 +213,6 @@ pub(super) fn key_stays(key: &Name) -> String {
     format!("key `{key}` stays in the cluster: `symbolon key delete` deletes it")
 }
 
-/// The bytes of all texts in a value.
-fn size(value: &Value) -> usize {
-    match value {
-        Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(size).sum(),
-        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
-        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
-    }
-}
-
 /// Refuses a parameter that is far too long, before anything copies it.
 pub(crate) fn check_sizes(fields: &Fields) -> Result<()> {
     match fields.names().find(|name| fields.get(name).is_some_and(|value| size(value) > PARAMETER_BYTES)) {
@@ -234,15 +224,7 @@ pub(crate) fn check_sizes(fields: &Fields) -> Result<()> {
 
 /// Settings as the value of a label, unless they are too long for the catalog.
 pub(super) fn label_text(label: &str, settings: &Value) -> Result<String> {
-    let text = settings.to_string();
-    let limit = LABELS_BYTES - label.len();
-    match settings.as_object().into_iter().flatten().max_by_key(|(_, value)| size(value)) {
-        Some((longest, _)) if text.len() > limit => bad(format!(
-            "`{longest}` is too long: the settings take {} bytes in JSON, and may have at most {limit}",
-            text.len()
-        )),
-        _ => Ok(text),
-    }
+    text_within(settings, LABELS_BYTES - label.len())
 }
 
 fn parse_role<R: Settings>(labels: Option<&Labels>) -> Result<Option<R>> {

@@ -160,6 +160,28 @@ pub(crate) fn map_with_commas(fields: &Fields, name: &str) -> Result<BTreeMap<St
     map(&fields, name)
 }
 
+/// The bytes of all texts in a value.
+pub(super) fn size(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
+/// Settings in JSON. If they take more than `limit` bytes, the error names the longest.
+pub(super) fn text_within(settings: &Value, limit: usize) -> Result<String> {
+    let text = settings.to_string();
+    match settings.as_object().into_iter().flatten().max_by_key(|(_, value)| size(value)) {
+        Some((longest, _)) if text.len() > limit => bad(format!(
+            "`{longest}` is too long: the settings take {} bytes in JSON, and may have at most {limit}",
+            text.len()
+        )),
+        _ => Ok(text),
+    }
+}
+
 /// Refuses a default lifetime above the longest one.
 pub(crate) fn check_lifetimes(default: u64, max: u64) -> Result<()> {
     if max > 0 && default > max {

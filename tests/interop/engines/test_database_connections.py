@@ -118,6 +118,33 @@ def test_tls_1_2_takes_a_certificate_of_version_1(shop, postgres, tmp_path):
         assert connect(shop, "verify-full", ca) == ""
 
 
+def test_the_curve_secp521r1_and_channel_binding_with_sha512_work(shop, postgres, tmp_path):
+    ca = certify(tmp_path / "server", "localhost", "-sha512")
+    url = shop.url("localhost", query="?sslmode=require&channel_binding=require")
+    for version in ("TLSv1.2", "TLSv1.3"):
+        settings = ["--ssl_ecdh_curve=secp521r1", f"--ssl_max_protocol_version={version}"]
+        with postgres.presenting(tmp_path / "server", *settings):
+            assert connect(shop, "require") is not None
+            shop.configure(connection_url=url, tls_ca=ca)
+            assert shop.vault.read(shop.config)["data"]["tls_checks"] == "issuer and host"
+
+
+def test_connection_strings_are_read_as_by_libpq(shop, postgres):
+    port, closed = postgres.port, free_ports(1)
+    harmless = "client_encoding=UTF8&sslsni=0&gssencmode=disable&keepalives_count=3&statement_timeout=5000"
+    for url in (
+        f"host = localhost port='{port}' dbname={shop.name} sslmode='verify-full' password={{{{password}}}}",
+        shop.url("localhost", closed, f"?port={port}&{harmless}"),
+        f"postgresql:///{shop.name}?host=localhost,localhost&port={closed},{port}",
+    ):
+        shop.configure(connection_url=url, tls_ca=postgres.ca)
+        assert shop.vault.read(shop.config)["data"]["tls_checks"] == "issuer and host"
+    shop.configure(connection_url=shop.url(query="?timezone=Asia/Tokyo"), tls_ca="")
+    shop.define(creation_statements=[CREATE, "INSERT INTO orders SELECT current_setting('timezone')"])
+    shop.lease()
+    assert shop.sql("SELECT item FROM orders") == ["tea", "Asia/Tokyo"]
+
+
 def test_every_mode_works_and_says_what_it_does_not_check(shop, postgres):
     shop.define(creation_statements=[CREATE, NOTE_TLS])
     for mode in MODES:

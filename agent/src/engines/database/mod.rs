@@ -4,6 +4,8 @@
 
 pub(crate) mod administration;
 mod connection;
+mod connection_string;
+mod handshake;
 pub(crate) mod leases;
 mod pools;
 mod postgres;

@@ -1,11 +1,13 @@
 //! A database role: the statements for its users, and their lifetimes.
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use symbolon_protocol::limits::SECRET_BYTES;
 
 use super::statements;
 use crate::engines::catalog::named;
 use crate::engines::error::{Result, bad};
-use crate::engines::settings::{Settings, check_lifetimes};
+use crate::engines::settings::{Settings, check_lifetimes, text_within};
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -36,6 +38,7 @@ impl Settings for Role {
     }
 
     fn check_new(&self) -> Result<()> {
+        text_within(&json!(self), SECRET_BYTES)?;
         statements::CREATION.check(&self.creation_statements)?;
         statements::RENEWAL.check(&self.renew_statements)?;
         statements::REVOCATION.check(&self.revocation_statements)

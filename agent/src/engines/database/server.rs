@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Client, Config, NoTls};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::handshake::Handshake;
 use super::postgres::{Password, Session, failed, late};
 use crate::engines::error::{Error, ErrorKind, Result};
 
@@ -201,7 +201,7 @@ impl Server {
 
 async fn open(mut config: Config, tls: Option<&ClientConfig>) -> std::result::Result<Client, tokio_postgres::Error> {
     if let Some(tls) = tls {
-        let (client, io) = config.ssl_mode(SslMode::Require).connect(MakeRustlsConnect::new(tls.clone())).await?;
+        let (client, io) = config.ssl_mode(SslMode::Require).connect(Handshake::new(tls.clone())).await?;
         tokio::spawn(io);
         return Ok(client);
     }

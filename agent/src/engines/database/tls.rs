@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{self, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use symbolon_rpc::http::post::tls_config;
+use symbolon_files::{input, text};
 use x509_cert::der::oid::db::rfc5280::{
     ID_CE_BASIC_CONSTRAINTS, ID_CE_EXT_KEY_USAGE, ID_CE_KEY_USAGE, ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME,
     ID_KP_SERVER_AUTH,
@@ -20,7 +19,17 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
+use super::handshake::provider;
 use crate::base::pem::stored_blocks;
+
+/// Where systems keep the CAs that they trust.
+const SYSTEM_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+const BUNDLE_BYTES: usize = 16 << 20;
 
 /// What is checked of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,20 +41,33 @@ pub(super) enum Check {
 
 /// `ca_pem` is empty for the system's CAs. Anybody gets a certificate from those, so with them the host is checked too.
 pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, String> {
+    let provider = Arc::new(provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?;
     if check != Check::Nothing && ca_pem.is_empty() {
-        return tls_config(None);
+        return Ok(builder.with_root_certificates(system_roots()?).with_no_client_auth());
     }
-    let given =
-        Vec::from_iter(stored_blocks(ca_pem).into_iter().map(|block| CertificateDer::from(block.into_contents())));
+    let given = certificates(ca_pem);
     let trusted = Vec::from_iter(given.iter().filter_map(|der| Certificate::from_der(der).ok()));
     if check != Check::Nothing && roots(given.iter()).is_empty() && trusted.is_empty() {
         return Err("`tls_ca` has no certificate".to_owned());
     }
-    let provider = Arc::new(default_provider());
-    let verifier = Verifier { check, given, trusted, algorithms: provider.signature_verification_algorithms };
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| error.to_string())?;
+    let verifier = Verifier { check, given, trusted, algorithms };
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
+fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
+    stored_blocks(pem).into_iter().map(|block| block.into_contents().into()).collect()
+}
+
+fn system_roots() -> Result<RootCertStore, String> {
+    let bundle = SYSTEM_BUNDLES.into_iter().find_map(|path| input::read(path.as_ref(), BUNDLE_BYTES).ok());
+    let roots = roots(certificates(&text::decode_pem(&bundle.unwrap_or_default())).iter());
+    if roots.is_empty() {
+        return Err("the agent's machine has no list of CAs: install ca-certificates, or give `tls_ca`".to_owned());
+    }
+    Ok(roots)
 }
 
 #[derive(Debug)]
@@ -225,6 +247,7 @@ impl ServerCertVerifier for Verifier {
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use rustls::ServerConfig;
+    use rustls::crypto::aws_lc_rs::default_provider;
     use rustls::crypto::aws_lc_rs::sign::any_supported_type;
     use rustls::pki_types::PrivateKeyDer;
     use rustls::sign::{CertifiedKey, SingleCertAndKey};
