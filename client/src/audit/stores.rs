@@ -55,13 +55,17 @@ impl Client {
         // Finds the cluster through the endpoints if all members that this client knows have left.
         self.refresh_members().await;
         let (links, unconfirmed) = self.links_to_current_members().await?;
-        // The log may have no key yet.
-        let newest = self.checkpoint(None).await.ok().map(|(signed, _)| signed);
-        let places = links.iter().map(|link| self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size: 0 }));
+        // Each examination begins with a scrub. Any other question may read a damaged block, which stops the node.
+        let mut reports = join_all(links.iter().map(|link| self.examine_store(link))).await;
+        // Every node takes part in a checkpoint. The log may also have no key yet.
+        let checkpoint = if reports.iter().any(may_be_damaged) { None } else { self.checkpoint(None).await.ok() };
+        let mut readable = Vec::from_iter(links.iter().zip(&mut reports));
+        readable.retain(|(_, report)| report.result.is_ok() && !may_be_damaged(report));
+        let places =
+            readable.iter().map(|(link, _)| self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size: 0 }));
         let places: Vec<_> = join_all(places).await.into_iter().flatten().collect();
-        let evidence = self.evidence(newest.as_ref(), &places);
-        let examined = links.iter().map(|link| self.examine_store(link, &evidence));
-        let mut reports = join_all(examined).await;
+        let evidence = self.evidence(checkpoint.as_ref().map(|(signed, _)| signed), &places);
+        join_all(readable.into_iter().map(|(link, report)| self.compare(link, &evidence, report))).await;
         find_lost(&mut reports);
         let is_clean = |report: &StoreReport| report.result.as_ref().is_ok_and(|(findings, _)| findings.is_empty());
         match unconfirmed {
@@ -111,25 +115,33 @@ impl Client {
         evidence.with_anchors(places)
     }
 
-    async fn examine_store(&self, link: &Link, evidence: &Evidence) -> StoreReport {
-        let mut gaps = Vec::new();
-        let result = self.examine_store_or_fail(link, evidence, &mut gaps).await;
-        StoreReport { node: link.name(self.trust()), result, gaps }
+    async fn examine_store(&self, link: &Link) -> StoreReport {
+        let ask = |after| self.ask_audit_at(link, Question::Examine { after });
+        let result = examine_parts(ask, self.deadline().max(SCRUB_TIMEOUT)).await;
+        StoreReport { node: link.name(self.trust()), result, gaps: Vec::new() }
     }
 
-    async fn examine_store_or_fail(
-        &self,
-        link: &Link,
-        evidence: &Evidence,
-        gaps: &mut Vec<(u64, u64)>,
-    ) -> Result<(Vec<Finding>, u64), Error> {
+    /// Adds to a node's report what it lacks of the evidence.
+    async fn compare(&self, link: &Link, evidence: &Evidence, report: &mut StoreReport) {
         // Asked after all evidence was there: an honest node has only grown since.
         let size = evidence.newest.as_ref().map_or(0, |newest| newest.size);
-        let place: PlaceAnswer = self.ask_audit_at(link, Question::Place { size }).await?;
-        gaps.clone_from(&place.gaps);
-        let ask = |after| self.ask_audit_at(link, Question::Examine { after });
-        let (examined, read) = examine_parts(ask, self.deadline().max(SCRUB_TIMEOUT)).await?;
-        Ok(([evidence.judge(&place), examined].concat(), read))
+        let place = self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size }).await;
+        match (place, &mut report.result) {
+            (Ok(place), Ok((findings, _))) => {
+                findings.splice(..0, evidence.judge(&place));
+                report.gaps = place.gaps;
+            }
+            (Err(error), Ok((findings, _))) if findings.is_empty() => report.result = Err(error),
+            _ => {}
+        }
+    }
+}
+
+/// Whether a node's scrub has found its store damaged, or has not read all of it.
+fn may_be_damaged(report: &StoreReport) -> bool {
+    match &report.result {
+        Ok((findings, _)) => findings.iter().any(|finding| finding.kind == "disk" && finding.record == "the store"),
+        Err(error) => error.code() == ErrorCode::DeadlineExceeded,
     }
 }
 

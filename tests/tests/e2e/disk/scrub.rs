@@ -170,6 +170,23 @@ fn damage_to_the_file_list_is_named() {
 }
 
 #[test]
+fn an_examination_does_not_stop_a_node_whose_audit_table_is_damaged() {
+    let (mut cluster, ..) = flushed();
+    // A restart empties the caches. A table's properties name its column.
+    settled_tables(&mut cluster);
+    cluster.restart(3);
+    let is_of_audit = |path: &PathBuf| memchr::memmem::find(&fs::read(path).unwrap(), b"nameaudit").is_some();
+    let mut tables = files(&cluster.node_directory(3).join("store"), "", ".sst");
+    tables.retain(is_of_audit);
+    assert!(!tables.is_empty());
+    for table in &tables {
+        flip_bit(table, 400);
+    }
+    assert_eq!(examine(&mut cluster), Verdict::Named);
+    assert!(conditions(&cluster).contains("store_damaged") && cluster.runs(3));
+}
+
+#[test]
 fn a_damaged_table_fails_doctor_and_every_later_start() {
     let (mut cluster, two, _) = flushed();
     assert_eq!(doctor(&cluster, 3, "store").unwrap()["level"], "ok");
