@@ -4,16 +4,12 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject as _;
 use symbolon_client::Error;
 use symbolon_files::secret::show_path;
-use symbolon_files::text::tidy;
 use symbolon_protocol::error::ErrorCode;
-use zeroize::Zeroizing;
 
 use crate::base::config::Tls;
-use crate::base::files::{read_chain, read_secret};
+use crate::base::files::{read_chain, read_private_key};
 use crate::base::metrics::{METRICS, Validity};
 
 pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConfig, Error> {
@@ -23,8 +19,7 @@ pub(crate) fn server_config(Tls { certificate, key }: &Tls) -> Result<ServerConf
     };
     let chain = read_chain(certificate)?;
     let key = key.existing()?;
-    let private = PrivateKeyDer::from_pem_slice(Zeroizing::new(tidy(&read_secret(key)?)).as_bytes())
-        .map_err(|_| unusable(format!("{} holds no private key", show_path(key))))?;
+    let private = read_private_key(key)?;
     let validity = Validity::of_chain(&chain);
     ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()

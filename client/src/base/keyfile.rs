@@ -14,13 +14,15 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use symbolon_files::secret::{IDENTITY_HEADER, is_secret};
-use symbolon_files::{identity, is_stdio, output};
+use symbolon_files::secret::{IDENTITY_HEADER, is_secret, show_path};
+use symbolon_files::{identity, input, is_stdio, output};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::Identity;
+use zeroize::Zeroizing;
 
 use crate::base::directories::config_file;
 use crate::base::error::Error;
+pub use crate::base::key_form::unsupported_form;
 
 /// The first line.
 pub const HEAD: &str = IDENTITY_HEADER;
@@ -76,8 +78,20 @@ pub fn load(path: &Path) -> Result<Identity, Error> {
         return Err(Error::file("read the identity", path, &error).with_hint(HINT));
     }
     identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
-        Error::new(ErrorCode::LocalFile, error.message).with_hint(error.hint.as_deref().unwrap_or(HINT))
+        explain_form(path).unwrap_or_else(|| {
+            Error::new(ErrorCode::LocalFile, error.message).with_hint(error.hint.as_deref().unwrap_or(HINT))
+        })
     })
+}
+
+/// The error for an identity's file that could not be loaded, if [`unsupported_form`] knows why.
+#[must_use]
+pub fn explain_form(path: &Path) -> Option<Error> {
+    // A pipe cannot be read again.
+    let bytes = path.is_file().then(|| input::read(path, input::SMALL_BYTES))?.ok().map(Zeroizing::new)?;
+    let form = unsupported_form(&bytes)?;
+    let message = format!("{} is not a usable identity: {}", show_path(path), form.message());
+    Some(Error::new(ErrorCode::LocalFile, message).with_hint(form.hint()))
 }
 
 #[cfg(test)]

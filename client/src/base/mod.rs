@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub mod error;
 #[doc(hidden)]
 pub mod json_text;
+pub(crate) mod key_form;
 pub mod keyfile;
 #[doc(hidden)]
 pub mod names;

@@ -190,12 +190,16 @@ impl PrivateKey {
         if let Some(key) = text.as_ref().and_then(|text| Self::from_age(text)) {
             return Ok(key);
         }
-        let pem = text.and_then(|text| from_pem("PRIVATE KEY", &Zeroizing::new(text::tidy(&text)))).map(Zeroizing::new);
+        let text = Zeroizing::new(text::decode_pem(input));
+        let pem = from_pem("PRIVATE KEY", &Zeroizing::new(text::tidy(&text))).map(Zeroizing::new);
         let der = pem.as_ref().map_or(input, |der| der.as_slice());
         let of_kem = |kem: Kem| {
             Some(Self { kem, bytes: Zeroizing::new(der.strip_prefix(kem.private_prefix())?.try_into().ok()?) })
         };
         Kem::ALL.into_iter().find_map(of_kem).ok_or_else(|| {
+            if let Some(form) = crate::base::key_form::unsupported_form(input) {
+                return invalid(form.message(), form.hint());
+            }
             let hint =
                 "give the file from `symbolon datakey keygen`, `age-keygen` or `openssl genpkey -algorithm x25519`";
             invalid("this is not an X25519 or X-Wing private key in unencrypted PKCS#8", hint)

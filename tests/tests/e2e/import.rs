@@ -190,6 +190,23 @@ fn a_wrong_weak_or_unsupported_key_is_refused_by_name_and_creates_nothing() {
         sh.ok(&format!("umask 077; rm -f f f.pub; {make}"));
         sh.fails(2, cause, "symbolon key import new f");
     }
+    sh.ok("echo sesame >pass");
+    let encrypt = "openssl pkcs8 -topk8 -in ed.pem -passout pass:sesame -out f";
+    for (make, by_import, as_identity) in [
+        ("ssh-keygen -q -t ed25519 -Z 3des-cbc -N sesame -f f", "3des-cbc", "3des-cbc"),
+        (&format!("{encrypt} -v2 camellia128"), "unsupported way", "encrypted PKCS#8"),
+        (&format!("{encrypt} -v2 camellia128 -outform DER"), "unsupported way", "encrypted PKCS#8"),
+        ("openssl ec -in ec.pem -param_enc explicit -aes128 -passout pass:sesame -out f", "its curve", "encrypted PEM"),
+        ("openssl pkcs12 -export -inkey ec.pem -in crt -passout pass:a -out f", "PKCS#12", "PKCS#12"),
+        ("iconv -t UTF-32 ed.pem >f", "UTF-32", "UTF-32"),
+        ("base64 ed.pem >f", "base64 without", "base64 without"),
+        ("grep -v '^-' ed.pem >f", "base64 without", "base64 without"),
+        ("sed 's/PRIVATE KEY/PGP & BLOCK/' ed.pem >f", "OpenPGP", "OpenPGP"),
+    ] {
+        sh.ok(&format!("umask 077; rm -f f f.pub; {make}"));
+        sh.fails(2, by_import, "symbolon key import new f --passphrase-file pass");
+        sh.run("symbolon --identity f status").says(as_identity);
+    }
     for form in ["PEM", "DER"] {
         sh.ok(&format!(
             "openssl genrsa 1024 | openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -passout pass:a -outform {form} -out old"

@@ -117,6 +117,18 @@ fn a_policy_about_nobody_is_warned_of() {
     assert!(warned.contains("client `admn`") && warned.contains("key `relese`"), "{warned}");
     let warned = cli.ok(&["policy", "put", "nobody", &cluster.write("nobody.cedar", rule("admin"))]).stderr;
     assert!(!warned.contains("client `"), "{warned}");
+
+    let others = r#"
+        forbid (principal in Group::"symbolon/login/cj", action == Action::"audit", resource == Cluster::"prdo");
+        forbid (principal in Group::"leeds", action == Action::"sign", resource)
+        when { ["admin", "bbo"].contains(principal.name) && resource.name == "relaese" };
+        forbid (principal in Group::"symbolon/sessions", action == Action::"read secret", resource)
+        when { context.path == "shop/bd" };"#;
+    let warned = cli.ok(&["policy", "put", "others", &cluster.write("others.cedar", others)]).stderr;
+    let absent =
+        ["login role `cj`", "cluster `prdo`", "group `leeds`", "client `bbo`", "key `relaese`", "secret `shop/bd`"];
+    assert!(absent.iter().all(|one| warned.contains(one)), "{warned}");
+    assert_eq!(warned.matches("does not exist").count(), absent.len(), "{warned}");
 }
 
 #[test]

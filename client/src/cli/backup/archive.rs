@@ -54,7 +54,8 @@ pub(super) fn custodian_key(path: &Path) -> Done<Identity> {
     const HINT: &str = "give the private key that `symbolon custodian new` wrote";
     identity::read(path).map(|seed| Identity::from_seed(&seed)).map_err(|error| {
         let hint = error.hint.as_deref().filter(|_| error.is_exposed).unwrap_or(HINT);
-        Error::new(ErrorCode::LocalFile, error.message).with_hint(hint).into()
+        let other = || Error::new(ErrorCode::LocalFile, error.message.clone()).with_hint(hint);
+        symbolon_client::keyfile::explain_form(path).unwrap_or_else(other).into()
     })
 }
 

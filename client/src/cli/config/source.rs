@@ -122,6 +122,46 @@ fn syntax_hint(message: &str) -> &'static str {
     }
 }
 
+/// The tables whose keys are names. `*` stands for any name.
+const WITH_NAMES: [&str; 10] = [
+    "clients",
+    "groups",
+    "policies",
+    "login_roles",
+    "classes",
+    "mounts",
+    "keys",
+    "custodians.members",
+    "login_roles.*.claims",
+    "keys.*.tags",
+];
+
+/// The tables at a path of [`WITH_NAMES`].
+fn tables_at<'a>(root: &'a DeTable<'a>, path: &str) -> Vec<&'a DeTable<'a>> {
+    path.split('.').fold(vec![root], |tables, part| {
+        let entries = tables.into_iter().flatten().filter(|(key, _)| part == "*" || key.get_ref() == part);
+        entries.filter_map(|(_, value)| value.get_ref().as_table()).collect()
+    })
+}
+
+/// The remedy if the parser has stumbled over a dot that follows a name, and so took the rest for a field.
+fn quoting_hint(text: &str, message: &str) -> Option<String> {
+    let line = message.strip_prefix("line ")?.split([',', ':']).next()?.parse::<usize>().ok()?;
+    let document = DeTable::parse(text).ok()?;
+    let tables = WITH_NAMES.into_iter().flat_map(|path| tables_at(document.get_ref(), path));
+    let mut fields = tables.flatten().flat_map(|(name, value)| {
+        value.get_ref().as_table().into_iter().flatten().map(move |(field, _)| (name.get_ref(), field))
+    });
+    let (name, rest) = fields.find(|(_, field)| {
+        let before = text.get(..field.span().start).unwrap_or_default();
+        let is_blamed =
+            message.contains(&format!("unknown field `{}`", field.get_ref())) || message.contains("type: map");
+        is_blamed && before.ends_with('.') && before.matches('\n').count() + 1 == line
+    })?;
+    let quoted = escape::excerpt(&format!("{name}.{}", rest.get_ref()));
+    Some(format!(r#"quote a name that has a dot, such as "{quoted}"; `symbolon config schema` describes every field"#))
+}
+
 /// The text of a file, and where it is from.
 pub(super) struct Source {
     path: PathBuf,
@@ -140,8 +180,9 @@ impl Source {
 
     pub(super) fn parse(&self) -> Done<Stated> {
         let file = config::parse_toml(&self.text).map_err(|error| {
-            let hint = syntax_hint(&error.to_string());
-            files::refused(ErrorCode::InvalidArgument, &self.path)(error).with_hint(hint)
+            let message = error.to_string();
+            let hint = quoting_hint(&self.text, &message).unwrap_or_else(|| syntax_hint(&message).to_owned());
+            files::refused(ErrorCode::InvalidArgument, &self.path)(error).with_hint(&hint)
         })?;
         self.with_named_files(file).map_err(|problem| self.locate(problem))
     }

@@ -108,6 +108,42 @@ fn a_mistake_is_named_with_its_line() {
 }
 
 #[test]
+fn a_name_with_a_dot_gets_the_hint_to_quote_it() {
+    let machine = Machine::new();
+    let hint = |body: &str| match machine.plan(&file_with(&machine, body), false) {
+        Err(Stop::Error(error)) => error.hint().to_owned(),
+        other => format!("not refused: {other:?}"),
+    };
+    let tables = ["clients", "policies", "login_roles", "classes", "mounts", "keys", "custodians.members"];
+    let entries = ["groups", "login_roles.ci.claims", "keys.k.tags"];
+    let bodies = (tables.iter().map(|table| format!("[{table}.jane.doe]")))
+        .chain(entries.map(|table| format!("[{table}]\njane.doe = []")))
+        .chain(["clients.jane.doe = { ANN }".to_owned()]);
+    for body in bodies {
+        assert!(hint(&body).contains(r#"such as "jane.doe""#), "{body}: {}", hint(&body));
+    }
+    assert!(!hint("[clients.jane]\ndoe = 1").contains("quote"));
+}
+
+#[test]
+fn a_policy_that_refers_to_something_absent_draws_a_warning() {
+    for (condition, absent) in [
+        (r#"resource == Key::"relaese""#, "key `relaese`"),
+        (r#"resource == Cluster::"prdo""#, "cluster `prdo`"),
+        (r#"resource.name == "relaese""#, "key `relaese`"),
+        (r#"["root", "rot"].contains(principal.name)"#, "client `rot`"),
+        (r#""symbolon/login/ci" == principal.name"#, "login role `ci`"),
+        (r#"context.request == Request::"that""#, "request `that`"),
+    ] {
+        let actions = r#"[Action::"sign", Action::"audit"]"#;
+        let policy = format!("forbid (principal, action in {actions}, resource) when {{ {condition} }};");
+        let mut warnings = plan_between("", &format!("policies.p.text = '{policy}'"), false).warnings;
+        warnings.retain(|warning| warning.starts_with("policy `p`"));
+        assert_eq!(warnings, [format!("policy `p`: there is no {absent}")]);
+    }
+}
+
+#[test]
 fn whatever_removes_or_changes_a_restriction_is_marked() {
     const FORBID: &str =
         r#"policies.p.text = 'forbid (principal in Group::"red", action == Action::"sign", resource);'"#;

@@ -37,11 +37,14 @@ pub(super) fn mismatch() -> Error {
     damaged("its public key does not belong to its private key")
 }
 
+const REWRITE: &str = "rewrite a copy: openssl pkey -in FILE -aes256 -out COPY";
+
 pub(super) fn unreadable() -> Error {
-    invalid(
-        "the key is damaged, or is encrypted in an unsupported way",
-        "rewrite a copy: openssl pkey -in FILE -aes256 -out COPY",
-    )
+    invalid("the key is damaged, or its encoding is not supported", REWRITE)
+}
+
+pub(super) fn unsupported_cipher() -> Error {
+    invalid("the key is encrypted in an unsupported way", REWRITE)
 }
 
 /// OpenSSL fails with this option for any other kind of key.

@@ -9,28 +9,27 @@ mod traditional;
 
 use ed25519_dalek::SigningKey;
 use ed25519_dalek::pkcs8::DecodePrivateKey as _;
-use pkcs8::der::Decode as _;
+use pkcs8::der::asn1::AnyRef;
+use pkcs8::der::{Decode as _, Tag, Tagged as _};
 use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier as Oid, PrivateKeyInfoRef};
 use sec1::EcPrivateKey;
 use serde_json::Value;
 use symbolon_files::text;
-use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::suite::KeySuite;
 use zeroize::Zeroizing;
 
 use self::errors::{
-    damaged, invalid, mismatch, public_key, several_keys, unnamed_curve, unreadable, unsupported, wrong_passphrase,
+    damaged, invalid, mismatch, public_key, several_keys, unnamed_curve, unreadable, unsupported, unsupported_cipher,
+    wrong_passphrase,
 };
 use self::key::Ask;
 pub use self::key::{Passphrase, PrivateKey};
 use crate::base::error::Error;
+use crate::base::key_form;
 use crate::format::any::parse_any_public;
 
 /// The most memory that a file may ask for to derive its key from the passphrase.
 const SCRYPT_BYTES: u128 = 1 << 31;
-
-/// The DER that starts the object identifiers of PKCS#12's ciphers, such as `PBE-SHA1-3DES`.
-const PKCS12_PBE: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
 
 /// Puts the DER of SEC1 around the digits.
 const FROM_HEX: &str = "for a private secp256k1 key: (echo 302E0201010420; grep -oiE '[0-9a-f]{64}' FILE; echo A00706052B8104000A) | \
@@ -75,7 +74,8 @@ impl PrivateKey {
         if !text.contains("-----BEGIN ") {
             return from_der(file, passphrase).unwrap_or_else(|| Err(no_key(file, &text)));
         }
-        let mut blocks = pem::parse_many(&*text).map_err(|_| damaged("its PEM encoding is broken"))?;
+        let broken = |_| key_form::foreign(file).unwrap_or_else(|| damaged("its PEM encoding is broken"));
+        let mut blocks = pem::parse_many(&*text).map_err(broken)?;
         blocks.retain(|block| block.tag().ends_with("PRIVATE KEY"));
         let block = match blocks.as_slice() {
             [block] => block,
@@ -87,8 +87,7 @@ impl PrivateKey {
             "OPENSSH PRIVATE KEY" => openssh::parse(block.contents(), passphrase),
             "DSA PRIVATE KEY" => Err(unsupported("DSA")),
             _ if let Some(cipher) = block.headers().get("DEK-Info") => {
-                let der = traditional::decrypt(cipher, block.contents(), passphrase)?;
-                from_plain_der(&der).unwrap_or_else(|| Err(wrong_passphrase()))
+                from_decrypted(&traditional::decrypt(cipher, block.contents(), passphrase)?)
             }
             "EC PRIVATE KEY" => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unnamed_curve())),
             _ => from_der(block.contents(), passphrase).unwrap_or_else(|| Err(unreadable())),
@@ -98,7 +97,9 @@ impl PrivateKey {
 
 /// None if it has no known structure.
 fn from_der(der: &[u8], passphrase: impl Ask) -> Option<Result<PrivateKey, Error>> {
-    let Ok(encrypted) = EncryptedPrivateKeyInfoRef::from_der(der) else { return from_plain_der(der) };
+    let Ok(encrypted) = EncryptedPrivateKeyInfoRef::from_der(der) else {
+        return if key_form::is_encrypted_pkcs8(der) { Some(Err(unsupported_cipher())) } else { from_plain_der(der) };
+    };
     // The library panics on some of scrypt's parameters, and allocates whatever they ask for.
     let is_usable = encrypted.encryption_algorithm.pbes2().is_some_and(|scheme| {
         scheme.kdf.scrypt().is_none_or(|scrypt| {
@@ -107,12 +108,23 @@ fn from_der(der: &[u8], passphrase: impl Ask) -> Option<Result<PrivateKey, Error
         })
     });
     if !is_usable {
-        return Some(Err(unreadable()));
+        return Some(Err(unsupported_cipher()));
     }
     Some(passphrase().and_then(|passphrase| {
-        let plain = encrypted.decrypt(&*passphrase).ok();
-        plain.and_then(|plain| from_plain_der(plain.as_bytes())).unwrap_or_else(|| Err(wrong_passphrase()))
+        from_decrypted(encrypted.decrypt(&*passphrase).map_err(|_| wrong_passphrase())?.as_bytes())
     }))
+}
+
+/// A wrong passphrase practically never gives a DER sequence that begins with a version, as every form of a key does.
+fn from_decrypted(der: &[u8]) -> Result<PrivateKey, Error> {
+    from_plain_der(der).unwrap_or_else(|| {
+        let members = Vec::<AnyRef<'_>>::from_der(der).unwrap_or_default();
+        Err(match Vec::from_iter(members.iter().map(AnyRef::tag)).as_slice() {
+            [Tag::Integer, Tag::OctetString, ..] => unnamed_curve(),
+            [Tag::Integer, _, ..] => unreadable(),
+            _ => wrong_passphrase(),
+        })
+    })
 }
 
 fn from_plain_der(der: &[u8]) -> Option<Result<PrivateKey, Error>> {
@@ -147,19 +159,11 @@ fn name_of(oid: Oid) -> String {
 
 /// Says what a file is that holds no private key in a known form.
 fn no_key(file: &[u8], text: &str) -> Error {
-    let convert = |form: &str, command: &str| {
-        Error::new(ErrorCode::Unsupported, format!("it is a {form} file"))
-            .with_hint(format!("convert a copy: {command}"))
-    };
     let digits = text.trim().trim_start_matches("0x");
     if digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         invalid("it is 64 hexadecimal digits, which name no curve and may be a private or a public key", FROM_HEX)
-    } else if matches!(file, [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..]) {
-        convert("PKCS#12", "openssl pkcs12 -in FILE -nocerts -out COPY")
-    } else if file.windows(PKCS12_PBE.len()).take(32).any(|window| window == PKCS12_PBE) {
-        unreadable()
-    } else if text.starts_with("PuTTY-User-Key-File") {
-        convert("PuTTY", "puttygen FILE -O private-openssh -o COPY")
+    } else if let Some(error) = key_form::foreign(file) {
+        error
     } else if text.contains("CERTIFICATE-----") {
         invalid("it is a certificate", "name the file with its private key")
     } else if text.contains("PUBLIC KEY-----") || (file.len() > 64 && parse_any_public(file, KeySuite::Ed25519).is_ok())

@@ -12,11 +12,11 @@ use super::errors::{damaged, unsupported, wrong_passphrase};
 use super::key::{Ask, PrivateKey};
 use super::rsa;
 use crate::base::error::Error;
-
-const MAGIC: &[u8] = b"openssh-key-v1\0";
+use crate::base::key_form::{OPENSSH_MAGIC, openssh_cipher};
 
 pub(super) fn parse(file: &[u8], passphrase: impl Ask) -> Result<PrivateKey, Error> {
-    let rest = &mut file.strip_prefix(MAGIC).ok_or_else(malformed)?;
+    openssh_cipher(file).map_or(Ok(()), Err)?;
+    let rest = &mut file.strip_prefix(OPENSSH_MAGIC).ok_or_else(malformed)?;
     let cipher: Cipher = take(rest)?;
     let kdf: Kdf = take(rest)?;
     let count: u32 = take(rest)?;

@@ -80,7 +80,7 @@ fn policies_know_paths(sh: &Shell) {
     fs::write(sh.path("offline.toml"), format!("{facts}\n{expected}")).unwrap();
     fs::write(sh.path("online.toml"), expected).unwrap();
     let put = sh.ok("symbolon group add custodians custodian; symbolon policy put root root.cedar");
-    assert!(!put.stderr.contains("does not exist"), "{put}");
+    assert!(put.stderr.matches("does not exist").count() == 1 && put.stderr.contains("secret `shop/root`"), "{put}");
     for file in ["offline.toml", "online.toml"] {
         sh.ok(&format!("symbolon policy test {file}")).prints("3 as expected");
     }

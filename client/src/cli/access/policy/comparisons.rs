@@ -10,6 +10,8 @@ use symbolon_client::{KeyClass, KeyOrigin, KeyPurpose, KeySuite, Name};
 use symbolon_protocol::lifecycle::KeyState;
 use symbolon_protocol::payload::{self, Pattern};
 
+use super::references::{Kind, Reference};
+
 const WILDCARD: &str = "only `like` takes * as a wildcard";
 
 const KEY_STATES: [KeyState; 9] = [
@@ -32,9 +34,24 @@ pub(crate) struct Impossible {
     pub(crate) drops_restriction: bool,
 }
 
+#[derive(Default)]
+struct Found {
+    impossible: Vec<Impossible>,
+    names: Vec<Reference>,
+}
+
 /// `text` has passed validation.
 pub(crate) fn impossible(text: &str) -> Vec<Impossible> {
-    let mut found = Vec::new();
+    search(text).impossible
+}
+
+/// The names and paths in the comparisons that can hold.
+pub(super) fn names(text: &str) -> Vec<Reference> {
+    search(text).names
+}
+
+fn search(text: &str) -> Found {
+    let mut found = Found::default();
     let statements: PolicySet = text.parse().unwrap_or_default();
     for statement in statements.policies().filter_map(|statement| statement.to_json().ok()) {
         let mut search =
@@ -82,7 +99,7 @@ struct Search<'a> {
     is_about_secrets: bool,
     /// Each `||` or `contains` around the expression at hand.
     choices: Vec<Value>,
-    found: &'a mut Vec<Impossible>,
+    found: &'a mut Found,
 }
 
 impl Search<'_> {
@@ -158,8 +175,17 @@ impl Search<'_> {
         for (attribute, operator, literal) in [(left, operator, right), (right, &mirrored, left)] {
             if let Some((attribute, values)) = self.attribute(attribute)
                 && let Some(literal) = literal.get("Value")
-                && !values.can_hold(operator, literal)
             {
+                if values.can_hold(operator, literal) {
+                    let kind = match values {
+                        Values::Name if attribute == "principal.name" => Some(Kind::Client),
+                        Values::Name => Some(Kind::Resource),
+                        Values::SecretPath => Some(Kind::Secret),
+                        _ => None,
+                    };
+                    self.found.names.extend(kind.zip(literal.as_str().map(str::to_owned)));
+                    continue;
+                }
                 let has_wildcard = literal.as_str().is_some_and(|text| text.contains('*'));
                 let why = if has_wildcard { WILDCARD.to_owned() } else { values.describe() };
                 let effect = if self.is_spare(&attribute, literal) { Effect::Allows } else { effect };
@@ -187,7 +213,7 @@ impl Search<'_> {
 
     fn report(&mut self, comparison: &str, why: &str, effect: Effect) {
         let message = format!("`{comparison}` can never hold: {why}");
-        self.found.push(Impossible { message, drops_restriction: effect != Effect::Allows });
+        self.found.impossible.push(Impossible { message, drops_restriction: effect != Effect::Allows });
     }
 
     /// The attribute that an expression reads, such as `resource.origin`, with the values that it can have.

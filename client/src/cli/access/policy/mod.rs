@@ -3,6 +3,7 @@
 pub(crate) mod comparisons;
 mod file;
 mod question;
+pub(crate) mod references;
 pub(crate) mod spare;
 mod test;
 mod who_may;
@@ -11,9 +12,8 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use symbolon_client::describe::question::{action, completed, is_suspended, obstacle, path};
-use symbolon_client::{Client, Name, Question, now_ms};
+use symbolon_client::{Name, Question, now_ms};
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::internal::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP};
 use symbolon_protocol::policy;
 use symbolon_protocol::request::Action;
 
@@ -24,7 +24,7 @@ use super::{approvers, json, side_effects};
 use crate::cli::common::context::{Context, DEADLINE};
 use crate::cli::common::enforcement::BARRIER_DEADLINE;
 use crate::cli::common::out::{Done, Stop, fail, usage};
-use crate::cli::common::{clients, parse};
+use crate::cli::common::parse;
 
 /// Exit code of a question that is answered with no: that of `permission_denied`.
 const DENIED: u8 = 3;
@@ -88,7 +88,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Done {
             let change = side_effects::reported(context, &client, command, client.put_policy(&name, &text)).await?;
             approvers::warn_of_small_groups(context, &client, &approvals, "this policy").await;
             spare::warn_if_no_spare(context, &client, &approvals).await;
-            warn_of_strangers(context, &client, &text).await;
+            references::warnings(&client, &text).await.iter().for_each(|warning| context.out.warn(warning));
             changed(context, &client, &name, &change, &format!("policy {name} is stored"))
         }
         Command::Remove { name } => {
@@ -116,35 +116,6 @@ fn check_comparisons(context: &Context, text: &str) -> Done {
         context.out.warn(&comparison.message);
     }
     Ok(())
-}
-
-/// Warns where a policy is about somebody or something that there is not: a misspelt name forbids nothing.
-async fn warn_of_strangers(context: &Context, client: &Client, text: &str) {
-    let named = policy::named(text);
-    let of = |wanted: &str| named.iter().any(|(kind, _)| kind == wanted);
-    // Not everybody who writes policies may see all of this.
-    let clients = if of("Client") { clients::all(client).await.ok() } else { None };
-    let groups = if of("Group") { client.groups().await.ok() } else { None };
-    let roles = if of("Group") { client.login_roles().await.unwrap_or_default() } else { Vec::new() };
-    for (kind, name) in &named {
-        let is_known = match kind.as_str() {
-            "Client" => clients.as_ref().is_none_or(|known| known.iter().any(|client| client.name.as_str() == name)),
-            // Sessions are in these, and in the groups of their login role.
-            "Group" if name == SESSIONS_GROUP || name.starts_with(LOGIN_GROUP_PREFIX) => true,
-            "Group" if roles.iter().any(|record| record.role.groups.iter().any(|group| group.as_str() == name)) => true,
-            "Group" => groups.as_ref().is_none_or(|known| known.keys().any(|group| group.as_str() == name)),
-            "Role" => parse::any_role(name).is_ok(),
-            "Key" => match Name::new(name) {
-                Ok(key) => client.peek_key(&key).await.err().is_none_or(|error| error.code() != ErrorCode::NotFound),
-                Err(_) => false,
-            },
-            _ => true,
-        };
-        if !is_known {
-            let kind = kind.to_lowercase();
-            context.out.warn(&format!("the policy names {kind} `{name}`, which does not exist: check the spelling"));
-        }
-    }
 }
 
 async fn list(context: &Context) -> Done {

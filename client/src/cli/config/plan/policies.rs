@@ -12,6 +12,7 @@ use symbolon_protocol::policy::{self, Approval, Policies};
 use symbolon_protocol::state::policies::PolicyRecord;
 
 use crate::cli::access::policy::comparisons;
+use crate::cli::access::policy::references::{self, Kind, THIS_REQUEST};
 use crate::cli::common::parse;
 use crate::cli::config::access::undefined;
 use crate::cli::config::cluster::Cluster;
@@ -21,6 +22,20 @@ use crate::cli::config::source::{Checked, Place};
 /// Refuses what is certainly wrong, and returns warnings about what may be.
 pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Checked<Vec<String>> {
     let groups = defined_groups(file, stated);
+    let is_key = |name: &str| file.keys.contains_key(name) || cluster.has_key(name);
+    let exists = |kind, name: &str| match kind {
+        Kind::Client => file.clients.contains_key(name),
+        Kind::Group => groups.contains(name),
+        Kind::LoginRole => file.login_roles.contains_key(name),
+        Kind::Role => parse::any_role(name).is_ok(),
+        Kind::Key => is_key(name),
+        Kind::Cluster => cluster.name.as_str() == name,
+        Kind::Resource => is_key(name) || cluster.name.as_str() == name,
+        Kind::Request => name == THIS_REQUEST,
+        // A file states no secrets, and its author need not see any.
+        Kind::Secret => true,
+    };
+    let absent = |kind: Kind, name: &str| format!("there is no {} `{}`", kind.noun(), excerpt(name));
     let stored = &cluster.configuration.access.policies;
     let mut warnings = Vec::new();
     for (name, text) in stated.policies.iter().filter(|(name, text)| stored.get(*name) != Some(*text)) {
@@ -33,17 +48,17 @@ pub(super) fn check(file: &File, stated: &AccessState, cluster: &Cluster) -> Che
             }
             warn(comparison.message);
         }
-        let approvers = approvals.iter().map(|approval| ("Group".to_owned(), approval.group.to_string()));
-        for (kind, entity) in policy::named(text).into_iter().chain(approvers) {
-            match kind.as_str() {
-                "Client" if !file.clients.contains_key(&entity) => return place.refuse(undefined("client", &entity)),
-                "Group" if !groups.contains(&entity) => return place.refuse(undefined("group", &entity)),
-                "Role" => _ = place.check(parse::any_role(&entity))?,
-                "Key" if !file.keys.contains_key(&entity) && !cluster.has_key(&entity) => {
-                    warn(format!("there is no key `{entity}`"));
-                }
-                _ => {}
+        let approvers = approvals.iter().map(|approval| (Kind::Group, approval.group.to_string()));
+        for (kind, entity) in references::entities(text).into_iter().chain(approvers) {
+            match kind {
+                Kind::Role => _ = place.check(parse::any_role(&entity))?,
+                _ if exists(kind, &entity) => {}
+                Kind::Client | Kind::Group | Kind::LoginRole => return place.refuse(undefined(kind.noun(), &entity)),
+                _ => warn(absent(kind, &entity)),
             }
+        }
+        for (kind, name) in references::compared(text).into_iter().filter(|(kind, name)| !exists(*kind, name)) {
+            warn(absent(kind, &name));
         }
         for Approval { group, needed, requester_counts, .. } in &approvals {
             let found = stated.clients.values().filter(|client| client.access.groups.contains(group)).count();
