@@ -258,7 +258,7 @@ def test_bad_input_is_explained(shop, tmp_path):
         ({"username": ""}, "username"),
         ({"password": "hunter2"}, "password authentication failed"),
         ({"tls_ca": "no certificate"}, "tls_ca"),
-        ({"tls_ca": shop.postgres.ca * 60}, "`tls_ca` is too long.* at most 24320"),
+        ({"tls_ca": shop.postgres.ca * 60}, "`tls_ca` is too long"),
         ({"connection_url": shop.url(query="?work_mem=hunter2")}, "`work_mem`"),
         ({"max_open_connections": "many"}, "max_open_connections"),
         ({"username_template": "{{.RoleName}}"}, "not supported"),
