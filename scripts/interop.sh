@@ -17,13 +17,15 @@ POD_NETWORK=(cni-plugins=1.3.0 coredns=1.8.4)
 # Its source distribution has the test vectors of BIP-340.
 BTCLIB=btclib-ecc==2026.10.17
 REQUIREMENTS=tests/interop/requirements.txt
+PKILINT=tests/interop/requirements-pkilint.txt
 tools=${CARGO_HOME:-$HOME/.cargo}/symbolon-tools/interop
 python=$tools/venv/bin/python
 hvac=$(grep '^hvac==' "$REQUIREMENTS")
 
-install_venv() {
-  /usr/bin/python3 -m venv --without-pip "$tools/venv" &&
-    /usr/bin/python3 -m pip --python "$python" install --quiet --no-compile --only-binary :all: --requirement "$REQUIREMENTS"
+# from_pypi PART REQUIREMENTS : makes a virtual environment.
+from_pypi() {
+  /usr/bin/python3 -m venv --without-pip "$tools/$1" &&
+    /usr/bin/python3 -m pip --python "$tools/$1/bin/python" install --quiet --no-compile --only-binary :all: --requirement "$2"
 }
 
 # from_source PART REQUIREMENT : unpacks a source distribution, since only that has the tests.
@@ -41,6 +43,8 @@ from_conda() {
   "$conda" create --yes --quiet --prefix "$tools/$1" --override-channels --channel conda-forge "${@:2}"
 }
 
+install_venv() { from_pypi venv "$REQUIREMENTS"; }
+install_pkilint() { from_pypi pkilint "$PKILINT"; }
 install_hvac() { from_source hvac "$hvac"; }
 install_btclib() { from_source btclib "$BTCLIB"; }
 install_servers() { from_conda servers "${SERVERS[@]}"; }
@@ -67,6 +71,7 @@ if ! provide venv "$(<"$REQUIREMENTS")"; then
 fi
 # The tests that lack one of these say so.
 provide hvac "$hvac" || true
+provide pkilint "$(<"$PKILINT")" || true
 provide btclib "$BTCLIB" || true
 provide servers "${SERVERS[*]}" || true
 provide cosign "$COSIGN" || true

@@ -10,12 +10,14 @@ use ssh_key::certificate::CertType;
 use symbolon_client::format::any::to_ssh;
 use symbolon_client::logins::Owner;
 use symbolon_client::mounts::Mount;
-use symbolon_client::ssh_certificate::{Content, MAX_PRINCIPALS, Unsigned, is_network};
+use symbolon_client::ssh_certificate::{
+    CRITICAL_OPTIONS, Content, MAX_PRINCIPALS, Unsigned, check_option, is_flag, is_network,
+};
 use symbolon_client::{KeySuite, RsaScheme, VerifyingKey};
 use symbolon_files::escape::excerpt;
 use symbolon_files::public_key::parse_ssh;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::payload::ContentRule;
+use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
 use super::authority::{self, KeySource, longest_lifetime};
 use super::error::{Error, ErrorKind, Result, bad, own};
@@ -104,6 +106,12 @@ impl Settings for Role {
         check_lifetimes(self.ttl, self.max_ttl)
     }
 
+    fn check_new(&self) -> Result<()> {
+        let mut defaults = self.default_critical_options.iter().chain(&self.default_extensions);
+        defaults.try_for_each(|(name, value)| check_option(name, value)).map_err(Error::bad)?;
+        check_key_id(&self.key_id_format)
+    }
+
     fn shown(&self) -> Value {
         let mut shown = json!(self);
         let refused = json!({
@@ -134,7 +142,89 @@ fn check_critical(options: &Options) -> Result<()> {
     Ok(())
 }
 
+fn check_key_id(id: &str) -> Result<()> {
+    if id.len() > KEY_ID_BYTES || id.contains(char::is_control) {
+        return bad(format!("a key id has at most {KEY_ID_BYTES} bytes, and no control characters"));
+    }
+    Ok(())
+}
+
+/// Warns of options and extensions for which OpenSSH refuses a certificate, or which it ignores although they restrict.
+fn option_warnings(kind: CertType, critical: &Options, extensions: &Options) -> Vec<String> {
+    let of_critical = critical.iter().filter_map(|(name, value)| {
+        let problem = match name.as_str() {
+            _ if kind == CertType::Host => "ssh refuses a host certificate with the critical option",
+            name if !CRITICAL_OPTIONS.contains(&name) => "sshd refuses a certificate with the unknown critical option",
+            name if is_flag(name) && !value.is_empty() => "sshd refuses a certificate with a value for",
+            name if !is_flag(name) && value.is_empty() => "sshd refuses a certificate without a value for",
+            _ => return None,
+        };
+        Some((problem, name))
+    });
+    let of_extensions = extensions.iter().filter(|_| kind == CertType::User).filter_map(|(name, value)| {
+        let problem = match name.as_str() {
+            name if CRITICAL_OPTIONS.contains(&name) => "only as a critical option does sshd apply",
+            name if is_flag(name) && !value.is_empty() => "sshd refuses a certificate with a value for",
+            _ => return None,
+        };
+        Some((problem, name))
+    });
+    of_critical.chain(of_extensions).map(|(problem, name)| format!("{problem} {:?}", excerpt(name))).collect()
+}
+
 impl Role {
+    /// Stores it under a name, and warns of what signing or OpenSSH will refuse.
+    pub(crate) async fn write(self, mounted: &Mounted<'_>, name: &str) -> Result<Outcome> {
+        mounted.write_role(name, &self).await?;
+        let mut warnings = self.own_warnings();
+        if let Ok(Some(key)) = mounted.engines.key_of(&mounted.mount, Age::Recent).await {
+            warnings.extend(self.rule_warning(&key));
+        }
+        Ok(Outcome { data: self.shown(), warnings })
+    }
+
+    fn own_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.allow_user_certificates {
+            warnings.extend(option_warnings(CertType::User, &self.default_critical_options, &self.default_extensions));
+            // What a template allows depends on the caller.
+            let is_fixed = !self.default_user_template && !self.allowed_users_template;
+            if split(&self.allowed_users).next().is_none() {
+                warnings.push("the role signs for no user: `allowed_users` is empty".to_owned());
+            } else if is_fixed
+                && split(&self.default_user).next().is_some()
+                && let Err(error) = self.principals(CertType::User, Vec::new(), None)
+            {
+                warnings.push(format!("the role does not sign for its `default_user`: {}", error.message));
+            }
+        }
+        if self.allow_host_certificates {
+            warnings.extend(option_warnings(CertType::Host, &self.default_critical_options, &self.default_extensions));
+            let has_names = split(&self.allowed_domains).next().is_some();
+            if self.allowed_domains.trim() != "*" && !(has_names && (self.allow_bare_domains || self.allow_subdomains))
+            {
+                let needs = "`allowed_domains`, with `allow_bare_domains` or `allow_subdomains`";
+                warnings.push(format!("the role signs for no host: that takes {needs}"));
+            }
+        }
+        warnings
+    }
+
+    /// Warns if the payload rule of the mount's key refuses a kind of certificate, or a default, of the role.
+    fn rule_warning(&self, key: &Key) -> Option<String> {
+        let ContentRule::SshCertificate(rule) = &key.view.policy.content else { return None };
+        let mut defaults = self.default_critical_options.keys().chain(self.default_extensions.keys());
+        let refused = if self.allow_user_certificates && rule.kind == CertificateKind::Host {
+            "user certificates".to_owned()
+        } else if self.allow_host_certificates && rule.kind != CertificateKind::Host {
+            "host certificates".to_owned()
+        } else {
+            let name = defaults.find(|name| !rule.options.iter().any(|pattern| pattern.covers(name)))?;
+            format!("the default {:?}", excerpt(name))
+        };
+        Some(format!("the payload rule of key `{}` refuses {refused}", key.name()))
+    }
+
     fn scheme(&self) -> Result<RsaScheme> {
         match self.algorithm_signer.as_str() {
             "" | "default" | "rsa-sha2-256" => Ok(RsaScheme::Pkcs1Sha256),
@@ -186,7 +276,7 @@ impl Role {
 
     /// The critical options and the extensions. Those that are asked for replace the role's defaults, except for critical
     /// options that it does not list as allowed: in Vault, callers can drop a forced command.
-    fn options(&self, mut critical: Options, extensions: Options) -> Result<[Vec<(String, String)>; 2]> {
+    fn options(&self, mut critical: Options, extensions: Options) -> Result<[Options; 2]> {
         let lists = |allowed: &str, name: &str| split(allowed).any(|known| known == name);
         let is_fixed = |name: &String| {
             self.default_critical_options.contains_key(name) && !lists(&self.allowed_critical_options, name)
@@ -206,8 +296,7 @@ impl Role {
         let keeps_all = critical.is_empty();
         critical
             .extend(self.default_critical_options.clone().into_iter().filter(|(name, _)| keeps_all || is_fixed(name)));
-        Ok([critical, if extensions.is_empty() { self.default_extensions.clone() } else { extensions }]
-            .map(Vec::from_iter))
+        Ok([critical, if extensions.is_empty() { self.default_extensions.clone() } else { extensions }])
     }
 
     fn key_id(&self, asked: Option<&str>, (role, caller): (&str, &Owner), public_key: &[u8]) -> Result<String> {
@@ -220,10 +309,7 @@ impl Role {
                 .replace("{{role_name}}", role)
                 .replace("{{token_display_name}}", &caller.label()),
         };
-        if id.len() > KEY_ID_BYTES || id.contains(char::is_control) {
-            return bad(format!("a key id has at most {KEY_ID_BYTES} bytes, and no control characters"));
-        }
-        Ok(id)
+        check_key_id(&id).map(|()| id)
     }
 }
 
@@ -274,11 +360,18 @@ pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
         mounted.provide_key(source, suite, "give its name as `key_ref`; or set `key_type` to ssh-ed25519").await?;
     let public_key = public_key(&key)?;
     mounted.bind(Some(key.name())).await?;
-    let warnings = Vec::from_iter(mounted.backup_warning(&key).await);
+    let mut warnings = Vec::from_iter(mounted.backup_warning(&key).await);
+    let rule = &key.view.policy.content;
+    if !matches!(rule, ContentRule::SshCertificate(_)) && *rule != ContentRule::default() {
+        let name = key.name();
+        warnings.push(format!(
+            "key `{name}` has a payload rule other than ssh-certificate, which may refuse every certificate"
+        ));
+    }
     Ok(Outcome { data: json!({"public_key": public_key, "key_name": key.name().as_str()}), warnings })
 }
 
-pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Value> {
+pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Result<Outcome> {
     let (name, role, caller): (_, Role, _) = mounted.use_role(role_name).await?;
     let fields = mounted.fields;
     let key = key_of(mounted.engines, &mounted.mount, age).await?;
@@ -300,6 +393,7 @@ pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Re
     let subject = if let Owner::Subject { subject, .. } = &caller { Some(subject.as_str()) } else { None };
     let [critical_options, extensions] =
         role.options(settings::map(fields, "critical_options")?, settings::map(fields, "extensions")?)?;
+    let warnings = option_warnings(kind, &critical_options, &extensions);
     let serial = OsRng.next_u64();
     let now_s = now_s();
     let content = Content {
@@ -314,8 +408,8 @@ pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Re
         serial,
         principals: role.principals(kind, settings::list(fields, "valid_principals")?, subject)?,
         validity: now_s.saturating_sub(role.not_before_duration)..now_s.saturating_add(ttl),
-        critical_options,
-        extensions,
+        critical_options: Vec::from_iter(critical_options),
+        extensions: Vec::from_iter(extensions),
     };
     let unsigned = Unsigned::new(content, current(&key)?.clone()).map_err(Error::bad)?;
     let deputy = mounted.engines.deputy(name.as_str(), &caller).await?;
@@ -327,10 +421,11 @@ pub(crate) async fn sign(mounted: &Mounted<'_>, role_name: &str, age: Age) -> Re
         signature => signature.map_err(own)?,
     };
     let certificate = unsigned.signed(&signature).map_err(Error::bad)?;
-    Ok(json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())}))
+    let data = json!({"serial_number": format!("{serial:x}"), "signed_key": format!("{}\n", certificate.trim_end())});
+    Ok(Outcome { data, warnings })
 }
 
-fn sign_again<'a>(mounted: &'a Mounted<'a>, role: &'a str) -> futures::future::BoxFuture<'a, Result<Value>> {
+fn sign_again<'a>(mounted: &'a Mounted<'a>, role: &'a str) -> futures::future::BoxFuture<'a, Result<Outcome>> {
     Box::pin(sign(mounted, role, Age::Fresh))
 }
 
@@ -372,9 +467,7 @@ mod tests {
         let option = |name: &str| Options::from([(name.to_owned(), String::new())]);
         let mut role = Role { default_critical_options: option("force-command"), ..Role::default() };
         let names = |role: &Role, asked| {
-            role.options(option(asked), Options::new())
-                .ok()
-                .map(|[critical, _]| Vec::from_iter(critical.into_iter().map(|(name, _)| name)))
+            role.options(option(asked), Options::new()).ok().map(|[critical, _]| Vec::from_iter(critical.into_keys()))
         };
         for allowed in ["", "verify-required"] {
             role.allowed_critical_options = allowed.to_owned();

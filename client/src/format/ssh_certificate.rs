@@ -15,6 +15,25 @@ use crate::format::any::{to_ssh, to_ssh_signature};
 /// The most principals that OpenSSH reads.
 pub const MAX_PRINCIPALS: usize = 256;
 
+/// Restrictions, which sshd ignores if they are sent as extensions.
+pub const CRITICAL_OPTIONS: [&str; 3] = ["force-command", "source-address", "verify-required"];
+/// What ssh-keygen grants a user certificate.
+pub const DEFAULT_EXTENSIONS: [&str; 5] =
+    ["permit-X11-forwarding", "permit-agent-forwarding", "permit-port-forwarding", "permit-pty", "permit-user-rc"];
+
+/// Whether sshd knows an option or an extension, and refuses a certificate in which it has a value.
+pub fn is_flag(name: &str) -> bool {
+    DEFAULT_EXTENSIONS.contains(&name) || ["no-touch-required", "verify-required"].contains(&name)
+}
+
+/// Refuses an option or an extension that OpenSSH cannot read, or would print as something else.
+pub fn check_option(name: &str, value: &str) -> Result<(), &'static str> {
+    if name.is_empty() || name.contains(char::is_control) || value.contains('\0') {
+        return Err("an option or extension has a name without control characters, and a value without NUL");
+    }
+    Ok(())
+}
+
 /// The content of a certificate.
 pub struct Content {
     pub key: KeyData,
@@ -41,6 +60,9 @@ pub struct Unsigned {
 
 impl Unsigned {
     pub fn new(content: Content, issuer: VerifyingKey) -> Result<Self, String> {
+        for (name, value) in content.critical_options.iter().chain(&content.extensions) {
+            check_option(name, value)?;
+        }
         let mut unsigned = Self { content, issuer, nonce: [0; 32], payload: Vec::new() };
         OsRng.fill_bytes(&mut unsigned.nonce);
         let authority = unsigned.authority(None)?;

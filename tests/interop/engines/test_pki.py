@@ -162,6 +162,9 @@ DIFFERENCES = {
     r".*: WWW.Example.ORG": ["WWW.Example.ORG"],
     # A certificate always has a key usage.
     "usages: KeyUsage": (True, x509.KeyUsage(True, *[False] * 8)),
+    # It has none that its key cannot have.
+    r"(?!usages|Ed25519).*: KeyUsage": (True, key_usage("digital_signature", "key_agreement")),
+    "Ed25519: KeyUsage": (True, key_usage("digital_signature")),
     "intermediate: fields: authority_key_id": True,
     # It may be of a certificate that was not stored.
     "revoke an unknown serial": (200, None, "revoked", None),
@@ -448,7 +451,7 @@ def test_an_intermediate_keeps_the_limits_of_its_request(ca, verify, tmp_path):
     csr = request("Team", key=key, extensions=limits, critical=True)
     signed = ca.ok("POST", "root/sign-intermediate", csr=csr, use_csr_values=True, max_path_length=3).json()
     team = signed["data"]["certificate"]
-    assert not signed["warnings"]
+    assert ["lacks cRLSign" in warning for warning in signed["warnings"]] == [True]
     assert [extensions_of(parse(team))[type(limit)] for limit in limits] == limits
 
     (tmp_path / "team.crt").write_text(team)
@@ -649,6 +652,8 @@ def test_a_role_gives_nothing_else(site, ca, name):
         ("PATCH", "roles/web", {"allow_any_name": True}),
         ("DELETE", "roles/web", {}),
         ("POST", "revoke", {"serial_number": issued["serial_number"]}),
+        ("POST", "revoke-with-key", {"serial_number": issued["serial_number"]}),
+        ("POST", "revoke-with-key", {field: issued[field] for field in ("certificate", "private_key")}),
         ("POST", "tidy", {"tidy_revoked_certs": True}),
         ("GET", "crl/rotate", {}),
         ("POST", "config/urls", {"crl_distribution_points": "http://other.test/"}),

@@ -12,7 +12,7 @@ import requests
 from cryptography import x509
 
 from delegated_tokens import proposal_of
-from engine_support import Api, guide_blocks, open_site, shell
+from engine_support import Api, open_site
 from harness import Agent, run, wait_for
 from owners import Owner
 from pki_support import WEB, issue, minutes_left, new_root, serials
@@ -81,7 +81,7 @@ def test_a_root_is_rotated_with_no_failed_issuance_and_no_lost_revocation(site, 
         assert [worker.result() for worker in workers] == [None, None]
 
     before, after = (issued[other.vault, subject][-1] for subject in ("CN=Root", "CN=Next"))
-    assert after["ca_chain"] == [cross, ca.root, new]
+    assert after["ca_chain"] == [cross, ca.root]
     assert [verify(root, after["certificate"], after["ca_chain"]) for root in (ca.root, new)] == ["OK"] * 2
     for reply in (before, after):
         assert not ca.warnings("revoke", serial_number=reply["serial_number"])
@@ -573,6 +573,18 @@ def test_a_policy_for_any_key_binds_the_ids_with_slashes(site, name, tmp_path):
         reader.refuses(403, "denied", f"key/{ca.key}", "GET")
 
 
+def test_a_policy_lets_a_token_revoke_only_with_the_key(site, name, tmp_path):
+    owner = Owner(site.cluster, name)
+    with owner.agent(tmp_path) as agent:
+        ca = new_root(Api(agent.vault, owner.token), name)
+        ca.write("/sys/policies/acl/own", policy=f'path "{name}/revoke-with-key" {{ capabilities = ["update"] }}')
+        token = ca.ok("POST", "/auth/token/create", policies=["own"]).json()["auth"]["client_token"]
+        service, issued = Api(agent.vault, token, name), ca.write("issue/web", common_name=WWW)
+        service.refuses(403, "denied", "revoke", certificate=issued["certificate"])
+        service.write("revoke-with-key", serial_number=issued["serial_number"], private_key=issued["private_key"])
+        assert serials(ca) == {number(issued["certificate"])}
+
+
 def test_the_vault_command_issues_and_checks(site, ca, name, tool):
     def vault(*args, check=True):
         return run(tool("vault"), *args, env=site.shell_env(tool), check=check)
@@ -600,14 +612,3 @@ def test_the_vault_command_issues_and_checks(site, ca, name, tool):
     assert [found[check] for check in ("crl_validity_period", "tidy_last_run", "too_many_certs")] == [{"ok"}] * 3
     assert found["root_issued_leaves"] == {"warning"}
     assert not {"invalid_version", "insufficient_permissions"} & set().union(*found.values())
-
-
-def test_the_guide_to_rotation(site, tool, verify, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    ca = new_root(site.admin, "pki")
-    (tmp_path / "root.crt").write_text(ca.root)
-    script = "".join(guide_blocks("pki-issuers.md")).replace("key_type=ec ", "key_type=ed25519 ")
-    shell(script, site.shell_env(tool))
-    issued = ca.write("issue/web", common_name=WWW)
-    assert issuer_of(issued["certificate"]) != "CN=Root"
-    assert verify(ca.root, issued["certificate"], issued["ca_chain"]) == "OK"

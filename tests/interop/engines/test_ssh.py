@@ -440,3 +440,34 @@ def test_bad_input_is_named(ca):
         ("config/ca", {"private_key": "secret", "public_key": PUBLIC_KEY}, "key_ref"),
     ):
         ca.refuses(400, words, path, **body)
+
+
+def test_a_write_warns_of_what_will_not_work(site, ca, name):
+    users = {"key_type": "ca", "allow_user_certificates": True, "allowed_users": "ann"}
+    hosts = {"key_type": "ca", "allow_host_certificates": True, "allowed_domains": "example.org"}
+    assert ca.ok("POST", "roles/r", **users).status_code == 204
+    for role, words in (
+        (users | {"allowed_users": ""}, "no user"),
+        (users | {"default_user": "bob"}, "default_user"),
+        (users | {"default_extensions": {"permit-pty": "yes"}}, "with a value"),
+        (users | {"default_extensions": {"force-command": "date"}}, "only as a critical option"),
+        (users | {"default_critical_options": {"force-command": ""}}, "without a value"),
+        (users | {"default_critical_options": {"permit-pty": ""}}, "unknown critical option"),
+        (hosts, "no host"),
+        (hosts | {"default_critical_options": {"force-command": "date"}}, "refuses a host certificate"),
+    ):
+        assert words in ca.warnings("roles/r", **role), role
+    ca.refuses(400, "NUL", "roles/r", **users, default_critical_options={"force-command": "a\0b"})
+    ca.refuses(400, "control characters", "roles/r", **users, key_id_format="a\nb")
+    ca.write("roles/r", **users, default_user="ann", allowed_extensions="*")
+    key = {"public_key": PUBLIC_KEY}
+    assert "with a value" in ca.warnings("sign/r", **key, extensions={"permit-pty": "yes"})
+    for extensions in ({"a\0b": ""}, {"a@example.org": "\0"}, {"": ""}):
+        ca.refuses(400, "NUL", "sign/r", **key, extensions=extensions)
+
+    rule = ["--payload=ssh-certificate", "--certificate=user", "--principal=*", "--max-validity=1h"]
+    site.cluster.cli("key", "create", f"{name}-bound/ca", *rule)
+    bound = site.admin.enable("ssh", f"{name}-bound")
+    bound.write("config/ca", key_ref=f"{name}-bound/ca")
+    assert "refuses host certificates" in bound.warnings("roles/r", **hosts)
+    assert "refuses the default" in bound.warnings("roles/r", **users, default_extensions={"permit-pty": ""})

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 use symbolon_client::catalog::EntryChange;
 use symbolon_client::deletion::DeletionRules;
-use symbolon_client::format::any::to_pem;
+use symbolon_client::format::any::{to_pem, to_spki_der};
 use symbolon_client::names::COMPANION_TAG;
 use symbolon_client::secrets::DEFAULT_KEY;
 use symbolon_client::{KeyPurpose, Name, VerifyingKey};
@@ -59,6 +59,17 @@ fn public_text(key: &VerifyingKey) -> String {
     match SigningAlgorithm::of(key.suite()) {
         Some(SigningAlgorithm::Ed25519) => base64(key.as_bytes()),
         Some(SigningAlgorithm::Ecdsa | SigningAlgorithm::Rsa) | None => to_pem(key),
+    }
+}
+
+/// A public key in one of OpenBao's formats, or without one as Vault shows it.
+fn exported(key: &VerifyingKey, format: &str) -> Result<String> {
+    match format {
+        "" => Ok(public_text(key)),
+        "raw" if matches!(SigningAlgorithm::of(key.suite()), Some(SigningAlgorithm::Ed25519)) => Ok(public_text(key)),
+        "pem" => Ok(to_pem(key)),
+        "der" => to_spki_der(key).map(base64).or_else(|error| bad(error.to_string())),
+        _ => bad("`format` is der or pem, or for Ed25519 raw"),
     }
 }
 
@@ -325,7 +336,7 @@ impl<'a> Named<'a> {
     }
 
     /// `wanted` is `latest`, `N` or `vN`; without it, all versions.
-    pub(super) async fn export_public(&self, wanted: Option<&str>) -> Result<Reply> {
+    pub(super) async fn export_public(&self, wanted: Option<&str>, options: &Fields) -> Result<Reply> {
         let key = self.find(Age::Fresh).await?.ok_or_else(Error::absent)?;
         if key.purpose() != KeyPurpose::Sign {
             return bad(format!("key type {} has no public key", type_of(&key)));
@@ -333,10 +344,12 @@ impl<'a> Named<'a> {
         let oldest = min_decryption_version(self.backend, &key).await?;
         let latest = key.current.to_string();
         let wanted = wanted.map(|text| if text == "latest" { latest.as_str() } else { text.trim_start_matches('v') });
-        let keys: BTreeMap<String, String> = shown_versions(&key, oldest)
-            .filter_map(|one| Some((one.number.to_string(), public_text(key.verifying_key(one.number)?))))
+        let format = options.text("format")?.unwrap_or_default();
+        let keys = shown_versions(&key, oldest)
+            .filter_map(|one| Some((one.number.to_string(), key.verifying_key(one.number)?)))
             .filter(|(number, _)| wanted.is_none_or(|wanted| wanted == number.as_str()))
-            .collect();
+            .map(|(number, public)| Ok((number, exported(public, format)?)))
+            .collect::<Result<BTreeMap<_, _>>>()?;
         if keys.is_empty() {
             return bad("version does not exist or cannot be found");
         }

@@ -224,7 +224,7 @@ async fn use_key(call: &Call<'_>, key: &keys::Named<'_>, action: KeyAction<'_>) 
         KeyAction::Rotate => Box::pin(key.rotate()).await,
         KeyAction::Trim => Box::pin(key.trim(&call.fields)).await,
         KeyAction::Import => bad(NO_EXPORT),
-        KeyAction::ExportPublic { version } => Box::pin(key.export_public(version)).await,
+        KeyAction::ExportPublic { version } => Box::pin(key.export_public(version, &call.fields)).await,
         KeyAction::Encrypt => Box::pin(crypto::encrypt(call, key)).await,
         KeyAction::Decrypt => Box::pin(crypto::decrypt(call, key)).await,
         KeyAction::Rewrap => Box::pin(crypto::rewrap(call, key)).await,

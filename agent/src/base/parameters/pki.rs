@@ -88,8 +88,7 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST pki/root/sign-intermediate", "POST pki/issuer/{issuer_ref}/sign-intermediate"],
         rows: &[
             CSR,
-            Applied("issuer_ref max_path_length use_csr_values"),
-            Inert("enforce_leaf_not_after_behavior", "the issuer's `leaf_not_after_behavior` always applies"),
+            Applied("enforce_leaf_not_after_behavior issuer_ref max_path_length use_csr_values"),
             Shared(CA),
         ],
     },
@@ -165,6 +164,7 @@ pub(super) const TABLES: &[Table] = &[
         ],
     },
     Table { endpoints: &["POST pki/revoke"], rows: &[CERTIFICATE, Applied("serial_number")] },
+    Table { endpoints: &["POST pki/revoke-with-key"], rows: &[CERTIFICATE, Applied("private_key serial_number")] },
     Table {
         endpoints: &["POST pki/tidy"],
         rows: &[

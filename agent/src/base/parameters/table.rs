@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 use crate::base::fields::{Fields, Malformed, is_set};
 use crate::base::pem::{self, Content};
 
-/// The parameters that may hold a private key: those that are encrypted before they are stored, and those that a ciphertext
-/// is bound to.
-const UNSEARCHED: [&str; 5] =
-    ["data", "password", "EncryptionContext", "SourceEncryptionContext", "DestinationEncryptionContext"];
+/// The parameters that may hold a private key: those that are encrypted before they are stored, the proof at
+/// `revoke-with-key`, which is never stored, and those that a ciphertext is bound to.
+const UNSEARCHED: [&str; 6] =
+    ["data", "password", "private_key", "EncryptionContext", "SourceEncryptionContext", "DestinationEncryptionContext"];
 
 /// The parameters of one or more endpoints.
 pub(crate) struct Table {

@@ -68,7 +68,8 @@ fn only_a_secrets_own_value_may_be_a_private_key() {
         for value in [json!(key), json!([{"a": key}])] {
             let error = parameter.admit(value).err();
             let is_secret = ["data", "password"].contains(&&*parameter.name) || parameter.name.ends_with("Context");
-            assert_eq!(error.is_none(), is_secret, "{} {}", parameter.endpoint, parameter.name);
+            let is_proof = parameter.endpoint.ends_with("revoke-with-key") && parameter.name == "private_key";
+            assert_eq!(error.is_none(), is_secret || is_proof, "{} {}", parameter.endpoint, parameter.name);
             assert!(error.is_none_or(|error| error.contains("holds a private key") && !error.contains(&line)));
         }
     }

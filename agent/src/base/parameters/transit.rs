@@ -158,13 +158,7 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST transit/hash/{algorithm..}", "POST sys/tools/hash/{algorithm..}"],
         rows: &[Applied("input format"), AppliedWhen("algorithm", "unless the path names one")],
     },
-    Table {
-        endpoints: &[
-            "LIST transit/keys",
-            "GET|DELETE transit/keys/{name}",
-            "GET transit/export/public-key/{name}/{version..}",
-            "GET transit/config/keys",
-        ],
-        rows: &[],
-    },
+    // This parameter is OpenBao's.
+    Table { endpoints: &["GET transit/export/public-key/{name}/{version..}"], rows: &[Applied("format")] },
+    Table { endpoints: &["LIST transit/keys", "GET|DELETE transit/keys/{name}", "GET transit/config/keys"], rows: &[] },
 ];

@@ -1,7 +1,7 @@
 //! The calls that issue certificates.
 
 use serde_json::{Value, json};
-use symbolon_client::x509::names::{self, check_name};
+use symbolon_client::x509::names::{self, as_encoded_before, check_name};
 use symbolon_client::x509::request::{CA_LIMITS, Request};
 use symbolon_client::x509::{Subject, check_issuer};
 use symbolon_protocol::payload::ContentRule;
@@ -9,12 +9,14 @@ use x509_cert::der::oid::db::rfc5280::ID_KP_OCSP_SIGNING;
 use x509_cert::der::oid::{AssociatedOid as _, ObjectIdentifier};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
+use x509_cert::ext::pkix::{
+    BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName, SubjectKeyIdentifier,
+};
 
 use super::constraints::name_constraints;
-use super::documents::unencodable;
 use super::issuance::{Content, Format, Issuance, Signer};
 use super::leaf_key::KeyType;
+use super::predecessors::{Predecessors, key_id_extension};
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
 use crate::base::fields::extend;
@@ -163,8 +165,9 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str
     let request = read_request(mounted)?;
     let role = ca_role(mounted)?;
     let issuer = issuance.issuer.certificate.content();
-    let above =
-        issuer.get_extension::<BasicConstraints>().map_err(unencodable)?.and_then(|(_, own)| own.path_len_constraint);
+    let above = issuance.issuer.certificate.path_length();
+    let predecessors = Predecessors::of(&issuance.issuers, &request.subject.key);
+    let mut requested_id = None;
     let mut levels = path_length(mounted)?.or(above.map(|levels| levels.saturating_sub(1)));
     let requested_levels =
         request.extension::<BasicConstraints>().map_err(Error::bad)?.and_then(|asked| asked.path_len_constraint);
@@ -190,6 +193,7 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str
             return bad("the CSR and the parameters have different name constraints: leave out one of them");
         }
         levels = fewer_levels.or(levels);
+        requested_id = request.extension::<SubjectKeyIdentifier>().map_err(Error::bad)?;
         check_name(&request.subject.name).map_err(Error::bad)?;
         request.subject.name
     } else {
@@ -200,8 +204,20 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str
             issuance.warnings.push(warning.to_owned());
         }
         let common_name = mounted.text("common_name")?.map(str::to_owned).or_else(|| common_name_of(&request.subject));
-        role.subject(&common_name.ok_or_else(|| Error::bad("the common_name field is required"))?)?
+        let name = role.subject(&common_name.ok_or_else(|| Error::bad("the common_name field is required"))?)?;
+        let requested = &request.subject.name;
+        if !requested.iter().all(|asked| name.iter().any(|attribute| attribute.oid == asked.oid)) {
+            let warning = "the new CA's name lacks attributes of its CSR: set use_csr_values=true to copy them";
+            issuance.warnings.push(warning.to_owned());
+        }
+        as_encoded_before(name, predecessors.names().chain([requested]))
     };
+    // A certificate with its issuer's key id could pass for self-signed.
+    let is_distinct = |id: &SubjectKeyIdentifier| {
+        !id.0.as_bytes().is_empty() && issuance.issuer.certificate.key_id().as_ref() != Some(id)
+    };
+    let key_id = predecessors.key_id(&name).or(requested_id).filter(is_distinct);
+    extensions.extend(key_id.as_ref().map(key_id_extension).transpose()?);
     extensions.extend(given);
     check_issuer(issuer, Some(levels)).map_err(|problem| Error::bad(format!("the issuer's certificate: {problem}")))?;
     let subject = Subject { name, key: request.subject.key, alternative_names: given_names(mounted)? };

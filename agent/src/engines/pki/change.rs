@@ -187,7 +187,7 @@ impl<'a> Change<'a> {
         let fresh = Issuers::parse(mount.clone(), new.clone(), BTreeSet::new())?;
         let own = fresh.find(&default.id)?;
         let path = fresh.path(own);
-        let shown = if own.record.settings.manual_chain.is_empty() { path.clone() } else { fresh.chain(own) };
+        let shown = if own.record.settings.manual_chain.is_empty() { path.clone() } else { fresh.pinned(own) };
         // Release 0.3.0 takes name constraints from this chain.
         let is_lost =
             |entry: &&Entry| entry.record.revoked_s.is_some() || shown.iter().all(|one| !one.is_same_ca(entry));

@@ -23,6 +23,7 @@ use crate::engines::authority::label_text;
 use crate::engines::catalog::Labels;
 use crate::engines::error::{Error, ErrorKind, Result, bad};
 use crate::engines::mounted::Mounted;
+use crate::engines::outcome::Outcome;
 use crate::engines::settings::Settings;
 
 const ISSUER_ID: &str = "{{issuer_id}}";
@@ -272,6 +273,15 @@ pub(crate) async fn configure<C: Config>(mounted: &Mounted<'_>) -> Result<Value>
     let changed = C::stored(&labels).unwrap_or_default().updated(mounted.fields)?;
     store(mounted, labels, &changed).await?;
     Ok(changed.shown())
+}
+
+/// The same for the settings that make up the URLs in certificates, with a warning if those are incomplete.
+pub(crate) async fn configure_urls<C: Config>(mounted: &Mounted<'_>) -> Result<Outcome> {
+    let data = configure::<C>(mounted).await?;
+    let labels = labels(mounted).await.unwrap_or_default();
+    let filled = Urls::stored(&labels).and_then(|urls| urls.extensions("id", &ClusterPaths::stored(&labels)?));
+    let warning = filled.err().map(|error| format!("nothing is issued with these URLs yet: {}", error.message));
+    Ok(Outcome { data, warnings: Vec::from_iter(warning) })
 }
 
 #[cfg(test)]

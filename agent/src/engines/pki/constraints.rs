@@ -1,7 +1,7 @@
 //! The name constraints that a call asks for in a CA's certificate.
 
 use ipnet::IpNet;
-use symbolon_client::x509::names;
+use symbolon_client::x509::names::is_mailbox;
 use symbolon_files::escape::excerpt;
 use x509_cert::der::asn1::{Ia5String, OctetString};
 use x509_cert::ext::pkix::NameConstraints;
@@ -10,6 +10,7 @@ use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::{Extension, ToExtension as _};
 
 use super::documents::unencodable;
+use super::role::host_name;
 use crate::base::fields::Fields;
 use crate::engines::error::{Error, Result};
 use crate::engines::settings::list;
@@ -25,16 +26,13 @@ const KINDS: [(&str, Parser); 4] = [
 
 /// A leading dot stands for the names below a domain. A wildcard would match nothing, and so exclude nothing.
 fn domain(text: &str) -> Option<Ia5String> {
-    let is_plain =
-        !text.contains('*') && !text.ends_with('.') && names::dns_name(text.strip_prefix('.').unwrap_or(text)).is_ok();
+    let is_plain = !text.contains('*') && host_name(text.strip_prefix('.').unwrap_or(text)).is_some();
     Ia5String::new(text).ok().filter(|_| is_plain)
 }
 
 fn mailbox(text: &str) -> Option<GeneralName> {
-    let is_local_part =
-        |local: &str| !local.is_empty() && local.bytes().all(|byte| byte.is_ascii_graphic() && !b"@*".contains(&byte));
-    let host = text.split_once('@').map_or(Some(text), |(local, host)| is_local_part(local).then_some(host))?;
-    domain(host).and(Ia5String::new(text).ok()).map(GeneralName::Rfc822Name)
+    let address = || Ia5String::new(text).ok().filter(|_| is_mailbox(text) && !text.contains('*'));
+    domain(text).or_else(address).map(GeneralName::Rfc822Name)
 }
 
 fn network(text: &str) -> Option<GeneralName> {

@@ -2,7 +2,7 @@
 
 use x509_cert::Certificate;
 use x509_cert::der::{Decode as _, Encode as _};
-use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};
 
 use crate::base::pem::{Content, read};
 use crate::engines::error::{Error, Result, bad};
@@ -71,15 +71,23 @@ impl Document {
     /// A root may cross-sign its successor of the same name, so key ids count too.
     pub(super) fn is_root(&self) -> bool {
         let content = self.content();
-        let own = content.get_extension::<SubjectKeyIdentifier>().ok().flatten();
         let signer = self.authority_key_id();
         content.issuer() == content.subject()
-            && (signer.is_empty() || own.is_none_or(|(_, own)| serial_text(own.0.as_bytes()) == signer))
+            && (signer.is_empty() || self.key_id().is_none_or(|own| serial_text(own.0.as_bytes()) == signer))
     }
 
     /// In seconds since 1970.
     pub(super) fn start_s(&self) -> u64 {
         self.content().validity().not_before.to_unix_duration().as_secs()
+    }
+
+    pub(super) fn key_id(&self) -> Option<SubjectKeyIdentifier> {
+        self.content().get_extension().ok().flatten().map(|(_, id)| id)
+    }
+
+    /// The levels of CAs that it allows below itself; none for any number.
+    pub(super) fn path_length(&self) -> Option<u8> {
+        self.content().get_extension::<BasicConstraints>().ok().flatten()?.1.path_len_constraint
     }
 
     /// The id of the key that signed it; empty if it states none.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use symbolon_client::x509::names::is_same_name;
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, check_name_constraints, time};
 use symbolon_protocol::date::rfc3339;
 use x509_cert::ext::Extension;
@@ -12,14 +13,17 @@ use x509_cert::time::Validity;
 use super::documents::{Document, pem, serial_text, unencodable};
 use super::issuer::Issuer;
 use super::issuers::Issuers;
+use super::leaf_key::fit_key_usage;
+use super::predecessors::Predecessors;
 use super::records::{DEFAULT, ISSUING, Overrun};
 use super::request::name_warnings;
 use super::role::Role;
 use super::store;
+use super::usability::list_warning;
 use crate::backend::{Age, Backend};
 use crate::base::fields::base64;
 use crate::engines::authority::{self, longest_lifetime};
-use crate::engines::error::{Error, Result, bad, own};
+use crate::engines::error::{Error, ErrorKind, Result, bad, own};
 use crate::engines::lifetimes::now_s;
 use crate::engines::mounted::Mounted;
 use crate::engines::outcome::Outcome;
@@ -65,6 +69,7 @@ pub(super) enum Signer {
 /// A certificate that is being issued.
 pub(super) struct Issuance<'a> {
     mounted: &'a Mounted<'a>,
+    pub(super) issuers: Arc<Issuers>,
     pub(super) issuer: Arc<Issuer>,
     pub(super) format: Format,
     pub(super) warnings: Vec<String>,
@@ -100,15 +105,19 @@ impl<'a> Issuance<'a> {
         if !issuer.record.settings.allows(ISSUING) {
             return bad(format!("the `usage` of {} lacks {ISSUING}", issuer.description));
         }
-        Ok(Self { mounted, issuer, format, warnings: Vec::new() })
+        Ok(Self { mounted, issuers, issuer, format, warnings: Vec::new() })
     }
 
     /// A default lifetime is cut to what the key and the issuer allow, and one that was asked for is refused, unless the
-    /// issuer's settings say otherwise.
-    fn validity(&mut self, role: &Role) -> Result<Validity> {
+    /// issuer's settings say otherwise or it is a CA's.
+    fn validity(&mut self, role: &Role, constraints: &BasicConstraints) -> Result<Validity> {
         let asked = self.mounted.seconds("ttl")?;
         let now_s = now_s();
-        let overrun = self.issuer.record.settings.overrun()?;
+        let is_cut = constraints.ca && self.mounted.fields.flag("enforce_leaf_not_after_behavior")? != Some(true);
+        let overrun = match self.issuer.record.settings.overrun()? {
+            Overrun::Refuse if is_cut => Overrun::Truncate,
+            overrun => overrun,
+        };
         let expiry_s = self.issuer.certificate.expiry_s();
         let limit_s = if overrun == Overrun::Permit && now_s < expiry_s { u64::MAX } else { expiry_s };
         let (mut ttl, max_ttl) = self.mounted.lifetime(asked, (role.ttl, role.max_ttl));
@@ -125,6 +134,9 @@ impl<'a> Issuance<'a> {
             }
         }
         if overrun == Overrun::Truncate && now_s < limit_s {
+            if constraints.ca && ttl > limit_s - now_s {
+                self.warnings.push("the new CA's notAfter was truncated to the issuer's notAfter".to_owned());
+            }
             ttl = ttl.min(limit_s - now_s);
         }
         if now_s.saturating_add(ttl) > limit_s {
@@ -138,10 +150,25 @@ impl<'a> Issuance<'a> {
         Ok(Validity::new(start?, end?))
     }
 
+    /// Adds the cause to a refusal if the issuer's key has been rotated, which may have happened after it was read.
+    async fn explain_rotation(&self, error: Error) -> Error {
+        let Issuer { key, version, .. } = &*self.issuer;
+        let mut current = key.current;
+        if error.kind == ErrorKind::Invalid
+            && let Ok(Some(fresh)) = self.mounted.engines.backend.key(key.name(), Age::Fresh).await
+        {
+            current = fresh.current;
+        }
+        if current == *version {
+            return error;
+        }
+        Error::new(error.kind, format!("the mount needs a certificate for the key's new version: {}", error.message))
+    }
+
     /// Has the cluster sign.
     pub(super) async fn certify(mut self, signer: Signer, role: &Role, content: Content) -> Result<Outcome> {
         let Content { subject, constraints, mut extensions } = content;
-        let validity = self.validity(role)?;
+        let validity = self.validity(role, &constraints)?;
         let issuer = &*self.issuer;
         let is_ca = constraints.ca;
         if subject.name.is_empty() && subject.alternative_names.is_empty() {
@@ -149,12 +176,14 @@ impl<'a> Issuance<'a> {
         }
         let parent = issuer.certificate.content();
         // A root may cross-sign its successor of the same name, which key ids tell apart.
-        if subject.name == *parent.subject() && (!is_ca || subject.key == *parent.subject_public_key_info()) {
+        if is_same_name(&subject.name, parent.subject()) && (!is_ca || subject.key == *parent.subject_public_key_info())
+        {
             return bad("the subject equals the issuer's name, so the certificate would look self-signed");
         }
         check_name_constraints(&subject, is_ca, &issuer.bounds).map_err(Error::bad)?;
         self.warnings.extend(name_warnings(self.mounted, &subject)?);
         self.warnings.extend(role.hash_warning(&issuer.key));
+        self.warnings.extend(fit_key_usage(&mut extensions, &subject.key)?);
         extensions.extend(issuer.extensions.clone()?);
 
         let scheme = role.scheme()?;
@@ -166,15 +195,16 @@ impl<'a> Issuance<'a> {
             Signer::Deputy(deputy) => sign(deputy).await.map_err(own),
             Signer::Caller => sign(self.mounted.caller).await.map_err(Error::from),
         };
-        let explain = |error: Error| match issuer.version == issuer.key.current {
-            true => error,
-            false => Error::new(
-                error.kind,
-                format!("the mount needs a certificate for the key's new version: {}", error.message),
-            ),
+        let signature = match signature {
+            Ok(signature) => signature,
+            Err(error) => return Err(Box::pin(self.explain_rotation(error)).await),
         };
-        let signature = signature.map_err(explain)?;
         let issued = Document::new(unsigned.signed(&signature).map_err(unencodable)?)?;
+        if is_ca {
+            let predecessors = Predecessors::of(&self.issuers, issued.content().subject_public_key_info());
+            self.warnings.extend(predecessors.cross_signing_warnings(&issued));
+            self.warnings.extend(list_warning(&issued));
+        }
         if !role.no_store {
             self.warnings.extend(store::keep(self.mounted, &issued).await?);
         }
@@ -182,7 +212,8 @@ impl<'a> Issuance<'a> {
         let encode = |one: &Document| if self.format == Format::Der { base64(&one.der) } else { one.pem.clone() };
         let without_roots = self.mounted.fields.flag("remove_roots_from_chain")? == Some(true);
         let is_wanted = |one: &&Document| !without_roots || !one.is_root();
-        let chain = Vec::from_iter(issuer.chain.iter().filter(is_wanted).map(encode));
+        let for_import = issuer.replaced_roots.iter().filter(|_| is_ca);
+        let chain = Vec::from_iter(issuer.chain.iter().chain(for_import).filter(is_wanted).map(encode));
         let ca_chain = Vec::from_iter(is_ca.then(|| encode(&issued)).into_iter().chain(chain.iter().cloned()));
         let bundled = chain.into_iter().filter(|_| self.format == Format::Bundle);
         let data = json!({

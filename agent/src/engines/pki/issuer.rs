@@ -30,6 +30,8 @@ pub(super) struct Issuer {
     pub(super) certificate: Document,
     /// See [`Issuers::chain`].
     pub(super) chain: Vec<Document>,
+    /// See [`Issuers::replaced_roots`].
+    pub(super) replaced_roots: Vec<Document>,
     /// The CAs whose constraints bound it: those of its [path](Issuers::path), and of a chain that is set by hand.
     pub(super) bounds: Vec<x509_cert::Certificate>,
     /// Itself or the CA above it, if one of them is revoked.
@@ -78,7 +80,6 @@ impl Issuer {
         let urls = entry.record.settings.urls().map_or_else(|| Urls::stored(&issuers.labels), Ok);
         let path = issuers.path(entry);
         let read = |name| async move { engines.entry(&name, Age::Recent).await };
-        let by_hand = entry.record.settings.manual_chain.iter().filter_map(|id| issuers.entries.get(id));
         Ok(Self {
             id: entry.id.clone(),
             description,
@@ -88,7 +89,13 @@ impl Issuer {
             public_key,
             certificate: entry.certificate.clone(),
             chain: issuers.chain(entry).into_iter().map(|one| one.certificate.clone()).collect(),
-            bounds: path.iter().copied().chain(by_hand).map(|one| one.certificate.parsed.clone()).collect(),
+            replaced_roots: issuers.replaced_roots(entry).into_iter().map(|one| one.certificate.clone()).collect(),
+            bounds: path
+                .iter()
+                .copied()
+                .chain(issuers.pinned(entry))
+                .map(|one| one.certificate.parsed.clone())
+                .collect(),
             revoked: first_revoked(issuers, &path, read).await?.map(Entry::describe),
             extensions: urls.and_then(|urls| urls.extensions(&entry.id, &ClusterPaths::stored(&issuers.labels)?)),
             list_lifetime_s: CrlSettings::stored(&issuers.labels)?.expiry,

@@ -59,6 +59,10 @@ impl Entry {
         self.certificate.expiry_s() <= now_s()
     }
 
+    fn is_usable(&self) -> bool {
+        self.record.revoked_s.is_none() && !self.has_expired()
+    }
+
     fn is_root(&self) -> bool {
         self.certificate.is_root()
     }
@@ -193,9 +197,8 @@ impl Issuers {
         let find = || {
             let signers = issuers_of(&child.certificate.parsed, self.all().map(|entry| &entry.certificate.parsed));
             let mut found = Vec::from_iter(self.all().filter(|entry| signers.contains(&&entry.certificate.parsed)));
-            let is_usable = |entry: &Entry| entry.record.revoked_s.is_none() && !entry.has_expired();
             found.sort_by_key(|entry| {
-                (entry.id != child.id, !is_usable(entry), !entry.is_root(), Reverse(entry.certificate.start_s()))
+                (entry.id != child.id, !entry.is_usable(), !entry.is_root(), Reverse(entry.certificate.start_s()))
             });
             let origin = |entry: &Entry| {
                 let key_id = entry.certificate.authority_key_id();
@@ -203,19 +206,35 @@ impl Issuers {
                 (entry.certificate.content().issuer().to_string(), (!is_by_own_key).then_some(key_id))
             };
             let mut origins = BTreeSet::new();
-            found.retain(|entry| (origins.is_empty() || is_usable(entry)) && origins.insert(origin(entry)));
+            found.retain(|entry| (origins.is_empty() || entry.is_usable()) && origins.insert(origin(entry)));
             Vec::from_iter(found.into_iter().map(|entry| entry.id.clone()))
         };
         child.parents.get_or_init(find).iter().filter_map(|id| self.entries.get(id))
     }
 
-    /// An issuer and what lies above it, following so many of each certificate's parents.
-    fn ancestors<'a>(&'a self, first: &'a Entry, breadth: usize) -> Vec<&'a Entry> {
+    /// One path from an issuer to its root. The constraints on it bound what the issuer certifies.
+    pub(super) fn path<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
+        let mut path = vec![entry];
+        while let Some(parent) = path.last().and_then(|child| self.parents(child).next())
+            && path.iter().all(|known| known.id != parent.id)
+        {
+            path.push(parent);
+        }
+        path
+    }
+
+    /// An issuer and every path from it to a root, without what has expired. A path beside the best one must be usable up to its
+    /// end, and must not lead back: two roots may have cross-signed each other.
+    fn ancestors<'a>(&'a self, first: &'a Entry) -> Vec<&'a Entry> {
         let mut found = vec![first];
         let mut next = 0;
         while let Some(&child) = found.get(next) {
-            for parent in self.parents(child).take(breadth) {
-                if found.iter().all(|known| known.id != parent.id) {
+            for (rank, parent) in self.parents(child).enumerate() {
+                let is_below = |ca: &Entry| found.iter().take(next + 1).any(|known| known.is_same_ca(ca));
+                let path = self.path(parent);
+                let leads_back = path.iter().skip(1).any(|above| is_below(above));
+                let is_wanted = rank == 0 || (path.iter().all(|link| link.is_usable()) && !leads_back);
+                if is_wanted && !parent.has_expired() && found.iter().all(|known| known.id != parent.id) {
                     found.push(parent);
                 }
             }
@@ -224,24 +243,36 @@ impl Issuers {
         found
     }
 
-    /// One path from an issuer to its root. The constraints on it bound what the issuer certifies.
-    pub(super) fn path<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
-        self.ancestors(entry, 1)
+    /// The issuers in a `manual_chain`.
+    pub(super) fn pinned<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
+        entry.record.settings.manual_chain.iter().filter_map(|id| self.entries.get(id)).collect()
     }
 
-    /// What verifiers get: its `manual_chain`, or else every path to a root. A root follows its cross-signed certificate, since
-    /// OpenSSL stops at the first that fits.
+    /// What verifiers get: its `manual_chain` until a link of that expires, or else its [own](Self::found_chain).
     pub(crate) fn chain<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
-        match entry.record.settings.manual_chain.as_slice() {
-            [] => {
-                let all = self.ancestors(entry, usize::MAX);
-                let is_cross_signed =
-                    |root: &Entry| root.is_root() && all.iter().any(|one| !one.is_root() && one.is_same_ca(root));
-                let (last, first): (Vec<_>, Vec<_>) = all.iter().partition(|one| is_cross_signed(one));
-                [first, last].concat()
-            }
-            ids => ids.iter().filter_map(|id| self.entries.get(id)).collect(),
+        let pinned = self.pinned(entry);
+        if pinned.is_empty() || pinned.iter().skip(1).any(|link| link.has_expired()) {
+            return self.found_chain(entry);
         }
+        pinned
+    }
+
+    /// Its ancestors, where a cross-certificate takes the place of its root. Whoever trusts that root has it already, and GnuTLS
+    /// and Java's key stores refuse a chain with both.
+    pub(super) fn found_chain<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
+        let all = self.ancestors(entry);
+        let is_replaced = |root: &Entry| root.is_root() && all.iter().any(|one| !one.is_root() && one.is_same_ca(root));
+        all.iter().copied().filter(|one| !is_replaced(one)).collect()
+    }
+
+    /// The roots that cross-certificates replace in its chain. A CA below it needs them when those expire.
+    pub(super) fn replaced_roots<'a>(&'a self, entry: &'a Entry) -> Vec<&'a Entry> {
+        let chain = self.chain(entry);
+        let is_replaced = |root: &&Entry| {
+            let mut of_its_ca = chain.iter().filter(|link| link.is_same_ca(root)).peekable();
+            root.is_root() && of_its_ca.peek().is_some() && of_its_ca.all(|link| !link.is_root())
+        };
+        self.ancestors(entry).into_iter().filter(is_replaced).collect()
     }
 
     pub(crate) fn chain_pem<'a>(&'a self, entry: &'a Entry) -> Vec<&'a str> {

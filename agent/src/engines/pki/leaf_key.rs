@@ -1,12 +1,17 @@
 //! The keys of certificates. `issue` generates one whole, sends it, and keeps no copy.
 
 use pkcs8::PrivateKeyInfoRef;
-use rcgen::{KeyPair, PublicKeyData as _, RsaKeySize};
+use rcgen::{KeyPair, PublicKeyData as _, RsaKeySize, SigningKey as _};
 use sec1::{EcParameters, EcPrivateKey};
+use symbolon_client::x509::is_signed_by;
 use tokio::sync::Semaphore;
-use x509_cert::der::asn1::UintRef;
+use x509_cert::der::asn1::{BitString, UintRef};
+use x509_cert::der::flagset::FlagSet;
+use x509_cert::der::oid::AssociatedOid as _;
 use x509_cert::der::oid::db::{rfc5912, rfc8410};
 use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::ext::pkix::{KeyUsage, KeyUsages};
+use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoOwned};
 use zeroize::Zeroizing;
 
@@ -72,6 +77,33 @@ impl KeyType {
         }
     }
 
+    /// Those of some usages that such a key can have (RFC 3279, 8813 and 9295).
+    fn possible(self, usages: FlagSet<KeyUsages>) -> FlagSet<KeyUsages> {
+        let agreement = KeyUsages::KeyAgreement | KeyUsages::EncipherOnly | KeyUsages::DecipherOnly;
+        let encryption = KeyUsages::KeyEncipherment | KeyUsages::DataEncipherment;
+        match self {
+            Self::Rsa(_) => usages - agreement,
+            Self::Ec(_) => usages - encryption,
+            Self::Ed25519 => usages - agreement - encryption,
+        }
+    }
+
+    /// Takes from the key usage among some extensions what such a key cannot have. If nothing would be left, it stays as it is,
+    /// with a warning: without it the key could do anything.
+    pub(super) fn fit(self, extensions: &mut [Extension]) -> Result<Option<String>> {
+        let Some(extension) = extensions.iter_mut().find(|one| one.extn_id == KeyUsage::OID) else { return Ok(None) };
+        let usages = self.possible(KeyUsage::from_der(extension.extn_value.as_bytes()).map_err(unencodable)?.0);
+        if usages.is_empty() {
+            let kind = self.name();
+            return Ok(Some(format!(
+                "a key of type {kind} can have none of these key usages, so verifiers may refuse it"
+            )));
+        }
+        let fitted = (extension.critical, &KeyUsage(usages)).to_extension(&Default::default(), &[]);
+        *extension = fitted.map_err(unencodable)?;
+        Ok(None)
+    }
+
     /// Refuses a key of another type, or a smaller one.
     pub(super) fn check(self, key: &SubjectPublicKeyInfoOwned) -> Result<()> {
         match Self::of(key).filter(|given| given.name() == self.name()) {
@@ -112,6 +144,28 @@ impl KeyType {
         let public = SubjectPublicKeyInfoOwned::from_der(&pair.subject_public_key_info()).map_err(unencodable)?;
         Ok(LeafKey { kind: self, public, pkcs8: Zeroizing::new(pair.serialize_der()) })
     }
+}
+
+/// See [`KeyType::fit`].
+pub(super) fn fit_key_usage(extensions: &mut [Extension], key: &SubjectPublicKeyInfoOwned) -> Result<Option<String>> {
+    KeyType::of(key).map_or(Ok(None), |kind| kind.fit(extensions))
+}
+
+/// Refuses a private key in PEM unless it makes signatures that verify under a public key.
+pub(super) fn check_possession(private_key: &str, public: &SubjectPublicKeyInfoOwned) -> Result<()> {
+    const MESSAGE: &[u8] = b"revoke-with-key";
+    let blocks = pem::parse_many(private_key).unwrap_or_default();
+    let keys = blocks.into_iter().filter(|block| block.tag().ends_with("PRIVATE KEY"));
+    let keys = Vec::from_iter(keys.map(|block| Zeroizing::new(block.into_contents())));
+    let pair = if let [der] = keys.as_slice() { KeyPair::try_from(der.as_slice()).ok() } else { None };
+    let Some(pair) = pair else {
+        return bad("`private_key` is one private key in PEM, without a passphrase: RSA, ECDSA or Ed25519");
+    };
+    let signature = pair.sign(MESSAGE).ok().and_then(|signature| BitString::from_bytes(&signature).ok());
+    if !signature.is_some_and(|signature| is_signed_by(public, MESSAGE, &signature)) {
+        return bad("provided private key does not match certificate's public key");
+    }
+    Ok(())
 }
 
 pub(super) struct LeafKey {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 use symbolon_client::mounts::Mount;
-use symbolon_client::x509::{crl, time};
+use symbolon_client::x509::{check_crl_issuer, crl, time};
 use symbolon_client::{Name, RsaScheme, now_ms};
 use symbolon_files::escape;
 use x509_cert::crl::RevokedCert;
@@ -29,7 +29,7 @@ use crate::engines::state::Engines;
 
 /// With 128 labels in each, a full list stays below the size of a message.
 const ENTRIES: u8 = 128;
-/// A list starts this long ago, for verifiers whose clocks are behind.
+/// A list starts this long ago, for verifiers whose clocks are behind; but not before its last revocation.
 const BACKDATE_S: u64 = 60;
 
 /// The value of a label, whose name is the serial in hexadecimal. Times are seconds since 1970.
@@ -127,6 +127,8 @@ impl Issuers {
         if !entry.record.settings.allows(CRL_SIGNING) {
             return bad(format!("the `usage` of {} lacks {CRL_SIGNING}", entry.describe()));
         }
+        check_crl_issuer(entry.certificate.content())
+            .map_err(|problem| Error::bad(format!("{} has no revocation list: {problem}", entry.describe())))?;
         let issuer = &*self.signer(engines, entry).await?;
         let Slot { signed, failure, outage } =
             &mut *engines.pki.lists.lock((mount.path.clone(), issuer.id.clone())).await;
@@ -171,11 +173,15 @@ fn serial_of(label: &str) -> Option<SerialNumber> {
 }
 
 async fn sign(engines: &Engines, issuer: &Issuer, revocations: &Labels, number: u64, expiry_s: u64) -> Result<Vec<u8>> {
+    let now_s = now_s().min(expiry_s.saturating_sub(1));
+    // The agent that stored a revocation may have a clock that is ahead.
+    let last_s = listed(issuer, revocations).map(|(_, revoked_s)| revoked_s.min(now_s)).max();
+    let start_s = now_s.saturating_sub(BACKDATE_S).max(last_s.unwrap_or(0));
     let entry = |(label, revoked_s): (&String, u64)| {
-        let revocation_date = time(revoked_s).ok()?;
+        let revocation_date = time(revoked_s.min(start_s)).ok()?;
         Some(RevokedCert { serial_number: serial_of(label)?, revocation_date, crl_entry_extensions: None })
     };
-    let [start, end] = [now_s().saturating_sub(BACKDATE_S), expiry_s].map(|at| time(at).map_err(unencodable));
+    let [start, end] = [start_s, expiry_s].map(|at| time(at).map_err(unencodable));
     let signer = (&issuer.public_key, issuer.certificate.content());
     let entries = listed(issuer, revocations).filter_map(entry).collect();
     let list = crl::unsigned(signer, number, Validity::new(start?, end?), entries).map_err(unencodable)?;

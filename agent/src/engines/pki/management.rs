@@ -111,8 +111,12 @@ pub(crate) async fn update_issuer(mounted: &Mounted<'_>, reference: &str, is_pat
         change.warnings.push(format!("{} is revoked, so it issues nothing whatever its `usage`", entry.describe()));
     }
     change.entry(&id)?.record.settings = settings;
-    let (issuers, warnings) = change.save().await?;
-    Ok(Outcome { data: issuers.show(issuers.find(&id)?), warnings })
+    let (issuers, mut warnings) = change.save().await?;
+    let entry = issuers.find(&id)?;
+    warnings.extend(entry.record.settings.urls().and_then(|_| issuers.url_warning(entry)));
+    let expired = issuers.pinned(entry).into_iter().skip(1).find(|link| link.has_expired());
+    warnings.extend(expired.map(|link| format!("`manual_chain` is not served, since {} has expired", link.describe())));
+    Ok(Outcome { data: issuers.show(entry), warnings })
 }
 
 /// The issuer stops issuing for good, and goes on the list of its parent if the mount has that one's key.

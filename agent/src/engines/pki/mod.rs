@@ -2,6 +2,7 @@
 //!
 //! - `records` and `config` are what a mount stores about itself, and `issuers` is all of that as it was read.
 //! - `change` writes it back, for `setup`, which adds issuers, and for `management`.
+//! - `predecessors` keeps a CA's new certificate in line with its earlier ones, and `usability` warns of what will not work.
 //! - `certificates` and `issuance` issue with an `issuer`, by a `role`; `store` keeps what was issued.
 //! - `revocation` and `lists` take it back, and `tidy` forgets what has expired.
 
@@ -18,6 +19,7 @@ pub(crate) mod issuers;
 mod leaf_key;
 mod lists;
 pub(crate) mod management;
+mod predecessors;
 mod records;
 mod request;
 pub(crate) mod revocation;
@@ -26,3 +28,4 @@ pub(crate) mod setup;
 pub(super) mod state;
 pub(crate) mod store;
 pub(crate) mod tidy;
+mod usability;

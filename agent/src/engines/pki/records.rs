@@ -77,7 +77,9 @@ impl Settings for IssuerRecord {
 /// What happens to a lifetime that would outlast the issuer's certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overrun {
+    /// The certificate of a CA is truncated, unless the call asks for this.
     Refuse,
+    AlwaysRefuse,
     Truncate,
     Permit,
 }
@@ -155,7 +157,8 @@ impl IssuerSettings {
 
     pub(super) fn overrun(&self) -> Result<Overrun> {
         match self.leaf_not_after_behavior.as_str() {
-            "" | "err" | "always_enforce_err" => Ok(Overrun::Refuse),
+            "" | "err" => Ok(Overrun::Refuse),
+            "always_enforce_err" => Ok(Overrun::AlwaysRefuse),
             "truncate" => Ok(Overrun::Truncate),
             "permit" => Ok(Overrun::Permit),
             _ => bad("`leaf_not_after_behavior` is err, always_enforce_err, truncate or permit"),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use symbolon_client::x509::crl::{self, Serial};
+use symbolon_client::x509::names::encoding_warning;
 use symbolon_client::x509::{check_crl_issuer, issuers_of};
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::limits::LABELS;
@@ -11,6 +12,7 @@ use symbolon_protocol::limits::LABELS;
 use super::change::Change;
 use super::documents::{Document, certificates, serial_text};
 use super::issuers::{Entry, Issuers};
+use super::leaf_key::check_possession;
 use super::lists::{Revocation, entry_of, list_tag};
 use super::records::{CRL_SIGNING, DEFAULT};
 use super::store;
@@ -51,7 +53,9 @@ impl Issuers {
 /// The issuer whose list covers a certificate, if the mount has signed that.
 async fn issuer_of<'a>(mounted: &Mounted<'_>, issuers: &'a Issuers, certificate: &Document) -> Result<&'a Entry> {
     let mut problem = Error::bad("this mount's issuer did not sign the certificate");
-    for entry in issuers.with_keys() {
+    let mut entries = issuers.with_keys();
+    entries.sort_by_key(|entry| entry.certificate.content().subject() != certificate.content().issuer());
+    for entry in entries {
         let covers = crl::check_covers(entry.certificate.content(), certificate.content());
         match issuers.signer(mounted.engines, entry).await {
             Ok(issuer) if issuer.public_key.has_issued(&certificate.parsed) => match covers {
@@ -126,6 +130,17 @@ pub(super) async fn stop_issuer(mounted: &Mounted<'_>, reference: &str) -> Resul
     Ok((issuers, id, warnings))
 }
 
+/// Warns if the list of a certificate's issuer, or the default list of the same key, has the issuer's name in another encoding.
+fn coverage_warning(issuers: &Issuers, entry: &Entry, certificate: &Document) -> Option<String> {
+    let difference =
+        |one: &Entry| encoding_warning(one.certificate.content().subject(), certificate.content().issuer());
+    if let Some(difference) = difference(entry) {
+        return Some(format!("{difference}: import the CA's earlier certificate, and give them that issuer's list"));
+    }
+    let default = issuers.find(DEFAULT).ok().filter(|default| default.key == entry.key)?;
+    Some(format!("{}: they need `issuer/{}/crl`, and not `crl`", difference(default)?, entry.id))
+}
+
 pub(super) async fn revoke_certificate(
     mounted: &Mounted<'_>,
     issuers: &Issuers,
@@ -140,6 +155,7 @@ pub(super) async fn revoke_certificate(
     let lists = BTreeSet::from([list_tag(&entry.certificate)]);
     let revocation = Revocation { revoked_s: now_s(), expiry_s: Some(certificate.expiry_s()), lists };
     let mut outcome = revoke_at(mounted, issuers, &[entry], certificate.serial(), revocation).await?;
+    outcome.warnings.extend(coverage_warning(issuers, entry, certificate));
     if let Some(own) =
         issuers.all().find(|own| own.certificate.der == certificate.der && own.record.revoked_s.is_none())
         && let Err(error) = Box::pin(stop_issuer(mounted, &own.id)).await
@@ -187,24 +203,57 @@ async fn revoke_serial(mounted: &Mounted<'_>, issuers: &Issuers, serial: &Serial
     Ok(outcome)
 }
 
+/// What a call revokes.
+enum Target {
+    Serial(Serial),
+    Certificate(Box<Document>),
+}
+
+impl Target {
+    fn of(mounted: &Mounted<'_>) -> Result<Self> {
+        match (mounted.text("serial_number")?, mounted.text("certificate")?) {
+            (Some(text), None) => Ok(Self::Serial(parse_serial(text)?)),
+            (None, Some(text)) => {
+                let chain = certificates(text)?;
+                let is_issuer = |one: &x509_cert::Certificate| {
+                    chain.iter().any(|issued| issued.tbs_certificate().issuer() == one.tbs_certificate().subject())
+                };
+                if !chain.iter().skip(1).all(is_issuer) {
+                    return bad(
+                        "`certificate` has more than one certificate and its chain: revoke each with its own call",
+                    );
+                }
+                let first = chain.into_iter().next().ok_or_else(Error::absent)?;
+                Ok(Self::Certificate(Box::new(Document::new(first)?)))
+            }
+            _ => bad("The serial number or certificate to revoke must be provided, and not both."),
+        }
+    }
+}
+
 pub(crate) async fn revoke(mounted: &Mounted<'_>) -> Result<Outcome> {
     // An issuer that another agent has just added may have signed it.
     let issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Fresh).await?;
-    match (mounted.text("serial_number")?, mounted.text("certificate")?) {
-        (Some(text), None) => Box::pin(revoke_serial(mounted, &issuers, &parse_serial(text)?)).await,
-        (None, Some(text)) => {
-            let chain = certificates(text)?;
-            let is_issuer = |one: &x509_cert::Certificate| {
-                chain.iter().any(|issued| issued.tbs_certificate().issuer() == one.tbs_certificate().subject())
-            };
-            if !chain.iter().skip(1).all(is_issuer) {
-                return bad("`certificate` has more than one certificate and its chain: revoke each with its own call");
-            }
-            let first = chain.into_iter().next().ok_or_else(Error::absent)?;
-            Box::pin(revoke_certificate(mounted, &issuers, &Document::new(first)?)).await
-        }
-        _ => bad("The serial number or certificate to revoke must be provided, and not both."),
+    match Target::of(mounted)? {
+        Target::Serial(serial) => Box::pin(revoke_serial(mounted, &issuers, &serial)).await,
+        Target::Certificate(certificate) => Box::pin(revoke_certificate(mounted, &issuers, &certificate)).await,
     }
+}
+
+/// Revokes a certificate for whoever has its private key. The cluster still asks for the caller's right to revoke, so this narrows
+/// only what a token with policies may do.
+pub(crate) async fn revoke_with_key(mounted: &Mounted<'_>) -> Result<Outcome> {
+    authorise(mounted).await?;
+    let private_key = mounted.required("private_key")?;
+    let certificate = match Target::of(mounted)? {
+        Target::Certificate(certificate) => *certificate,
+        Target::Serial(serial) => store::find(mounted.engines, &mounted.mount, serial.number().as_bytes())
+            .await?
+            .ok_or_else(|| Error::bad("no stored certificate has this serial number: give `certificate`"))?,
+    };
+    check_possession(private_key, certificate.content().subject_public_key_info())?;
+    let issuers = Issuers::of(mounted.engines, &mounted.mount, Age::Fresh).await?;
+    Box::pin(revoke_certificate(mounted, &issuers, &certificate)).await
 }
 
 pub(crate) async fn list(mounted: &Mounted<'_>) -> Result<Vec<String>> {

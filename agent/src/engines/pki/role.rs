@@ -4,11 +4,13 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use symbolon_client::x509::names::{self, check_name, describe};
+use symbolon_client::x509::names::{self, check_name, describe, is_printable};
 use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_files::escape::excerpt;
+use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::flagset::FlagSet;
 use x509_cert::der::oid::db::rfc5280;
+use x509_cert::der::{Any, Encode as _, Tag};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, KeyUsages};
 use x509_cert::ext::{Extension, ToExtension as _};
@@ -157,14 +159,53 @@ impl Role {
             warnings.extend(fields.get("no_store").map(|_| format!("`no_store` is true: {}", store::NEEDS_UPGRADE)));
         }
         mounted.write_role(name, &self).await?;
-        if self.issuer_ref != DEFAULT
-            && Issuers::of(engines, mount, Age::Fresh)
-                .await
-                .is_ok_and(|issuers| issuers.find(&self.issuer_ref).is_err())
-        {
-            warnings.push(format!("the mount has no issuer {:?} yet, so the role issues nothing", self.issuer_ref));
+        warnings.extend(self.own_warnings());
+        if let Ok(issuers) = Issuers::of(engines, mount, Age::Fresh).await {
+            match issuers.find(&self.issuer_ref) {
+                Ok(entry) if entry.key.is_none() => {
+                    warnings.push(format!("the mount has no key for {}, so the role issues nothing", entry.describe()));
+                }
+                Ok(entry) => {
+                    let issuer = issuers.signer(engines, entry).await;
+                    warnings.extend(issuer.ok().and_then(|issuer| self.rule_warning(&issuer.key)));
+                }
+                Err(_) if self.issuer_ref == DEFAULT => {}
+                Err(_) => warnings
+                    .push(format!("the mount has no issuer {:?} yet, so the role issues nothing", self.issuer_ref)),
+            }
         }
         Ok(Outcome { data: self.shown(), warnings })
+    }
+
+    /// Warns of settings that cannot have their effect.
+    fn own_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let is_used = |domain: &String| {
+            let is_glob = self.allow_glob_domains && domain.contains('*');
+            is_glob || self.allow_bare_domains || self.allow_subdomains || self.allow_any_name
+        };
+        if let Some(domain) = self.allowed_domains.iter().find(|domain| !is_used(domain)) {
+            warnings.push(format!(
+                "{:?} in `allowed_domains` allows no name without `allow_bare_domains` or `allow_subdomains`",
+                excerpt(domain)
+            ));
+        }
+        if let (Ok(Some(kind)), Ok(mut usages)) = (self.key_type(), self.usages()) {
+            warnings.extend(kind.fit(&mut usages).ok().flatten());
+        }
+        warnings
+    }
+
+    /// Warns if the payload rule of the issuer's key refuses an attribute that every certificate gets.
+    fn rule_warning(&self, key: &Key) -> Option<String> {
+        let ContentRule::X509(rule) = &key.view.policy.content else { return None };
+        let mut attributes = self.attributes().map(|(kind, value)| format!("{kind}={value}"));
+        let refused = attributes.find(|one| !rule.subjects.iter().any(|pattern| pattern.covers(one)))?;
+        let name = key.name();
+        Some(format!(
+            "the payload rule of key `{name}` does not allow {:?}, so the role issues nothing",
+            excerpt(&refused)
+        ))
     }
 
     /// None for any type.
@@ -189,11 +230,9 @@ impl Role {
             .then(|| format!("`signature_bits` was not used: it applies to RSA, and the CA's key is {suite}"))
     }
 
-    /// The role's attributes, and a common name unless that is empty.
-    pub(super) fn subject(&self, common_name: &str) -> Result<Name> {
-        let common_name = Vec::from_iter(Some(common_name.to_owned()).filter(|name| !name.is_empty()));
-        let attributes = [
-            ("CN", &common_name),
+    /// The attributes of every subject, with the names that payload rules give them.
+    fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        let lists = [
             ("OU", &self.ou),
             ("O", &self.organization),
             ("2.5.4.17", &self.postal_code),
@@ -202,15 +241,19 @@ impl Role {
             ("ST", &self.province),
             ("C", &self.country),
         ];
-        // Every byte is escaped, so that no value adds an attribute.
-        let escaped = |value: &String| value.bytes().map(|byte| format!("\\{byte:02x}")).collect::<String>();
-        let parts = attributes
-            .iter()
-            .flat_map(|(kind, values)| values.iter().map(move |value| format!("{kind}={}", escaped(value))));
-        let text = Vec::from_iter(parts).join(",");
-        if attributes.iter().flat_map(|(_, values)| *values).any(|value| value.contains(char::is_control)) {
-            return bad("a subject has no control characters");
-        }
+        lists.into_iter().flat_map(|(kind, values)| values.iter().map(move |value| (kind, value.as_str())))
+    }
+
+    /// The role's attributes, and a common name unless that is empty. As in Vault, each is a PrintableString if it can be.
+    pub(super) fn subject(&self, common_name: &str) -> Result<Name> {
+        // Values are written as DER in hexadecimal, so that none adds an attribute.
+        let part = |(kind, value): (&str, &str)| {
+            let tag = if is_printable(value) { Tag::PrintableString } else { Tag::Utf8String };
+            let der = Any::new(tag, value.as_bytes()).and_then(|value| value.to_der()).map_err(unencodable)?;
+            Ok(format!("{kind}=#{}", hex::encode(der)))
+        };
+        let common_name = Some(("CN", common_name)).filter(|(_, name)| !name.is_empty());
+        let text = common_name.into_iter().chain(self.attributes()).map(part).collect::<Result<Vec<_>>>()?.join(",");
         let name = if text.is_empty() { Name::default() } else { text.parse().map_err(unencodable)? };
         check_name(&name).map_err(Error::bad)?;
         Ok(name)

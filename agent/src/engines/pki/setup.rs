@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use symbolon_client::x509::names::is_same_name;
-use symbolon_client::x509::request::{self, CA_LIMITS};
+use symbolon_client::x509::names::as_encoded_before;
+use symbolon_client::x509::request;
 use symbolon_client::x509::{ClusterKey, Profile, Subject, Unsigned, chain, check_issuer, issuers_of, time};
 use symbolon_client::{KeySuite, Name, RsaScheme};
 use symbolon_protocol::payload::{ContentRule, Pattern, X509};
+use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
-use x509_cert::der::oid::AssociatedOid as _;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
+use x509_cert::der::referenced::OwnedToRef as _;
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 use x509_cert::time::Validity;
-use x509_cert::{Certificate, TbsCertificate};
 
 use super::change::{self, Change, check_key_name, check_several_keys};
 use super::config::{Config as _, Defaults};
@@ -22,6 +23,7 @@ use super::issuance::Format;
 use super::issuer::certified_version;
 use super::issuers::{Entry, Issuers};
 use super::management::{key_name, key_type};
+use super::predecessors::{Predecessors, key_id_extension, renewal_warnings, root_key_id_extensions};
 use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, NEXT_DEFAULT, check_reference};
 use super::request::{ca_role, given_names, path_length};
 use super::store;
@@ -32,7 +34,7 @@ use crate::engines::lifetimes::{lifetimes, now_s};
 use crate::engines::mounted::Mounted;
 use crate::engines::outcome::Outcome;
 
-/// What the rule of a key allows at least, in seconds, if it is generated before its certificate.
+/// The lifetime that the rule of a generated key allows at least, in seconds.
 const VALIDITY_S: u64 = 10 * 366 * 86_400;
 /// The name that `root/rotate` gives, and `root/replace` takes, unless the call has another.
 pub(super) const NEXT: &str = "next";
@@ -46,8 +48,11 @@ pub(crate) enum Intent {
     Addition,
 }
 
-/// The rule of a generated key: any name and further CAs, for roles and its certificate to narrow.
-fn any_name(validity_s: u64) -> ContentRule {
+/// The rule of a generated key: any name and further CAs, for roles and its certificate to narrow. It leaves room to renew
+/// that for as long as the mount allows, and for a first certificate that is valid for `first_s`.
+fn any_name(mounted: &Mounted<'_>, first_s: u64) -> ContentRule {
+    let [_, longest_s] = lifetimes(&mounted.mount);
+    let validity_s = VALIDITY_S.max(longest_s).max(first_s);
     let patterns = |texts: &[&str]| texts.iter().filter_map(|text| Pattern::new(text).ok()).collect();
     ContentRule::X509(X509 {
         subjects: patterns(&["*", X509::CRL, X509::CSR]),
@@ -55,12 +60,6 @@ fn any_name(validity_s: u64) -> ContentRule {
         authority: true,
         max_validity_ms: validity_s.saturating_mul(1000),
     })
-}
-
-/// The same for a key whose certificate comes later.
-fn any_name_for_long(mounted: &Mounted<'_>) -> ContentRule {
-    let [_, longest_s] = lifetimes(&mounted.mount);
-    any_name(VALIDITY_S.max(longest_s))
 }
 
 /// The key that a reference names: one of the mount's, or any of the cluster.
@@ -110,41 +109,6 @@ fn current_public_key(key: &Key, scheme: RsaScheme) -> Result<ClusterKey> {
     Ok(ClusterKey(key.verifying_key(key.current).ok_or_else(pending)?.clone(), scheme))
 }
 
-/// Warns of what a key's new certificate no longer does.
-fn renewal_warnings(earlier: &TbsCertificate, new: &TbsCertificate) -> Vec<String> {
-    let limits = |certificate: &TbsCertificate| {
-        let extensions = certificate.extensions().into_iter().flatten();
-        let limits = extensions.filter(|one| CA_LIMITS.contains(&one.extn_id) || one.extn_id == ExtendedKeyUsage::OID);
-        Vec::from_iter(limits.map(|one| (one.extn_id, one.extn_value.clone())))
-    };
-    let levels = |certificate: &TbsCertificate| {
-        let constraints = certificate.get_extension::<BasicConstraints>().ok().flatten();
-        constraints.and_then(|(_, constraints)| constraints.path_len_constraint)
-    };
-    let mut warnings = Vec::new();
-    if earlier.subject_public_key_info() != new.subject_public_key_info() {
-        warnings.push(
-            "`crl` no longer covers the certificates of the key's earlier version: the earlier issuer has their list"
-                .to_owned(),
-        );
-    } else if !is_same_name(earlier.subject(), new.subject()) {
-        warnings.push(format!(
-            "the CA's name was `{}`, so `crl` no longer covers its earlier certificates: the earlier issuer has their list",
-            earlier.subject()
-        ));
-    }
-    if !limits(earlier).iter().all(|limit| limits(new).contains(limit)) {
-        warnings.push(
-            "the CA's earlier certificate has constraints or usages that the new one lacks or changes".to_owned(),
-        );
-    }
-    if let Some(before) = levels(earlier).filter(|before| levels(new).is_none_or(|now| now > *before)) {
-        warnings
-            .push(format!("the CA's earlier certificate has the path length {before}, and the new one allows more"));
-    }
-    warnings
-}
-
 impl Change<'_> {
     /// Adds a certificate unless the mount has it, gives it its key, and returns its id.
     fn add(&mut self, certificate: Document, key: Option<&Key>) -> String {
@@ -184,7 +148,7 @@ impl Change<'_> {
         let is_known = self.issuers.labels.contains_key(&format!("{ISSUER}{id}"));
         let is_latest = !is_known || self.issuers.labels.get(NEXT_DEFAULT).is_some_and(|next| next == id);
         if intent == Intent::Renewal && present.key == new.key && !new.record.is_cross_signed {
-            self.warnings.extend(renewal_warnings(present.certificate.content(), new.certificate.content()));
+            self.warnings.extend(renewal_warnings(&present.certificate, &new.certificate));
         } else if !is_latest || !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
             let warning = || format!("{} stays the default: `config/issuers` can make it `{id}`", present.describe());
             let was_expected = intent == Intent::Renewal && (!new.record.is_cross_signed || present.key == new.key);
@@ -194,16 +158,23 @@ impl Change<'_> {
         self.set_default(id)
     }
 
-    /// Makes an imported chain the issuer's own, if the mount would find another one.
+    /// Makes an imported chain the issuer's own, if the mount would find another one and no link has expired.
     fn pin_chain(&mut self, id: &str, given: &[&Certificate]) -> Result<()> {
         let id_of = |one: &&Certificate| {
             self.issuers.all().find(|entry| entry.certificate.parsed == **one).map(|entry| entry.id.clone())
         };
         let given = Vec::from_iter(given.iter().filter_map(id_of));
-        let found = Vec::from_iter(self.issuers.path(self.issuers.find(id)?).into_iter().map(|entry| entry.id.clone()));
+        let entry = self.issuers.find(id)?;
+        let is_found = [self.issuers.path(entry), self.issuers.found_chain(entry)]
+            .iter()
+            .any(|found| given.iter().all(|link| found.iter().any(|one| one.id == *link)));
+        let has_expired = given.iter().any(|link| self.issuers.find(link).is_ok_and(Entry::has_expired));
         let pinned = &mut self.entry(id)?.record.settings.manual_chain;
-        if !found.starts_with(&given) {
+        if !is_found && !has_expired {
             *pinned = given;
+            let warning =
+                "the mount has other certificates of these CAs, so the given chain became the issuer's `manual_chain`";
+            self.warnings.push(warning.to_owned());
         } else if !pinned.starts_with(&given) {
             pinned.clear();
         }
@@ -231,6 +202,16 @@ fn root_name<'a>(mounted: &Mounted<'a>, issuers: &Issuers, kind: &str, intent: I
     }
 }
 
+/// Says how to go on if a key's payload rule has refused a lifetime. No call changes that rule by itself.
+fn explain_lifetime(error: Error, key: &Key, ttl: u64) -> Error {
+    if error.kind != ErrorKind::Denied || ttl <= longest_lifetime(key, 0) {
+        return error;
+    }
+    let hint =
+        format!("shorten `ttl`, or give the rule a longer --max-validity with `symbolon key policy {}`", key.name());
+    Error::new(error.kind, format!("{}: {hint}", error.message))
+}
+
 pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Intent) -> Result<Outcome> {
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
@@ -239,7 +220,7 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     let name = role.subject(mounted.required("common_name")?)?;
     let alternative_names = given_names(mounted)?;
     let constraints = BasicConstraints { ca: true, path_len_constraint: path_length(mounted)? };
-    let extensions = Vec::from_iter(name_constraints(mounted.fields)?);
+    let mut extensions = Vec::from_iter(name_constraints(mounted.fields)?);
     let asked = mounted.seconds("ttl")?;
     let now_s = now_s();
     let (ttl, max_ttl) = mounted.lifetime(asked, (0, 0));
@@ -250,15 +231,21 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     end(ttl)?;
     let issuers = change::read(mounted).await?;
     root_name(mounted, &issuers, kind, intent)?;
-    let key = provide_key(mounted, &issuers, kind, any_name(ttl.saturating_add(role.not_before_duration))).await?;
+    let key =
+        provide_key(mounted, &issuers, kind, any_name(mounted, ttl.saturating_add(role.not_before_duration))).await?;
     let public_key = current_public_key(&key, scheme)?;
     warnings.extend(role.hash_warning(&key));
     let ttl = if asked.is_some() { ttl } else { ttl.min(longest_lifetime(&key, role.not_before_duration)) };
     let validity = Validity::new(time(now_s.saturating_sub(role.not_before_duration)).map_err(unencodable)?, end(ttl)?);
-    let subject = Subject { name, key: public_key.info().map_err(unencodable)?, alternative_names };
+    let info = public_key.info().map_err(unencodable)?;
+    let predecessors = Predecessors::of(&issuers, &info);
+    let name = as_encoded_before(name, predecessors.names());
+    extensions.extend(predecessors.key_id(&name).map(root_key_id_extensions).transpose()?.into_iter().flatten());
+    let subject = Subject { name, key: info, alternative_names };
     let profile = Profile { subject, parent: None, constraints, usages: &[], extensions };
     let unsigned = Unsigned::new(profile, validity, public_key).map_err(unencodable)?;
-    let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &unsigned.payload).await?;
+    let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &unsigned.payload).await;
+    let signature = signature.map_err(|error| explain_lifetime(error.into(), &key, ttl))?;
     let root = Document::new(unsigned.signed(&signature).map_err(unencodable)?)?;
 
     let mut change = Change::begin(mounted).await?;
@@ -275,6 +262,7 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     change.consider_as_default(&id, intent)?;
     let (issuers, mut all) = change.save().await?;
     warnings.append(&mut all);
+    warnings.extend(issuers.usability_warnings(&id, &key));
     warnings.extend(mounted.backup_warning(&key).await);
     // The issuer exists, so the call must not fail now.
     warnings.extend(store::keep(mounted, &root).await.unwrap_or_else(|error| Some(store::not_stored(&error))));
@@ -301,11 +289,28 @@ async fn remember_key(mounted: &Mounted<'_>, before: Issuers, key: &Key, intent:
 
 pub(crate) async fn generate_key(mounted: &Mounted<'_>) -> Result<Outcome> {
     let issuers = change::read(mounted).await?;
-    let key = provide_key(mounted, &issuers, "internal", any_name_for_long(mounted)).await?;
+    let key = provide_key(mounted, &issuers, "internal", any_name(mounted, 0)).await?;
     let issuers = remember_key(mounted, issuers, &key, Intent::Renewal).await?;
     let data =
         json!({"key_id": key.name().as_str(), "key_name": key_name(&issuers, key.name()), "key_type": key_type(&key)});
     Ok(Outcome { data, warnings: Vec::new() })
+}
+
+/// The name for a request, as the key's certificates encode it; for cross-signing it may be left out. With it comes their key id,
+/// if the parent would derive another one.
+fn requested_identity(
+    issuers: &Issuers,
+    key: &ClusterKey,
+    given: x509_cert::name::Name,
+    intent: Intent,
+) -> Result<(x509_cert::name::Name, Option<Extension>)> {
+    let info = key.info().map_err(unencodable)?;
+    let predecessors = Predecessors::of(issuers, &info);
+    let own = predecessors.names().next().filter(|_| given.is_empty() && intent == Intent::Addition).cloned();
+    let name = own.unwrap_or_else(|| as_encoded_before(given, predecessors.names()));
+    let derived = SubjectKeyIdentifier::try_from(info.owned_to_ref()).map_err(unencodable)?;
+    let key_id = predecessors.key_id(&name).filter(|id| *id != derived);
+    Ok((name, key_id.as_ref().map(key_id_extension).transpose()?))
 }
 
 pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: Intent) -> Result<Outcome> {
@@ -314,11 +319,13 @@ pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: 
     let scheme = role.scheme()?;
     let name = role.subject(mounted.text("common_name")?.unwrap_or_default())?;
     let names = Some(given_names(mounted)?).filter(|names| !names.is_empty());
-    let constraints = name_constraints(mounted.fields)?;
+    let mut extensions = Vec::from_iter(name_constraints(mounted.fields)?);
     let issuers = change::read(mounted).await?;
-    let key = provide_key(mounted, &issuers, kind, any_name_for_long(mounted)).await?;
+    let key = provide_key(mounted, &issuers, kind, any_name(mounted, 0)).await?;
     let public_key = current_public_key(&key, scheme)?;
-    let info = request::unsigned(&public_key, name, names, true, constraints.as_slice()).map_err(unencodable)?;
+    let (name, key_id) = requested_identity(&issuers, &public_key, name, intent)?;
+    extensions.extend(key_id);
+    let info = request::unsigned(&public_key, name, names, true, &extensions).map_err(unencodable)?;
     let payload = info.to_der().map_err(unencodable)?;
     let signature = authority::sign(mounted.caller, (&key, key.current), scheme, &payload).await?;
     let der = request::signed(&public_key, info, &signature).map_err(unencodable)?.to_der().map_err(unencodable)?;
@@ -403,8 +410,11 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
             }
         }
     }
+    let mut installed = None;
     if let Some((one, key)) = first.filter(|(one, _)| one.expiry_s() > now_s()) {
         let id = change.add(one.clone(), Some(key));
+        let predecessors = Predecessors::of(&change.issuers, one.content().subject_public_key_info());
+        change.warnings.extend(predecessors.cross_signing_warnings(one));
         if imported.contains(&id) {
             let is_asked_for = std::mem::take(&mut change.know_key(key.name(), "")?.is_cross_signing);
             change.entry(&id)?.record.is_cross_signed = is_asked_for;
@@ -416,8 +426,10 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
         change.pin_chain(&id, &above)?;
         change.consider_as_default(&id, intent)?;
         change.warnings.extend(mounted.backup_warning(key).await);
+        installed = Some((id, key));
     }
-    let (issuers, warnings) = change.save().await?;
+    let (issuers, mut warnings) = change.save().await?;
+    warnings.extend(installed.into_iter().flat_map(|(id, key)| issuers.usability_warnings(&id, key)));
     let key_id = |id: &String| issuers.find(id).ok().and_then(|entry| entry.key.as_ref()).map_or("", Name::as_str);
     let mapping = Value::from_iter(imported.iter().chain(&existing).map(|id| (id, key_id(id))));
     let [imported, existing] = [imported, existing].map(|ids| (!ids.is_empty()).then_some(ids));

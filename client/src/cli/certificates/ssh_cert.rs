@@ -7,7 +7,9 @@ use clap::Subcommand;
 use rand_core::{OsRng, RngCore as _};
 use ssh_key::PublicKey;
 use ssh_key::certificate::CertType;
-use symbolon_client::ssh_certificate::{Content, MAX_PRINCIPALS, Unsigned, is_network};
+use symbolon_client::ssh_certificate::{
+    CRITICAL_OPTIONS, Content, DEFAULT_EXTENSIONS, MAX_PRINCIPALS, Unsigned, is_flag, is_network,
+};
 use symbolon_files::{escape, public_key, text};
 use symbolon_protocol::payload::{CertificateKind, ContentRule};
 
@@ -19,11 +21,6 @@ use crate::cli::common::out::{Done, usage};
 use crate::cli::common::{files, parse};
 
 const DEFAULT_VALIDITY: Duration = Duration::from_hours(8);
-/// What ssh-keygen grants a user certificate.
-const DEFAULT_EXTENSIONS: [&str; 5] =
-    ["permit-X11-forwarding", "permit-agent-forwarding", "permit-port-forwarding", "permit-pty", "permit-user-rc"];
-/// Restrictions, which sshd ignores if they are sent as extensions.
-const CRITICAL_OPTIONS: [&str; 3] = ["force-command", "source-address", "verify-required"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -69,8 +66,7 @@ struct CertificateOption {
 /// Unknown names are refused: sshd would ignore a misspelt restriction.
 fn option(text: &str) -> Result<CertificateOption, String> {
     let (name, value) = text.split_once('=').unwrap_or((text, ""));
-    let is_flag = DEFAULT_EXTENSIONS.contains(&name) || ["no-touch-required", "verify-required"].contains(&name);
-    match (is_flag, value.is_empty()) {
+    match (is_flag(name), value.is_empty()) {
         (true, false) => Err(format!("{name} takes no value")),
         (false, true) if CRITICAL_OPTIONS.contains(&name) => Err(format!("{name}=VALUE is expected")),
         (false, _) if !CRITICAL_OPTIONS.contains(&name) && !name.contains('@') => {

@@ -216,7 +216,7 @@ pub fn issuers_of<'a>(
 }
 
 /// Whether a signature is valid under any algorithm of the web PKI.
-fn is_signed_by(key: &SubjectPublicKeyInfoOwned, content: &[u8], signature: &BitString) -> bool {
+pub fn is_signed_by(key: &SubjectPublicKeyInfoOwned, content: &[u8], signature: &BitString) -> bool {
     let der = SubjectPublicKeyInfoDer::from(key.to_der().unwrap_or_default());
     webpki::RawPublicKeyEntity::try_from(&der).is_ok_and(|key| {
         webpki::ALL_VERIFICATION_ALGS

@@ -7,13 +7,14 @@ use x509_cert::der::{self, Any, Decode, Encode as _};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{
     BasicConstraints, ExtendedKeyUsage, InhibitAnyPolicy, KeyUsage, KeyUsages, NameConstraints, PolicyConstraints,
-    SubjectAltName,
+    SubjectAltName, SubjectKeyIdentifier,
 };
 use x509_cert::ext::{Extension, ToExtension as _};
 use x509_cert::name::Name;
 use x509_cert::request::{CertReq, CertReqInfo, ExtensionReq, Version};
 use x509_cert::spki::DynSignatureAlgorithmIdentifier as _;
 
+use super::names::check_name;
 use super::{ClusterKey, Subject, is_signed_by};
 
 /// The extensions that only a CA has, and that limit what it may certify.
@@ -62,9 +63,27 @@ fn check_value(extension: &Extension) -> der::Result<()> {
         ExtendedKeyUsage::OID => ExtendedKeyUsage::from_der(value).map(drop),
         InhibitAnyPolicy::OID => InhibitAnyPolicy::from_der(value).map(drop),
         KeyUsage::OID => KeyUsage::from_der(value).map(drop),
-        NameConstraints::OID => NameConstraints::from_der(value).map(drop),
+        NameConstraints::OID => check_subtrees(&NameConstraints::from_der(value)?),
         PolicyConstraints::OID => PolicyConstraints::from_der(value).map(drop),
+        SubjectKeyIdentifier::OID => SubjectKeyIdentifier::from_der(value).map(drop),
         _ => Any::from_der(value).map(drop),
+    }
+}
+
+fn check_subtrees(constraints: &NameConstraints) -> der::Result<()> {
+    let is_readable = |base: &GeneralName| match base {
+        GeneralName::DnsName(text) | GeneralName::Rfc822Name(text) | GeneralName::UniformResourceIdentifier(text) => {
+            text.as_str().bytes().all(|byte| byte.is_ascii_graphic())
+        }
+        GeneralName::IpAddress(network) => [8, 32].contains(&network.as_bytes().len()),
+        GeneralName::DirectoryName(name) => check_name(name).is_ok(),
+        _ => true,
+    };
+    let mut subtrees = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees).flatten();
+    if subtrees.all(|subtree| is_readable(&subtree.base)) {
+        Ok(())
+    } else {
+        Err(der::Tag::Sequence.value_error().into())
     }
 }
 

@@ -8,7 +8,6 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::Name;
 use symbolon_protocol::suite::RsaScheme;
 use x509_cert::Certificate;
-use x509_cert::der::asn1::Ia5String;
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::BasicConstraints;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -17,6 +16,7 @@ use x509_cert::time::{Time, Validity};
 
 use crate::base::error::Error;
 use crate::format::any::from_spki_der;
+use crate::format::x509::names::dns_name;
 use crate::format::x509::{ClusterKey, Profile, Subject, Unsigned, Usage};
 use crate::transport::client::Client;
 
@@ -99,7 +99,7 @@ impl Authority {
 
 fn alternative_name(host: &str) -> Result<GeneralName, Error> {
     let name = match ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)) {
-        Ok(ServerName::DnsName(_)) => Ia5String::new(host).ok().map(GeneralName::DnsName),
+        Ok(ServerName::DnsName(_)) => dns_name(host).ok(),
         _ => host.parse::<std::net::IpAddr>().ok().map(GeneralName::from),
     };
     name.ok_or_else(|| invalid(format!("{host:?} is neither a DNS name in ASCII nor an IP address")))

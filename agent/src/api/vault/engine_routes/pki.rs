@@ -171,6 +171,7 @@ pub(super) async fn dispatch(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -
         }
         (_, ["roles", rest @ ..]) => return roles::dispatch::<Role>(mounted, verb, rest).await,
         (Write, ["revoke"]) => revocation::revoke(mounted).await,
+        (Write, ["revoke-with-key"]) => Box::pin(revocation::revoke_with_key(mounted)).await,
         (Write, ["tidy"]) => Box::pin(tidy::run(mounted)).await,
         (Read, ["crl", "rotate"]) => {
             return Ok(Reply { warnings: revocation::rotate(mounted).await?, ..Reply::new(json!({"success": true})) });
@@ -237,11 +238,11 @@ async fn configure(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -> Result<R
         (Read, ["config", "keys"]) => management::show_default_key(mounted).await,
         (Write, ["config", "keys"]) => management::set_default_key(mounted).await,
         (Read, ["config", "urls"]) => config::show::<Urls>(mounted).await,
-        (Write, ["config", "urls"]) => config::configure::<Urls>(mounted).await,
+        (Write, ["config", "urls"]) => return Ok(config::configure_urls::<Urls>(mounted).await?.into()),
         (Read, ["config", "crl"]) => config::show::<CrlSettings>(mounted).await,
         (Write, ["config", "crl"]) => config::configure::<CrlSettings>(mounted).await,
         (Read, ["config", "cluster"]) => config::show::<ClusterPaths>(mounted).await,
-        (Write, ["config", "cluster"]) => config::configure::<ClusterPaths>(mounted).await,
+        (Write, ["config", "cluster"]) => return Ok(config::configure_urls::<ClusterPaths>(mounted).await?.into()),
         (Read, ["config", "auto-tidy"]) => config::show::<tidy::Schedule>(mounted).await,
         (Write, ["config", "auto-tidy"]) => config::configure::<tidy::Schedule>(mounted).await,
         (Read, ["tidy-status"]) => config::show::<tidy::Status>(mounted).await,

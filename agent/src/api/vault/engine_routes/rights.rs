@@ -39,7 +39,9 @@ fn in_authority(mount: &Mount, verb: Verb, path: &[&str]) -> Need {
         (Pki, Write, ["sign-verbatim"] | ["sign-verbatim", _] | ["root", "sign-intermediate"]) => {
             mount.authority.as_ref().map_or(Need::Impossible, |key| Need::Action("sign", key.to_string()))
         }
-        (Pki, Write, ["revoke" | "tidy"]) | (Pki, Read, ["crl", "rotate"]) => on("set key policy", "revoked/00"),
+        (Pki, Write, ["revoke" | "revoke-with-key" | "tidy"]) | (Pki, Read, ["crl", "rotate"]) => {
+            on("set key policy", "revoked/00")
+        }
         (
             Pki,
             Read,

@@ -12,15 +12,11 @@ pub(super) async fn updated<R: Settings>(mounted: &Mounted<'_>, verb: Verb, role
     Ok(before.updated(mounted.fields)?)
 }
 
+/// The calls that read and delete roles. Each engine writes its own.
 pub(super) async fn dispatch<R: Settings>(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -> Result<Reply> {
     match (verb, path) {
         (Verb::List, []) => listing(mounted.role_names().await?, false),
         (Verb::Read, [role]) => data(mounted.stored_role::<R>(role).await?.shown()),
-        (Verb::Write | Verb::Patch, [role]) => {
-            let settings: R = updated(mounted, verb, role).await?;
-            mounted.write_role(role, &settings).await?;
-            data(settings.shown())
-        }
         (Verb::Delete, [role]) => {
             mounted.delete_role(role).await?;
             no_content()

@@ -18,18 +18,17 @@ pub(super) const PUBLIC_KEY: [&str; 1] = ["public_key"];
 
 pub(super) async fn dispatch(mounted: &Mounted<'_>, verb: Verb, path: &[&str]) -> Result<Reply> {
     match (verb, path) {
-        (Verb::Write, ["sign", role]) => data(ssh::sign(mounted, role, Age::Recent).await?),
+        (Verb::Write, ["sign", role]) => Ok(ssh::sign(mounted, role, Age::Recent).await?.into()),
+        (Verb::Write | Verb::Patch, ["roles", name]) => {
+            let outcome = roles::updated::<Role>(mounted, verb, name).await?.write(mounted, name).await?;
+            if verb == Verb::Write && outcome.warnings.is_empty() { no_content() } else { Ok(outcome.into()) }
+        }
         (_, ["roles", rest @ ..]) => {
             let mut reply = roles::dispatch::<Role>(mounted, verb, rest).await?;
-            match (verb, &mut reply.data) {
-                (Verb::Write, _) => return no_content(),
-                (Verb::List, Data::Parsed(list)) => {
-                    let names =
-                        list.get("keys").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-                    let details = Value::from_iter(names.map(|name| (name, json!({"key_type": "ca"}))));
-                    extend(list, json!({"key_info": details}));
-                }
-                _ => {}
+            if let (Verb::List, Data::Parsed(list)) = (verb, &mut reply.data) {
+                let names = list.get("keys").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+                let details = Value::from_iter(names.map(|name| (name, json!({"key_type": "ca"}))));
+                extend(list, json!({"key_info": details}));
             }
             Ok(reply)
         }

@@ -8,6 +8,7 @@ use clap::ArgGroup;
 use symbolon_client::KeyOrigin;
 use symbolon_client::x509::check_crl_issuer;
 use symbolon_client::x509::crl::{self, Serial};
+use symbolon_client::x509::names::encoding_warning;
 use x509_cert::TbsCertificate;
 use x509_cert::crl::RevokedCert;
 use x509_cert::der::oid::AssociatedOid as _;
@@ -151,5 +152,8 @@ fn serial_of(issuer: &Issuer<'_>, authority: &TbsCertificate, path: &Path) -> Do
     let own = first.filter(|one| cluster_key(issuer).has_issued(one));
     let own = own.ok_or_else(|| invalid(path, "this CA did not issue it"))?;
     crl::check_covers(authority, own.tbs_certificate()).map_err(|problem| invalid(path, problem))?;
+    if let Some(warning) = encoding_warning(authority.subject(), own.tbs_certificate().issuer()) {
+        issuer.context.out.warn(&format!("{warning}: for them, make a list with the earlier certificate as --issuer"));
+    }
     Ok(own.tbs_certificate().serial_number().clone())
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use symbolon_client::x509::names::{check_name, dns_name, is_well_formed, uri};
+use symbolon_client::x509::names::{as_encoded_before, check_name, dns_name, is_same_name, is_well_formed, uri};
 use symbolon_client::x509::request::{CA_LIMITS, Request};
 use symbolon_client::x509::{
     Profile, Subject, Unsigned, Usage, chain, check_issuer, check_name_constraints, crl_location,
@@ -160,7 +160,7 @@ async fn issue(context: &Context, args: Issue) -> Done {
     let request = args.csr.as_deref().map(read_request).transpose()?;
     let mut extensions = requested_limits(&args, request.as_ref())?;
     let subject = subject(&issuer, &args, request, !args.ca && usages.contains(&Usage::Server)).await?;
-    if subject.name == *parent.subject() {
+    if is_same_name(&subject.name, parent.subject()) {
         return usage("the subject equals the issuer's name, so it would look self-signed", "give another --subject");
     }
     if let Err(message) = check_name_constraints(&subject, args.ca, chain(own, &certificates)) {
@@ -223,7 +223,9 @@ async fn subject(issuer: &Issuer<'_>, args: &Issue, request: Option<Request>, is
         }
         (None, None) => return usage("there is nothing to certify", "give a CSR or --subject-key"),
     };
-    subject.name = args.subject.clone().unwrap_or(subject.name);
+    if let Some(given) = args.subject.clone() {
+        subject.name = as_encoded_before(given, Some(&subject.name).filter(|_| args.ca));
+    }
     if let Some(names) = args.names.given() {
         subject.alternative_names = names;
     }
