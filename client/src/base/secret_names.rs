@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_path_that_cannot_be_stored_is_refused_with_its_cause() {
-        let (longest, too_long) = (",".repeat(83), ",".repeat(84));
+        let longest = ",".repeat(83);
+        let too_long = ",".repeat(84);
         assert!(stored_path("@kv/", &longest, Inner).is_ok() && stored_path("", "e\u{301}", Start).is_ok());
         for (name, cause) in [
             (too_long.as_str(), "258 bytes"),

@@ -66,7 +66,8 @@ fn check_limits(present: &Labels, changes: &Changes) -> Result<()> {
     let set = || changes.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
     let after = || present.iter().filter(|(name, _)| !changes.contains_key(*name)).chain(set());
     let size = |(name, value): (&String, &String)| name.len() + value.len();
-    let (count, bytes) = (after().count(), after().map(size).sum::<usize>());
+    let count = after().count();
+    let bytes: usize = after().map(size).sum();
     if set().map(size).sum::<usize>() > limits::REQUEST_BODY_BYTES {
         let too_long = set().find(|(name, value)| name.len() > VAULT_KEY_BYTES || value.len() > VAULT_VALUE_BYTES);
         if let Some((name, _)) = too_long {
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn every_step_of_a_large_change_is_within_the_limits() {
-        let (mut labels, wanted) = (largest('z'), largest('a'));
+        let mut labels = largest('z');
+        let wanted = largest('a');
         let removals = labels.keys().map(|name| (name.clone(), None));
         let changes = removals.chain(wanted.iter().map(|(name, value)| (name.clone(), Some(value.clone())))).collect();
         for request in requests(&labels, changes).unwrap() {
