@@ -1,35 +1,67 @@
 //! An owner, as an agent that has its identity sees it (`docs/spec/delegation.md`).
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use symbolon_client::delegation::{Delegations, Record, RecordId};
-use symbolon_client::{Client, Error, Name};
+use symbolon_client::delegation::{Delegate, Delegations, ExternalGroup, Record, RecordId, folded_name, shown_name};
+use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::error::{ErrorCode, Refusal};
+use symbolon_protocol::identity::PublicKey;
+use symbolon_protocol::limits::POLICIES_OF_TOKEN;
 
-use super::acl::{self, Acl, Policy};
+use super::acl::{self, Acl, Alias, Compiler, Facts, Policy};
 use super::methods::Methods;
+use super::revised::Revised;
 use crate::backend::{Age, Backend, Cache};
 use crate::base::config::IssuerSettings;
 
-/// The sets of policies whose rules are kept.
-const COMPILED: usize = 4096;
+/// A list does not say at which revision it was read, so that of the groups is also read again this often.
+const GROUPS_MS: u64 = 60_000;
 
-/// The rules of some policies, at a revision of all of the owner's.
-#[derive(Clone)]
-struct Compiled {
-    revision: u64,
-    acl: Arc<Acl>,
-}
+type Policies = Arc<[Arc<Policy>]>;
 
 pub(crate) struct Delegator {
     backend: Arc<Backend>,
     /// Whatever decides a delegated call is read through this, so that no single node can widen it.
     pub(crate) majority: Arc<Backend>,
     revision: Cache<(), u64>,
-    compiled: Mutex<HashMap<BTreeSet<Name>, Compiled>>,
+    compiler: Compiler,
+    policies: Revised<BTreeSet<Name>, u64, Policies>,
+    groups: Revised<(), (u64, u64), Arc<Vec<ExternalGroup>>>,
+    /// By the identity of a session. They never change.
+    aliases: Revised<[u8; 32], (), Option<Arc<Alias>>>,
     pub(crate) methods: Methods,
+}
+
+/// What makes a session a member of groups, and fills its templates.
+struct Membership {
+    /// All of the owner's.
+    groups: Arc<Vec<ExternalGroup>>,
+    mount: Name,
+    alias: Arc<Alias>,
+}
+
+impl Membership {
+    fn groups(&self) -> impl Iterator<Item = &ExternalGroup> {
+        groups_of(&self.groups, &self.mount, &self.alias.entity.groups)
+    }
+
+    fn policies(&self) -> impl Iterator<Item = Name> {
+        self.groups().flat_map(|group| &group.policies).cloned()
+    }
+}
+
+/// The groups that the values of a claim make a login at a mount a member of. Vault ignores the case of an alias.
+pub(crate) fn groups_of<'a>(
+    groups: &'a [ExternalGroup],
+    mount: &'a Name,
+    values: &BTreeSet<String>,
+) -> impl Iterator<Item = &'a ExternalGroup> + use<'a> {
+    let values = BTreeSet::from_iter(values.iter().map(|value| folded_name(value)));
+    groups.iter().filter(move |group| {
+        group.alias.as_ref().is_some_and(|alias| alias.mount == *mount && values.contains(&folded_name(&alias.name)))
+    })
 }
 
 /// Whether a read of an owner's records failed because the client is none.
@@ -43,7 +75,10 @@ impl Delegator {
             backend: Arc::clone(backend),
             majority: backend.by_majority(),
             revision: Cache::default(),
-            compiled: Mutex::default(),
+            compiler: Compiler::default(),
+            policies: Revised::default(),
+            groups: Revised::default(),
+            aliases: Revised::default(),
             methods: Methods::new(issuers)?,
         }))
     }
@@ -75,34 +110,103 @@ impl Delegator {
         }
     }
 
-    /// The rules of some policies, as they were at most a second ago. One that does not exist has none.
-    pub(crate) async fn acl(&self, names: &BTreeSet<Name>) -> Result<Arc<Acl>, Error> {
-        let show = async |ids| self.seen_by(self.backend.client().by_majority()).await?.show(ids).await;
-        let current = || async { Ok(Some(show(BTreeSet::new()).await?.revision)) };
-        let revision = self.revision.get(&(), Age::Recent, current).await?;
-        let compiled = || self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = compiled().get(names).filter(|known| revision.is_some_and(|now| now <= known.revision)) {
-            return Ok(Arc::clone(&known.acl));
+    /// The same as a majority of the voters has them.
+    pub(crate) async fn confirmed(&self) -> Result<Delegations, Error> {
+        self.seen_by(self.backend.client().by_majority()).await
+    }
+
+    /// The revision of its policies and groups, as it was at most a second ago.
+    async fn revision(&self) -> Result<u64, Error> {
+        let current = || async { Ok(Some(self.confirmed().await?.show(BTreeSet::new()).await?.revision)) };
+        Ok(self.revision.get(&(), Age::Recent, current).await?.unwrap_or(u64::MAX))
+    }
+
+    /// Whether its policies may grant administration.
+    pub(crate) async fn is_administered_by_policy(&self) -> Result<bool, Error> {
+        Ok(Box::pin(self.confirmed().await?.administration()).await?.is_some())
+    }
+
+    /// Its external groups, as they were at most a second ago.
+    pub(crate) async fn groups(&self) -> Result<Arc<Vec<ExternalGroup>>, Error> {
+        let revision = (self.revision().await?, now_ms() / GROUPS_MS);
+        let fetch = || async { Ok((revision, Arc::new(self.confirmed().await?.groups().await?))) };
+        self.groups.get(&(), revision, fetch).await
+    }
+
+    /// What the login of a session, or of its first ancestor, has established.
+    async fn alias(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Arc<Alias>>, Error> {
+        let Some(login) = &delegate.login else { return Ok(None) };
+        let fetch = || async {
+            let records = self.confirmed().await?;
+            // A session ends with its mount. So if it still has an entity, the accessor was not that of a later mount.
+            let Some(accessor) = records.accessor(&login.mount).await? else { return Ok(((), None)) };
+            match records.entity(identity).await {
+                Err(error) if error.code() == ErrorCode::NotFound => {
+                    Err(Error::new(ErrorCode::PermissionDenied, "invalid token"))
+                }
+                entity => Ok(((), entity?.map(|entity| Arc::new(Alias { accessor, entity })))),
+            }
+        };
+        self.aliases.get(identity.as_bytes(), (), fetch).await
+    }
+
+    /// `None` unless a session has logged in at a mount that has groups.
+    async fn membership(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Membership>, Error> {
+        let Some(login) = &delegate.login else { return Ok(None) };
+        let groups = self.groups().await?;
+        if groups.iter().all(|group| group.mount() != Some(&login.mount)) {
+            return Ok(None);
         }
-        let shown = Box::pin(show(names.iter().cloned().map(RecordId::Policy).collect())).await?;
-        let mut texts = HashMap::new();
-        texts.extend(names.iter().find(|name| name.as_str() == acl::DEFAULT).map(|name| (name, acl::DEFAULT_TEXT)));
-        for stored in &shown.records {
-            if let Record::Policy(policy) = &stored.record {
-                texts.insert(&policy.name, &policy.text);
+        Ok(self.alias(identity, delegate).await?.map(|alias| Membership { groups, mount: login.mount.clone(), alias }))
+    }
+
+    /// The policies that the session with this identity has through its groups.
+    pub(crate) async fn identity_policies(
+        &self,
+        identity: PublicKey,
+        delegate: &Delegate,
+    ) -> Result<BTreeSet<Name>, Error> {
+        Ok(self.membership(identity, delegate).await?.iter().flat_map(Membership::policies).collect())
+    }
+
+    /// The rules of the session with this identity, as they were at most a second ago.
+    pub(crate) async fn acl(&self, identity: PublicKey, delegate: &Delegate) -> Result<Acl, Error> {
+        let membership = self.membership(identity, delegate).await?;
+        let policies = match &membership {
+            Some(member) => self.policies(&member.policies().chain(delegate.policies.clone()).collect()).await?,
+            None => self.policies(&delegate.policies).await?,
+        };
+        let is_templated = policies.iter().any(|policy| policy.is_templated());
+        let alias = if is_templated { self.alias(identity, delegate).await? } else { None };
+        let groups = membership.iter().filter(|_| is_templated).flat_map(Membership::groups).collect();
+        Ok(Acl::new(policies, &Facts { alias: alias.as_deref(), groups }))
+    }
+
+    /// Those of some policies that exist.
+    async fn policies(&self, names: &BTreeSet<Name>) -> Result<Policies, Error> {
+        self.policies.get(names, self.revision().await?, || self.fetch_policies(names)).await
+    }
+
+    async fn fetch_policies(&self, names: &BTreeSet<Name>) -> Result<(u64, Policies), Error> {
+        let records = self.confirmed().await?;
+        let default = names.iter().find(|name| name.as_str() == acl::DEFAULT);
+        let mut texts: HashMap<_, _> =
+            default.map(|name| (name.clone(), acl::DEFAULT_TEXT.to_owned())).into_iter().collect();
+        let mut revision = u64::MAX;
+        for ids in Vec::from_iter(names.iter().cloned().map(RecordId::Policy)).chunks(POLICIES_OF_TOKEN) {
+            let shown = records.show(ids.iter().cloned().collect()).await?;
+            revision = revision.min(shown.revision);
+            for stored in shown.records {
+                if let Record::Policy(policy) = stored.record {
+                    texts.insert(policy.name, policy.text);
+                }
             }
         }
         // Leaving it out could leave a denial out.
-        let parse = |(name, text)| {
-            let unreadable = |problem| format!("this agent cannot enforce policy `{name}`: {problem}");
-            Policy::parse(text).map_err(|problem| Error::new(ErrorCode::PermissionDenied, unreadable(problem)))
+        let compile = |(name, text): (&Name, &String)| {
+            let unreadable = |problem| format!("this agent cannot enforce policy `{}`: {problem}", shown_name(name));
+            self.compiler.compile(text).map_err(|problem| Error::new(ErrorCode::PermissionDenied, unreadable(problem)))
         };
-        let acl = Arc::new(Acl::of(texts.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?));
-        let mut compiled = compiled();
-        if compiled.len() >= COMPILED {
-            compiled.clear();
-        }
-        compiled.insert(names.clone(), Compiled { revision: shown.revision, acl: Arc::clone(&acl) });
-        Ok(acl)
+        Ok((revision, texts.iter().map(compile).collect::<Result<_, _>>()?))
     }
 }

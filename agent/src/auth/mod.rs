@@ -9,5 +9,6 @@ pub(crate) mod credentials;
 pub(crate) mod delegator;
 pub(crate) mod login;
 pub(crate) mod methods;
+mod revised;
 pub(crate) mod sessions;
 mod token_file;

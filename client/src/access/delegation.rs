@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use serde::{Deserialize, Serialize};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::{Digest, Name};
 use symbolon_protocol::identity::PublicKey;
@@ -20,6 +21,7 @@ use symbolon_protocol::state::sessions::Session;
 use symbolon_protocol::wire::Wire;
 
 use super::registry::if_supported;
+pub use super::vault_names::{folded_name, shown_name, stored_name};
 use crate::access::logins::session_pages;
 use crate::access::policies::AccessChange;
 use crate::base::clock::millis;
@@ -45,6 +47,48 @@ pub struct MountWithRoles {
     pub roles: Vec<AuthRole>,
 }
 
+/// The `settings` of an external group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct GroupSettings {
+    /// Its name, as it was given.
+    pub name: String,
+    /// Vault's `metadata`.
+    pub metadata: BTreeMap<String, String>,
+}
+
+impl GroupSettings {
+    /// `None` if a later release has written them.
+    #[must_use]
+    pub fn of(group: &ExternalGroup) -> Option<Self> {
+        serde_json::from_str(&group.settings).ok()
+    }
+
+    /// A group's name, or its id if that cannot be read.
+    #[must_use]
+    pub fn name_of(group: &ExternalGroup) -> String {
+        Self::of(group).map_or_else(|| group.id.to_string(), |settings| settings.name)
+    }
+}
+
+/// The accessor of each auth mount among some records. The record with its number must be among them, if there is one.
+fn accessors_among(records: &[Stored]) -> BTreeMap<Name, String> {
+    let mut numbers = BTreeMap::new();
+    for stored in records {
+        if let Record::Accessor(Accessor { mount, number }) = &stored.record {
+            numbers.insert(mount, number);
+        }
+    }
+    let mut accessors = BTreeMap::new();
+    for Stored { record, created_index, .. } in records {
+        if let Record::Mount(AuthMount { path, method, .. }) = record {
+            let number = numbers.get(path).copied().unwrap_or(created_index);
+            accessors.insert(path.clone(), format!("auth_{method}_{number:08x}"));
+        }
+    }
+    accessors
+}
+
 /// Returns once no agent uses the records and mounts that it has read so far.
 pub async fn outlast_caches() {
     tokio::time::sleep(Duration::from_millis(DELEGATION_CACHE_MS)).await;
@@ -60,7 +104,8 @@ impl Client {
 }
 
 impl Delegations {
-    /// Changes take the identity of the owner, of its own child session, or of a token if policies may grant administration. Whoever may list clients can read.
+    /// Changes take the identity of the owner, of its own child session, or of a token if policies may grant administration.
+    /// Whoever may list clients can read.
     #[must_use]
     pub const fn new(client: Client, owner: Name) -> Self {
         Self { client, owner }
@@ -131,21 +176,20 @@ impl Delegations {
     /// The accessor of each auth mount, by its path.
     pub async fn accessors(&self) -> Result<BTreeMap<Name, String>, Error> {
         // In this order a mount that is created meanwhile is missing, and never has a wrong accessor.
-        let mounts = self.list(&Collection::Mounts).await?;
-        let mut numbers = BTreeMap::new();
-        for stored in if_supported(self.list(&Collection::Accessors).await)? {
-            if let Record::Accessor(Accessor { mount, number }) = stored.record {
-                numbers.insert(mount, number);
-            }
-        }
-        let mut accessors = BTreeMap::new();
-        for Stored { record, created_index, .. } in mounts {
-            if let Record::Mount(AuthMount { path, method, .. }) = record {
-                let number = numbers.get(&path).unwrap_or(&created_index);
-                accessors.insert(path, format!("auth_{method}_{number:08x}"));
-            }
-        }
-        Ok(accessors)
+        let mut records = self.list(&Collection::Mounts).await?;
+        records.extend(if_supported(self.list(&Collection::Accessors).await)?);
+        Ok(accessors_among(&records))
+    }
+
+    /// The accessor of one auth mount, if that exists.
+    pub async fn accessor(&self, mount: &Name) -> Result<Option<String>, Error> {
+        let id = RecordId::Mount(mount.clone());
+        let both = self.show([id.clone(), RecordId::Accessor(mount.clone())].into()).await;
+        let records = match if_supported(both.map(Some))? {
+            Some(shown) => shown.records,
+            None => Vec::from_iter(self.get(&id).await?),
+        };
+        Ok(accessors_among(&records).remove(mount))
     }
 
     /// The external groups, in the order of their ids. There are none below state version 5.
@@ -154,12 +198,20 @@ impl Delegations {
         Ok(stored.filter_map(|one| if let Record::Group(group) = one.record { Some(group) } else { None }).collect())
     }
 
-    /// The subjects whose tokens wrote each auth mount, role and secret id.
-    pub async fn authors(&self) -> Result<BTreeMap<RecordId, Vec<String>>, Error> {
+    /// The subjects whose tokens wrote each auth mount, role and secret id, by a path that names it as Vault's API does.
+    pub async fn authors(&self) -> Result<BTreeMap<String, Vec<String>>, Error> {
         let mut all = BTreeMap::new();
         for stored in if_supported(self.list(&Collection::Authors).await)? {
             if let Record::Authors(authors) = stored.record {
-                all.insert(authors.of.id(), authors.subjects.iter().map(ToString::to_string).collect());
+                let path = match authors.of.id() {
+                    RecordId::Mount(mount) => format!("auth/{mount}"),
+                    RecordId::Role(mount, role) => format!("auth/{mount}/role/{}", shown_name(&role)),
+                    RecordId::SecretId(mount, role, hash) => {
+                        format!("auth/{mount}/role/{}/secret-id/{hash}", shown_name(&role))
+                    }
+                    other => other.to_string(),
+                };
+                all.insert(path, authors.subjects.iter().map(ToString::to_string).collect());
             }
         }
         Ok(all)
@@ -235,9 +287,9 @@ impl Delegations {
         self.order(Delegation::IssueToken { policies, is_orphan, token, end }).await
     }
 
-    /// The entity of one of the owner's sessions, from state version 5 on. It never changes.
+    /// The entity of one of the owner's sessions. It never changes, and there is none below state version 5.
     pub async fn entity(&self, identity: PublicKey) -> Result<Option<Entity>, Error> {
-        self.ask("entity", Delegation::ShowEntity(identity)).await
+        if_supported(self.ask("entity", Delegation::ShowEntity(identity)).await)
     }
 
     /// Opens a session with policies. A delegated session may do that too, with a subset of its own.

@@ -24,6 +24,7 @@ pub mod delegation;
 pub(crate) mod policies;
 pub(crate) mod registry;
 pub mod tenants;
+mod vault_names;
 
 pub mod mounts;
 

@@ -6,6 +6,7 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::policy::Decision;
 
 use super::names::first_of;
+use crate::access::delegation::shown_name;
 use crate::audit::rights::{Broker, Delegated, Entitled, Principal};
 
 /// What a permitted request still needs, after a blank. Empty if it needs nothing.
@@ -49,10 +50,15 @@ pub fn others(principal: &Principal) -> Option<String> {
     }
 }
 
-fn delegates(Delegated { policies, auth_roles }: &Delegated) -> String {
-    let policies = if policies.is_empty() { "none stored".to_owned() } else { first_of(policies.iter()) };
+fn delegates(Delegated { policies, auth_roles, groups, is_administered_by_policy, authors }: &Delegated) -> String {
+    let policies =
+        if policies.is_empty() { "none stored".to_owned() } else { first_of(policies.iter().map(shown_name)) };
     let roles = if auth_roles.is_empty() { "none".to_owned() } else { first_of(auth_roles.keys()) };
-    format!("its tokens, within their ACL policies ({policies}); auth roles: {roles}")
+    let mut parts = vec![format!("its tokens, within their ACL policies ({policies}); auth roles: {roles}")];
+    parts.extend((!groups.is_empty()).then(|| format!("external groups: {}", first_of(groups.keys()))));
+    parts.extend(is_administered_by_policy.then(|| "whoever its policies let write policies or roles".to_owned()));
+    parts.extend((!authors.is_empty()).then(|| format!("authors of its logins: {}", first_of(authors.iter()))));
+    parts.join("; ")
 }
 
 /// Who approves for a group.

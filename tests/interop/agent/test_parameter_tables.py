@@ -23,7 +23,7 @@ from vault_support import DevVault
 SERVICES = {"Vault", "AWS KMS", "AWS STS", "Google Cloud KMS", "Kubernetes KMS v2"}
 AUTH_METHODS = ("approle", "jwt", "oidc", "kubernetes")
 # Vault's OpenAPI document does not describe these.
-UNDESCRIBED = re.compile(r".* of every call|\S+ auth/symbolon/.*")
+UNDESCRIBED = re.compile(r".* of every call|\S+ (auth/symbolon/.*|sys/config/administration)")
 # Nor does it describe what these objects hold. These are the fields that Vault's code reads.
 ENCRYPTED_ITEM = "context nonce reference"
 SIGNED_ITEM = "input context signature_context reference"
@@ -250,7 +250,7 @@ def test_a_call_of_an_auth_method_that_has_no_table_is_refused(endpoints, openap
         for method in item.keys() & {"get", "post", "delete"}
         if path.startswith(("/auth/", "/sys/auth", "/sys/polic"))
     }
-    assert len(calls - listed) > 30
+    assert len(calls - listed) > 10
     served = [one for one in calls - listed if as_owner(one[0], re.sub(r"\{.*?}", "present", one[1][1:])).ok]
     assert not served
 

@@ -1,6 +1,7 @@
 """The same policies and calls at a real Vault and at the agent.
 
-The agent never allows what Vault refuses, and refuses what Vault allows only as `STRICTER` says.
+The agent never allows what Vault refuses, and refuses what Vault allows only as `STRICTER` says. `test_identity_differential.py`
+does the same for templates, groups and administration.
 """
 
 import itertools
@@ -23,7 +24,6 @@ CAPABILITIES = EVERYTHING.split()
 PREFLIGHT = "sys/internal/ui/mounts/"
 # The agent's words when it refuses what Vault allows, and the calls for which it may.
 STRICTER = {
-    "only an owner's token": r"\w+ (sys/(auth|policies|capabilities-accessor)|auth/token/(\S*accessor|create)).*",
     "subset|parent": r"POST auth/token/create .*foreign.*",
     "stays in its owner's namespace": r".* in elsewhere",
     "does not belong to": r"PUT sys/(leases/)?renew.*",
@@ -58,7 +58,9 @@ def roots(tool, tmp_path_factory):
     ):
         owner = Owner(cluster, "platform")
         with owner.agent(tmp_path_factory.mktemp("agent")) as agent:
-            yield Pair(Caller(vault.url, vault.token), Caller(agent.vault, owner.token))
+            root = Caller(agent.vault, owner.token)
+            root.ok("POST", "sys/config/administration", {"by_policy": True})
+            yield Pair(Caller(vault.url, vault.token), root)
 
 
 @pytest.fixture(scope="module")

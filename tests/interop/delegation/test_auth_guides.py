@@ -129,6 +129,7 @@ def test_our_own_guide_works_as_written(own_cluster, tool, tmp_path):
         "until vault status >/dev/null; do kill -0 %1; sleep 0.1; done",
         policies,
         approle,
+        *re.findall(r"```bash\n(.*?)```", (ROOT / "docs/vault-identity.md").read_text(), re.DOTALL),
     ]
     path = f"{BIN}:{Path(tool('vault')).parent}:{os.environ['PATH']}"
     env = own_cluster.env() | {"PATH": path, "CONFIG": config, "DBUS_SESSION_BUS_ADDRESS": "disabled:"}

@@ -163,4 +163,4 @@ def test_a_mistyped_policy_gets_vaults_warning(twins):
 
 
 def test_a_refusal_to_administer_names_no_capability(twins):
-    assert "no policy grants that" in child(twins.agent, policies=["reader"]).refusal("sys/policies/acl/x", policy="#")
+    assert "by_policy=true" in child(twins.agent, policies=["reader"]).refusal("sys/policies/acl/x", policy="#")

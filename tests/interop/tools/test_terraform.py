@@ -204,6 +204,19 @@ resource "vault_jwt_auth_backend_role" "staff" {
   allowed_redirect_uris = ["http://localhost:8250/oidc/callback"]
 }
 
+resource "vault_identity_group" "staff" {
+  name     = "Staff"
+  type     = "external"
+  policies = [vault_policy.reader.name]
+  metadata = { floor = "2" }
+}
+
+resource "vault_identity_group_alias" "staff" {
+  name           = "staff"
+  mount_accessor = vault_jwt_auth_backend.people.accessor
+  canonical_id   = vault_identity_group.staff.id
+}
+
 resource "vault_token" "reader" {
   policies = [vault_policy.reader.name]
 }
@@ -278,6 +291,7 @@ def test_the_vault_provider_with_policies_auth_methods_and_tokens(own_cluster, a
             clients = [hvac.Client(agent.vault, token) for token in tokens]
             vault.write_data("secret/data/db", data={"data": {"n": "1"}})
             assert all(client.read("secret/data/db")["data"]["data"] == {"n": "1"} for client in clients)
+            assert vault.read("identity/group/name/staff")["data"]["alias"]["mount_path"] == "auth/oidc/"
 
             terraform("destroy", "-auto-approve")
             assert not any(client.is_authenticated() for client in clients)

@@ -1,6 +1,9 @@
 //! The list of owners, and the pages of one owner and of one of its ACL policies.
 
-use symbolon_client::delegation::{AuthRole, Collection, Delegations, MountWithRoles, Record, RecordId, Stored};
+use symbolon_client::delegation::{
+    AuthRole, Collection, Delegations, ExternalGroup, GroupSettings, MountWithRoles, Record, RecordId, Stored,
+    shown_name, stored_name,
+};
 use symbolon_client::logins::{Owner, Session};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, DataGrant, Error, Name, Registered};
@@ -44,15 +47,28 @@ pub(super) async fn one(client: &Client, query: &Query) -> Page {
     };
     let (policies, mounts, sessions) =
         tokio::join!(records.list(&Collection::Policies), records.mounts_with_roles(), sessions(&records, query));
+    let (consent, groups, authors) = tokio::join!(records.administration(), records.groups(), records.authors());
     let command = format!("symbolon owner show {name}");
     let sections = vec![
-        Section::facts("Owner", [("Within the rights of", client_link(&name))]),
+        Section::of("Owner", consent, |heading, consent| {
+            let by = if consent.is_some() { "also by policy" } else { "only by its own token" };
+            Section::facts(heading, [("Within the rights of", client_link(&name)), ("Administered", text(by))])
+        }),
         Section::of("ACL policies", policies, |heading, policies| {
             let rows = policies.iter().take(ROWS).filter_map(policy_row);
             Section::table(heading, &["Policy", "Created"], rows, "It has stored none.")
                 .limited(policies.len(), &command)
         }),
         Section::of("Auth mounts and roles", mounts, |heading, mounts| role_table(heading, &mounts, &command)),
+        Section::of("External groups", groups, |heading, groups| {
+            let rows = groups.iter().take(ROWS).map(group_row);
+            Section::table(heading, &["Group", "Mount", "Alias", "Policies"], rows, "None.")
+                .limited(groups.len(), &command)
+        }),
+        Section::of("Written by tokens", authors, |heading, authors| {
+            let rows = authors.iter().take(ROWS).map(|(record, subjects)| [text(record), cell::list(subjects)]);
+            Section::table(heading, &["Record", "Subjects"], rows, "None.").limited(authors.len(), &command)
+        }),
         Section::of("Delegated sessions", sessions, |heading, sessions| session_table(heading, &sessions, query)),
     ];
     Page::new(client, &format!("Owner {name}"), sections)
@@ -60,16 +76,26 @@ pub(super) async fn one(client: &Client, query: &Query) -> Page {
 
 fn policy_row(stored: &Stored) -> Option<[Cell; 2]> {
     let Record::Policy(policy) = &stored.record else { return None };
-    let query = [("name", stored.owner.as_str()), ("policy", policy.name.as_str())];
-    Some([text(&policy.name).linked("/acl-policy", query), moment(stored.created_ms)])
+    let name = shown_name(&policy.name);
+    let query = [("name", stored.owner.as_str()), ("policy", name.as_str())];
+    Some([text(&name).linked("/acl-policy", query), moment(stored.created_ms)])
+}
+
+fn group_row(group: &ExternalGroup) -> [Cell; 4] {
+    [
+        text(GroupSettings::name_of(group)),
+        optional(group.mount()),
+        optional(group.alias.as_ref().map(|alias| &alias.name)),
+        cell::list(group.policies.iter().map(shown_name)),
+    ]
 }
 
 fn role_table(heading: &'static str, mounts: &[MountWithRoles], command: &str) -> Section {
     let mut rows = Vec::new();
     for MountWithRoles { mount, roles } in mounts {
         let row = |role: Option<&AuthRole>| {
-            let policies = cell::list(role.into_iter().flat_map(|role| &role.policies));
-            [text(&mount.path), text(mount.method), optional(role.map(|role| &role.name)), policies]
+            let policies = cell::list(role.into_iter().flat_map(|role| &role.policies).map(shown_name));
+            [text(&mount.path), text(mount.method), optional(role.map(|role| shown_name(&role.name))), policies]
         };
         rows.extend(roles.iter().map(Some).chain(roles.is_empty().then_some(None)).map(row));
     }
@@ -87,8 +113,8 @@ fn session_table(heading: &'static str, sessions: &[Session], query: &Query) -> 
         let Owner::Delegate(delegate) = &session.owner else { return None };
         Some([
             text(&delegate.subject),
-            optional(delegate.login.as_ref().map(|login| format!("{}/{}", login.mount, login.role))),
-            cell::list(&delegate.policies),
+            optional(delegate.login.as_ref().map(|login| format!("{}/{}", login.mount, shown_name(&login.role)))),
+            cell::list(delegate.policies.iter().map(shown_name)),
             moment(session.opened_ms),
             moment(session.ends_ms),
             code(session.identity),
@@ -107,11 +133,14 @@ pub(super) async fn policy(client: &Client, query: &Query) -> Page {
 
 async fn read_policy(client: &Client, query: &Query) -> Result<Page, Error> {
     let (owner, records) = named(client, query).await?;
-    let name = query.name("policy")?.ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no policy is named"))?;
+    let name = query
+        .parsed("policy", "the name of a policy", stored_name)?
+        .ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "no policy is named"))?;
+    let shown = shown_name(&name);
     let id = RecordId::Policy(name);
     let Some(Record::Policy(policy)) = records.get(&id).await?.map(|stored| stored.record) else {
-        return Err(Error::new(ErrorCode::NotFound, format!("owner `{owner}` has stored no {id}")));
+        return Err(Error::new(ErrorCode::NotFound, format!("owner `{owner}` has stored no ACL policy `{shown}`")));
     };
     let source = Section::listing("Text", &policy.text).with([owner_link(format!("Of owner {owner}"), &owner)]);
-    Ok(Page::new(client, &format!("ACL policy {}", policy.name), vec![source]))
+    Ok(Page::new(client, &format!("ACL policy {shown}"), vec![source]))
 }

@@ -55,6 +55,7 @@ impl<'a> Admission<'a> {
                     | ["sys", "mounts", _, .., "tune"]
                     | ["sys", "auth" | "policy" | "policies", ..]
                     | ["auth", _, "role" | "config", ..]
+                    | ["identity", "group", "id" | "name", ..]
             );
         Ok(Self { call: Call { fields: admitted.fields.clone(), ..*call }, admitted, always_warns })
     }

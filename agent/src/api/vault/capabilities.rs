@@ -11,6 +11,7 @@ use super::access;
 use super::call::{Call, Verb};
 use super::engine_routes::rights;
 use super::error::{Error, Result, bad};
+use super::guard::is_denied_as_usually_spelt;
 use super::kv::lookup::secret_path;
 use super::mounts;
 use super::namespace::Namespace;
@@ -18,8 +19,9 @@ use super::need::Need;
 use super::reply::Reply;
 use super::route::{Endpoint, KeyAction, Route};
 use super::token::{Caller, by_accessor};
-use crate::auth::acl::{self, Acl};
+use crate::auth::acl::{self, Acl, Capabilities, Capability};
 use crate::auth::credentials::Bearer;
+use crate::auth::delegator::Delegator;
 use crate::backend::{Backend, Scope};
 
 const MAX_PATHS: usize = 32;
@@ -103,9 +105,26 @@ async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BT
     Ok(if capabilities.is_empty() { BTreeSet::from(["deny"]) } else { capabilities })
 }
 
+/// What a token's policies allow at a path, without what they cannot grant.
+async fn by_policies(acl: &Acl, owner: &Delegator, path: &str) -> Result<Capabilities> {
+    let own = Vec::from_iter(path.split_terminator('/'));
+    let allowed = acl.for_list(path);
+    let verb = if path.ends_with('/') { Verb::List } else { Verb::Read };
+    let none = Capabilities::default();
+    let without_consent = match own.as_slice() {
+        own if own == access::CONSENT || is_denied_as_usually_spelt(acl, verb, own) => return Ok(none),
+        ["auth", "token", "create"] => allowed.without(Capability::Sudo),
+        ["auth", "token", "create-orphan" | "accessors" | "lookup-accessor" | "renew-accessor" | "revoke-accessor"]
+        | ["sys", "capabilities-accessor"] => none,
+        own if access::is_served(own) => none,
+        _ => allowed,
+    };
+    Ok(if without_consent == allowed || owner.is_administered_by_policy().await? { allowed } else { without_consent })
+}
+
 /// What decides for a token.
 enum Decider {
-    Policies(Arc<Acl>),
+    Policies(Acl, Arc<Delegator>),
     /// It is an owner's.
     Root,
     Cluster(Arc<Backend>),
@@ -114,7 +133,10 @@ enum Decider {
 impl Decider {
     async fn of(bearer: &Bearer) -> Result<Self> {
         Ok(match (&bearer.minter.delegator, &bearer.delegate) {
-            (Some(delegator), Some(delegate)) => Self::Policies(delegator.acl(&delegate.policies).await?),
+            (Some(delegator), Some(delegate)) => Self::Policies(
+                delegator.acl(bearer.backend.client().identity(), delegate).await?,
+                Arc::clone(delegator),
+            ),
             (Some(_), None) => Self::Root,
             (None, _) => Self::Cluster(Arc::clone(&bearer.backend)),
         })
@@ -130,9 +152,12 @@ impl Decider {
                     .await
             }
             _ => {
-                let delegator = access::owner(caller.bearer)?;
-                match by_accessor(call, delegator).await?.owner {
-                    Owner::Delegate(delegate) => Ok(Self::Policies(delegator.acl(&delegate.policies).await?)),
+                let delegator = access::administered(caller.bearer).await?;
+                let session = by_accessor(call, delegator).await?;
+                match session.owner {
+                    Owner::Delegate(delegate) => {
+                        Ok(Self::Policies(delegator.acl(session.identity, &delegate).await?, Arc::clone(delegator)))
+                    }
                     _ => Ok(Self::Root),
                 }
             }
@@ -158,7 +183,9 @@ pub(super) async fn answer(
     let mut answers = Map::new();
     for path in &paths {
         let capabilities: Value = match &decider {
-            Decider::Policies(acl) => acl.for_list(path.trim_start_matches('/')).names().into(),
+            Decider::Policies(acl, owner) => {
+                by_policies(acl, owner, path.trim_start_matches('/')).await?.names().into()
+            }
             Decider::Root => [acl::ROOT].as_slice().into(),
             Decider::Cluster(backend) => {
                 let call = Call { backend, fields: call.fields.clone(), permit: None, ..*call };

@@ -4,14 +4,15 @@
 //! A policy names paths, so nothing may have a second path at which another rule would apply.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use symbolon_client::delegation::Delegate;
 use symbolon_client::mounts::{Engine, Mount, MountPage};
 use symbolon_client::names::looks_shortened;
 use symbolon_files::escape::excerpt;
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::COMPANION_SUFFIX;
 
+use super::access::usual_spelling;
 use super::call::Verb;
 use super::engine_routes::pki::is_below_issuer;
 use super::error::{Error, Result, bad, unsupported_path};
@@ -39,11 +40,11 @@ pub(super) fn denied(why: &str) -> Error {
 }
 
 /// The rules of a session that may be used from this address.
-pub(super) async fn acl(delegator: &Delegator, delegate: &Delegate, peer: IpAddr) -> Result<Arc<Acl>> {
+pub(super) async fn acl(delegator: &Delegator, session: PublicKey, delegate: &Delegate, peer: IpAddr) -> Result<Acl> {
     if !admits(&delegate.details.networks, peer) {
         return Err(denied("the token is bound to other addresses"));
     }
-    Ok(delegator.acl(&delegate.policies).await?)
+    Ok(Box::pin(delegator.acl(session, delegate)).await?)
 }
 
 /// Refuses what Vault takes from no token with policies, and the agent would read as another call.
@@ -70,12 +71,13 @@ fn takes_sudo(own: &[&str]) -> bool {
         ["sys", "revoke-prefix" | "revoke-force", ..]
             | ["sys", "leases", "revoke-prefix" | "revoke-force", ..]
             | ["sys", "leases", "lookup", _, ..]
+            | ["sys", "auth", _, ..]
     )
 }
 
 /// Whether Vault ignores a final slash in a call that is no list.
 fn is_slash_optional(own: &[&str]) -> bool {
-    matches!(own, ["sys", "mounts", _, ..]) && own.last() != Some(&"tune")
+    matches!(own, ["sys", "mounts" | "auth", _, ..]) && own.last() != Some(&"tune")
 }
 
 /// The capabilities that a call has under each spelling of its path.
@@ -88,6 +90,17 @@ fn capabilities(acl: &Acl, verb: Verb, own: &[&str], has_final_slash: bool) -> [
         _ if is_slash_optional(own) => [acl.at(&path), acl.at(&format!("{path}/"))],
         _ => [acl.at(&format!("{path}/")); 2],
     }
+}
+
+/// Whether a rule denies a policy, role or group under its usual name. In Vault another case gets past such a rule.
+pub(super) fn is_denied_as_usually_spelt(acl: &Acl, verb: Verb, own: &[&str]) -> bool {
+    let at = |path: String| if verb == Verb::List { acl.for_list(&format!("{path}/")) } else { acl.at(&path) };
+    usual_spelling(own).is_some_and(|path| at(path).is_denial())
+}
+
+/// Whether a write may take `create`. For an engine or an auth mount, that is known once the path is resolved.
+fn may_create(own: &[&str]) -> bool {
+    !matches!(own, ["sys" | "identity", ..] | ["auth", "token", ..])
 }
 
 impl<'a> Permit<'a> {
@@ -113,8 +126,7 @@ impl<'a> Permit<'a> {
         let writes = match (verb, allows(Capability::Create), allows(Capability::Update)) {
             (Verb::Write, true, true) => Some(Writes::Both),
             (Verb::Write, false, true) => Some(Writes::OnlyUpdate),
-            // Which calls create something is known once the path is resolved. None outside the mounts does.
-            (Verb::Write, true, false) => (!matches!(own, ["sys" | "auth", ..])).then_some(Writes::OnlyCreate),
+            (Verb::Write, true, false) => may_create(own).then_some(Writes::OnlyCreate),
             (Verb::Write, false, false) => None,
             (Verb::Read, ..) => allows(Capability::Read).then_some(Writes::Both),
             (Verb::List, ..) => allows(Capability::List).then_some(Writes::Both),
@@ -124,6 +136,9 @@ impl<'a> Permit<'a> {
         let takes_sudo = takes_sudo(own) || (verb == Verb::List && own == ["sys", "leases", "lookup"]);
         match writes {
             Some(_) if takes_sudo && !allows(Capability::Sudo) => Err(lacks("sudo", own)),
+            Some(_) if is_denied_as_usually_spelt(acl, verb, own) => {
+                Err(denied("the token's policies deny this name in lower case"))
+            }
             Some(_) if has_final_slash && verb != Verb::List && !is_slash_optional(own) => unsupported_path(),
             Some(writes) => Ok(Self { writes, ..permit }),
             None => Err(lacks(verb.capability(), own)),
@@ -171,7 +186,7 @@ impl<'a> Permit<'a> {
     }
 }
 
-fn lacks(capability: &str, own: &[&str]) -> Error {
+pub(super) fn lacks(capability: &str, own: &[&str]) -> Error {
     denied(&format!("the token's policies do not allow `{capability}` at {}", excerpt(&own.join("/"))))
 }
 

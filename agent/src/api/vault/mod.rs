@@ -48,6 +48,8 @@ use crate::http::{self, Access, Request, Response};
 
 /// Vault's own default.
 const BODY_BYTES: usize = 32 << 20;
+const NO_IDENTITY_STORE: &str = "there is no identity store, and an entity is whoever logs in at an auth mount: give policies \
+                                 to its role or to an external group";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 #[derive(Default)]
@@ -112,21 +114,22 @@ impl http::Api for Api {
         let (namespace, own) = Namespace::of(tenant.as_ref(), header.as_deref(), &segments)?;
         let acl;
         if let Some((delegator, delegate)) = delegated {
-            acl = guard::acl(delegator, delegate, request.peer()).await?;
+            acl = guard::acl(delegator, bearer.backend.client().identity(), delegate, request.peer()).await?;
             guard::check_spelling(request.method(), path)?;
-            // Otherwise the refusal would name a capability, and granting that would not help.
-            if access::is_served(own) {
-                access::owner(&bearer)?;
-            }
             match Permit::new(delegator, &acl, verb, &namespace, own, path.ends_with('/')) {
                 Ok(permit) => call.permit = Some(permit),
+                // Without the owner's consent, granting the capability that the refusal names would not help.
+                Err(refusal) if access::is_served(own) => return access::administered(&bearer).await.and(Err(refusal)),
                 Err(refusal) => return published(tenant.as_ref(), refusal).await,
             }
         }
         match (verb, own) {
             _ if access::is_served(own) => Box::pin(access::dispatch(&call, &bearer, &namespace, own)).await,
             (_, ["auth", "token", ..] | ["sys", ..]) => Box::pin(use_system(&call, caller, &namespace, own)).await,
-            (_, ["auth" | "identity" | "cubbyhole", ..]) => Err(Error::no_route(path)),
+            (_, ["identity", ..]) => {
+                Err(Error::new(404, format!("{}: {NO_IDENTITY_STORE}", Error::no_route(path).message)))
+            }
+            (_, ["auth" | "cubbyhole", ..]) => Err(Error::no_route(path)),
             (Verb::Write | Verb::Patch | Verb::Delete, _) if path.ends_with('/') => {
                 bad("cannot write to a path ending in '/'")
             }

@@ -3,52 +3,72 @@
 //! Of all patterns that match a path, only the most specific counts. Rules with the same pattern add up, and `deny` among
 //! them wins.
 
+mod compiler;
 mod pattern;
 mod policy;
+mod review;
+mod rules;
 mod syntax;
+mod template;
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "tests")]
 mod tests;
 
-use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 pub(crate) use symbolon_client::delegation::DEFAULT_POLICY as DEFAULT_TEXT;
 
+pub(crate) use self::compiler::Compiler;
 use self::pattern::Pattern;
 pub(crate) use self::policy::{Capabilities, Capability, Policy};
+use self::rules::Rules;
+use self::template::Filled;
+pub(crate) use self::template::{Alias, Facts};
 
 /// The name of the policy that tokens have unless they are made without it.
 pub(crate) const DEFAULT: &str = "default";
 /// What Vault calls an owner's own rights. No policy has this name.
 pub(crate) const ROOT: &str = "root";
 
-/// The rules of all policies of one token.
-#[derive(Debug, Default)]
+/// The rules of all policies of one token. The policies are shared, and not merged, so it is cheap to make.
+#[derive(Debug)]
 pub(crate) struct Acl {
-    exact: HashMap<String, Capabilities>,
-    /// The most specific first.
-    wildcards: Vec<(Pattern, Capabilities)>,
+    policies: Arc<[Arc<Policy>]>,
+    /// The rules whose templates are filled.
+    filled: Rules,
+    /// The most that is allowed where a rule that is not filled would apply, whatever its priority.
+    ceilings: Vec<(Pattern, Capabilities)>,
 }
 
 impl Acl {
-    pub(crate) fn of(policies: impl IntoIterator<Item = Policy>) -> Self {
-        let mut merged: BTreeMap<Pattern, Capabilities> = BTreeMap::new();
-        for (pattern, capabilities) in policies.into_iter().flat_map(|policy| policy.rules) {
-            merged.entry(pattern).or_default().extend(capabilities);
-        }
-        let mut acl = Self::default();
-        for (pattern, capabilities) in merged.into_iter().rev() {
-            match pattern.exact() {
-                Some(path) => _ = acl.exact.insert(path.to_owned(), capabilities),
-                None => acl.wildcards.push((pattern, capabilities)),
+    pub(crate) fn new(policies: Arc<[Arc<Policy>]>, facts: &Facts<'_>) -> Self {
+        let mut filled = Vec::new();
+        let mut ceilings = Vec::new();
+        for (template, capabilities) in policies.iter().flat_map(|policy| &policy.templates) {
+            match template.fill(facts) {
+                Filled::Literally(pattern) => filled.push((pattern, *capabilities)),
+                _ if capabilities.is_denial() => ceilings.push((template.all_it_might_cover(), *capabilities)),
+                // In Vault it could hide a wider rule that allows more.
+                Filled::OnlyInVault(pattern) => ceilings.push((pattern, *capabilities)),
+                Filled::Not => {}
             }
         }
-        acl
+        Self { policies, filled: Rules::of(filled), ceilings }
+    }
+
+    /// For a token that has not logged in.
+    #[cfg(test)]
+    pub(crate) fn of(policies: impl IntoIterator<Item = Policy>) -> Self {
+        Self::new(policies.into_iter().map(Arc::new).collect(), &Facts::default())
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &Rules> {
+        self.policies.iter().map(|policy| &policy.rules).chain([&self.filled])
     }
 
     /// The capabilities at a path, for every operation but a list.
     pub(crate) fn at(&self, path: &str) -> Capabilities {
-        self.exact.get(path).or_else(|| self.most_specific(path)).copied().unwrap_or_default()
+        self.below_ceilings(self.exact(path).or_else(|| self.most_specific(path)), &[path])
     }
 
     /// The capabilities for listing a path. A rule for a folder may leave its final slash out.
@@ -56,18 +76,31 @@ impl Acl {
     /// As in Vault, a wildcard that matches without the slash comes first: `a/*` decides the list of `a/b/`, not `a/b/*`.
     pub(crate) fn for_list(&self, path: &str) -> Capabilities {
         let bare = path.strip_suffix('/').unwrap_or(path);
-        let exact = self.exact.get(path).or_else(|| self.exact.get(bare));
-        exact.or_else(|| self.most_specific(bare)).or_else(|| self.most_specific(path)).copied().unwrap_or_default()
+        let exact = self.exact(path).or_else(|| self.exact(bare));
+        let found = exact.or_else(|| self.most_specific(bare)).or_else(|| self.most_specific(path));
+        self.below_ceilings(found, &[path, bare])
     }
 
-    fn most_specific(&self, path: &str) -> Option<&Capabilities> {
-        self.wildcards.iter().find(|(pattern, _)| pattern.matches(path)).map(|(_, capabilities)| capabilities)
+    fn exact(&self, path: &str) -> Option<Capabilities> {
+        self.tables().filter_map(|rules| rules.exact(path)).reduce(Capabilities::union)
+    }
+
+    fn most_specific(&self, path: &str) -> Option<Capabilities> {
+        let found = Vec::from_iter(self.tables().filter_map(|rules| rules.most_specific(path)));
+        let best = found.iter().map(|(pattern, _)| pattern).max()?;
+        found.iter().filter(|(pattern, _)| pattern == best).map(|(_, some)| *some).reduce(Capabilities::union)
+    }
+
+    fn below_ceilings(&self, found: Option<Capabilities>, spellings: &[&str]) -> Capabilities {
+        let ceilings = self.ceilings.iter().filter(|(pattern, _)| spellings.iter().any(|path| pattern.matches(path)));
+        ceilings.map(|(_, ceiling)| *ceiling).fold(found.unwrap_or_default(), Capabilities::within)
     }
 
     /// Whether some rule allows something in a mount, whose path ends with a slash.
     pub(crate) fn reaches(&self, mount: &str) -> bool {
         self.for_list(mount).allows_any()
-            || self.exact.iter().any(|(path, capabilities)| capabilities.allows_any() && path.starts_with(mount))
-            || self.wildcards.iter().any(|(pattern, capabilities)| capabilities.allows_any() && pattern.reaches(mount))
+            || self.tables().flat_map(Rules::iter).any(|(pattern, allowed)| {
+                allowed.allows_any() && pattern.reaches(mount) && !self.tables().any(|rules| rules.denies(pattern))
+            })
     }
 }

@@ -1,6 +1,7 @@
 //! The path of a rule. A final `*` stands for any text, and a segment `+` for any one segment.
 
 use std::cmp::{Ordering, Reverse};
+use std::fmt;
 
 /// Patterns sort by their priority, the most specific last.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,13 +15,21 @@ pub(super) struct Pattern {
 
 impl Pattern {
     pub(super) fn new(written: &str) -> Result<Self, &'static str> {
-        let path = written.strip_prefix('/').unwrap_or(written);
-        if path.contains("+*") {
+        if written.contains("+*") {
             return Err("invalid use of wildcards ('+*' is forbidden)");
         }
+        Ok(Self::unchecked(written))
+    }
+
+    pub(super) fn unchecked(written: &str) -> Self {
+        let path = written.strip_prefix('/').unwrap_or(written);
         let has_plus = path == "+" || path.starts_with("+/") || path.contains("/+");
         let text = path.strip_suffix('*').unwrap_or(path).to_owned();
-        Ok(Self { text, is_prefix: path.ends_with('*'), has_plus })
+        Self { text, is_prefix: path.ends_with('*'), has_plus }
+    }
+
+    pub(super) fn starts_with(&self, text: &str) -> bool {
+        self.text.starts_with(text)
     }
 
     /// The one path that it matches, if it has no wildcard.
@@ -51,12 +60,38 @@ impl Pattern {
         (enters && wanted.next().is_some()) || (self.is_prefix && self.matches(folder))
     }
 
+    /// Whether some path matches both.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let (mut ours, mut theirs) = (self.text.split('/').peekable(), other.text.split('/').peekable());
+        loop {
+            let (one, another) = match (ours.next(), theirs.next()) {
+                (Some(one), Some(another)) => (one, another),
+                ends => return ends == (None, None),
+            };
+            let is_open = self.is_prefix && ours.peek().is_none();
+            let is_other_open = other.is_prefix && theirs.peek().is_none();
+            let meet = one == another
+                || [(one, another), (another, one)].iter().any(|(wild, given)| *wild == "+" && !given.is_empty())
+                || (is_open && another.starts_with(one))
+                || (is_other_open && one.starts_with(another));
+            if !meet || is_open || is_other_open {
+                return meet;
+            }
+        }
+    }
+
     /// Vault's five rules: the first wildcard comes later, there is no final `*`, there are fewer `+`, the pattern is
     /// longer, and it is later in the alphabet.
     fn priority(&self) -> impl Ord {
         let first_wildcard = self.text.find('+').filter(|_| self.has_plus).unwrap_or(self.text.len());
         let plus_segments = self.text.split('/').filter(|segment| *segment == "+").count();
         (first_wildcard, !self.is_prefix, Reverse(plus_segments), self.text.len(), self.text.as_str(), self.has_plus)
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.text, if self.is_prefix { "*" } else { "" })
     }
 }
 

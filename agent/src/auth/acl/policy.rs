@@ -3,10 +3,13 @@
 use symbolon_files::escape::excerpt;
 
 use super::pattern::Pattern;
+use super::review::mistake;
+use super::rules::Rules;
 use super::syntax::{self, Node};
+use super::template::Template;
 
-/// Vault's own `default` policy has templates below these, where the agent serves nothing.
-const UNSERVED: [&str; 2] = ["identity/", "cubbyhole/"];
+/// Vault's own `default` policy has templates below these that the agent does not know. It is taken all the same.
+const LENIENT: [&str; 2] = ["identity/", "cubbyhole/"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Capability {
@@ -46,8 +49,22 @@ impl Capabilities {
         Self(all.iter().fold(0, |bits, one| bits | 1 << *one as u16))
     }
 
-    pub(super) const fn extend(&mut self, more: Self) {
-        self.0 |= more.0;
+    pub(super) const fn union(self, more: Self) -> Self {
+        Self(self.0 | more.0)
+    }
+
+    /// What both allow. It is a denial if either is.
+    pub(super) fn within(self, ceiling: Self) -> Self {
+        if self.is_denial() || ceiling.is_denial() { Self::of(&[Capability::Deny]) } else { Self(self.0 & ceiling.0) }
+    }
+
+    pub(crate) const fn without(self, capability: Capability) -> Self {
+        Self(self.0 & !(1 << capability as u16))
+    }
+
+    /// Whether a rule says `deny`, and does not merely allow nothing.
+    pub(crate) const fn is_denial(self) -> bool {
+        self.has(Capability::Deny)
     }
 
     const fn has(self, capability: Capability) -> bool {
@@ -71,44 +88,54 @@ impl Capabilities {
 
 #[derive(Debug)]
 pub(crate) struct Policy {
-    pub(super) rules: Vec<(Pattern, Capabilities)>,
+    pub(super) rules: Rules,
+    pub(super) templates: Vec<(Template, Capabilities)>,
+    /// The paths that do not match what they seem to, and why.
+    pub(super) mistakes: Vec<(String, &'static str)>,
 }
 
 impl Policy {
     /// Reads HCL or JSON. The error names the fault, and where it is.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let mut rules = Vec::new();
+        let (mut rules, mut templates, mut mistakes) = (Vec::new(), Vec::new(), Vec::new());
         for (key, value) in syntax::parse(text)?.members()? {
             match key.as_str() {
                 "path" => {}
                 "name" => continue,
                 _ => return Err(format!("invalid key {:?}", excerpt(&key))),
             }
-            for (path, bodies) in value.members()? {
+            for (path, body) in value.members()? {
                 let located = |problem: String| format!("path {:?}: {problem}", excerpt(&path));
-                if path.contains("{{") && UNSERVED.iter().any(|prefix| path.starts_with(prefix)) {
-                    continue;
-                }
-                let pattern = pattern(&path).map_err(|problem| located(problem.to_owned()))?;
-                rules.push((pattern, capabilities(bodies).map_err(located)?));
+                let why = if path.contains("{{") {
+                    let (template, allowed) = templated(&path, body).map_err(located)?;
+                    let why = mistake(&template.with("x"));
+                    templates.push((template, allowed));
+                    why
+                } else {
+                    let pattern = Pattern::new(&path).map_err(|problem| located(problem.to_owned()))?;
+                    rules.push((pattern, capabilities(body).map_err(located)?));
+                    mistake(&path)
+                };
+                mistakes.extend(why.map(|why| (path, why)));
             }
         }
-        Ok(Self { rules })
+        Ok(Self { rules: Rules::of(rules), templates, mistakes })
     }
 
-    /// Whether a rule that names the start of a path allows something there. `*` alone names none.
-    pub(crate) fn grants_below(&self, folder: &str) -> bool {
-        self.rules
-            .iter()
-            .any(|(pattern, allowed)| allowed.allows_any() && pattern.reaches(folder) && !pattern.reaches("\0/"))
+    /// Whether its rules depend on who has logged in.
+    pub(crate) fn is_templated(&self) -> bool {
+        self.templates.iter().any(|(template, _)| template.has_known_variable())
     }
 }
 
-fn pattern(path: &str) -> Result<Pattern, &'static str> {
-    if path.contains("{{") {
-        return Err("templates are not supported, since there are no entities: write a policy for each role");
+fn templated(path: &str, body: Node) -> Result<(Template, Capabilities), String> {
+    match (Template::parse(path), capabilities(body)) {
+        (Ok(template), Ok(allowed)) => Ok((template, allowed)),
+        (_, allowed) if LENIENT.iter().any(|prefix| path.starts_with(prefix)) => {
+            Ok((Template::unknown(path), allowed.unwrap_or_else(|_| Capabilities::of(&[Capability::Deny]))))
+        }
+        (Err(problem), _) | (_, Err(problem)) => Err(problem),
     }
-    Pattern::new(path)
 }
 
 fn capabilities(body: Node) -> Result<Capabilities, String> {
@@ -125,18 +152,20 @@ fn capabilities(body: Node) -> Result<Capabilities, String> {
                 for name in names {
                     let found = NAMES.into_iter().find(|(_, known)| matches!(&name, Node::Text(name) if name == known));
                     let (capability, _) = found.ok_or_else(|| format!("invalid capability {name}"))?;
-                    all.extend(Capabilities::of(&[capability]));
+                    all = all.union(Capabilities::of(&[capability]));
                 }
             }
             ("capabilities", _) => return Err("`capabilities` must be a list".to_owned()),
             // The syntax before Vault 0.5.
-            ("policy", Node::Text(level)) => all.extend(Capabilities::of(match level.as_str() {
-                "deny" => &[Deny],
-                "read" => &[Read, List],
-                "write" => &[Create, Read, Update, Delete, List],
-                "sudo" => &[Create, Read, Update, Delete, List, Sudo],
-                _ => return Err(format!("invalid policy {:?}", excerpt(&level))),
-            })),
+            ("policy", Node::Text(level)) => {
+                all = all.union(Capabilities::of(match level.as_str() {
+                    "deny" => &[Deny],
+                    "read" => &[Read, List],
+                    "write" => &[Create, Read, Update, Delete, List],
+                    "sudo" => &[Create, Read, Update, Delete, List, Sudo],
+                    _ => return Err(format!("invalid policy {:?}", excerpt(&level))),
+                }))
+            }
             ("allowed_parameters" | "denied_parameters" | "required_parameters", _) => {
                 return Err(format!("`{key}` is not enforced: restrict the engine's role or the key's rules instead"));
             }

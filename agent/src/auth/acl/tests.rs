@@ -1,3 +1,5 @@
+use symbolon_client::delegation::Entity;
+
 use super::*;
 
 fn acl(texts: &[&str]) -> Acl {
@@ -40,7 +42,10 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         (r#"path "a" { max_wrapping_ttl = "1s" }"#, "not enforced"),
         (r#"path "a" { control_group = { factor = "b" } }"#, "not enforced"),
         (r#"{"path": {"a": {"denied_parameters": {"b": []}}}}"#, "not enforced"),
-        (r#"path "a/{{identity.entity.id}}" { capabilities = ["deny"] }"#, "templates"),
+        (r#"path "a/{{identity.entity.id}}" { capabilities = ["deny"] }"#, "no identity store"),
+        (r#"path "a/{{identity.entity.aliases.a.id}}" {}"#, "no identity store"),
+        (r#"path "a/{{identity.entity.aliases.a.name" {}"#, "unbalanced"),
+        (r#"path "{{identity.entity.aliases.a.name}}/+*" {}"#, "wildcards"),
         (r#"path "a/${name}" { capabilities = ["deny"] }"#, "interpolation"),
         (r#"path "a/+*" { capabilities = ["read"] }"#, "wildcards"),
         (r#"path "a" { capabilities = ["Read"] }"#, "invalid capability"),
@@ -63,7 +68,7 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         let problem = Policy::parse(text).unwrap_err();
         assert!(problem.contains(cause), "{text}: {problem}");
     }
-    assert!(Policy::parse(&rule("identity/entity/id/{{identity.entity.id}}", "read")).unwrap().rules.is_empty());
+    assert!(!Policy::parse(&rule("identity/entity/id/{{identity.entity.id}}", "read")).unwrap().is_templated());
 }
 
 #[test]
@@ -122,11 +127,94 @@ fn a_mount_is_reached_by_rules_that_allow_something_in_it() {
 }
 
 #[test]
-fn only_a_rule_that_names_the_start_of_a_path_grants_something_below_it() {
-    let rules = [("sys/*", "read"), ("sys/*", "deny"), ("kv/*", "read"), ("*", "read")];
-    let grants =
-        rules.map(|(pattern, capability)| Policy::parse(&rule(pattern, capability)).unwrap().grants_below("sys/"));
-    assert_eq!(grants, [true, false, false, false]);
+fn a_rule_is_administrative_if_it_allows_a_call_that_is_served() {
+    for (pattern, capability, is_administrative) in [
+        ("*", "read", true),
+        ("*", "deny", false),
+        ("*", "patch", false),
+        ("sys/*", "list", true),
+        ("sys/policies/acl/app-*", "update", true),
+        ("sys/policies/password/*", "update", false),
+        ("sys/auth/*", "update", false),
+        ("sys/auth/*", "sudo", true),
+        ("auth/approle/role/app/secret-id", "update", true),
+        ("auth/+/role/{{identity.entity.aliases.a.name}}/secret-id", "update", true),
+        ("auth/k8s/prod/*", "read", true),
+        ("auth/userpass/users/*", "update", false),
+        ("auth/approle/login", "update", false),
+        ("auth/token/create", "update", false),
+        ("auth/token/create", "sudo", true),
+        ("auth/token/roles/*", "read", false),
+        ("auth/token/*", "read", false),
+        ("auth/token/*", "list", true),
+        ("identity/group/name/+", "read", true),
+        ("identity/entity/*", "read", false),
+        ("+/data/*", "read", false),
+        ("secret/*", "read", false),
+    ] {
+        let found = Policy::parse(&rule(pattern, capability)).unwrap().administrative_patterns(&["k8s/prod"]);
+        assert_eq!(!found.is_empty(), is_administrative, "{capability} at {pattern}");
+    }
+    let default = Policy::parse(DEFAULT_TEXT).unwrap();
+    assert!(default.administrative_patterns(&["approle"]).is_empty() && !default.concerns_auth_mounts());
+}
+
+#[test]
+fn a_path_that_does_not_match_what_it_seems_to_is_named() {
+    let count = |path| Policy::parse(&rule(path, "deny")).unwrap().mistakes().count();
+    for path in ["a/*/b", "*/b", "a/**", "a/app-+/b", "a//b", "a/../b", "a/b ", "", "*/{{identity.groups.ids.a.name}}"]
+    {
+        assert_eq!(count(path), 1, "{path}");
+    }
+    for path in ["*", "/a/", "a/+/b*", "a/.*", "a/jane+ci@b", "a b/c", "a/{{identity.groups.ids.a.name}}/*"] {
+        assert_eq!(count(path), 0, "{path}");
+    }
+}
+
+/// The rules of a login at the mount `a`, whose metadata has a value. `$` stands for that in a pattern.
+fn logged_in(value: &str, rules: &[(&str, &str)]) -> Acl {
+    let metadata = [("team".to_owned(), value.to_owned())].into();
+    let alias = Alias { accessor: "a".to_owned(), entity: Entity { metadata, ..Entity::default() } };
+    let texts = rules.iter().map(|(pattern, capability)| rule(pattern, capability));
+    let text = texts.collect::<String>().replace('$', "{{ identity.entity.aliases.a.metadata.team }}");
+    Acl::new([Arc::new(Policy::parse(&text).unwrap())].into(), &Facts { alias: Some(&alias), groups: Vec::new() })
+}
+
+const HOSTILE: [&str; 10] = ["", ".", "..", "*", "+", "b*", "b+", "b+c", "b/c", "/"];
+
+#[test]
+fn a_value_is_one_literal_part_of_a_segment() {
+    let rules = [("kv/$", "read"), ("kv/$/*", "read"), ("kv/$*", "read")];
+    assert_eq!(logged_in("b", &rules).at("kv/b/c").names(), ["read"]);
+    for value in HOSTILE {
+        for path in ["kv/b", "kv/b/c", "kv/bc", &format!("kv/{value}"), &format!("kv/{value}/x")] {
+            assert_eq!(logged_in(value, &rules).at(path).names(), ["deny"], "{value} at {path}");
+        }
+    }
+    assert!(!logged_in("b", &[("kv/{{identity.entity.aliases.other.metadata.team}}", "read")]).at("kv/b").allows_any());
+}
+
+#[test]
+fn a_rule_that_only_vault_would_fill_still_hides_a_wider_one() {
+    let rules = [("kv/*", "read"), ("kv/*", "update"), ("kv/$/*", "read")];
+    for value in ["b", "b/c", "+"] {
+        assert_eq!(logged_in(value, &rules).at("kv/b/c/d").names(), ["read"], "{value}");
+    }
+    assert_eq!(logged_in("b/c", &rules).at("kv/e/f").names(), ["read", "update"]);
+}
+
+#[test]
+fn a_denial_that_is_not_filled_refuses_all_that_it_might_cover() {
+    let rules = [("kv/a/b", "read"), ("kv/b", "read"), ("kv/a/", "list"), ("kv/a/$/x", "deny")];
+    let allowed = |acl: &Acl| [acl.at("kv/a/b"), acl.for_list("kv/a/"), acl.at("kv/b")].map(Capabilities::allows_any);
+    assert_eq!(allowed(&logged_in("c", &rules)), [true; 3]);
+    for value in HOSTILE {
+        assert_eq!(allowed(&logged_in(value, &rules)), [false, false, true], "{value}");
+    }
+    let missing =
+        rules.map(|(pattern, capability)| (pattern.replace('$', "{{identity.groups.names.g.id}}"), capability));
+    let missing = missing.each_ref().map(|(pattern, capability)| (pattern.as_str(), *capability));
+    assert_eq!(allowed(&logged_in("c", &missing)), [false, false, true]);
 }
 
 #[test]
@@ -146,12 +234,13 @@ fn the_old_level_sudo_adds_to_write() {
 fn fuzz_acl() {
     let seeds = [
         DEFAULT_TEXT,
+        "path \"a/{{identity.entity.aliases.a.name}}/*\" { policy = \"read\" }",
         "/* a */ path \"a/+/b*\" {\n capabilities = [\"read\", \"list\"] # b\n}\npath \"a/*\" { policy = \"write\" }",
         r#"{"path": [{"a/*": [{"capabilities": ["read"]}]}, {"a/b": {"capabilities": ["deny"]}}]}"#,
     ];
     symbolon_fuzz::run_text(seeds, |text| {
         let Ok(policy) = Policy::parse(text) else { return false };
-        policy.grants_below("a/");
+        policy.administrative_patterns(&["a/b"]);
         let acl = Acl::of([policy, Policy::parse(&rule("a/b", "deny")).unwrap()]);
         assert_eq!(acl.at("a/b").names(), ["deny"]);
         assert!(!acl.at("a/c/b").allows_any() || acl.reaches("a/"));

@@ -3,6 +3,7 @@
 //! A request passes through its endpoint's [`Table`] before the handler runs. The handler then sees only the parameters that
 //! the table applies, and [`Admitted::finish`] reports those that it did not read. Each part of a service has a file of tables.
 
+mod administration;
 mod auth_methods;
 mod aws;
 mod database;
@@ -48,6 +49,7 @@ const SECTIONS: &[Section] = &[
     Section { service: VAULT, title: "Tokens", tables: tokens::TABLES },
     Section { service: VAULT, title: "Logins", tables: logins::TABLES },
     Section { service: VAULT, title: "Policies and auth methods", tables: auth_methods::TABLES },
+    Section { service: VAULT, title: "Administration and groups", tables: administration::TABLES },
     Section { service: VAULT, title: "PKI", tables: pki::TABLES },
     Section { service: VAULT, title: "SSH", tables: ssh::TABLES },
     Section { service: VAULT, title: "Database", tables: database::TABLES },
@@ -70,7 +72,8 @@ fn has_settings(service: &str, table: &Table) -> bool {
     let mut endpoints = table.endpoints.iter().filter_map(|endpoint| endpoint.split_once(' '));
     service == VAULT
         && endpoints.any(|(methods, path)| {
-            (methods.contains("POST") || methods.contains("PATCH")) && (is_readable(path) || path.ends_with("/config"))
+            (methods.contains("POST") || methods.contains("PATCH"))
+                && (is_readable(path) || path.ends_with("/config") || path == "identity/group")
         })
 }
 

@@ -86,10 +86,16 @@ pub struct Broker {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Delegated {
-    /// All of its ACL policies.
+    /// All of its ACL policies, as the cluster stores their names.
     pub policies: BTreeSet<Name>,
     /// The policies of each of its auth roles, by `MOUNT/ROLE`.
     pub auth_roles: BTreeMap<String, BTreeSet<Name>>,
+    /// The policies of each of its external groups, by the group's name.
+    pub groups: BTreeMap<String, BTreeSet<Name>>,
+    /// Whether its policies may grant administration. Whoever may then write policies or roles has all of its rights.
+    pub is_administered_by_policy: bool,
+    /// The subjects whose tokens wrote its auth mounts, roles and secret ids.
+    pub authors: BTreeSet<String>,
 }
 
 /// Whether an action is permitted, or will be with approvals or a second factor.

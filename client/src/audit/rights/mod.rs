@@ -18,7 +18,7 @@ pub use self::answer::{Broker, Delegated, Entitled, Principal, WhoMay, is_open};
 use self::rulebook::Rulebook;
 #[doc(hidden)] // shared with the command line
 pub use self::rulebook::decide_offline;
-use crate::access::delegation::{Collection, Delegations, Record};
+use crate::access::delegation::{Collection, Delegations, GroupSettings, Record, shown_name};
 use crate::access::logins::LoginRole;
 use crate::access::policies::Question;
 use crate::access::registry::if_supported;
@@ -234,8 +234,20 @@ impl Client {
             _ => None,
         });
         let roles = mounts?.into_iter().flat_map(|mount| mount.roles);
-        let auth_roles = roles.map(|role| (format!("{}/{}", role.mount, role.name), role.policies));
-        Ok(Delegated { policies: policies.collect(), auth_roles: auth_roles.collect() })
+        let auth_roles = roles.map(|role| (format!("{}/{}", role.mount, shown_name(&role.name)), role.policies));
+        let (all_groups, consent, authors) =
+            tokio::try_join!(records.groups(), records.administration(), records.authors())?;
+        let mut groups = BTreeMap::<_, BTreeSet<Name>>::new();
+        for group in all_groups {
+            groups.entry(GroupSettings::name_of(&group)).or_default().extend(group.policies);
+        }
+        Ok(Delegated {
+            policies: policies.collect(),
+            auth_roles: auth_roles.collect(),
+            groups,
+            is_administered_by_policy: consent.is_some(),
+            authors: authors.into_values().flatten().collect(),
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use symbolon_client::Name;
-use symbolon_client::delegation::{self, MountWithRoles};
+use symbolon_client::delegation::{self, ExternalGroup, GroupSettings, MountWithRoles, shown_name};
 use symbolon_client::logins::{self, LoginRoleRecord, Owner};
 
 use crate::cli::common::clients::held;
@@ -143,9 +143,9 @@ impl Session {
                 Owner::Delegate(delegate) => Some(Delegated {
                     owner: delegate.owner.to_string(),
                     auth_mount: delegate.login.as_ref().map(|login| login.mount.to_string()),
-                    role: delegate.login.as_ref().map(|login| login.role.to_string()),
+                    role: delegate.login.as_ref().map(|login| shown_name(&login.role)),
                     subject: delegate.subject.clone(),
-                    policies: texts(&delegate.policies),
+                    policies: texts(delegate.policies.iter().map(shown_name)),
                 }),
                 _ => None,
             },
@@ -206,6 +206,40 @@ pub(crate) struct OwnerDetails {
     pub(crate) policies: Vec<String>,
     pub(crate) auth_mounts: Vec<AuthMount>,
     pub(crate) sessions: Vec<Session>,
+    pub(crate) administration_by_policy: bool,
+    pub(crate) groups: Vec<Group>,
+    pub(crate) authors: Vec<Authors>,
+}
+
+/// An external group.
+#[derive(Debug, Serialize)]
+pub(crate) struct Group {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// Null for a group without an alias, as is the next.
+    pub(crate) auth_mount: Option<String>,
+    pub(crate) alias: Option<String>,
+    pub(crate) policies: Vec<String>,
+}
+
+impl Group {
+    pub(crate) fn new(group: &ExternalGroup) -> Self {
+        Self {
+            id: group.id.to_string(),
+            name: GroupSettings::name_of(group),
+            auth_mount: group.mount().map(Name::to_string),
+            alias: group.alias.as_ref().map(|alias| alias.name.clone()),
+            policies: texts(group.policies.iter().map(shown_name)),
+        }
+    }
+}
+
+/// The subjects whose tokens wrote an auth mount, a role or a secret id.
+#[derive(Debug, Serialize)]
+pub(crate) struct Authors {
+    /// Its path in Vault's API.
+    pub(crate) record: String,
+    pub(crate) subjects: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -223,8 +257,10 @@ pub(crate) struct AuthRole {
 
 impl AuthMount {
     pub(crate) fn new(MountWithRoles { mount, roles }: &MountWithRoles) -> Self {
-        let role =
-            |role: &delegation::AuthRole| AuthRole { name: role.name.to_string(), policies: texts(&role.policies) };
+        let role = |role: &delegation::AuthRole| AuthRole {
+            name: shown_name(&role.name),
+            policies: texts(role.policies.iter().map(shown_name)),
+        };
         Self { path: mount.path.to_string(), method: mount.method.name(), roles: roles.iter().map(role).collect() }
     }
 }

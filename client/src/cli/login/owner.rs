@@ -1,7 +1,7 @@
 //! `symbolon owner`.
 
 use clap::Subcommand;
-use symbolon_client::delegation::{Collection, Delegations, Record, RecordId};
+use symbolon_client::delegation::{Collection, Delegations, Record, RecordId, shown_name, stored_name};
 use symbolon_client::tenants::Tenant;
 use symbolon_client::{Client, Error, Name};
 use symbolon_protocol::error::ErrorCode;
@@ -15,7 +15,7 @@ use crate::cli::common::parse;
 pub(crate) enum Command {
     /// List the clients that have the role `delegator`
     List,
-    /// Show an owner's ACL policies, auth mounts, roles and delegated sessions
+    /// Show an owner's ACL policies, auth mounts, roles, groups and delegated sessions
     Show {
         /// Name of the owner
         #[arg(value_parser = parse::name)]
@@ -27,9 +27,13 @@ pub(crate) enum Command {
         #[arg(value_parser = parse::name)]
         name: Name,
         /// Name of the policy
-        #[arg(value_parser = parse::name)]
+        #[arg(value_parser = policy_name)]
         policy: Name,
     },
+}
+
+fn policy_name(text: &str) -> Result<Name, &'static str> {
+    stored_name(text).ok_or("no policy has such a name")
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Done {
@@ -91,15 +95,19 @@ async fn read(context: &Context, client: &Client, name: &Name) -> Result<json::O
         records.mounts_with_roles(),
         records.tokens(None, usize::MAX)
     )?;
+    let (consent, groups, authors) = tokio::try_join!(records.administration(), records.groups(), records.authors())?;
     sessions.sort_by_key(|session| session.opened_ms);
     let policies = policies
         .into_iter()
         .filter_map(|stored| if let Record::Policy(policy) = stored.record { Some(policy) } else { None });
     Ok(json::OwnerDetails {
         name: name.to_string(),
-        policies: policies.map(|policy| policy.name.to_string()).collect(),
+        policies: policies.map(|policy| shown_name(&policy.name)).collect(),
         auth_mounts: mounts.iter().map(json::AuthMount::new).collect(),
         sessions: sessions.iter().map(json::Session::new).collect(),
+        administration_by_policy: consent.is_some(),
+        groups: groups.iter().map(json::Group::new).collect(),
+        authors: authors.into_iter().map(|(record, subjects)| json::Authors { record, subjects }).collect(),
     })
 }
 
@@ -109,7 +117,11 @@ async fn show(context: &Context, client: &Client, name: &Name) -> Done {
     if context.out.is_json() {
         return context.out.json(&owner);
     }
-    fields::print_fields(context, [("owner", owner.name), ("policies", owner.policies.join(", "))])?;
+    let administration = if owner.administration_by_policy { "also by policy" } else { "only by its own token" };
+    fields::print_fields(
+        context,
+        [("owner", owner.name), ("policies", owner.policies.join(", ")), ("administered", administration.to_owned())],
+    )?;
     let mut rows = Vec::new();
     for mount in &owner.auth_mounts {
         let row =
@@ -117,10 +129,13 @@ async fn show(context: &Context, client: &Client, name: &Name) -> Done {
         rows.extend(mount.roles.iter().map(|role| row(&role.name, role.policies.join(", "))));
         rows.extend(mount.roles.is_empty().then(|| row("", String::new())));
     }
-    if !rows.is_empty() {
-        context.out.line("")?;
-        context.out.table(&["AUTH MOUNT", "METHOD", "ROLE", "POLICIES"], rows)?;
-    }
+    print_section(context, &["AUTH MOUNT", "METHOD", "ROLE", "POLICIES"], rows)?;
+    let groups = owner.groups.into_iter().map(|one| {
+        vec![one.name, one.auth_mount.unwrap_or_default(), one.alias.unwrap_or_default(), one.policies.join(", ")]
+    });
+    print_section(context, &["GROUP", "AUTH MOUNT", "ALIAS", "POLICIES"], groups.collect())?;
+    let authors = owner.authors.into_iter().map(|one| vec![one.record, one.subjects.join(", ")]);
+    print_section(context, &["RECORD", "WRITTEN BY"], authors.collect())?;
     if !owner.sessions.is_empty() {
         context.out.line("")?;
         session::print_table(context, owner.sessions)?;
@@ -128,20 +143,25 @@ async fn show(context: &Context, client: &Client, name: &Name) -> Done {
     Ok(())
 }
 
+/// A table after an empty line, unless it has no rows.
+fn print_section(context: &Context, columns: &[&str], rows: Vec<Vec<String>>) -> Done {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    context.out.line("")?;
+    context.out.table(columns, rows)
+}
+
 async fn print_policy(context: &Context, client: &Client, owner: &Name, name: Name) -> Done {
     check_owner(client, owner).await?;
-    let id = RecordId::Policy(name);
-    let stored = delegations(context, client, owner).get(&id).await?;
+    let shown = shown_name(&name);
+    let stored = delegations(context, client, owner).get(&RecordId::Policy(name)).await?;
     let Some(Record::Policy(policy)) = stored.map(|stored| stored.record) else {
-        let error = Error::new(ErrorCode::NotFound, format!("owner `{owner}` has stored no {id}"));
+        let error = Error::new(ErrorCode::NotFound, format!("owner `{owner}` has stored no ACL policy `{shown}`"));
         return Err(error.with_hint(format!("`symbolon owner show {owner}` lists its policies")).into());
     };
     if context.out.is_json() {
-        context.out.json(&json::AclPolicy {
-            owner: owner.to_string(),
-            name: policy.name.to_string(),
-            text: policy.text,
-        })
+        context.out.json(&json::AclPolicy { owner: owner.to_string(), name: shown, text: policy.text })
     } else if is_terminal() {
         context.out.block(policy.text.trim_end())
     } else {

@@ -1,24 +1,28 @@
 //! `sys/policies/acl`, and `sys/policy`, which calls the text `rules`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use symbolon_client::Name;
-use symbolon_client::delegation::{AclPolicy, Collection, Record, RecordId};
+use symbolon_client::delegation::{AclPolicy, Collection, Record, RecordId, shown_name};
+use symbolon_files::escape::excerpt;
 
-use super::{Administration, named};
+use super::{Administration, OPT_IN, policy_name};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad};
-use crate::api::vault::reply::{Reply, warned};
+use crate::api::vault::reply::Reply;
 use crate::auth::acl::{DEFAULT, DEFAULT_TEXT, Policy, ROOT};
 use crate::base::fields::{PADDED, decode};
 
-const ADMINISTRATION: [&str; 3] = ["sys/policies/", "sys/policy/", "sys/auth/"];
-const NOT_GRANTED: &str = "only an owner's token administers policies and auth methods, so this policy's rules for \
-                           them grant nothing";
+/// How many rules a reply names for each kind of warning.
+const NAMED: usize = 8;
+const FILE_NAME: &str = "this looks like the name of a file: `policy=@FILE` sends its content";
 
-fn warning(policy: &Policy) -> Option<String> {
-    ADMINISTRATION.iter().any(|folder| policy.grants_below(folder)).then(|| NOT_GRANTED.to_owned())
+fn parse(text: &str) -> Result<Policy> {
+    Policy::parse(text).or_else(|problem| {
+        let is_one_word = !text.trim().contains(|c: char| c.is_whitespace() || matches!(c, '{' | '"'));
+        bad(format!("failed to parse policy: {}", if is_one_word { FILE_NAME } else { &problem }))
+    })
 }
 
 impl Administration<'_> {
@@ -29,7 +33,7 @@ impl Administration<'_> {
                 _ => Err(Error::unsupported_operation()),
             };
         }
-        let name = named("policy", &path.join("/"));
+        let name = policy_name(&path.join("/"));
         match (self.call.verb, name) {
             (Verb::Read, Err(_)) => Err(Error::absent()),
             (_, Err(error)) => Err(error),
@@ -40,8 +44,11 @@ impl Administration<'_> {
                     _ if name.as_str() == ROOT => String::new(),
                     _ => return Err(Error::absent()),
                 };
-                let warnings = Vec::from_iter(Policy::parse(&text).ok().as_ref().and_then(warning));
-                Ok(Reply { warnings, ..Reply::flat(json!({"name": name.as_str(), text_field: text})) })
+                let warnings = match Policy::parse(&text) {
+                    Ok(policy) => self.warnings(&policy).await?,
+                    Err(problem) => vec![format!("this agent refuses the tokens that have this policy: {problem}")],
+                };
+                Ok(Reply { warnings, ..Reply::flat(json!({"name": shown_name(&name), text_field: text})) })
             }
             (Verb::Write, Ok(name)) if name.as_str() == ROOT => bad("cannot update \"root\" policy"),
             (Verb::Write, Ok(name)) => self.write_policy(name).await,
@@ -57,7 +64,7 @@ impl Administration<'_> {
         let mut names = BTreeSet::from([DEFAULT.to_owned()]);
         for record in self.all(Collection::Policies).await? {
             if let Record::Policy(policy) = record {
-                names.insert(policy.name.to_string());
+                names.insert(shown_name(&policy.name));
             }
         }
         let names = Vec::from_iter(names.into_iter().chain([ROOT.to_owned()]));
@@ -72,8 +79,32 @@ impl Administration<'_> {
         let text = decoded.filter(|text| !text.is_empty()).unwrap_or_else(|| given.to_owned());
         let record = Record::Policy(AclPolicy { name, text: text.clone() });
         record.check().map_err(|refusal| Error::bad(refusal.message))?;
-        let policy = Policy::parse(&text).or_else(|problem| bad(format!("failed to parse policy: {problem}")))?;
+        let policy = parse(&text)?;
+        if policy.is_templated() {
+            self.require_version_5("a policy with templates").await?;
+        }
+        let warnings = self.warnings(&policy).await?;
         let reply = self.update(&record.id(), |_| Ok(record.clone())).await?;
-        warning(&policy).map_or(Ok(reply), warned)
+        Ok(if warnings.is_empty() { reply } else { Reply { warnings, ..Reply::new(Value::Null) } })
+    }
+
+    /// Names the rules that are without effect.
+    async fn warnings(&self, policy: &Policy) -> Result<Vec<String>> {
+        let accessors = if policy.concerns_auth_mounts() { self.records.accessors().await? } else { BTreeMap::new() };
+        let mut warnings = Vec::from_iter(policy.mistakes().take(NAMED));
+        let unknown = policy.accessors().into_iter().filter(|named| !accessors.values().any(|known| known == named));
+        warnings.extend(unknown.take(NAMED).map(|accessor| {
+            format!("no auth mount has the accessor {:?}, so no token fills its templates", excerpt(accessor))
+        }));
+        let patterns = policy.administrative_patterns(&Vec::from_iter(accessors.keys().map(Name::as_str)));
+        if !patterns.is_empty() && self.records.administration().await?.is_none() {
+            let named = Vec::from_iter(patterns.iter().take(NAMED).map(|pattern| format!("{:?}", excerpt(pattern))));
+            let more = if patterns.len() > NAMED { " and others" } else { "" };
+            warnings.push(format!(
+                "the rules for {}{more} grant nothing that administers policies, auth methods, groups or tokens: {OPT_IN}",
+                named.join(", ")
+            ));
+        }
+        Ok(warnings)
     }
 }

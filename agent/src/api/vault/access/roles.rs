@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use symbolon_client::Name;
-use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Entity, Record, RecordId};
+use symbolon_client::delegation::{AuthMethod, AuthRole, Collection, Entity, Record, RecordId, shown_name};
 use symbolon_files::escape::excerpt;
 
 use super::auth_mounts::Found;
-use super::{Administration, named, policy_names};
+use super::{Administration, policy_names, role_name};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, listing};
@@ -306,11 +306,11 @@ impl Administration<'_> {
             if self.call.verb != Verb::List {
                 return Err(Error::unsupported_operation());
             }
-            let name = |record| if let Record::Role(role) = record { Some(role.name.to_string()) } else { None };
+            let name = |record| if let Record::Role(role) = record { Some(shown_name(&role.name)) } else { None };
             return listing(self.all(Collection::Roles(mount.clone())).await?.filter_map(name), false);
         };
         let name =
-            named("role", name).map_err(|error| if self.call.verb == Verb::Read { Error::absent() } else { error })?;
+            role_name(name).map_err(|error| if self.call.verb == Verb::Read { Error::absent() } else { error })?;
         let id = RecordId::Role(mount.clone(), name.clone());
         let existing = async || match self.records.get(&id).await?.map(|stored| stored.record) {
             Some(Record::Role(role)) => Ok(role),

@@ -1,7 +1,7 @@
 //! The secret ids of an AppRole. The cluster keeps only a hash of each, which is its accessor.
 
 use serde_json::{Value, json};
-use symbolon_client::delegation::{Collection, Record, RecordId, SecretId, Stored};
+use symbolon_client::delegation::{Collection, Record, RecordId, SecretId, Stored, shown_name};
 use symbolon_client::{Name, now_ms};
 use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
@@ -44,6 +44,10 @@ fn subnets(fields: &Fields, name: &str, of_role: &[String]) -> Result<Vec<String
     Ok(asked)
 }
 
+fn no_role(role: &Name) -> Error {
+    Error::new(404, format!("role \"{}\" does not exist", shown_name(role)))
+}
+
 fn shown(secret_id: &SecretId, created_ms: u64) -> Result<Value> {
     let mut shown = json!({
         "secret_id_accessor": secret_id.hash.to_string(), "secret_id_num_uses": secret_id.uses_left.unwrap_or(0),
@@ -73,7 +77,10 @@ impl Administration<'_> {
             (Verb::Write, ["secret-id"]) => self.add_secret_id(parent, role, &Zeroizing::new(random_uuid())).await,
             (Verb::Write, ["custom-secret-id"]) => match text("secret_id")? {
                 chosen if CHOSEN_BYTES.contains(&chosen.len()) => self.add_secret_id(parent, role, chosen).await,
-                _ => bad(format!("a chosen secret id is random, and has {CHOSEN_BYTES:?} bytes")),
+                _ => {
+                    let (least, most) = CHOSEN_BYTES.into_inner();
+                    bad(format!("a chosen secret id is random, and has {least} to {most} bytes"))
+                }
             },
             (Verb::List, ["secret-id"]) => {
                 let accessor = |record| match record {
@@ -92,11 +99,17 @@ impl Administration<'_> {
                 }
             }
             (Verb::Write | Verb::Delete, [by @ ("secret-id" | "secret-id-accessor"), "destroy"]) => {
-                self.remove(id(by)?).await
+                match self.try_remove(id(by)?).await? {
+                    Some(reply) => Ok(reply),
+                    None if self.records.get(&RecordId::Role(mount.clone(), role.clone())).await?.is_none() => {
+                        Err(no_role(role))
+                    }
+                    // As in Vault. A secret id may have been used up, or have expired.
+                    None if *by == "secret-id" => no_content(),
+                    None => Err(unknown_accessor()),
+                }
             }
-            _ => {
-                Err(Error::new(404, "unsupported path: a role's settings are read and written at the role's own path"))
-            }
+            _ => Err(Error::new(404, "unsupported path: this setting is read and written at the role's own path")),
         }
     }
 
@@ -111,7 +124,7 @@ impl Administration<'_> {
             None => self.delegator.seen_by(self.call.backend.patient_client().without_proposals()).await?,
         };
         for _ in 0..ATTEMPTS {
-            let missing = || Error::new(404, format!("role \"{role}\" does not exist"));
+            let missing = || no_role(role);
             let stored = records.get(&id).await?.ok_or_else(missing)?;
             let Record::Role(record) = &stored.record else { return Err(missing()) };
             let limits: RoleSettings = parse(&record.settings)?;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use symbolon_client::Name;
 use symbolon_client::audit::rights::{self, Delegated, Entitled, Principal};
+use symbolon_client::delegation::shown_name;
 use symbolon_protocol::policy::Decision;
 use symbolon_protocol::state::policies::PolicyRecord;
 
@@ -121,16 +122,34 @@ struct Owner {
     policies: Vec<String>,
     /// The policies of each, by `MOUNT/ROLE`.
     auth_roles: BTreeMap<String, Vec<String>>,
+    /// The policies of each external group.
+    groups: BTreeMap<String, Vec<String>>,
+    administration_by_policy: bool,
+    /// The subjects whose tokens wrote its auth mounts, roles and secret ids.
+    authors: BTreeSet<String>,
 }
 
 fn texts(names: &BTreeSet<Name>) -> Vec<String> {
     names.iter().map(Name::to_string).collect()
 }
 
+fn acl_policies(names: &BTreeSet<Name>) -> Vec<String> {
+    names.iter().map(shown_name).collect()
+}
+
+fn acl_policies_of(holders: &BTreeMap<String, BTreeSet<Name>>) -> BTreeMap<String, Vec<String>> {
+    holders.iter().map(|(holder, policies)| (holder.clone(), acl_policies(policies))).collect()
+}
+
 impl From<&Delegated> for Owner {
     fn from(delegated: &Delegated) -> Self {
-        let auth_roles = delegated.auth_roles.iter().map(|(role, policies)| (role.clone(), texts(policies)));
-        Self { policies: texts(&delegated.policies), auth_roles: auth_roles.collect() }
+        Self {
+            policies: acl_policies(&delegated.policies),
+            auth_roles: acl_policies_of(&delegated.auth_roles),
+            groups: acl_policies_of(&delegated.groups),
+            administration_by_policy: delegated.is_administered_by_policy,
+            authors: delegated.authors.clone(),
+        }
     }
 }
 

@@ -1,0 +1,44 @@
+//! Compiles each text of a policy once, however many tokens have it and whatever other policies change.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use sha2::{Digest as _, Sha256};
+
+use super::policy::Policy;
+
+#[derive(Default)]
+pub(crate) struct Compiler(Mutex<Compiled>);
+
+#[derive(Default)]
+struct Compiled {
+    /// The policies that are in use, by the hash of their text.
+    policies: HashMap<[u8; 32], Weak<Policy>>,
+    #[cfg(test)]
+    count: usize,
+}
+
+impl Compiler {
+    /// It compiles under the lock, so that simultaneous callers do not each do so.
+    pub(crate) fn compile(&self, text: &str) -> Result<Arc<Policy>, String> {
+        let digest = Sha256::digest(text).into();
+        let mut compiled = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(policy) = compiled.policies.get::<[u8; 32]>(&digest).and_then(Weak::upgrade) {
+            return Ok(policy);
+        }
+        let policy = Arc::new(Policy::parse(text)?);
+        #[cfg(test)]
+        {
+            compiled.count += 1;
+        }
+        compiled.policies.retain(|_, policy| policy.strong_count() > 0);
+        compiled.policies.insert(digest, Arc::downgrade(&policy));
+        Ok(policy)
+    }
+
+    /// How many texts it has compiled.
+    #[cfg(test)]
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).count
+    }
+}
