@@ -134,7 +134,7 @@ impl Delegator {
     }
 
     /// What the login of a session, or of its first ancestor, has established.
-    async fn alias(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Arc<Alias>>, Error> {
+    pub(crate) async fn alias(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Arc<Alias>>, Error> {
         let Some(login) = &delegate.login else { return Ok(None) };
         let fetch = || async {
             let records = self.confirmed().await?;

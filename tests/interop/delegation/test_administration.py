@@ -55,7 +55,7 @@ def test_policies_grant_administration_only_while_the_owner_consents(running, ro
     accessor = pipeline.ok("POST", SECRET_ID)["data"]["secret_id_accessor"]
     assert [pipeline.call("POST", CONSENT, {"by_policy": False}).status, pipeline.call("GET", CONSENT).status] == [403] * 2
     assert pipeline.call("POST", "auth/approle/role/app", {"token_policies": "admin"}).status == 403
-    shown = json.loads(running.cluster.cli("--json", "owner", "show", "platform"))
+    shown = json.loads(running.cluster.cli("owner", "show", "platform", "--output", "json"))
     assert shown["administration_by_policy"]
     assert shown["authors"] == [{"record": f"{SECRET_ID}/{accessor}", "subjects": ["ci"]}]
 
@@ -112,7 +112,7 @@ def test_names_are_shown_as_they_were_given(running, root):
     assert granted["policies"] == token.ok("GET", "auth/token/lookup-self")["data"]["policies"] == ["default", *names[:2]]
     assert granted["metadata"] == {"role_name": "_shop"}
     assert list(root.capabilities(token, [f"secret/data/{name}" for name in names]).values()) == [["read"], ["read"], ["deny"]]
-    shown = json.loads(running.cluster.cli("--json", "owner", "show", "platform"))
+    shown = json.loads(running.cluster.cli("owner", "show", "platform", "--output", "json"))
     assert {"name": "_shop", "policies": ["default", *names[:2]]} in shown["auth_mounts"][0]["roles"]
     assert "secret/data/team:dev" in running.cluster.cli("owner", "policy", "platform", "team:dev")
 

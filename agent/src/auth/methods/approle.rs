@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use symbolon_client::delegation::{AuthRole, Entity, SecretId};
+use symbolon_client::delegation::{AuthRole, Entity, SecretId, shown_name};
 use symbolon_client::now_ms;
 
 use super::lifetime::capped;
@@ -83,7 +83,7 @@ impl RoleSettings {
 
 /// Whom a secret id with this metadata logs in. As in Vault, the metadata cannot name another role.
 pub(crate) fn subject(role: &AuthRole, mut metadata: BTreeMap<String, String>) -> Subject {
-    metadata.insert("role_name".to_owned(), role.name.to_string());
+    metadata.insert("role_name".to_owned(), shown_name(&role.name));
     let entity = Entity { name: role.login_name().to_owned(), metadata: metadata.clone(), ..Entity::default() };
-    Subject { name: role.name.to_string(), display_name: display_prefix(&role.mount), metadata, entity }
+    Subject { name: shown_name(&role.name), display_name: display_prefix(&role.mount), metadata, entity }
 }

@@ -11,7 +11,7 @@ use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::tagged_hash;
 
 use super::Methods;
-use crate::auth::delegator::Delegator;
+use crate::auth::delegator::{Delegator, groups_of};
 use crate::backend::Age;
 
 /// What replies say about a token's entity. It is empty for a token without one.
@@ -41,20 +41,8 @@ pub(super) async fn aliases_among(
     if claimed.is_empty() {
         return Ok(BTreeSet::new());
     }
-    let claimed = BTreeSet::from_iter(claimed.iter().map(|value| value.to_lowercase()));
-    let groups = delegator.own().await?.groups().await?;
-    let aliases = groups.iter().filter_map(|group| group.alias.as_ref()).filter(|alias| alias.mount == *mount);
-    Ok(aliases.map(|alias| alias.name.clone()).filter(|name| claimed.contains(&name.to_lowercase())).collect())
-}
-
-/// The entity of one of an owner's sessions.
-pub(crate) async fn of_session(delegator: &Delegator, session: &Session) -> Result<Option<Entity>, Error> {
-    match &session.owner {
-        Owner::Delegate(delegate) if delegate.login.is_some() && is_supported(delegator).await? => {
-            delegator.own().await?.entity(session.identity).await
-        }
-        _ => Ok(None),
-    }
+    let groups = delegator.groups().await?;
+    Ok(groups_of(&groups, mount, claimed).flat_map(|group| &group.alias).map(|alias| alias.name.clone()).collect())
 }
 
 impl ShownEntity {
@@ -63,24 +51,23 @@ impl ShownEntity {
         let accessors = delegator.methods.accessors.get(&(), Age::Recent, list).await?.unwrap_or_default();
         let gone = || Error::new(ErrorCode::WrongState, format!("auth mount `{mount}` was disabled meanwhile"));
         let accessor = accessors.get(mount).ok_or_else(gone)?;
-        let hash = tagged_hash("symbolon/entity-id/v1", format!("{accessor} {}", entity.name).as_bytes());
-        let id = uuid::Uuid::from_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default()).to_string();
         let mut policies = BTreeSet::new();
         if !entity.groups.is_empty() {
-            for group in delegator.own().await?.groups().await? {
-                if group.alias.is_some_and(|alias| alias.mount == *mount && entity.groups.contains(&alias.name)) {
-                    policies.extend(group.policies);
-                }
-            }
+            let groups = delegator.groups().await?;
+            policies.extend(groups_of(&groups, mount, &entity.groups).flat_map(|group| &group.policies).cloned());
         }
-        Ok(Self { id, policies })
+        Ok(Self { id: id_of(accessor, entity), policies })
     }
 
     pub(crate) async fn of_session(delegator: &Delegator, session: &Session) -> Result<Self, Error> {
-        let login = if let Owner::Delegate(delegate) = &session.owner { delegate.login.as_ref() } else { None };
-        match login.zip(of_session(delegator, session).await?) {
-            Some((login, entity)) => Self::of(delegator, &login.mount, &entity).await,
-            None => Ok(Self::default()),
-        }
+        let Owner::Delegate(delegate) = &session.owner else { return Ok(Self::default()) };
+        let Some(alias) = delegator.alias(session.identity, delegate).await? else { return Ok(Self::default()) };
+        let policies = delegator.identity_policies(session.identity, delegate).await?;
+        Ok(Self { id: id_of(&alias.accessor, &alias.entity), policies })
     }
+}
+
+fn id_of(accessor: &str, entity: &Entity) -> String {
+    let hash = tagged_hash("symbolon/entity-id/v1", format!("{accessor} {}", entity.name).as_bytes());
+    uuid::Uuid::from_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default()).to_string()
 }

@@ -7,7 +7,7 @@ use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use subtle::ConstantTimeEq as _;
-use symbolon_client::delegation::{AuthRole, Entity};
+use symbolon_client::delegation::{AuthRole, Entity, shown_name};
 use symbolon_client::oidc::{SignIn, Tokens};
 use symbolon_client::{Error, now_ms};
 use symbolon_protocol::error::ErrorCode;
@@ -267,7 +267,7 @@ impl RoleSettings {
 
 /// Whom a token logs in, given what its claims say of the entity.
 pub(crate) fn subject(role: &AuthRole, name: String, mut entity: Entity) -> Subject {
-    entity.metadata.insert("role".to_owned(), role.name.to_string());
+    entity.metadata.insert("role".to_owned(), shown_name(&role.name));
     let display_name = format!("{}-{name}", display_prefix(&role.mount));
     Subject { name, display_name, metadata: entity.metadata.clone(), entity }
 }

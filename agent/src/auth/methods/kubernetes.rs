@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use symbolon_client::Error;
-use symbolon_client::delegation::{AuthRole, Entity};
+use symbolon_client::delegation::{AuthRole, Entity, shown_name};
 use symbolon_protocol::error::ErrorCode;
 
 use super::servers::{Named, Servers};
@@ -126,7 +126,7 @@ impl RoleSettings {
             _ => uid.to_owned(),
         };
         let entity = Entity { name: alias, metadata: metadata.clone(), ..Entity::default() };
-        metadata.insert("role".to_owned(), role.name.to_string());
+        metadata.insert("role".to_owned(), shown_name(&role.name));
         Subject {
             name: format!("{ACCOUNT_PREFIX}{namespace}:{name}"),
             display_name: format!("{}-{namespace}-{name}", display_prefix(&role.mount)),

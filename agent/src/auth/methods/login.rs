@@ -8,7 +8,7 @@ use std::time::Instant;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use symbolon_client::delegation::{
-    AuthMethod, AuthMount, AuthRole, Collection, Entity, NewToken, Record, RecordId, Stored,
+    AuthMethod, AuthMount, AuthRole, Collection, Entity, NewToken, Record, RecordId, Stored, stored_name,
 };
 use symbolon_client::logins::SessionKey;
 use symbolon_client::oidc::SignIn;
@@ -151,8 +151,8 @@ impl Mount {
 
     /// Vault ignores the case of a role's name, and not that of a role id.
     fn key(&self, name: &str) -> (Name, String) {
-        let name = if self.method() == AuthMethod::AppRole { name.to_owned() } else { name.to_ascii_lowercase() };
-        (self.record.path.clone(), name)
+        let stored = stored_name(name).filter(|_| self.method() != AuthMethod::AppRole && name.trim() == name);
+        (self.record.path.clone(), stored.map_or_else(|| name.to_owned(), |stored| stored.to_string()))
     }
 
     async fn fetch_role(&self, name: &str, age: Age) -> Result<Option<Role>, Error> {

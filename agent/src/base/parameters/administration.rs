@@ -36,7 +36,7 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST identity/group/id/{id}"],
         rows: &[Applied("name"), Inert("id", IN_PATH), Shared(GROUP)],
     },
-    Table { endpoints: &["POST identity/group/name/{name}"], rows: &[Inert("name", IN_PATH), Shared(GROUP)] },
+    Table { endpoints: &["POST identity/group/name/{name..}"], rows: &[Inert("name", IN_PATH), Shared(GROUP)] },
     Table { endpoints: &["POST identity/group-alias"], rows: &[Applied("id"), Shared(ALIAS)] },
     Table { endpoints: &["POST identity/group-alias/id/{id}"], rows: &[Inert("id", IN_PATH), Shared(ALIAS)] },
     Table {
@@ -58,7 +58,7 @@ pub(super) const TABLES: &[Table] = &[
             "LIST identity/group/name",
             "LIST identity/group-alias/id",
             "GET|DELETE identity/group/id/{id}",
-            "GET|DELETE identity/group/name/{name}",
+            "GET|DELETE identity/group/name/{name..}",
             "GET|DELETE identity/group-alias/id/{id}",
         ],
         rows: &[],

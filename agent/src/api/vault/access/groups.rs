@@ -8,12 +8,13 @@ use symbolon_client::delegation::{
     Collection, ExternalGroup, GroupSettings, Record, RecordId, Stored, folded_name, shown_name,
 };
 use symbolon_protocol::date::rfc3339_ms;
-use symbolon_protocol::limits::SUBJECT_BYTES;
+use symbolon_protocol::limits::{POLICIES_OF_TOKEN, SUBJECT_BYTES};
 
 use super::{Administration, policy_names};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, listing, no_content};
+use crate::api::vault::token::missing_policies;
 use crate::auth::acl::ROOT;
 use crate::auth::methods::settings::parse;
 use crate::base::fields::extend;
@@ -100,6 +101,8 @@ impl Administration<'_> {
         let groups = &self.groups().await?;
         let given = |name| Ok::<_, Error>(self.call.fields.text(name)?.filter(|text| !text.is_empty()));
         let existing = |id| groups.with_id(id).ok_or_else(|| Error::bad("invalid group ID"));
+        // A name may have slashes.
+        let last = &path.get(2..).unwrap_or_default().join("/");
         match (self.call.verb, path) {
             (_, ["group-alias", rest @ ..]) => self.group_alias(groups, rest).await,
             (Verb::Write, ["lookup", "group"]) => {
@@ -116,9 +119,9 @@ impl Administration<'_> {
                 self.write_group(groups, group, name).await
             }
             (Verb::Write, ["group", "id", id]) => self.write_group(groups, Some(existing(id)?), given("name")?).await,
-            (Verb::Write, ["group", "name", name]) => self.write_group(groups, groups.named(name)?, Some(name)).await,
-            (verb @ (Verb::Read | Verb::Delete), ["group", by @ ("id" | "name"), text]) => {
-                match (verb, if *by == "id" { groups.with_id(text) } else { groups.named(text)? }) {
+            (Verb::Write, ["group", "name", _, ..]) => self.write_group(groups, groups.named(last)?, Some(last)).await,
+            (verb @ (Verb::Read | Verb::Delete), ["group", by @ ("id" | "name"), _, ..]) => {
+                match (verb, if *by == "id" { groups.with_id(last) } else { groups.named(last)? }) {
                     (Verb::Read, group) => groups.shown(group.ok_or_else(Error::absent)?),
                     (_, Some(group)) => self.remove(RecordId::Group(group.record.id.clone())).await,
                     (_, None) => no_content(),
@@ -172,7 +175,10 @@ impl Administration<'_> {
             return bad("policies cannot contain root");
         }
         let metadata = fields.get("metadata").map(|_| map(fields, "metadata")).transpose()?;
-        let warnings = self.missing_policies(policies.clone().unwrap_or_default()).await?;
+        if policies.as_ref().is_some_and(|policies| policies.len() > POLICIES_OF_TOKEN) {
+            return bad(format!("a group has at most {POLICIES_OF_TOKEN} policies"));
+        }
+        let warnings = missing_policies(self.delegator, policies.clone().unwrap_or_default()).await?;
         let change = |mut record: ExternalGroup| {
             let before: GroupSettings = parse(&record.settings)?;
             let name = name.map_or(before.name, str::to_owned);

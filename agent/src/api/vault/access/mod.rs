@@ -16,13 +16,10 @@ mod secret_ids;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use symbolon_client::delegation::{
-    Collection, Delegations, Record, RecordId, Stored, folded_name, shown_name, stored_name,
-};
+use symbolon_client::delegation::{Collection, Delegations, Record, RecordId, Stored, folded_name, stored_name};
 use symbolon_client::{AccessChange, Name};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
-use symbolon_protocol::limits::POLICIES_OF_TOKEN;
 
 use super::admission::Admission;
 use super::call::{Call, Verb};
@@ -30,9 +27,9 @@ use super::error::{Error, Result, bad};
 use super::guard::{denied, lacks};
 use super::namespace::Namespace;
 use super::reply::{Reply, no_content};
-use crate::auth::acl::DEFAULT;
 use crate::auth::credentials::Bearer;
 use crate::auth::delegator::Delegator;
+use crate::auth::methods::entity;
 use crate::backend::{Writes, changing};
 
 /// How often a write starts over because another has changed the record.
@@ -210,18 +207,10 @@ impl Administration<'_> {
 
     /// Refuses a feature that came with state version 5 in a cluster before that.
     async fn require_version_5(&self, feature: &str) -> Result<()> {
-        if self.call.backend.client().state_version().await? >= 5 {
+        if entity::is_supported(self.delegator).await? {
             return Ok(());
         }
         bad(format!("{feature} needs state version 5: run `symbolon cluster upgrade --to 5`"))
-    }
-
-    async fn missing_policies(&self, names: BTreeSet<Name>) -> Result<Vec<String>> {
-        let mut names =
-            Vec::from_iter(names.into_iter().filter(|name| name.as_str() != DEFAULT).take(POLICIES_OF_TOKEN));
-        let shown = self.records.show(names.iter().cloned().map(RecordId::Policy).collect()).await?;
-        names.retain(|name| shown.records.iter().all(|stored| stored.record.id() != RecordId::Policy(name.clone())));
-        Ok(names.iter().map(|name| format!("Policy \"{}\" does not exist", shown_name(name))).collect())
     }
 
     async fn all(&self, collection: Collection) -> Result<impl Iterator<Item = Record> + use<>> {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use symbolon_client::delegation::{Delegate, NewToken, RecordId, TokenDetails, TokenEnd, TokenKind};
+use symbolon_client::delegation::{Delegate, NewToken, RecordId, TokenDetails, TokenEnd, TokenKind, shown_name};
 use symbolon_client::logins::{Session, SessionKey};
 use symbolon_client::{Name, millis};
 
-use super::{OPT_IN, Terms, current, is_by_policy};
-use crate::api::vault::access::policy_names;
+use super::{Terms, current};
+use crate::api::vault::access::{OPT_IN, policy_names};
 use crate::api::vault::call::Call;
 use crate::api::vault::error::{Result, bad};
 use crate::api::vault::guard::denied;
@@ -157,7 +157,7 @@ async fn child_of_delegate(
     let is_periodic = fields.duration("period")?.is_some();
     let path = format!("auth/token/{endpoint}");
     let has_sudo = call.permit.is_some_and(|permit| permit.acl.at(&path).allows(Capability::Sudo));
-    let by_policy = (has_sudo || is_orphan || is_periodic) && is_by_policy(delegator).await?;
+    let by_policy = (has_sudo || is_orphan || is_periodic) && delegator.is_administered_by_policy().await?;
     let may_give_any = has_sudo && by_policy;
     let has_default = parent.policies.iter().any(|name| name.as_str() == acl::DEFAULT);
     let policies = match asked.is_empty() {
@@ -258,5 +258,5 @@ pub(in crate::api::vault) async fn missing_policies(
     let is_stored =
         |name: &Name| shown.records.iter().any(|stored| stored.record.id() == RecordId::Policy(name.clone()));
     names.retain(|name| name.as_str() != acl::DEFAULT && !is_stored(name));
-    Ok(names.iter().map(|name| format!("Policy \"{name}\" does not exist")).collect())
+    Ok(names.iter().map(|name| format!("Policy \"{}\" does not exist", shown_name(name))).collect())
 }

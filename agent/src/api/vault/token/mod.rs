@@ -4,8 +4,6 @@ mod create;
 mod renew;
 mod terms;
 
-use std::sync::Arc;
-
 use serde_json::json;
 use symbolon_client::logins::{Owner, Session};
 use symbolon_protocol::error::ErrorCode;
@@ -15,7 +13,7 @@ pub(super) use self::create::missing_policies;
 use self::renew::Renewal;
 pub(super) use self::terms::Terms;
 use self::terms::{look_up, look_up_static};
-use super::access::{self, enforced};
+use super::access::{administered, enforced};
 use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
 use super::guard::denied;
@@ -24,13 +22,10 @@ use super::reply::{Reply, data, listing, no_content};
 use crate::auth::acl::Capability;
 use crate::auth::credentials::{Bearer, Credentials};
 use crate::auth::delegator::Delegator;
-use crate::auth::methods::entity;
 use crate::auth::sessions::FILE_ACCESSOR;
 use crate::backend::{Age, Backend, logging_out};
 use crate::base::fields::extend;
 
-const OPT_IN: &str =
-    "policies grant that only after the owner's `vault write sys/config/administration by_policy=true`";
 const FROM_FILE: &str = "this token is revoked by removing it from the agent's token file";
 const UNSUPPORTED: &str = "only create, lookup, renew and revoke are supported, and under an owner the same by \
                            accessor: `symbolon session` lists and revokes every session";
@@ -95,20 +90,6 @@ pub(super) async fn dispatch(
             use_accessor(call, administered(caller.bearer).await?, action).await
         }
         _ => bad(UNSUPPORTED),
-    }
-}
-
-/// Whether an owner lets its policies grant administration.
-async fn is_by_policy(owner: &Delegator) -> Result<bool> {
-    Ok(entity::is_supported(owner).await? && owner.own().await?.administration().await?.is_some())
-}
-
-/// The owner whose tokens a caller may use by their accessors, as far as its policies allow.
-async fn administered(bearer: &Bearer) -> Result<&Arc<Delegator>> {
-    match &bearer.minter.delegator {
-        Some(owner) if bearer.delegate.is_none() || is_by_policy(owner).await? => Ok(owner),
-        Some(_) => Err(denied(&format!("only an owner's token uses accessors; {OPT_IN}"))),
-        None => access::owner(bearer),
     }
 }
 

@@ -11,7 +11,6 @@ use crate::api::vault::call::Call;
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::Reply;
 use crate::auth::delegator::Delegator;
-use crate::auth::methods::entity;
 use crate::auth::methods::lifetime::{Lifetime, capped};
 use crate::auth::methods::settings::{LONGEST_S, TokenSettings, parse};
 
@@ -79,7 +78,7 @@ async fn of_role(delegator: &Delegator, session: &Session, delegate: &Delegate, 
     let records = Vec::from_iter(shown.records.iter().map(|stored| &stored.record));
     let [Record::Mount(mount), Record::Role(role)] = records.as_slice() else { return Err(Error::invalid_token()) };
     // A token from before state version 5 was granted on these terms, and an upgrade widens nothing.
-    if role.policies != delegate.policies && entity::of_session(delegator, session).await?.is_none() {
+    if role.policies != delegate.policies && delegator.alias(session.identity, delegate).await?.is_none() {
         return bad("the role's policies have changed, not renewing: log in again");
     }
     let settings: TokenSettings =

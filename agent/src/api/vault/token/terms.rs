@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use symbolon_client::Name;
-use symbolon_client::delegation::{Delegate, LoggedIn, TokenDetails, TokenKind};
+use symbolon_client::delegation::{Delegate, LoggedIn, TokenDetails, TokenKind, shown_name};
 use symbolon_client::logins::{LoginRole, Owner, Session};
 use symbolon_client::now_ms;
 use symbolon_protocol::date::rfc3339_ms;
@@ -56,7 +56,7 @@ impl Terms {
 
     fn of_delegate<'a>(policies: impl IntoIterator<Item = &'a Name>, details: &TokenDetails, ttl: Duration) -> Self {
         Self {
-            policies: policies.into_iter().map(Name::to_string).collect(),
+            policies: BTreeSet::from_iter(policies.into_iter().map(shown_name)).into_iter().collect(),
             entity: ShownEntity::default(),
             metadata: json!(Some(&details.metadata).filter(|metadata| !metadata.is_empty())),
             ttl,
@@ -106,8 +106,8 @@ impl Terms {
     }
 
     pub(crate) fn grant(self, token: &str, identity: &PublicKey) -> Reply {
-        let of_groups = self.entity.policies.iter().map(Name::as_str);
-        let all = BTreeSet::from_iter(self.policies.iter().map(String::as_str).chain(of_groups));
+        let of_groups = self.entity.policies.iter().map(shown_name);
+        let all = BTreeSet::from_iter(self.policies.iter().cloned().chain(of_groups));
         let mut auth = json!({
             "client_token": token, "accessor": identity.to_string(), "policies": all,
             "token_policies": self.policies, "metadata": self.metadata, "lease_duration": self.ttl.as_secs(),
@@ -120,7 +120,7 @@ impl Terms {
 
     /// The field of that name, which Vault leaves out if there are none.
     fn identity_policies(&self) -> Value {
-        let names = Vec::from_iter(self.entity.policies.iter().map(Name::as_str));
+        let names = BTreeSet::from_iter(self.entity.policies.iter().map(shown_name));
         if names.is_empty() { json!({}) } else { json!({"identity_policies": names}) }
     }
 
