@@ -155,8 +155,21 @@ def test_an_owner_is_listed_with_the_policies_that_its_tokens_can_have(site):
     token = api.auth.token.create(policies=["signing"])["auth"]["client_token"]
     assert succeeds(site, token, "POST", "transit/sign/release")
     delegated = {"policies": ["signing"], "auth_roles": {"apps/build": ["default", "signing"]}}
+    delegated |= {"groups": {}, "administration_by_policy": False, "authors": []}
     assert site.who_may("sign")["owners"] == {"platform": delegated}
     assert site.who_may("read-secret")["owners"] == {}
+
+    api.write("sys/config/administration", by_policy=True)
+    api.write_data("identity/group/name/Releasers", data={"type": "external", "policies": "signing"})
+    api.write("sys/policies/acl/team:ci", policy='path "auth/apps/role/build" { capabilities = ["update"] }')
+    pipeline = api.auth.token.create(policies=["team:ci"], display_name="ci")["auth"]["client_token"]
+    hvac.Client(site.agent.vault, pipeline).write("auth/apps/role/build", token_ttl=60)
+    delegated |= {"policies": ["signing", "team:ci"], "groups": {"Releasers": ["signing"]}}
+    delegated |= {"administration_by_policy": True, "authors": ["ci"]}
+    assert site.who_may("sign")["owners"] == {"platform": delegated}
+    url = f"{site.agent.address('console')}/owner?name=platform"
+    page = requests.get(url, auth=("", site.agent.token), timeout=PATIENCE_SECONDS).text
+    assert all(text in page for text in ("also by policy", "Releasers", "team:ci", "auth/apps/role/build"))
 
 
 def test_the_console_gives_the_answer_of_the_command_line(site):

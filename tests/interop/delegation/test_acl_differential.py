@@ -1,7 +1,7 @@
 """The same policies and calls at a real Vault and at the agent.
 
-The agent never allows what Vault refuses, and refuses what Vault allows only as `STRICTER` says. `test_identity_differential.py`
-does the same for templates, groups and administration.
+The agent never allows what Vault refuses, and refuses what Vault allows only as `STRICTER` says.
+`test_identity_differential.py` does the same for templates, groups and administration.
 """
 
 import itertools

@@ -1,7 +1,5 @@
 """An owner's consent to administration by policy, the warnings about policies, their names, and external groups."""
 
-import json
-
 import hvac
 import pytest
 
@@ -53,9 +51,11 @@ def test_policies_grant_administration_only_while_the_owner_consents(running, ro
     assert warnings(root, "pipeline", rules) == ""
     assert root.capabilities(pipeline, [SECRET_ID, CONSENT]) == {SECRET_ID: ["update"], CONSENT: ["deny"]}
     accessor = pipeline.ok("POST", SECRET_ID)["data"]["secret_id_accessor"]
-    assert [pipeline.call("POST", CONSENT, {"by_policy": False}).status, pipeline.call("GET", CONSENT).status] == [403] * 2
+    assert [pipeline.call("POST", CONSENT, {"by_policy": False}).status, pipeline.call("GET", CONSENT).status] == [
+        403
+    ] * 2
     assert pipeline.call("POST", "auth/approle/role/app", {"token_policies": "admin"}).status == 403
-    shown = json.loads(running.cluster.cli("owner", "show", "platform", "--output", "json"))
+    shown = running.cluster.json("owner", "show", "platform")
     assert shown["administration_by_policy"]
     assert shown["authors"] == [{"record": f"{SECRET_ID}/{accessor}", "subjects": ["ci"]}]
 
@@ -109,10 +109,16 @@ def test_names_are_shown_as_they_were_given(running, root):
     login["secret_id"] = root.ok("POST", "auth/approle/role/_shop/secret-id")["data"]["secret_id"]
     granted = root.ok("POST", "auth/approle/login", login)["auth"]
     token = root._replace(token=granted["client_token"])
-    assert granted["policies"] == token.ok("GET", "auth/token/lookup-self")["data"]["policies"] == ["default", *names[:2]]
+    assert (
+        granted["policies"] == token.ok("GET", "auth/token/lookup-self")["data"]["policies"] == ["default", *names[:2]]
+    )
     assert granted["metadata"] == {"role_name": "_shop"}
-    assert list(root.capabilities(token, [f"secret/data/{name}" for name in names]).values()) == [["read"], ["read"], ["deny"]]
-    shown = json.loads(running.cluster.cli("owner", "show", "platform", "--output", "json"))
+    assert list(root.capabilities(token, [f"secret/data/{name}" for name in names]).values()) == [
+        ["read"],
+        ["read"],
+        ["deny"],
+    ]
+    shown = running.cluster.json("owner", "show", "platform")
     assert {"name": "_shop", "policies": ["default", *names[:2]]} in shown["auth_mounts"][0]["roles"]
     assert "secret/data/team:dev" in running.cluster.cli("owner", "policy", "platform", "team:dev")
 

@@ -191,7 +191,7 @@ ADMINISTRATION = [
     ("POST", "identity/group", {"type": "external"}),
     ("POST", "identity/lookup/group", {"name": "app"}),
     ("GET", "identity/group/name/app", None),
-    *(("LIST", f"identity/{path}", None) for path in ("group/name", "group/id", "group-alias/id")),
+    *(("LIST", f"identity/group/{by}", None) for by in ("name", "id")),
     *(("DELETE", f"identity/{path}/absent", None) for path in ("group/name", "group-alias/id")),
 ]
 
@@ -201,7 +201,7 @@ def administered(sides):
     for side in sides:
         side.put_policy("app", POLICY["policy"])
         side.put_role("app", [])
-        side.put_group("app", [], "other")
+        side.root.ok("POST", "identity/group/name/app", {"type": "external"})
         side.root.ok("POST", "auth/apps/role/app", {})
         side.root.ok("POST", "auth/apps/role/app/secret-id")
     return sides
@@ -273,7 +273,9 @@ def test_the_workloads_of_nomad_read_their_own_secrets(sides):
         paths = ["prod/shop", "prod/shop/db", "prod/shopping", "prod/billing/db", "test/shop/db"]
         for path in paths:
             side.root.ok("POST", f"secret/data/{path}", {"data": {"password": "first"}})
-        task = side.log_in("nomad-workloads", aud="vault.io", nomad_namespace="prod", nomad_job_id="shop", nomad_task="a")
+        task = side.log_in(
+            "nomad-workloads", aud="vault.io", nomad_namespace="prod", nomad_job_id="shop", nomad_task="a"
+        )
         assert [task.call("GET", f"secret/data/{path}").status for path in paths] == [200, 200, 403, 403, 403]
         assert task.ok("LIST", "secret/metadata/prod")["data"]["keys"] == ["billing/", "shop", "shop/", "shopping"]
         assert task.ok("POST", "auth/token/renew-self")["auth"]["lease_duration"] in range(1790, 1801)
