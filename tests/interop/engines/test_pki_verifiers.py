@@ -2,6 +2,8 @@
 
 import hashlib
 import itertools
+import re
+import shlex
 from base64 import b64decode
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -13,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import pkcs7
 
 from engine_support import Api, guide_blocks, open_site, shell
-from harness import BIN, run, wait_for
+from harness import BIN, ROOT, run, wait_for
 from pki_support import WEB, crl_of, issue, new_root, serials
 from pki_verifiers import ALL, Verifiers, lint
 from vault_support import DevVault
@@ -150,8 +152,14 @@ def test_after_the_guide_every_verifier_may_trust_either_root(
     new, cross = ((tmp_path / file).read_text().strip() for file in ("root2.crt", "cross.crt"))
     below = mount_below(site, f"{name}-below", new_type)
     certify(old, below)
-    assert below.ok("GET", "issuer/default").json()["data"]["manual_chain"] is None
-    for issued in map(issued_by, (old, below)):
+    by_command = site.admin.enable("pki", f"{name}-command")
+    by_command.write("roles/web", **WEB)
+    command = f"vault pki issue {name}/issuer/new {by_command.mount} common_name=Issuing key_type={new_type}"
+    shell(command, site.shell_env(tool))
+    for one in (below, by_command):
+        assert one.ok("GET", "issuer/default").json()["data"]["manual_chain"] is None
+        assert len(one.ok("LIST", "issuers").json()["data"]["keys"]) == 4
+    for issued in map(issued_by, (old, below, by_command)):
         assert issued["ca_chain"][-2:] == [cross, old.root]
         assert [verifiers.refusals(root, issued) for root in (old.root, new)] == [{}, {}]
     assert verifiers.refusals(new, old.earlier).keys() == ALL
@@ -259,7 +267,6 @@ def with_brief_link(site, mount, link, key_type, seconds):
         ca.ok("DELETE", f"issuer/{made['issuer_id']}")
     for one in (below, pinned):
         certify(ca, one)
-        one.write("issuers/import/cert", pem_bundle=new)
     # Release 0.4.0 stored this at the import.
     issuers = pinned.ok("LIST", "issuers").json()["data"]["keys"]
     ids = {pinned.ok("GET", f"issuer/{one}/pem").text.strip(): one for one in issuers}
@@ -346,6 +353,16 @@ def test_a_root_is_renewed_for_longer_unless_its_rule_says_otherwise(site, name)
     rule = ["--payload=x509", "--subject=*", "--dns=*", "--authority", "--max-validity=8760h"]
     site.cluster.cli("key", "policy", ca.key, *rule)
     ca.refuses(403, f"symbolon key policy {ca.key}", "root/generate/existing", common_name="Root", ttl="87600h")
+    guide = (ROOT / "docs/engines/pki-issuers.md").read_text()
+    site.cluster.cli(*shlex.split(re.search("`symbolon (key policy KEY .*)`", guide)[1].replace("KEY", ca.key)))
+    ca.write("root/generate/existing", common_name="Root", ttl="87600h")
+
+
+def test_a_string_type_that_the_rule_refuses_is_not_copied(site, name):
+    ca = new_root(site.admin, name)
+    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "Köln", x509.name._ASN1Type.BMPString)])
+    csr = x509.CertificateSigningRequestBuilder(subject).sign(ed25519.Ed25519PrivateKey.generate(), None)
+    assert "encoded in two ways" in ca.warnings("root/sign-intermediate", csr=csr.public_bytes(PEM).decode())
 
 
 @pytest.mark.parametrize(("kind", "syntax"), [("ec", "der"), ("ec", "pkcs8"), ("ed25519", "der"), ("rsa", "der")])

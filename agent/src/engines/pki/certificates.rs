@@ -19,6 +19,7 @@ use super::leaf_key::KeyType;
 use super::predecessors::{Predecessors, key_id_extension};
 use super::request::{Copied, ca_role, common_name_of, given_names, path_length, read_request};
 use super::role::{self, Role, host_name};
+use super::usability::is_readable;
 use crate::base::fields::extend;
 use crate::engines::error::{Error, Result, bad};
 use crate::engines::mounted::Mounted;
@@ -210,7 +211,10 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str
             let warning = "the new CA's name lacks attributes of its CSR: set use_csr_values=true to copy them";
             issuance.warnings.push(warning.to_owned());
         }
-        as_encoded_before(name, predecessors.names().chain([requested]))
+        let existing = predecessors.names().chain([requested]);
+        let name = as_encoded_before(name, existing.filter(|name| is_readable(&issuance.issuer.key, name)));
+        issuance.warnings.extend(names::encoding_warning(requested, &name));
+        name
     };
     // A certificate with its issuer's key id could pass for self-signed.
     let is_distinct = |id: &SubjectKeyIdentifier| {

@@ -27,6 +27,7 @@ use super::predecessors::{Predecessors, key_id_extension, renewal_warnings, root
 use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, NEXT_DEFAULT, check_reference};
 use super::request::{ca_role, given_names, path_length};
 use super::store;
+use super::usability::is_readable;
 use crate::backend::{Age, Key};
 use crate::engines::authority::{self, KeySource, longest_lifetime};
 use crate::engines::error::{Error, ErrorKind, Result, bad};
@@ -239,7 +240,7 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     let validity = Validity::new(time(now_s.saturating_sub(role.not_before_duration)).map_err(unencodable)?, end(ttl)?);
     let info = public_key.info().map_err(unencodable)?;
     let predecessors = Predecessors::of(&issuers, &info);
-    let name = as_encoded_before(name, predecessors.names());
+    let name = as_encoded_before(name, predecessors.names().filter(|name| is_readable(&key, name)));
     extensions.extend(predecessors.key_id(&name).map(root_key_id_extensions).transpose()?.into_iter().flatten());
     let subject = Subject { name, key: info, alternative_names };
     let profile = Profile { subject, parent: None, constraints, usages: &[], extensions };

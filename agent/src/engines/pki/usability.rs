@@ -4,6 +4,7 @@ use symbolon_client::x509::check_crl_issuer;
 use symbolon_protocol::date::rfc3339;
 use symbolon_protocol::payload::{ContentRule, X509};
 use x509_cert::der::{Tag, Tagged as _};
+use x509_cert::name::Name;
 
 use super::config::{ClusterPaths, Config as _, Urls};
 use super::documents::Document;
@@ -16,6 +17,13 @@ pub(super) fn list_warning(certificate: &Document) -> Option<String> {
     let warning =
         "the CA's key usage lacks cRLSign, so it has no revocation list, and its certificates cannot be revoked";
     check_crl_issuer(certificate.content()).err().map(|_| warning.to_owned())
+}
+
+/// Whether the holders of a key can read a name. An `x509` payload rule refuses the older string types.
+pub(super) fn is_readable(key: &Key, name: &Name) -> bool {
+    let readable = [Tag::Utf8String, Tag::PrintableString, Tag::Ia5String];
+    !matches!(key.view.policy.content, ContentRule::X509(_))
+        || name.iter().all(|attribute| readable.contains(&attribute.value.tag()))
 }
 
 /// What the payload rule of a CA's key will refuse.
@@ -35,8 +43,7 @@ fn rule_warnings(key: &Key, certificate: &Document) -> Vec<String> {
         warnings
             .push(format!("the payload rule of key `{name}` lacks --allow-crl, so no revocation list can be signed"));
     }
-    let readable = [Tag::Utf8String, Tag::PrintableString, Tag::Ia5String];
-    if !certificate.content().subject().iter().all(|attribute| readable.contains(&attribute.value.tag())) {
+    if !is_readable(key, certificate.content().subject()) {
         warnings.push(format!(
             "the CA's name has a string type that the payload rule of key `{name}` cannot read, so it refuses every certificate"
         ));
