@@ -137,3 +137,24 @@ def vault_command(program: str, api: Api, words: str, *more: str, input: str = "
 def output(done: CompletedProcess[str]) -> str:
     assert done.returncode == 0, (done.args[1:3], done.stderr)
     return done.stdout.strip()
+
+
+def warnings_of(reply: requests.Response) -> list[str]:
+    assert reply.ok, reply.text
+    return (reply.json()["warnings"] or []) if reply.content else []
+
+
+def alias_templates(api: Api, mount: str, *fields: str) -> str:
+    """Names a new policy that allows reading `secret/data/FIELD/VALUE` for each field of the alias."""
+    accessor = api.read("sys/auth")[f"{mount}/"]["accessor"]
+    paths = (f"secret/data/{field}/{{{{identity.entity.aliases.{accessor}.{field}}}}}" for field in fields)
+    rules = "\n".join(f'path "{path}" {{ capabilities = ["read"] }}' for path in paths)
+    api.write(f"sys/policies/acl/alias-{mount}", policy=rules)
+    return f"alias-{mount}"
+
+
+def may_read(api: Api, *paths: str) -> list[bool]:
+    """Whether each read of a secret gets past the policies. The secrets need not exist."""
+    statuses = [api.call("GET", f"secret/data/{path}").status_code for path in paths]
+    assert set(statuses) <= {200, 403, 404}, statuses
+    return [status != 403 for status in statuses]

@@ -17,13 +17,16 @@ from auth_support import (
     NEITHER,
     ONLY_VAULT,
     Api,
+    alias_templates,
     at_once,
     beside_vault,
     deployment,
     differences,
+    may_read,
     surprises,
+    warnings_of,
 )
-from harness import MeteredCluster, wait_for
+from harness import Agent, MeteredCluster, wait_for
 from owners import Owner
 
 ROLES = "auth/approle/role"
@@ -243,10 +246,122 @@ def test_a_changed_role_binds_renewals_and_a_removed_one_ends_its_tokens(twins):
     token = api.using(api.write("auth/approle/login", **login))
     api.write(path, token_max_ttl=300)
     assert 200 < token.write("auth/token/renew-self", increment=7200)["lease_duration"] <= 300
-    api.write(path, token_policies="other")
-    assert "policies have changed" in token.refusal("auth/token/renew-self")
     api.call("DELETE", path).raise_for_status()
     assert not token.is_valid()
+
+
+def test_the_alias_is_the_role_id_with_metadata_that_cannot_name_another_role(twins):
+    fields = ("name", "metadata.role_name", "metadata.host")
+    policy, _ = twins.each(lambda api: alias_templates(api, "approle", *fields))
+    path, login = add_role(twins, {"token_policies": policy}, {"metadata": '{"host": "a", "role_name": "admin"}'})
+    own = [f"name/{login['role_id']}", f"metadata.role_name/{path.rpartition('/')[2]}", "metadata.host/a"]
+
+    def reads(api):
+        return may_read(api.using(api.write("auth/approle/login", **login)), *own, "metadata.role_name/admin")
+
+    assert twins.each(reads) == ([True, True, True, False],) * 2
+
+
+def test_an_entity_has_one_id(twins):
+    (_, login), (_, other) = at_once(add_role, [twins, twins])
+    for api in twins:
+        first, again, another = (api.write("auth/approle/login", **one) for one in (login, login, other))
+        token = api.using(first)
+        own = [again, token.read("auth/token/lookup-self"), token.write("auth/token/renew-self")]
+        assert {one["entity_id"] for one in own} == {first["entity_id"]}
+        assert len(first["entity_id"]) == 36 and first["entity_id"] != another["entity_id"]
+
+
+@pytest.mark.parametrize(
+    ("role", "later", "increment", "minutes"),
+    [
+        ({"token_period": "10m"}, {"token_period": "30m"}, "9h", 30),
+        ({"token_period": "10m"}, {"token_period": 0, "token_ttl": "40m"}, None, 40),
+        ({"token_period": "10m"}, {"token_period": 0, "token_max_ttl": "50m"}, "9h", 50),
+        ({"token_period": "10m", "token_explicit_max_ttl": "20m"}, {"token_period": "1h"}, None, 20),
+        ({"token_period": "10m", "token_policies": "a"}, {"token_policies": "b"}, None, 10),
+        ({"token_ttl": "10m"}, {"token_ttl": "30m"}, None, 30),
+        ({"token_ttl": "10m"}, {"token_period": "30m"}, "9h", 30),
+    ],
+    ids=lambda value: "-".join(value) if isinstance(value, dict) else None,
+)
+def test_a_renewal_follows_the_changed_role_as_in_vault(twins, role, later, increment, minutes):
+    path, login = add_role(twins, role)
+
+    def renewed(api):
+        granted = api.write("auth/approle/login", **login)
+        api.write(path, **later)
+        reply = api.using(granted).call("POST", "auth/token/renew-self", increment=increment)
+        auth = reply.json()["auth"]
+        assert auth["policies"] == granted["policies"]
+        return round(auth["lease_duration"] / 60), [text.split(" exceeded")[0] for text in warnings_of(reply)]
+
+    vault, agent = twins.each(renewed)
+    assert agent == vault and agent[0] == minutes
+
+
+def test_a_periodic_token_has_no_end_unless_an_explicit_limit_binds_it(running, twins, tmp_path):
+    def limits(role):
+        _, login = add_role(twins, {"token_period": "10m", "token_max_ttl": "1h"} | role)
+        replies = twins.each(lambda api: api.log_in("approle", **login))
+        assert [warnings_of(reply) for reply in replies] == [[], []]
+        granted = [reply.json()["auth"] for reply in replies]
+        shown = [api.using(one).read("auth/token/lookup-self") for api, one in zip(twins, granted, strict=True)]
+        return granted[1]["accessor"], [one["explicit_max_ttl"] for one in shown]
+
+    (endless, none), (bound, some) = at_once(limits, [{}, {"token_explicit_max_ttl": "2h"}])
+    assert (none, some) == ([0, 0], [7200, 7200])
+    listed = {one["id"]: one["renewable_until"] for one in running.cluster.json("session", "list")["sessions"]}
+    assert listed[bound] < listed[endless] == "9999-12-31T23:59:59Z"
+    lines = running.cluster.cli("session", "list").splitlines()
+    assert ["no end" in next(line for line in lines if one in line) for one in (endless, bound)] == [True, False]
+    with Agent(running.cluster, tmp_path, args=["--console", "127.0.0.1:0"]) as agent:
+        page = requests.get(f"{agent.address('console')}/sessions", auth=("", agent.token), timeout=60).text
+    rows = page.split("<tr")
+    assert ["no end" in next(row for row in rows if one in row) for one in (endless, bound)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    "role",
+    [
+        {"token_ttl": "8760h"},
+        {"token_period": "2h", "token_max_ttl": "90m"},
+        {"token_ttl": 90, "token_explicit_max_ttl": 70},
+    ],
+    ids=lambda role: "-".join(role),
+)
+def test_a_lifetime_that_is_cut_gets_vaults_warning_at_the_login_and_at_the_write(twins, role):
+    path, login = add_role(twins, role)
+    vault, agent = twins.each(lambda api: warnings_of(api.log_in("approle", **login)))
+    assert vault == agent == warnings_of(twins.agent.call("POST", path, **role)) != []
+
+
+def test_whatever_else_ends_early_or_cannot_work_is_told_at_the_write(twins):
+    api = twins.agent
+    assert (
+        "32 days"
+        in warnings_of(api.call("POST", "sys/auth/long", type="approle", config={"max_lease_ttl": "8760h"}))[0]
+    )
+    cases = {
+        "approle/role/a": ({"token_max_ttl": "8760h"}, "will be truncated"),
+        "approle/role/b": ({"secret_id_ttl": "2160h"}, 'secret_id_ttl of "2160h" exceeded'),
+        "approle/role/c": ({"token_period": 60, "token_explicit_max_ttl": "8760h"}, "ends after 32 days"),
+        "approle/role/d": ({"token_policies": "default,deny-prd"}, 'Policy "deny-prd" does not exist'),
+        "long/role/e": ({"token_ttl": 60}, "ends after 32 days"),
+    }
+    found = at_once(lambda path: warnings_of(api.call("POST", f"auth/{path}", **cases[path][0])), cases)
+    for (_, part), warnings in zip(cases.values(), found, strict=True):
+        assert len(warnings) == 1 and part in warnings[0], warnings
+    assert "2160h" in warnings_of(api.call("POST", f"{ROLES}/b/secret-id"))[0]
+
+
+def test_networks_and_metadata_that_no_token_can_hold_are_refused_at_the_write(twins):
+    api = twins.agent
+    networks = [f"127.0.{third}.0/24" for third in range(130)]
+    assert "no login would succeed" in api.refusal(f"{ROLES}/wide", token_bound_cidrs=networks)
+    path, login = add_role(twins, {"token_bound_cidrs": networks[:100]})
+    assert admit(twins, login) == BOTH
+    assert "no login would succeed" in api.refusal(f"{path}/secret-id", metadata=json.dumps({"a": "b" * 1000}))
 
 
 def test_a_token_is_not_renewed_past_a_lowered_limit(twins):

@@ -118,7 +118,7 @@ def test_vault_agent_logs_in_renews_renders_and_logs_in_again(api, tool, tmp_pat
 
 def test_our_own_guide_works_as_written(own_cluster, tool, tmp_path):
     guide = (ROOT / "docs/vault-access.md").read_text().replace("8200", str(free_ports()))
-    register, start, policies, approle, _ = re.findall(r"```bash\n(.*?)```", guide, re.DOTALL)
+    register, start, policies, approle, _, periodic = re.findall(r"```bash\n(.*?)```", guide, re.DOTALL)
     config = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)[0]
     script = [
         f"cd {tmp_path}",
@@ -129,6 +129,7 @@ def test_our_own_guide_works_as_written(own_cluster, tool, tmp_path):
         "until vault status >/dev/null; do kill -0 %1; sleep 0.1; done",
         policies,
         approle,
+        periodic,
         *re.findall(r"```bash\n(.*?)```", (ROOT / "docs/vault-identity.md").read_text(), re.DOTALL),
     ]
     path = f"{BIN}:{Path(tool('vault')).parent}:{os.environ['PATH']}"

@@ -37,6 +37,13 @@ def test_mounts_are_shown_as_in_vault(twins):
         assert twins.accept(lambda api, path=path: api.call("POST", f"sys/auth/{path}", type="jwt")) == NEITHER, path
 
 
+def test_what_stays_refused_names_its_alternative(twins):
+    api = twins.agent
+    for method, alternative in {"userpass": "sign in with oidc", "ldap": "sign in with oidc", "aws": "use jwt"}.items():
+        assert alternative in api.refusal(f"sys/auth/{method}", type=method)
+    assert "short `token_ttl`" in api.refusal("auth/approle/role/counted", token_num_uses=10)
+
+
 ACCOUNTS = {"bound_service_account_names": "web", "bound_service_account_namespaces": "shop"}
 JOBS = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "shop"}
 

@@ -1,22 +1,41 @@
 """Tokens with policies, beside Vault's."""
 
 import time
+from functools import partial
 
 import pytest
 
-from auth_support import BOTH, NEITHER, ONLY_VAULT, at_once, beside_vault, deployment, differences, surprises
+from auth_support import (
+    BOTH,
+    NEITHER,
+    ONLY_VAULT,
+    at_once,
+    beside_vault,
+    deployment,
+    differences,
+    may_read,
+    surprises,
+    warnings_of,
+)
 from harness import wait_for
 
 CREATE = "auth/token/create"
 PARENT = 'path "auth/token/create*" { capabilities = ["update"] }'
+POLICIES = {
+    "parent": PARENT,
+    "reader": 'path "secret/data/*" { capabilities = ["read"] }',
+    "issuer": 'path "auth/token/create" { capabilities = ["update", "sudo"] }',
+    "keeper": 'path "auth/token/*" { capabilities = ["update", "list"] }',
+    "lister": 'path "auth/token/accessors" { capabilities = ["list", "sudo"] }',
+}
+OPT_IN = "vault write sys/config/administration by_policy=true"
 
 
 @pytest.fixture(scope="module")
 def twins(tool, tmp_path_factory):
     directory = tmp_path_factory.mktemp("tokens")
     with deployment(directory) as running, beside_vault(tool("vault"), directory, running.api) as twins:
-        policies = {"parent": PARENT, "reader": 'path "secret/data/*" { capabilities = ["read"] }'}
-        at_once(lambda name: twins.write(f"sys/policies/acl/{name}", policy=policies[name]), policies)
+        at_once(lambda name: twins.write(f"sys/policies/acl/{name}", policy=POLICIES[name]), POLICIES)
         yield twins
 
 
@@ -48,23 +67,30 @@ def test_replies_are_those_of_vault(twins, options):
         for api, one in zip(twins, granted, strict=True)
     ]
     assert differences(*granted, "client_token accessor") == {}
-    # Every token has a limit here.
-    varying = "accessor creation_time expire_time issue_time ttl explicit_max_ttl"
+    varying = "accessor creation_time expire_time issue_time ttl"
+    # Only a periodic token can be without a limit here.
+    varying += "" if "period" in options else " explicit_max_ttl"
     assert differences(*found, varying) == {}
 
 
+def create_in_both(twins, parent, options, path=CREATE):
+    """Whether each creates the token. If both do, the two tokens are alike and may read the same."""
+
+    def create(api):
+        reply = child(api, **parent).call("POST", path, **options)
+        if reply.ok:
+            auth = reply.json()["auth"]
+            terms = [auth[name] for name in ("policies", "orphan")]
+            granted[api] = terms + may_read(api.using(auth), "a")
+        return reply
+
+    granted = {}
+    decided = twins.accept(create)
+    assert decided != BOTH or granted[twins.vault] == granted[twins.agent], options
+    return decided
+
+
 def test_a_child_has_a_subset_of_the_policies(twins):
-    def decide(parent, options, path=CREATE):
-        def create(api):
-            reply = child(api, **parent).call("POST", path, **options)
-            granted[api] = reply.ok and reply.json()["auth"]["policies"]
-            return reply
-
-        granted = {}
-        decided = twins.accept(create)
-        assert decided != BOTH or granted[twins.vault] == granted[twins.agent], options
-        return decided
-
     parent = {"policies": ["parent", "reader"]}
     bare = parent | {"no_default_policy": True}
     cases = {
@@ -81,8 +107,9 @@ def test_a_child_has_a_subset_of_the_policies(twins):
         "no parent": (NEITHER, parent, {"no_parent": True}),
         "an orphan": (ONLY_VAULT, parent, {}, f"{CREATE}-orphan"),
         "counted": (ONLY_VAULT, parent, {"num_uses": 1}),
+        "another, with sudo": (ONLY_VAULT, {"policies": ["issuer"]}, {"policies": ["reader"]}),
     }
-    assert surprises(cases, decide) == {}
+    assert surprises(cases, partial(create_in_both, twins)) == {}
 
 
 def test_revoking_a_token_ends_its_descendants_but_no_orphan(twins):
@@ -164,3 +191,88 @@ def test_a_mistyped_policy_gets_vaults_warning(twins):
 
 def test_a_refusal_to_administer_names_no_capability(twins):
     assert "by_policy=true" in child(twins.agent, policies=["reader"]).refusal("sys/policies/acl/x", policy="#")
+
+
+def test_a_lifetime_that_is_cut_gets_vaults_warning(twins):
+    for options in ({"ttl": "8760h"}, {"period": "8760h"}, {"ttl": "2h", "explicit_max_ttl": "90m"}):
+        vault, agent = (warnings_of(api.call("POST", CREATE, policies=["reader"], **options)) for api in twins)
+        assert agent == vault != [], options
+    assert "is capped" in warnings_of(twins.agent.call("POST", CREATE, ttl="8760h"))[0]
+    limited = child(twins.agent, ttl="1h").call("POST", CREATE, policies=["reader"], period="10m")
+    assert "ends with its parent" in warnings_of(limited)[0]
+    assert twins.accept(lambda api: api.call("POST", CREATE, policies=["reader"], period=60, type="batch")) == NEITHER
+
+
+def test_without_the_opt_in_a_refusal_names_it(twins):
+    token = child(twins.agent, policies=["issuer", "keeper", "lister"])
+    accessor = token.read("auth/token/lookup-self")["accessor"]
+    for options in ({"policies": ["reader"]}, {"period": "1h"}, {"no_parent": True}):
+        assert OPT_IN in token.refusal(CREATE, **options)
+    assert OPT_IN in token.refusal(f"{CREATE}-orphan")
+    assert OPT_IN in token.refusal("auth/token/lookup-accessor", accessor=accessor)
+    assert OPT_IN in token.call("LIST", "auth/token/accessors").text
+
+
+@pytest.fixture
+def by_policy(twins):
+    twins.agent.write("sys/config/administration", by_policy=True)
+    yield twins
+    twins.agent.write("sys/config/administration", by_policy=False)
+
+
+def test_under_administration_by_policy_tokens_are_created_as_in_vault(by_policy):
+    plain, sudo = {"policies": ["parent"]}, {"policies": ["parent", "issuer"]}
+    bare, other, orphan = sudo | {"no_default_policy": True}, {"policies": ["reader"]}, f"{CREATE}-orphan"
+    cases = {
+        "another policy": (BOTH, sudo, other),
+        "another policy without sudo": (NEITHER, plain, other),
+        "its own policies": (BOTH, bare, {}),
+        "default from a parent without it": (BOTH, bare, other),
+        "without default": (BOTH, sudo, other | {"no_default_policy": True}),
+        "root": (NEITHER, sudo, {"policies": ["root"]}),
+        "root among others": (NEITHER, sudo, {"policies": ["reader", "Root"]}),
+        "periodic": (BOTH, sudo, {"period": "1h"}),
+        "periodic without sudo": (NEITHER, plain, {"period": "1h"}),
+        "no parent": (BOTH, sudo, other | {"no_parent": True}),
+        "no parent without sudo": (NEITHER, plain, {"no_parent": True}),
+        "of a batch token": (NEITHER, sudo | {"type": "batch"}, other),
+        "an orphan": (BOTH, plain, {}, orphan),
+        "an orphan with another policy": (NEITHER, plain, other, orphan),
+        "an orphan with sudo at the other path": (NEITHER, sudo, other, orphan),
+        "a periodic orphan": (NEITHER, plain, {"period": "1h"}, orphan),
+    }
+    assert surprises(cases, partial(create_in_both, by_policy)) == {}
+
+
+def test_an_issued_orphan_outlives_its_creator_and_its_role_does_not_bind_its_renewals(by_policy):
+    def steps(api):
+        api.write("sys/auth/pipeline", type="approle")
+        api.write("auth/pipeline/role/ci", role_id="ci-id", token_policies="issuer", token_max_ttl="10m")
+        secret_id = api.write("auth/pipeline/role/ci/secret-id")["secret_id"]
+        creator = api.using(api.write("auth/pipeline/login", role_id="ci-id", secret_id=secret_id))
+        orphan = child(creator, policies=["reader"], no_parent=True, period="1h")
+        dependent = child(creator, policies=["reader"], ttl=60)
+        creator.write("auth/token/revoke-self")
+        shown = orphan.read("auth/token/lookup-self")
+        minutes = round(orphan.write("auth/token/renew-self")["lease_duration"] / 60)
+        return [dependent.is_valid(), minutes, *(shown[name] for name in ("explicit_max_ttl", "entity_id", "path"))]
+
+    assert by_policy.each(steps) == ([False, 60, 0, "", CREATE],) * 2
+
+
+def test_under_administration_by_policy_other_tokens_are_used_as_in_vault(by_policy):
+    def steps(api, policy):
+        caller = child(api, policies=[policy])
+        found = [caller.call("LIST", "auth/token/accessors").status_code]
+        for suffix, name, field in (("-accessor", "accessor", "accessor"), ("", "token", "client_token")):
+            granted = api.write(CREATE, policies=["reader"], ttl="10m")
+            target, named = api.using(granted), {name: granted[field]}
+            found.append(caller.call("POST", f"auth/token/lookup{suffix}", **named).status_code)
+            caller.call("POST", f"auth/token/renew{suffix}", increment="1h", **named)
+            found.append(round(target.read("auth/token/lookup-self")["ttl"] / 600))
+            caller.call("POST", f"auth/token/revoke{suffix}", **named)
+            found.append(target.is_valid())
+        return found
+
+    for policy, expected in (("keeper", [403, *[200, 6, False] * 2]), ("lister", [200, *[403, 1, True] * 2])):
+        assert by_policy.each(partial(steps, policy=policy)) == (expected,) * 2, policy

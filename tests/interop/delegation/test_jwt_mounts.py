@@ -1,18 +1,34 @@
 """An owner's JWT and OIDC mounts beside Vault's, and the servers that they may name."""
 
+import hmac
 import json
 import re
 import secrets
 import time
+from base64 import urlsafe_b64decode
 from hashlib import sha256
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
+import hvac
 import jwt
 import pytest
 import requests
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from auth_support import BOTH, ELSEWHERE, NEITHER, ONLY_VAULT, at_once, beside_vault, deployment, differences, surprises
+from auth_support import (
+    BOTH,
+    ELSEWHERE,
+    NEITHER,
+    ONLY_VAULT,
+    alias_templates,
+    at_once,
+    beside_vault,
+    deployment,
+    differences,
+    may_read,
+    surprises,
+    warnings_of,
+)
 from harness import BIN, Process, free_ports, run
 from logins.issuer import AUDIENCE, PERSON, Issuer, b64url
 
@@ -211,6 +227,11 @@ def test_the_bounds_of_a_role_are_checked_as_in_vault(twins, issuer):
         "a star that is no glob": (NEITHER, bound("a*"), {"c": "ab"}),
         "a glob": (BOTH, bound("repo:*:main", "glob"), {"c": "repo:a/b:main"}),
         "beside a glob": (NEITHER, bound("repo:*:main", "glob"), {"c": "repo:a:main2"}),
+        "a question mark in a glob": (BOTH, bound("a?c*", "glob"), {"c": "a?cd"}),
+        "a question mark as a wildcard": (NEITHER, bound("a?c*", "glob"), {"c": "abcd"}),
+        "a long glob": (BOTH, bound("a" * 300 + "*", "glob"), {"c": "a" * 301}),
+        "an unverified address": (BOTH, bound("a@x", name="email"), {"email": "a@x", "email_verified": False}),
+        "a domain in another case": (NEITHER, bound("a@x", name="email"), {"email": "a@X"}),
         "a glob and a number": (NEITHER, bound("*", "glob"), {"c": 1}),
         "a boolean": (BOTH, bound(True), {"c": True}),
         "a boolean as text": (NEITHER, bound("true"), {"c": True}),
@@ -243,6 +264,145 @@ def test_the_bounds_of_a_role_are_checked_as_in_vault(twins, issuer):
         return twins.accept(lambda api: api.log_in("jwt", role=name, jwt=token))
 
     assert surprises(cases, decide) == {}
+
+
+def test_leeways_are_those_of_vault(twins, issuer):
+    """Times are relative to the login."""
+    past = {"iat": -900}
+    cases = {
+        "the usual skew": (BOTH, {}, {"nbf": 55}),
+        "beyond the usual skew": (NEITHER, {}, past | {"exp": -65}),
+        "no skew": (BOTH, {"clock_skew_leeway": -1}, past),
+        "expired without skew": (NEITHER, {"clock_skew_leeway": -1}, past | {"exp": -3}),
+        "no skew, as a duration": (NEITHER, {"clock_skew_leeway": "-1m"}, past | {"exp": -3}),
+        "no lead": (NEITHER, {"not_before_leeway": "-1"}, {"exp": 140}),
+        "no lead, within the skew": (BOTH, {"not_before_leeway": -1}, {"exp": 55}),
+        "no leeway for a missing expiry": (BOTH, {"expiration_leeway": -1}, past),
+    }
+
+    def decide(role, times):
+        name = secrets.token_hex(6)
+        twins.write(f"auth/static/role/{name}", **JOBS | role)
+        twins.write(f"auth/static/role/{name}", role_type="jwt")
+        assert differences(*twins.each(lambda api: api.read(f"auth/static/role/{name}"))) == {}
+        token = issuer.token(**{claim: int(time.time()) + seconds for claim, seconds in times.items()})
+        return twins.accept(lambda api: api.log_in("static", role=name, jwt=token))
+
+    assert surprises(cases, decide) == {}
+
+
+def test_a_partial_write_resets_what_vault_resets(twins, issuer):
+    path, token = "auth/jwt/role/whole", token_of(issuer, c="ab", groups=[])
+    role = JOBS | PEOPLE | {"bound_claims": {"c": "a*"}, "bound_claims_type": "glob", "bound_subject": "job-1"}
+    role |= {
+        "groups_claim": "groups",
+        "claim_mappings": {"c": "c"},
+        "user_claim_json_pointer": True,
+        "oidc_scopes": "a",
+    }
+    role |= {"clock_skew_leeway": 5, "expiration_leeway": 6, "not_before_leeway": 7, "token_type": "service"}
+    role |= {"token_max_ttl": 600, "token_explicit_max_ttl": 700, "token_period": 50, "token_policies": "default"}
+    role |= {"token_no_default_policy": True, "token_bound_cidrs": "127.0.0.0/8"}
+    for change, admitted, warning in [
+        ({"role_type": "jwt", "bound_claims_type": "glob"}, BOTH, ""),
+        ({"role_type": "jwt"}, NEITHER, "bound_claims_type=glob"),
+        ({"bound_claims_type": "glob"}, NEITHER, "role_type=jwt"),
+    ]:
+        twins.write(path, **role)
+        twins.vault.write(path, **change)
+        warnings = warnings_of(twins.agent.call("POST", path, **change))
+        assert [warning in text for text in warnings] == [True] * bool(warning), warnings
+        assert differences(*twins.each(lambda api: api.read(path))) == {}
+        assert twins.accept(lambda api: api.log_in("jwt", role="whole", jwt=token)) == admitted, change
+
+
+def test_a_bound_that_cannot_match_is_told_at_the_write(twins):
+    cases = {
+        "bound_subject": {"bound_subject": "repo:*"},
+        "bound_audiences": {"bound_audiences": "*"},
+        "has no value": {"bound_claims": {"c": []}},
+        "no integer": {"bound_claims": {"c": 1.5}},
+    }
+
+    def warnings(role):
+        return warnings_of(twins.agent.call("POST", f"auth/jwt/role/{secrets.token_hex(6)}", **JOBS | role))
+
+    for part, found in zip(cases, at_once(warnings, cases.values()), strict=True):
+        assert len(found) == 1 and part in found[0], found
+    mappings = {f"claim{number}": f"{number:040}" for number in range(50)}
+    assert "no login would succeed" in twins.agent.refusal("auth/jwt/role/large", **JOBS, claim_mappings=mappings)
+
+
+def test_hvac_creates_a_role_without_a_warning(twins):
+    def create(api):
+        methods = hvac.Client(api.url, api.token).auth
+        return methods.jwt.create_role("by-hvac", "sub", [REDIRECT], bound_audiences=[AUDIENCE]).status_code
+
+    assert twins.each(create) == (204, 204)
+
+
+def test_the_alias_is_the_user_claim_with_the_mapped_claims(twins, issuer):
+    policy, _ = twins.each(lambda api: alias_templates(api, "jwks", "name", "metadata.role", "metadata.unit"))
+    role = {"user_claim": "login", "claim_mappings": {"team": "unit"}, "token_policies": policy}
+    twins.write("auth/jwks/role/aliased", **JOBS | role)
+    granted = twins.write("auth/jwks/login", role="Aliased", jwt=token_of(issuer, login="Ann", team="shop"))
+    paths = ("name/Ann", "metadata.role/aliased", "metadata.unit/shop", "name/job-1")
+    for api, one in zip(twins, granted, strict=True):
+        assert may_read(api.using(one), *paths) == [True, True, True, False]
+
+
+def add_group(api, mount, alias, policy):
+    """Its members get one policy, which has the name of the alias."""
+    accessor = api.read("sys/auth")[f"{mount}/"]["accessor"]
+    api.write(f"sys/policies/acl/{alias}", policy=policy)
+    group = api.write("identity/group", name=f"{mount}-{alias}", type="external", policies=[alias])["id"]
+    api.write("identity/group-alias", name=alias, mount_accessor=accessor, canonical_id=group)
+
+
+def purpose_of(running, token):
+    """The purpose of a token that has no root token among its ancestors, as docs/spec/logins.md derives it."""
+
+    def sized(data):
+        return len(data).to_bytes(4) + data
+
+    def mac(key, *parts):
+        return hmac.digest(key, b"\1" + len(parts).to_bytes(4) + b"".join(map(sized, parts)), "sha256")
+
+    seed = bytes.fromhex(running.owner.identity.read_text().split()[1])
+    genesis = "".join(line for line in running.cluster.genesis.read_text().splitlines()[1:] if not line.startswith("#"))
+    cluster = sha256(sized(b"symbolon/genesis/v1") + bytes.fromhex(genesis)).digest()
+    key = mac(sha256(sized(b"symbolon/agent-tokens/v1") + seed).digest(), cluster, b"orphans")
+    raw = urlsafe_b64decode(token.removeprefix("sym."))
+    (purpose,) = (one for one in (b"delegated", b"group member") if mac(key, b"tag", one, raw[8:28])[:17] == raw[28:])
+    return purpose.decode()
+
+
+def test_a_member_and_its_children_have_the_policies_of_its_groups(running, twins, issuer):
+    policy = (
+        'path "secret/data/dev" { capabilities = ["read"] }\npath "auth/token/create" { capabilities = ["update"] }'
+    )
+    twins.each(lambda api: add_group(api, "jwt", "dev", policy))
+    at_once(lambda mount: twins.write(f"auth/{mount}/role/member", **JOBS, groups_claim="groups"), ["jwt", "jwks"])
+
+    def log_in(mount, *groups):
+        return twins.write(f"auth/{mount}/login", role="member", jwt=token_of(issuer, groups=groups))
+
+    # Groups that are no alias take no room in the session.
+    granted = log_in("jwt", "DEV", *(f"group-{number:020}" for number in range(400)))
+    members = [api.using(one) for api, one in zip(twins, granted, strict=True)]
+    varying = "id accessor entity_id creation_time expire_time issue_time ttl explicit_max_ttl"
+    assert differences(*(member.read("auth/token/lookup-self") for member in members), varying) == {}
+    children = [member.write("auth/token/create", ttl=600) for member in members]
+    renewed = [member.write("auth/token/renew-self", increment=0) for member in members]
+    for replies in (granted, children, renewed):
+        assert differences(*replies, "client_token accessor entity_id lease_duration") == {}
+        assert purpose_of(running, replies[1]["client_token"]) == "group member"
+        assert [one["entity_id"] for one in replies] == [one["entity_id"] for one in granted]
+        assert [may_read(api.using(one), "dev") for api, one in zip(twins, replies, strict=True)] == [[True]] * 2
+    for replies in (log_in("jwks", "dev"), log_in("jwt", "other")):
+        assert differences(*replies, "client_token accessor entity_id") == {}
+        assert purpose_of(running, replies[1]["client_token"]) == "delegated"
+        assert [may_read(api.using(one), "dev") for api, one in zip(twins, replies, strict=True)] == [[False]] * 2
 
 
 def sign_in(api, mount, role="staff", redirect=REDIRECT, callback_mount=None, **changes):
@@ -291,6 +451,15 @@ def test_sign_ins_are_decided_as_in_vault(twins, issuer):
     finally:
         issuer.changes = {}
     assert {name: decided for name, decided in found.items() if decided != cases[name][0]} == {}
+
+
+def test_groups_are_those_of_user_info_as_in_vault(twins, issuer, monkeypatch):
+    twins.each(lambda api: add_group(api, "oidc", "ops", 'path "secret/data/ops" { capabilities = ["read"] }'))
+    twins.write("auth/oidc/role/grouped", **PEOPLE, groups_claim="groups")
+    for signed, told in ((["ops"], []), ([], ["ops"])):
+        monkeypatch.setattr(issuer, "changes", {"groups": signed, "user_info": {"groups": told}})
+        for api in twins:
+            assert may_read(api.using(sign_in(api, "oidc", "grouped").json()["auth"]), "ops") == [bool(told)]
 
 
 def test_an_id_token_with_the_hash_of_another_access_token_is_refused(twins, issuer, monkeypatch):

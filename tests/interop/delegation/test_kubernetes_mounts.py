@@ -9,10 +9,12 @@ from auth_support import (
     ELSEWHERE,
     NEITHER,
     ONLY_VAULT,
+    alias_templates,
     at_once,
     beside_vault,
     deployment,
     differences,
+    may_read,
     output,
     surprises,
     vault_command,
@@ -122,6 +124,19 @@ def test_replies_are_those_of_vault(twins, servers):
     granted = twins.write("auth/east/login", role="web", jwt=servers["east"].token_of("web"))
     assert differences(*granted, "client_token accessor entity_id") == {}
     assert differences(*twins.each(lambda api: api.read("auth/east/config"))) == {}
+
+
+def test_the_alias_is_the_account_as_the_role_names_it(twins, servers):
+    fields = ("name", "metadata.service_account_name", "metadata.service_account_namespace", "metadata.role")
+    policy, _ = twins.each(lambda api: alias_templates(api, "east", *fields))
+    token = servers["east"].token_of("web")
+    for source, has_uid in (("serviceaccount_uid", True), ("serviceaccount_name", False)):
+        twins.write("auth/east/role/aliased", **WEB, token_policies=policy, alias_name_source=source)
+        for api in twins:
+            granted = api.write("auth/east/login", role="aliased", jwt=token)
+            values = (granted["metadata"]["service_account_uid"], "web", "default", "aliased")
+            paths = (f"{field}/{value}" for field, value in zip(fields, values, strict=True))
+            assert may_read(api.using(granted), *paths) == [has_uid, True, True, False], (api.url, source)
 
 
 def test_logins_are_decided_as_in_vault(twins, servers):
