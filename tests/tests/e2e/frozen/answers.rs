@@ -14,6 +14,9 @@ const VARYING: [&str; 6] = ["request_id", "index", "last_used", "message", "hint
 /// The list that has a row for each setting of the release.
 const GROWING: &str = "cluster settings.settings";
 
+/// The chain of a cross-signed root. Release 0.4.0 ended it with that root, for which GnuTLS and Java refused it.
+const CROSS_SIGNED: &str = "ca issuer/new.data.ca_chain";
+
 /// Asserts that every value in `frozen` is in `now` too. Objects may have gained fields.
 fn assert_kept(place: &str, frozen: &Value, now: &Value) {
     match (frozen, now) {
@@ -22,6 +25,9 @@ fn assert_kept(place: &str, frozen: &Value, now: &Value) {
                 let place = format!("{place}.{name}");
                 assert_kept(&place, value, now.get(name).unwrap_or_else(|| panic!("{place} is gone")));
             }
+        }
+        (Value::Array(frozen), Value::Array(now)) if place == CROSS_SIGNED => {
+            assert_eq!(now[..], frozen[..frozen.len() - 1], "{place}");
         }
         (Value::Array(frozen), Value::Array(now))
             if frozen.len() == now.len() || (place == GROWING && frozen.len() < now.len()) =>
