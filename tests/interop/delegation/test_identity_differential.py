@@ -20,7 +20,8 @@ from vault_support import DevVault
 KEY = ec.generate_private_key(ec.SECP256R1())
 PUBLIC_KEY = KEY.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
 CAPABILITIES = EVERYTHING.split()
-PLAIN = ["a", "b", "ab", "A", "a b", "a.b", "é", "{{a}}"]
+# No two differ only in case: Vault would take both for the alias that logged in first.
+PLAIN = ["a", "b", "ab", "C", "a b", "a.b", "é", "{{a}}"]
 HOSTILE = ["", ".", "..", "*", "+", "a*", "*a", "a+", "+a", "a+b", "+*", "a/b", "a/", "/", "+/b", "a/*", "../a"]
 NUMBERS = itertools.count()
 
@@ -50,7 +51,8 @@ class Side(NamedTuple):
         self.root.ok("POST", "identity/group-alias", alias)
 
     def log_in(self, role, mount="jobs", **claims):
-        claims = {"aud": "vault", "exp": int(time.time()) + 600, "sub": "a", "team": "a", "groups": []} | claims
+        now = int(time.time())
+        claims = {"aud": "vault", "iat": now, "exp": now + 600, "sub": "a", "team": "a", "groups": []} | claims
         login = {"role": role, "jwt": jwt.encode(claims, KEY, "ES256")}
         granted = Caller(self.root.url, "").ok("POST", f"auth/{mount}/login", login)
         return Caller(self.root.url, granted["auth"]["client_token"])

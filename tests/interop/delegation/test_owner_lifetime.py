@@ -100,7 +100,7 @@ def test_everything_works_with_one_node_down(own_cluster, nodes, tmp_path):
             cluster.start(node)
 
 
-def test_below_state_version_4_the_hint_is_to_upgrade(cluster_of_version_3, tmp_path):
+def test_below_its_state_version_the_hint_is_to_upgrade(cluster_of_version_3, tmp_path):
     cluster = cluster_of_version_3
     cluster.cli("key", "create", "orders", "--purpose", "encrypt")
     identity = cluster.identity("platform", ("encrypter", "orders"))
@@ -121,4 +121,22 @@ def test_below_state_version_4_the_hint_is_to_upgrade(cluster_of_version_3, tmp_
         cluster.cli("cluster", "upgrade", "--to", "4", "--wait", "1m")
         cluster.cli(*appoint)
         credentials = add_app_role(root, "approle", "app", app=encrypting("orders"))
+        assert encrypt(log_in(root, "approle", **credentials), "orders").ok
+
+        accessor = root.ok("GET", "/sys/auth/approle").json()["data"]["accessor"]
+        own_key = {"policy": encrypting(f"{{{{identity.entity.aliases.{accessor}.metadata.key}}}}")}
+        of_version_5 = {
+            "/sys/config/administration": {"by_policy": True},
+            "/identity/group": {"type": "external"},
+            "/sys/policies/acl/app": own_key,
+        }
+        for path, body in of_version_5.items():
+            root.refuses(400, "cluster upgrade --to 5", path, "POST", **body)
+        cluster.cli("cluster", "upgrade", "--to", "5", "--wait", "1m")
+        wait_for("a group", lambda: root.call("POST", "/identity/group", type="external").ok)
+        for path, body in of_version_5.items():
+            root.write(path, **body)
+        assert encrypt(log_in(root, "approle", **credentials), "orders").status_code == 403
+        made = root.write("/auth/approle/role/app/secret-id", metadata='{"key": "orders"}')
+        credentials["secret_id"] = made["secret_id"]
         assert encrypt(log_in(root, "approle", **credentials), "orders").ok
