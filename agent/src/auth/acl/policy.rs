@@ -126,12 +126,21 @@ impl Policy {
     pub(crate) fn is_templated(&self) -> bool {
         self.templates.iter().any(|(template, _)| template.has_known_variable())
     }
+
+    /// Whether it has a template that an agent of 0.4.0 refuses.
+    pub(crate) fn needs_version_5(&self) -> bool {
+        self.templates.iter().any(|(template, _)| !is_lenient(&template.with("x")))
+    }
+}
+
+fn is_lenient(path: &str) -> bool {
+    LENIENT.iter().any(|prefix| path.starts_with(prefix))
 }
 
 fn templated(path: &str, body: Node) -> Result<(Template, Capabilities), String> {
     match (Template::parse(path), capabilities(body)) {
         (Ok(template), Ok(allowed)) => Ok((template, allowed)),
-        (_, allowed) if LENIENT.iter().any(|prefix| path.starts_with(prefix)) => {
+        (_, allowed) if is_lenient(path) => {
             Ok((Template::unknown(path), allowed.unwrap_or_else(|_| Capabilities::of(&[Capability::Deny]))))
         }
         (Err(problem), _) | (_, Err(problem)) => Err(problem),

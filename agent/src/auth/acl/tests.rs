@@ -68,6 +68,10 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         let problem = Policy::parse(text).unwrap_err();
         assert!(problem.contains(cause), "{text}: {problem}");
     }
+    let needs = |start| {
+        Policy::parse(&rule(&format!("{start}/{{{{identity.groups.names.a.id}}}}"), "read")).unwrap().needs_version_5()
+    };
+    assert_eq!(["kv", "identity/group/id"].map(needs), [true, false]);
     assert!(!Policy::parse(&rule("identity/entity/id/{{identity.entity.id}}", "read")).unwrap().is_templated());
 }
 

@@ -3,12 +3,13 @@
 use super::table::Row::{self, Applied, AppliedWhen, Inert, Refused, Shared};
 use super::table::Table;
 
-const IN_PATH: &str = "the path has it";
+const IN_PATH: &str = "the path says which one is meant";
 const FORMER_NAME: &str = "as the earlier name of a parameter that is not given";
 
 const GROUP: &[Row] = &[
     Applied("type policies metadata"),
     Refused("member_entity_ids member_group_ids", "the members of an external group come from its alias"),
+    Refused("scim_client_id", "there is no SCIM; give the group an alias"),
 ];
 const ALIAS: &[Row] = &[Applied("name mount_accessor canonical_id")];
 
@@ -36,7 +37,7 @@ pub(super) const TABLES: &[Table] = &[
         endpoints: &["POST identity/group/id/{id}"],
         rows: &[Applied("name"), Inert("id", IN_PATH), Shared(GROUP)],
     },
-    Table { endpoints: &["POST identity/group/name/{name..}"], rows: &[Inert("name", IN_PATH), Shared(GROUP)] },
+    Table { endpoints: &["POST identity/group/name/{name..}"], rows: &[Inert("id name", IN_PATH), Shared(GROUP)] },
     Table { endpoints: &["POST identity/group-alias"], rows: &[Applied("id"), Shared(ALIAS)] },
     Table { endpoints: &["POST identity/group-alias/id/{id}"], rows: &[Inert("id", IN_PATH), Shared(ALIAS)] },
     Table {

@@ -80,7 +80,7 @@ impl Administration<'_> {
         let record = Record::Policy(AclPolicy { name, text: text.clone() });
         record.check().map_err(|refusal| Error::bad(refusal.message))?;
         let policy = parse(&text)?;
-        if policy.is_templated() {
+        if policy.needs_version_5() {
             self.require_version_5("a policy with templates").await?;
         }
         let warnings = self.warnings(&policy).await?;
