@@ -61,7 +61,9 @@ mod tests {
     /// Sixteen callers have two sets of policies, which share ten large ones.
     #[tokio::test]
     async fn a_policy_write_costs_one_compilation_and_one_fetch_for_each_set() {
-        let (sets, compiler, fetches) = (Revised::default(), Compiler::default(), Cell::new(0));
+        let sets = Revised::default();
+        let compiler = Compiler::default();
+        let fetches = Cell::new(0);
         let text = |number: usize| format!("path \"kv/{number}/*\" {{ policy = \"read\" }}");
         let mut texts = Vec::from_iter((0..10).map(text));
         let mut costs = Vec::new();

@@ -62,7 +62,8 @@ impl Pattern {
 
     /// Whether some path matches both.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let (mut ours, mut theirs) = (self.text.split('/').peekable(), other.text.split('/').peekable());
+        let mut ours = self.text.split('/').peekable();
+        let mut theirs = other.text.split('/').peekable();
         loop {
             let (one, another) = match (ours.next(), theirs.next()) {
                 (Some(one), Some(another)) => (one, another),

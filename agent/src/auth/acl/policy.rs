@@ -97,7 +97,9 @@ pub(crate) struct Policy {
 impl Policy {
     /// Reads HCL or JSON. The error names the fault, and where it is.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let (mut rules, mut templates, mut mistakes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut templates = Vec::new();
+        let mut mistakes = Vec::new();
         for (key, value) in syntax::parse(text)?.members()? {
             match key.as_str() {
                 "path" => {}
