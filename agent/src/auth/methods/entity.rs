@@ -1,7 +1,6 @@
 //! Entities: the subjects of an auth mount, as templates and external groups see them. Nothing stores one but its sessions.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use symbolon_client::delegation::Entity;
@@ -47,20 +46,22 @@ pub(super) async fn aliases_among(
 
 impl ShownEntity {
     pub(super) async fn of(delegator: &Delegator, mount: &Name, entity: &Entity) -> Result<Self, Error> {
-        let list = || async { Ok(Some(Arc::new(delegator.own().await?.accessors().await?))) };
-        let accessors = delegator.methods.accessors.get(&(), Age::Recent, list).await?.unwrap_or_default();
+        let ask = || async { delegator.own().await?.accessor(mount).await };
         let gone = || Error::new(ErrorCode::WrongState, format!("auth mount `{mount}` was disabled meanwhile"));
-        let accessor = accessors.get(mount).ok_or_else(gone)?;
+        let accessor = delegator.methods.accessors.get(mount, Age::Recent, ask).await?.ok_or_else(gone)?;
         let mut policies = BTreeSet::new();
         if !entity.groups.is_empty() {
             let groups = delegator.groups().await?;
             policies.extend(groups_of(&groups, mount, &entity.groups).flat_map(|group| &group.policies).cloned());
         }
-        Ok(Self { id: id_of(accessor, entity), policies })
+        Ok(Self { id: id_of(&accessor, entity), policies })
     }
 
     pub(crate) async fn of_session(delegator: &Delegator, session: &Session) -> Result<Self, Error> {
         let Owner::Delegate(delegate) = &session.owner else { return Ok(Self::default()) };
+        if !is_supported(delegator).await? {
+            return Ok(Self::default());
+        }
         let Some(alias) = delegator.alias(session.identity, delegate).await? else { return Ok(Self::default()) };
         let policies = delegator.identity_policies(session.identity, delegate).await?;
         Ok(Self { id: id_of(&alias.accessor, &alias.entity), policies })

@@ -10,7 +10,7 @@ mod login;
 mod servers;
 pub(crate) mod settings;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -50,7 +50,7 @@ pub(crate) struct Methods {
     /// Whether the cluster has reached state version 5, which it never leaves.
     has_entities: AtomicBool,
     version_check: Cache<(), bool>,
-    accessors: Cache<(), Arc<BTreeMap<Name, String>>>,
+    accessors: Cache<Name, String>,
 }
 
 impl Methods {
