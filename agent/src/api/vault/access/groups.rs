@@ -97,6 +97,9 @@ impl Administration<'_> {
         if self.call.verb == Verb::Patch {
             return Err(Error::unsupported_operation());
         }
+        if self.call.verb == Verb::List && self.call.backend.client().state_version().await? < 5 {
+            return Err(Error::absent());
+        }
         self.require_version_5("an external group").await?;
         let groups = &self.groups().await?;
         let given = |name| Ok::<_, Error>(self.call.fields.text(name)?.filter(|text| !text.is_empty()));

@@ -47,6 +47,12 @@ trait RoleSettings: Settings {
     /// Names the settings that will not do what they seem to.
     fn warnings(&self, mount: &MountSettings) -> Vec<String>;
 
+    /// The same with those about the lifetimes of its tokens.
+    fn all_warnings(&self, mount: &MountSettings, is_at_version_5: bool) -> Vec<String> {
+        let lifetime = Lifetime::of_role(self.token(), mount);
+        [lifetime.warnings_of_role(lifetime.end(is_at_version_5)), self.warnings(mount)].concat()
+    }
+
     /// The settings after a write.
     fn rewritten(self, fields: &Fields) -> EngineResult<Self> {
         self.updated(fields)
@@ -321,9 +327,12 @@ impl Administration<'_> {
                 let settings = parse::<S>(&existing().await?.settings)?;
                 let mut shown = settings.shown();
                 extend(&mut shown, json!({"token_num_uses": 0, "alias_metadata": {}}));
-                let lifetime = Lifetime::of_role(settings.token(), &found.settings()?);
-                let early_end = lifetime.early_end(lifetime.end(entity::is_supported(self.delegator).await?));
-                Ok(Reply { warnings: Vec::from_iter(early_end), ..Reply::new(shown) })
+                // Those of its write, so that a repeated `move-in` reports them too.
+                let mut warnings =
+                    settings.all_warnings(&found.settings()?, entity::is_supported(self.delegator).await?);
+                let policies = policy_names(&settings.token().token_policies)?;
+                warnings.extend(missing_policies(self.delegator, policies).await?);
+                Ok(Reply { warnings, ..Reply::new(shown) })
             }
             (Verb::Write, []) => self.write_role::<S>(found, name).await,
             (Verb::Delete, []) => self.remove(id).await,
@@ -361,8 +370,7 @@ impl Administration<'_> {
             let settings =
                 before.map(|role| parse::<S>(&role.settings)).transpose()?.unwrap_or_default().rewritten(&fields)?;
             let token = settings.token();
-            let lifetime = Lifetime::of_role(token, &tuning);
-            warnings = [lifetime.warnings_of_role(lifetime.end(is_at_version_5)), settings.warnings(&tuning)].concat();
+            warnings = settings.all_warnings(&tuning, is_at_version_5);
             let mut policies = policy_names(&token.token_policies)?;
             if policies.iter().any(|policy| policy.as_str() == ROOT) {
                 return bad("auth methods cannot create root tokens");
