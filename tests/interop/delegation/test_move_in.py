@@ -3,43 +3,29 @@
 import json
 import os
 import pty
+import re
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
 
 import pytest
 import requests
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from jwt.algorithms import ECAlgorithm
 
+from furnished_vault import METADATA, PUBLIC_KEY, Api, answers, furnish, signed
 from harness import BIN, Agent, free_ports, run
 from owners import Owner
-from vault_support import DevVault, Server
+from vault_support import DevVault
 
 VALUE = "hunter2-correct-horse"
+LONG = "," * 90
 READ = 'path "secret/data/*" { capabilities = ["read"] }'
 DENY = 'path "secret/data/prod" { capabilities = ["deny"] }'
 TEMPLATE = 'path "secret/data/{{identity.entity.name}}" { capabilities = ["deny"] }'
-
-
-class Api(Server):
-    def put(self, path, **body):
-        reply = self.call("POST", path, body)
-        assert reply.ok, (path, reply.text)
-        return reply.json() if reply.content else None
-
-    def get(self, path):
-        reply = self.call("GET", path)
-        assert reply.status_code in (200, 404), (path, reply.text)
-        return reply.json()["data"] if reply.ok else None
-
-    def versions(self, path, count):
-        """The values of versions 1 to `count`."""
-        found = (self.get(f"{path}?version={number}") for number in range(1, count + 1))
-        return [one and one["data"] for one in found]
 
 
 @contextmanager
@@ -127,11 +113,6 @@ def move(vault, cluster, name, tmp_path):
         yield Move(vault, agent, owner)
 
 
-def public_key():
-    key = ec.generate_private_key(ec.SECP256R1()).public_key()
-    return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
-
-
 def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
     old, new = move.old, move.new
     move.vault.mount("team/kv", "kv-v2")
@@ -146,14 +127,14 @@ def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
     old.put("sys/policies/acl/read", policy=READ)
     old.put("sys/policies/acl/default", policy=old.get("sys/policies/acl/default")["policy"] + DENY)
     old.put("sys/auth/ci/apps", type="approle", description="robots", config={"max_lease_ttl": "2h"})
-    old.put("auth/ci/apps/role/shop", policies="read,unwritten", secret_id_num_uses=1, token_bound_cidrs="127.0.0.1/32")
+    old.put("auth/ci/apps/role/shop", policies="read", secret_id_num_uses=1, token_bound_cidrs="127.0.0.1/32")
     old.put("sys/auth/kubernetes", type="kubernetes")
     old.put("auth/kubernetes/config", kubernetes_host="https://127.0.0.1:1", disable_local_ca_jwt=True)
     accounts = {"bound_service_account_names": "shop", "bound_service_account_namespaces": "prod-*"}
     old.put("auth/kubernetes/role/pod", **accounts, audience="vault", ttl="10m")
     for method in ("jwt", "oidc"):
         old.put(f"sys/auth/{method}", type=method)
-    old.put("auth/jwt/config", jwt_validation_pubkeys=[public_key()], bound_issuer="ci", default_role="job")
+    old.put("auth/jwt/config", jwt_validation_pubkeys=[PUBLIC_KEY], bound_issuer="ci", default_role="job")
     claims = {"bound_claims": {"ref": ["main", "v*"]}, "bound_claims_type": "glob", "claim_mappings": {"ref": "branch"}}
     old.put("auth/jwt/role/job", role_type="jwt", user_claim="sub", bound_audiences="vault", **claims)
     old.put("auth/oidc/role/staff", user_claim="email", allowed_redirect_uris="http://localhost:8250/oidc/callback")
@@ -161,8 +142,7 @@ def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
     everything = {"kv_mount": 3, "secret": 5, "policy": 2, "auth_mount": 4, "role": 4}
     assert move.run("--dry-run") == (0, {}), move.report
     assert (move.copied(), move.writes) == (everything, [])
-    assert move.run() == (5, {("role", "ci/apps/shop"): "partial"}), move.report
-    assert 'Policy "unwritten" does not exist' in move.reason("ci/apps/shop")
+    assert move.run() == (0, {}), move.report
     assert move.copied() == everything
     assert move.run("--to-namespace", move.owner.name) == (0, {})
     assert (move.copied(), move.writes) == ({}, [])
@@ -191,6 +171,137 @@ def test_a_vault_is_copied_once_and_its_applications_keep_their_access(move):
     app = Api(new.url, login["client_token"])
     assert login["lease_duration"] == 7200
     assert [app.call("GET", f"secret/data/{path}").status_code for path in ("app", "prod")] == [200, 403]
+
+
+def test_after_the_move_of_a_whole_vault_each_login_gets_the_same_answers(move):
+    old, new = move.old, move.new
+    furnish(old)
+    expected = answers(old)
+    assert {who: set(seen["reads"]) for who, seen in expected.items()} == {
+        "job": {"default/shop", "default/shop/db"},
+        "other job": {"prod/shop"},
+        "developer": {"teams/acme-dev/db", "My App/db:5432", "xml"},
+        "contractor": {"My App/db:5432", "xml"},
+        "guest": set(),
+        "pipeline": {"robots/ci"},
+        "config server": {"application,prod", "é?#%"},
+    }
+    credentials = ("--accept", "tokens", "--accept", "secret ids:approle/ci", "--accept", "secret_ids")
+    everything = {"kv_mount": 1, "secret": 13, "policy": 6, "auth_mount": 3, "group": 3, "role": 4}
+    assert move.run("--dry-run", *credentials) == (0, {}), move.report
+    assert (move.copied(), move.writes) == (everything, [])
+
+    assert move.run(*credentials) == (5, {("policy", "pipeline"): "partial"}), move.report
+    assert move.copied() == everything and "by_policy=true" in move.reason("pipeline")
+    assert [one["name"] for one in move.report["accepted"]] == ["approle/ci", "approle/config-server", "*"]
+    assert new.get("sys/config/administration")["by_policy"] is False
+    # Wherever this run had ended, no login would have lacked a policy or a group.
+    steps = ("sys/auth/", "identity/group$", "acl/no-teams", "acl/team", "identity/group-alias", "/role/")
+    found = [[at for at, path in enumerate(move.writes) if re.search(step, path)] for step in steps]
+    assert all(max(earlier) < min(later) for earlier, later in pairwise(found)), move.writes
+
+    new.put("sys/config/administration", by_policy=True)
+    assert move.run(*credentials) == (0, {}), move.report
+    assert (move.copied(), move.writes) == ({}, [])
+    assert answers(new, move.owner.name) == expected
+    assert move.run(*credentials[2:4])[1].keys() == {("tokens", "*"), ("secret_ids", "approle/config-server")}
+
+
+def test_no_login_lacks_a_denial_of_its_groups(move):
+    old, new = move.old, move.new
+    accessor = old.enable("staff", "jwt")
+    old.put("auth/staff/role/r", role_type="jwt", user_claim="sub", groups_claim="groups", bound_subject="ann")
+    for name, text in {"read": READ, "deny": DENY}.items():
+        old.put(f"sys/policies/acl/{name}", policy=text)
+        old.put_group(name, name, accessor, policies=name)
+
+    def prod():
+        login = {"role": "r", "jwt": signed({"sub": "ann", "groups": ["read", "deny"]})}
+        reply = new.call("POST", f"{move.owner.name}/auth/staff/login", login)
+        return reply.ok and new.using(reply).call("GET", "secret/data/prod").status_code
+
+    def refusing(path, words):
+        return lambda method, called, body: (
+            400 if method == "POST" and called.endswith(path) and words in body else None
+        )
+
+    held = dict.fromkeys([("group", "read"), ("role", "staff/r")], "held")
+    for path in ("identity/group", "identity/group-alias"):
+        assert move.run(intercept=refusing(path, b'"deny"')) == (5, held | {("group", "deny"): "refused"}), move.report
+        assert prod() is False
+    new.put("sys/policies/acl/deny", policy=READ)
+    assert move.run() == (6, held | {("policy", "deny"): "differs", ("group", "deny"): "held"}), move.report
+    foreign = new.put_group("foreign", "all", new.get("sys/auth/staff")["accessor"], policies="read")
+    assert move.run("--overwrite")[1] == held | {("group", "foreign"): "differs", ("group", "deny"): "held"}
+    new.call("DELETE", f"identity/group/id/{foreign}")
+    assert move.run() == (0, {}), move.report
+    assert prod() == 403
+
+    alias = old.get("identity/group/name/deny")["alias"]["id"]
+    old.call("DELETE", f"identity/group-alias/id/{alias}")
+    old.put("identity/group/name/read", metadata={"floor": "2"})
+    assert move.run()[1] == {("group", "deny"): "differs", ("group", "read"): "held", ("role", "staff/r"): "differs"}
+    assert move.run("--overwrite") == (0, {}), move.report
+    assert prod() == 404 and new.get("identity/group/name/read")["metadata"] == {"floor": "2"}
+
+
+def test_a_template_that_names_what_stays_behind_is_listed_and_still_denies(move):
+    old, new = move.old, move.new
+    people, late = old.enable("userpass", "userpass"), old.enable("late", "approle")
+    old.put_group("of-people", "all", people)
+    for name, accessor in {"people": people, "late": late}.items():
+        denied = f"secret/data/{name}/{{{{identity.entity.aliases.{accessor}.name}}}}"
+        old.put_policy(name, {"secret/data/*": "read", denied: "deny"})
+    old.put_policy("by-id", {"secret/data/{{identity.groups.names.of-people.id}}": "deny"})
+
+    left = {("auth_mount", "userpass"): "unsupported", ("group", "of-people"): "held"}
+    left |= {("policy", "people"): "partial", ("policy", "by-id"): "refused"}
+    assert move.run("--dry-run") == (5, left), move.report
+    found = move.run(intercept=lambda method, path, _: 400 if (method, path) == ("POST", "/v1/sys/auth/late") else None)
+    assert found == (5, left | {("auth_mount", "late"): "refused", ("policy", "late"): "partial"}), move.report
+    token = new.child({"policies": ["people"]})
+    assert [token.call("GET", f"secret/data/{path}").status_code for path in ("other", "people/ann")] == [404, 403]
+    assert move.run() == (5, left) and people in move.reason("people"), move.report
+    assert new.get("sys/auth/late")["accessor"] in new.get("sys/policies/acl/late")["policy"]
+
+
+def test_the_lifetimes_of_the_server_and_of_created_tokens_are_carried_or_listed(tool, move, tmp_path):
+    (tmp_path / "limited").mkdir()
+    (tmp_path / "limits.hcl").write_text('default_lease_ttl = "2h"\nmax_lease_ttl = "10h"\n')
+    left = {("auth_mount", "token"): "unsupported"}
+    move.old.put("sys/auth/token/tune", default_lease_ttl="1h", max_lease_ttl="8h")
+    assert move.run() == (5, left) and "1h0m0s by default and 8h0m0s at most" in move.reason("token")
+
+    with DevVault(tool("vault"), tmp_path / "limited", f"-config={tmp_path}/limits.hcl") as vault:
+        limited = Move(vault, move.agent, move.owner)
+        limited.old.enable("jwt", "jwt")
+        for role, ttl in {"usual": 0, "long": "700h"}.items():
+            limited.old.put(f"auth/jwt/role/{role}", role_type="jwt", user_claim="sub", bound_subject="s", ttl=ttl)
+        assert limited.run() == (5, left | {("role", "jwt/long"): "partial"}), limited.report
+        assert "2h0m0s by default and 10h0m0s at most" in limited.reason("token")
+    for role, hours in {"usual": 2, "long": 10}.items():
+        granted = move.new.put(f"{move.owner.name}/auth/jwt/login", role=role, jwt=signed({"sub": "s"}))["auth"]
+        assert granted["lease_duration"] == hours * 3600
+
+
+def test_mounts_inside_the_default_one_and_half_written_metadata_are_copied(move):
+    old, new = move.old, move.new
+    old.call("DELETE", "sys/mounts/secret")
+    move.vault.mount("secret/team-a", "kv-v2")
+    old.put("sys/mounts/secret/team-b", type="kv")
+    old.put("secret/team-a/data/@db", data={"v": VALUE})
+    old.put("secret/team-a/metadata/@db", custom_metadata=METADATA)
+    old.put("secret/team-b/-a b/c=d", xml="<a>" * 4000)
+
+    def half(method, path, _body):
+        part = {"custom_metadata": dict(list(METADATA.items())[:32])}
+        return json.dumps(part).encode() if method == "POST" and "/metadata/" in path else None
+
+    assert move.run(intercept=half) == (6, {("secret", "secret/team-a/@db"): "differs"}), move.report
+    assert move.run() == (0, {}), move.report
+    assert new.get("secret/team-a/data/@db")["data"] == {"v": VALUE}
+    assert new.get("secret/team-a/metadata/@db")["custom_metadata"] == METADATA
+    assert new.get("secret/team-b/-a b/c=d") == old.get("secret/team-b/-a b/c=d")
 
 
 def test_an_oidc_mount_uses_the_client_secret_of_the_agent(vault, cluster, name, tmp_path):
@@ -310,14 +421,22 @@ def test_secrets_wait_for_their_lifetime_and_warnings_are_repeated(move):
     new.put("sys/mounts/taken", type="transit")
     old.put("sys/policies/acl/admin", policy='path "sys/policies/*" { capabilities = ["update"] }')
     old.put("sys/auth/approle", type="approle")
-    old.put("auth/approle/role/daemon", token_period="1h", token_explicit_max_ttl="8760h")
+    old.put("auth/approle/role/daemon", token_policies="unwritten")
+    old.put("sys/auth/jwt", type="jwt")
+    old.put("auth/jwt/role/job", role_type="jwt", user_claim="sub", bound_claims={"sub": "repo:acme/*"})
+    old.put_policy("dead", {"secret/data/*/admin": "deny"})
+    old.put("identity/group", name="staff", type="external", policies="unwritten")
+    old.put("taken/a/b", v=VALUE)
 
     mounts = {("kv_mount", "secret"): "differs", ("folder", "secret/"): "held", ("kv_mount", "taken"): "differs"}
-    warned = dict.fromkeys([("policy", "admin"), ("role", "approle/daemon")], "partial")
+    mounts |= {("secret", "secret/brief"): "held", ("secret", "taken/a/b"): "held", ("group", "staff"): "partial"}
+    warned = [("policy", "admin"), ("policy", "dead"), ("role", "approle/daemon"), ("role", "jwt/job")]
+    warned = dict.fromkeys(warned, "partial")
     assert move.run("--dry-run") == (6, mounts), move.report
     for _ in range(2):
         assert move.run() == (6, mounts | warned), move.report
     assert move.reason("admin").startswith("the target warns: ")
+    assert move.run("--accept", "kv_mount", "--accept", "secret")[0] == 6 and len(move.report["accepted"]) == 2
     assert new.get("secret/data/brief") is None
     move.run("--overwrite")
     assert new.get("secret/data/brief")["metadata"]["deletion_time"]
@@ -338,7 +457,7 @@ def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
     for engine in ("transit", "pki"):
         move.vault.mount(engine, engine)
     old.put("secret/data/large", data={"v": VALUE * 2000})
-    for path in ("two words", "@plain/a", "a b/c"):
+    for path in ("@plain/a", f"{LONG}/a", f"{LONG}/b/c"):
         old.put(f"secret/data/{path}", data={"v": VALUE})
     for policy, text in {"read": READ, "templated": TEMPLATE}.items():
         old.put(f"sys/policies/acl/{policy}", policy=text)
@@ -364,17 +483,20 @@ def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
     old.put("auth/approle/role/fine/secret-id")
     old.put("auth/token/create")
     old.put("auth/token/roles/nomad")
-    old.put("identity/entity", name="ann")
+    old.put("identity/entity", name="ann", policies="read")
+    old.put("identity/entity", name="plain")
+    old.put("identity/oidc/client/wiki")
+    old.put("sys/quotas/rate-limit/all", rate=10_000)
     old.put("identity/group", name="staff")
 
     causes = {
         "unsupported": "engine:transit engine:pki auth_mount:userpass secret_ids:approle/fine tokens:* "
-        "token_role:nomad entities:* group:staff",
-        "refused": "secret:secret/large secret:secret/two~words folder:secret/@plain/ folder:secret/a~b/ "
+        "token_role:nomad entity:ann group:staff oidc_client:wiki quota:all",
+        "refused": f"secret:secret/large secret:secret/@plain/a secret:secret/{LONG}/a secret:secret/{LONG}/b/c "
         "policy:templated auth_mount:batch auth_mount:elsewhere role:approle/counted role:approle/open role:jwt/big",
         "held": "role:approle/narrowed role:approle/dangling role:batch/any role:elsewhere/pod",
     }
-    left = {tuple(one.replace("~", " ").split(":")): cause for cause, items in causes.items() for one in items.split()}
+    left = {tuple(one.split(":")): cause for cause, items in causes.items() for one in items.split()}
     unforeseen = [("auth_mount", "elsewhere"), ("role", "elsewhere/pod")]
     assert move.run("--dry-run") == (5, {item: cause for item, cause in left.items() if item not in unforeseen})
     assert move.run() == (5, left), move.report
@@ -388,7 +510,7 @@ def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
 
 def test_roles_that_identity_may_restrict_wait_for_a_decision(move):
     old = move.old
-    mounts = ("free", "disabled", "member", "external", "mfa")
+    mounts = ("free", "disabled", "member", "nested", "merged", "named", "mfa")
     for mount in mounts:
         old.put(f"sys/auth/{mount}", type="jwt")
         old.put(f"auth/{mount}/role/r", role_type="jwt", user_claim="sub", bound_subject="s")
@@ -403,16 +525,22 @@ def test_roles_that_identity_may_restrict_wait_for_a_decision(move):
     aliased("entity", "disabled", disabled=True)
     inner = old.put("identity/group", member_entity_ids=[aliased("entity", "member")])["data"]["id"]
     old.put("identity/group", policies="deny", member_group_ids=[inner])
-    aliased("group", "external", type="external", policies="deny")
+    aliased("group", "free", type="external", policies="default")
+    old.put("identity/group", policies="deny", member_group_ids=[aliased("group", "nested", type="external")])
+    people = old.enable("userpass", "userpass")
+    old.put("identity/entity-alias", name="s", canonical_id=aliased("entity", "merged"), mount_accessor=people)
+    old.put("identity/group", name="leads", member_entity_ids=[aliased("entity", "named")])
+    variables = [f"identity.entity.aliases.{people}.name", "identity.groups.names.leads.name"]
+    old.put_policy("narrowing", {f"secret/data/{{{{{variable}}}}}": "list" for variable in variables})
     method = old.put("identity/mfa/method/totp", issuer="test")["data"]["method_id"]
     old.put("identity/mfa/login-enforcement/all", mfa_method_ids=[method], auth_method_accessors=[accessor["mfa"]])
 
     def held(*flags):
-        return {name for (_, name), cause in move.run(*flags)[1].items() if cause == "held"}
+        return {name for (kind, name), cause in move.run(*flags)[1].items() if (kind, cause) == ("role", "held")}
 
     assert held() == {f"{mount}/r" for mount in mounts[1:]}
     assert [mount for mount in mounts if move.new.get(f"auth/{mount}/role/r")] == ["free"]
-    assert held("--ignore-identity") == set() and move.copied() == {"role": 4}
+    assert held("--ignore-identity") == set() and move.copied() == {"role": 6, "group": 1}
 
 
 def test_what_the_token_cannot_read_is_listed(move):
@@ -428,7 +556,8 @@ def test_what_the_token_cannot_read_is_listed(move):
     token = old.put("auth/token/create", policies=["reader"])["auth"]["client_token"]
 
     left = dict.fromkeys([("secret", "secret/closed"), ("folder", "secret/hidden/"), ("policy", "private")], "denied")
-    assert move.run(token=token) == (3, {**left, ("role", "approle/app"): "held", ("tokens", "*"): "unsupported"})
+    left |= {("role", "approle/app"): "held", ("policy", "reader"): "partial", ("tokens", "*"): "unsupported"}
+    assert move.run(token=token) == (3, left)
     assert move.new.get("secret/metadata?list=true") == {"keys": ["open"]}
 
     rules["identity/*"] = {"capabilities": ["deny"]}

@@ -13,6 +13,7 @@ from google.cloud import kms
 from google.oauth2.credentials import Credentials
 from hvac.exceptions import InvalidRequest
 
+from furnished_vault import Api, answers, furnish
 from harness import BIN, ROOT, run
 from owners import Owner
 from vault_support import DevVault, StoredVault
@@ -98,23 +99,24 @@ def test_a_move_keeps_what_the_application_writes_meanwhile(vault, db):
     assert list(map(new.decrypt, column(db, "new"))) == [b"fresh"]
 
 
-def test_a_move_of_secrets_and_the_way_back(tool, cluster, vault, name, tmp_path):
+def test_a_move_of_a_whole_vault_and_the_way_back(tool, cluster, vault, name, tmp_path):
     owner = Owner(cluster, name, tenant=name)
     old = vault.client.secrets.kv.v2
     old.create_or_update_secret("shop/db", {"user": "ann", "ports": [5432]})
-    vault.client.sys.enable_auth_method("approle")
+    source = Api(vault.url, vault.token)
+    furnish(source)
+    expected = answers(source)
     vault.client.write("auth/approle/role/shop", token_ttl="1h")
     (tmp_path / "move-in.hcl").write_text(block("hcl", "sys/mounts"))
     with owner.agent(tmp_path) as agent:
         path = f"{BIN}:{Path(tool('vault')).parent}:{os.environ['PATH']}"
         env = {"PATH": path, "AGENT_ADDR": agent.vault, "AGENT_TOKEN": owner.token}
-        moved = run("bash", "-c", f"cd {tmp_path}\n" + block("bash", "--dry-run"), env=env, check=False)
-        # Vault's root token stays behind, and the guide's policy names paths that no policy grants in the agent.
-        causes = re.findall(
-            r"^(\S.*?)  .*  (unsupported|partial|refused|held|denied|differs|failed)  ", moved.stdout, re.MULTILINE
-        )
-        assert (moved.returncode, set(causes)) == (5, {("tokens", "unsupported"), ("policy", "partial")}), moved
+        steps = f"cd {tmp_path}\n" + block("bash", "by_policy=true") + block("bash", "--dry-run")
+        moved = run("bash", "-ec", steps, env=env, check=False)
+        assert moved.returncode == 0 and "Nothing else is left behind" in moved.stdout, moved
+        assert answers(Api(agent.vault, owner.token), name) == expected
         new = hvac.Client(agent.vault, owner.token)
+        assert "move-in" not in new.sys.list_acl_policies()["data"]["keys"]
         assert new.read("secret/data/shop/db")["data"]["data"] == {"user": "ann", "ports": [5432]}
 
         new.secrets.kv.v2.create_or_update_secret("shop/db", {"user": "<bob>", "host": "db"})
@@ -123,6 +125,10 @@ def test_a_move_of_secrets_and_the_way_back(tool, cluster, vault, name, tmp_path
         new.sys.create_or_update_policy("later", 'path "plain/*" { capabilities = ["read"] }')
         new.write("auth/approle/role/shop", token_policies="later")
         new.write("sys/auth/more", type="approle", config={"max_lease_ttl": "2h"})
+        target = Api(agent.vault, owner.token)
+        accessor = target.get("sys/auth/more")["accessor"]
+        target.put_policy("templated", {f"secret/{{{{identity.entity.aliases.{accessor}.name}}}}": "deny"})
+        target.put_group("later", "later", target.get("sys/auth/staff")["accessor"], policies="templated")
         back = run("bash", "-c", block("bash", "--overwrite"), env=env, check=False)
     assert back.returncode == 5 and "transit" in back.stdout and "token role" not in back.stdout, back
     current = vault.client.read("secret/data/shop/db")["data"]
@@ -130,6 +136,9 @@ def test_a_move_of_secrets_and_the_way_back(tool, cluster, vault, name, tmp_path
     assert vault.client.read("plain/a")["data"] == {"b": "c"}
     assert vault.client.read("auth/approle/role/shop")["data"]["token_policies"] == ["later"]
     assert vault.client.read("sys/auth/more/tune")["data"]["max_lease_ttl"] == 7200
+    assert source.get("sys/auth/more")["accessor"] in source.get("sys/policies/acl/templated")["policy"]
+    assert source.get("identity/group/name/later")["alias"]["mount_path"] == "auth/staff/"
+    assert answers(source)["contractor"] == expected["contractor"]
 
 
 def test_the_seal_block_unseals_vault(tool, cluster, agent, tmp_path):

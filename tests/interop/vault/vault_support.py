@@ -57,9 +57,9 @@ class Vault(Process):
 class DevVault(Vault):
     """In memory and unsealed, with KV version 2 at `secret/`."""
 
-    def __init__(self, program, directory):
+    def __init__(self, program, directory, *more):
         port, self.token = free_ports(2), secrets.token_hex(16)
-        args = ["-dev", "-dev-no-store-token", f"-dev-listen-address=127.0.0.1:{port}"]
+        args = ["-dev", "-dev-no-store-token", f"-dev-listen-address=127.0.0.1:{port}", *more]
         super().__init__(program, directory, port, args, {"VAULT_DEV_ROOT_TOKEN_ID": self.token})
         self.wait_for("Vault's set-up", lambda: "Development mode should NOT" in self.log())
         self.client = hvac.Client(self.url, self.token)

@@ -1,33 +1,32 @@
-//! Auth mounts, their configuration and their roles.
+//! Auth mounts and their configuration. A mount admits no login until it has a role.
 
-use std::cell::Cell;
+use std::cell::OnceCell;
 
 use serde_json::{Value, json};
+use symbolon_protocol::internal::duration::format_as_go;
 use symbolon_protocol::limits::SESSION_MS;
 
-use super::api::{Called, Fields, Server};
-use super::identity::Restrictions;
+use super::api::{Called, Fields};
 use super::mover::Mover;
-use super::policies::Carried;
-use super::report::{AUTH_MOUNT, Cause, Fault, Outcome, ROLE};
-use super::settings::{Record, Schema, has, only, text, texts};
-use crate::cli::common::names::counted;
+use super::policies::Texts;
+use super::report::{AUTH_MOUNT, Cause, Fault, Outcome};
+use super::settings::{Record, Schema, has, only, text};
 use crate::cli::common::out::Done;
 
 const TUNING: Schema = Schema {
     copied: &["description default_lease_ttl max_lease_ttl listing_visibility"],
     dropped: "force_no_cache audit_non_hmac_request_keys audit_non_hmac_response_keys passthrough_request_headers \
               allowed_response_headers allowed_managed_keys identity_token_key plugin_version external_entropy_access \
-              trim_request_trailing_slashes",
+              trim_request_trailing_slashes user_lockout_disable",
     fixed: &[("token_type", r#""default-service""#)],
 };
 
 const TOKEN: &str = "token_ttl token_max_ttl token_explicit_max_ttl token_period token_type token_policies \
                      token_no_default_policy token_bound_cidrs";
 
-struct Method {
+pub(super) struct Method {
     config: Option<Schema>,
-    role: Schema,
+    pub(super) role: Schema,
 }
 
 const APP_ROLE: Method = Method {
@@ -73,14 +72,19 @@ const JWT: Method = Method {
     },
 };
 
-struct Mount {
-    path: String,
+pub(super) struct Mount {
+    pub(super) path: String,
     /// As the source lists it.
-    fields: Fields,
-    method: &'static Method,
+    pub(super) fields: Fields,
+    pub(super) method: &'static Method,
+    /// Whether the target has it with its tuning and configuration.
+    pub(super) is_carried: bool,
+    /// Set once the target has the same method at this path.
+    new_accessor: OnceCell<String>,
 }
 
-pub(super) async fn carry(mover: &Mover<'_>, policies: &Carried) -> Done {
+/// Returns the mounts whose methods the agent has.
+pub(super) async fn carry(mover: &Mover<'_>, policies: &Texts) -> Done<Vec<Mount>> {
     let listed = mover.attempt(AUTH_MOUNT, "*", async || mover.source.mounts("sys/auth").await).await?;
     let mut mounts = Vec::new();
     for (path, fields) in listed.into_iter().flatten() {
@@ -88,45 +92,44 @@ pub(super) async fn carry(mover: &Mover<'_>, policies: &Carried) -> Done {
             "approle" => &APP_ROLE,
             "kubernetes" => &KUBERNETES,
             "jwt" | "oidc" => &JWT,
-            "token" | "ns_token" => continue,
+            "token" | "ns_token" => {
+                mover.attempt(AUTH_MOUNT, &path, async || check_token_lifetimes(mover).await).await?;
+                continue;
+            }
             other => {
                 mover.leave(AUTH_MOUNT, &path, Cause::Unsupported, format!("the agent has no method {other}"));
                 continue;
             }
         };
-        mounts.push(Mount { path, fields, method });
+        mounts.push(Mount { path, fields, method, is_carried: false, new_accessor: OnceCell::new() });
     }
-    let restrictions = if mounts.is_empty() { Restrictions::default() } else { Restrictions::read(mover).await? };
-    let mounts = Vec::from_iter(&mounts);
-    let roles = mover.each(Some("auth mounts"), &mounts, async |mount| {
-        let is_carried = mover.carry(AUTH_MOUNT, &mount.path, async || mount.carry(mover).await).await?;
-        let list = async || mover.source.list(&format!("auth/{}/role", mount.path)).await;
-        let names = mover.attempt(ROLE, &format!("{}/*", mount.path), list).await?;
-        Ok(Vec::from_iter(names.into_iter().flatten().map(|name| (*mount, is_carried, name))))
+    let carried = mover.each(Some("auth mounts"), &mounts, async |mount| {
+        let is_carried = mover.carry(AUTH_MOUNT, &mount.path, async || mount.carry(mover, policies).await).await?;
+        Ok(is_carried.then(|| mount.path.clone()))
     });
-    let roles = roles.await?.concat();
-    let carried = mover.each(Some("roles"), &roles, async |(mount, is_carried, name)| {
-        let is_new = Cell::new(false);
-        let carry = async || {
-            if !*is_carried {
-                return Err(Fault::new(Cause::Held, "its mount is left behind"));
-            }
-            restrictions.check(&mount.fields)?;
-            mount.carry_role(mover, policies, name, &is_new).await
-        };
-        let step = async || match carry().await {
-            Err(fault) if fault.cause == Cause::Held && mover.target.read(&mount.role_path(name)).await?.is_some() => {
-                Err(Fault::new(
-                    Cause::Differs,
-                    format!("{}, yet the target has the role, and admits logins", fault.reason),
-                ))
-            }
-            outcome => outcome,
-        };
-        mover.carry(ROLE, &format!("{}/{name}", mount.path), step).await?;
-        mount.list_secret_ids(mover, name).await
-    });
-    carried.await.map(drop)
+    let carried = Vec::from_iter(carried.await?.into_iter().flatten());
+    Ok(mounts.into_iter().map(|mount| Mount { is_carried: carried.contains(&mount.path), ..mount }).collect())
+}
+
+/// The lifetimes of created tokens, from the tuning of `token/` or from the server. The agent has no setting for them.
+async fn check_token_lifetimes(mover: &Mover<'_>) -> Called {
+    const TUNE: &str = "sys/mounts/auth/token/tune";
+    let lifetimes = |tuning: Fields| {
+        let milliseconds =
+            |name: &str| tuning.get(name).and_then(Value::as_u64).map(|seconds| seconds.saturating_mul(1_000));
+        let max = milliseconds("max_lease_ttl").unwrap_or(SESSION_MS);
+        [milliseconds("default_lease_ttl").unwrap_or(SESSION_MS).min(max), max]
+    };
+    let wanted = lifetimes(mover.source.existing(TUNE).await?);
+    if wanted == [SESSION_MS; 2] || wanted == lifetimes(mover.target.existing(TUNE).await?) {
+        return Ok(());
+    }
+    let [default, max] = wanted.map(format_as_go);
+    let reason = format!(
+        "in the source a created token lasts {default} by default and {max} at most, and at the agent 32 days: give \
+         each `vault token create` a -ttl and an -explicit-max-ttl"
+    );
+    Err(Fault::new(Cause::Unsupported, reason))
 }
 
 /// The lifetimes in force may be the server's. Only those that are the agent's defaults too can be left unset.
@@ -139,11 +142,16 @@ fn settle_lifetimes(tuning: &mut Fields) {
 }
 
 impl Mount {
-    fn is_app_role(&self) -> bool {
-        text(&self.fields, "type") == "approle"
+    /// The source's.
+    pub(super) fn accessor(&self) -> &str {
+        text(&self.fields, "accessor")
     }
 
-    async fn carry(&self, mover: &Mover<'_>) -> Called<Outcome> {
+    pub(super) fn new_accessor(&self) -> Option<&str> {
+        self.new_accessor.get().map(String::as_str)
+    }
+
+    async fn carry(&self, mover: &Mover<'_>, policies: &Texts) -> Called<Outcome> {
         // Unlike `sys/auth/PATH/tune`, this takes no `sudo`.
         let tune = format!("sys/mounts/auth/{}/tune", self.path);
         let mut tuning = TUNING.select(&mover.source.existing(&tune).await?)?;
@@ -166,10 +174,12 @@ impl Mount {
         if present.as_ref().is_some_and(|present| text(present, "type") != text(&self.fields, "type")) {
             return Err(Fault::new(Cause::Differs, "the target has another method at this path"));
         }
-        Ok(outcome.max(record.converge(mover, present.as_ref(), false, read).await?).max(self.configure(mover).await?))
+        self.new_accessor.get_or_init(|| text(present.as_ref().unwrap_or(&self.fields), "accessor").to_owned());
+        outcome = outcome.max(record.converge(mover, present.as_ref(), false, read).await?);
+        Ok(outcome.max(self.configure(mover, policies).await?))
     }
 
-    async fn configure(&self, mover: &Mover<'_>) -> Called<Outcome> {
+    async fn configure(&self, mover: &Mover<'_>, policies: &Texts) -> Called<Outcome> {
         let Some(schema) = &self.method.config else { return Ok(Outcome::Unchanged) };
         let path = format!("auth/{}/config", self.path);
         let read = async || mover.target.read(&path).await;
@@ -179,6 +189,9 @@ impl Mount {
                 Err(Fault::new(Cause::Differs, "only the target has configured it"))
             });
         };
+        if has(&config, "use_annotations_as_alias_metadata") && policies.name_mount(self.accessor()) {
+            return Err(Fault::new(Cause::Refused, "templates may use annotations, which the agent does not read"));
+        }
         let record = Record { kind: AUTH_MOUNT, name: &self.path, path: &path, wanted: &schema.select(&config)? };
         let outcome = record.converge(mover, present.as_ref(), false, read).await?;
         let has_reviewer = |config: &Fields| has(config, "token_reviewer_jwt_set");
@@ -187,59 +200,6 @@ impl Mount {
             mover.leave(AUTH_MOUNT, &self.path, Cause::Partial, reason);
         }
         Ok(outcome)
-    }
-
-    async fn role(&self, server: &Server, path: &str) -> Called<Option<Fields>> {
-        let Some(mut role) = server.read(path).await? else { return Ok(None) };
-        if self.is_app_role() {
-            role.extend(server.existing::<Fields>(&format!("{path}/role-id")).await?);
-        }
-        Ok(Some(role))
-    }
-
-    fn role_path(&self, name: &str) -> String {
-        format!("auth/{}/role/{name}", self.path)
-    }
-
-    /// `is_new` remembers over repetitions that the target lacked the role.
-    async fn carry_role(
-        &self,
-        mover: &Mover<'_>,
-        policies: &Carried,
-        name: &str,
-        is_new: &Cell<bool>,
-    ) -> Called<Outcome> {
-        let path = self.role_path(name);
-        let role = self.role(&mover.source, &path).await?;
-        let role = role.ok_or_else(|| Fault::new(Cause::Refused, "the source lists it, but does not show it"))?;
-        let wanted = self.method.role.select(&role)?;
-        let default = (!has(&wanted, "token_no_default_policy")).then_some("default");
-        for policy in texts(&wanted, "token_policies").chain(default) {
-            policies.check(mover, policy).await?;
-        }
-        let read = async || self.role(&mover.target, &path).await;
-        let present = read().await?;
-        is_new.set(is_new.get() || present.is_none());
-        let record = Record { kind: ROLE, name: &format!("{}/{name}", self.path), path: &path, wanted: &wanted };
-        let outcome = record.converge(mover, present.as_ref(), false, read).await;
-        // What the target has made of it may admit more.
-        if is_new.get() && outcome.as_ref().is_err_and(|fault| fault.cause == Cause::Differs) {
-            mover.target.delete(&path).await?;
-        }
-        outcome
-    }
-
-    async fn list_secret_ids(&self, mover: &Mover<'_>, role: &str) -> Done {
-        if self.is_app_role() {
-            let name = format!("{}/{role}", self.path);
-            let list = async || mover.source.list(&format!("auth/{}/role/{role}/secret-id", self.path)).await;
-            if let Some(ids) = mover.attempt("secret_ids", &name, list).await?.filter(|ids| !ids.is_empty()) {
-                let reason =
-                    format!("{}, of which Vault keeps only hashes: issue new ones", counted(ids.len(), "secret id"));
-                mover.leave("secret_ids", &name, Cause::Unsupported, reason);
-            }
-        }
-        Ok(())
     }
 }
 

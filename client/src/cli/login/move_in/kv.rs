@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use symbolon_client::mounts::Engine;
-use symbolon_client::secrets::SecretPath;
+use symbolon_client::secret_names::{Position, stored_path};
 
 use super::api::{Called, Fields};
 use super::mover::Mover;
@@ -23,6 +23,8 @@ struct Mount<'a> {
     is_versioned: bool,
     /// Whether a dry run has only pretended to enable it.
     is_pretended: bool,
+    /// Whether its secrets can be copied. Otherwise they are only listed.
+    is_ready: bool,
 }
 
 /// None for another engine.
@@ -36,7 +38,7 @@ pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>)
     for (path, fields) in engines {
         let engine = text(fields, "type").trim_start_matches("ns_");
         match is_versioned(fields) {
-            Some(is_versioned) => mounts.extend(carry_mount(mover, path, fields, is_versioned).await?),
+            Some(is_versioned) => mounts.push(carry_mount(mover, path, fields, is_versioned).await?),
             None if BUILT_IN.contains(&engine) => {}
             None => mover.leave("engine", path, Cause::Unsupported, format!("only KV is copied, and this is {engine}")),
         }
@@ -50,22 +52,17 @@ pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>)
         .map(drop)
 }
 
-/// Returns the mount if its secrets can be copied.
-async fn carry_mount<'a>(
-    mover: &Mover<'_>,
-    path: &'a str,
-    fields: &Fields,
-    is_versioned: bool,
-) -> Done<Option<Mount<'a>>> {
+async fn carry_mount<'a>(mover: &Mover<'_>, path: &'a str, fields: &Fields, is_versioned: bool) -> Done<Mount<'a>> {
     let enable = async || enable(mover, path, fields, is_versioned).await;
-    let Some(enabled) = mover.attempt(KV_MOUNT, path, enable).await? else { return Ok(None) };
-    let mount = Mount { path, is_versioned, is_pretended: mover.args.dry_run && enabled == Outcome::Copied };
+    let enabled = mover.attempt(KV_MOUNT, path, enable).await?;
+    let is_pretended = mover.args.dry_run && enabled == Some(Outcome::Copied);
+    let mount = Mount { path, is_versioned, is_pretended, is_ready: false };
+    let Some(enabled) = enabled else { return Ok(mount) };
     let configure = async || Ok(enabled.max(mount.configure(mover).await?).max(mount.tune(mover, fields).await?));
-    if mover.carry(KV_MOUNT, path, configure).await? {
-        return Ok(Some(mount));
-    }
-    let checked = mover.attempt("folder", &format!("{path}/"), async || mount.check_lifetime(mover).await).await?;
-    Ok(checked.map(|()| mount))
+    let check = async || mount.check_lifetime(mover).await;
+    let is_ready = mover.carry(KV_MOUNT, path, configure).await?
+        || mover.attempt("folder", &format!("{path}/"), check).await?.is_some();
+    Ok(Mount { is_ready, ..mount })
 }
 
 async fn enable(mover: &Mover<'_>, path: &str, fields: &Fields, versioned: bool) -> Called<Outcome> {
@@ -96,10 +93,7 @@ async fn walk<'a, 'm>(mover: &Mover<'_>, mounts: &'a [Mount<'m>]) -> Done<Vec<(&
     let mut folders = Vec::from_iter(mounts.iter().map(|mount| (mount, String::new())));
     while !folders.is_empty() {
         let listed = mover.each(None, &folders, async |(mount, folder)| {
-            let list = async || {
-                mount.check_path(&format!("{folder}x"))?;
-                mover.source.list(&mount.listing(folder)).await
-            };
+            let list = async || mover.source.list(&mount.listing(folder)).await;
             let names = mover.attempt("folder", &format!("{}/{folder}", mount.path), list).await?;
             let names = names.into_iter().flatten().filter(|name| !name.is_empty());
             Ok(Vec::from_iter(names.map(|name| (*mount, format!("{folder}{name}")))))
@@ -119,12 +113,11 @@ impl Mount<'_> {
 
     fn check_path(&self, path: &str) -> Called {
         let prefix = Engine::Kv.prefix(self.path);
-        let reason = match SecretPath::new(&format!("{prefix}{path}")) {
-            Ok(_) if prefix.is_empty() && path.starts_with('@') => "in this mount, a leading @ names another mount",
-            Ok(_) => return Ok(()),
-            Err(_) => "with its mount, a path has at most 255 of a-z A-Z 0-9 . _ - + @ / and does not start with -",
-        };
-        Err(Fault::new(Cause::Refused, reason))
+        if prefix.is_empty() && path.starts_with('@') {
+            return Err(Fault::new(Cause::Refused, "in this mount, a leading @ may name another mount"));
+        }
+        let position = if prefix.is_empty() { Position::Start } else { Position::Inner };
+        stored_path(&prefix, path, position).map(drop).map_err(|error| Fault::new(Cause::Refused, error.message()))
     }
 
     async fn tune(&self, mover: &Mover<'_>, fields: &Fields) -> Called<Outcome> {
@@ -169,6 +162,9 @@ impl Mount<'_> {
     }
 
     async fn secret(&self, mover: &Mover<'_>, path: &str) -> Called<Outcome> {
+        if !self.is_ready {
+            return Err(Fault::new(Cause::Held, "its mount is left behind"));
+        }
         self.check_path(path)?;
         if self.is_versioned {
             return versions::carry(mover, self.path, path, self.is_pretended).await;

@@ -1,16 +1,19 @@
-//! `symbolon move-in` (`docs/moving.md`): copies KV mounts, ACL policies and auth roles between two servers of Vault's API.
+//! `symbolon move-in` (`docs/moving.md`): copies KV mounts, ACL policies, external groups and auth roles between two servers of Vault's API.
 //!
 //! Each item is read on both sides, written if the target lacks it, and read back. So no state is kept, and a repeated run
 //! goes on where the last one stopped.
 
 mod api;
 mod auth;
+mod groups;
 mod identity;
+mod ids;
 mod kv;
 mod mover;
 mod policies;
 mod report;
 mod rest;
+mod roles;
 mod settings;
 mod value;
 mod versions;
@@ -21,7 +24,11 @@ use symbolon_files::secret::SecretFile;
 use zeroize::Zeroizing;
 
 use self::api::{Server, Target};
+use self::groups::Groups;
+use self::identity::Store;
+use self::ids::NewIds;
 use self::mover::Mover;
+use self::policies::Texts;
 use super::read_secret;
 use crate::cli::common::context::{Context, KEY_DEADLINE};
 use crate::cli::common::out::{Done, usage};
@@ -55,15 +62,18 @@ pub(crate) struct Args {
     /// Read both sides, and report what would be copied
     #[arg(long)]
     dry_run: bool,
-    /// Replace policies, roles, settings and KV version 1 secrets that differ in the target
+    /// Replace policies, groups, roles, settings and KV version 1 secrets that differ in the target
     #[arg(long)]
     overwrite: bool,
     /// Add a KV version 2 secret's later versions although the target's own can no longer be compared with the source
     #[arg(long)]
     append_versions: bool,
-    /// Also copy the roles whose logins Vault may restrict by MFA, entities or groups; those restrictions are lost
+    /// Also copy the roles whose logins Vault may restrict by MFA, entities or groups that are left behind
     #[arg(long)]
     ignore_identity: bool,
+    /// Exit with 0 although this is left behind, such as `tokens` or `engine:pki`; it is still listed (repeatable)
+    #[arg(long, value_name = "KIND[:NAME]")]
+    accept: Vec<String>,
     /// Number of items to copy concurrently, at most 64
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
@@ -105,8 +115,23 @@ pub(crate) async fn run(context: &Context, args: Args) -> Done {
         fault.stop("check --to and its token, which must be an owner's; `symbolon owner list` shows the owners")
     })?;
     kv::carry(&mover, &engines).await?;
-    let policies = policies::carry(&mover).await?;
-    auth::carry(&mover, &policies).await?;
+    carry_access(&mover).await?;
     rest::list(&mover).await?;
-    mover.into_report().print(context)
+    mover.into_report().accepting(&args.accept).print(context)
+}
+
+/// Each step needs the one before, and only the last lets anybody log in.
+async fn carry_access(mover: &Mover<'_>) -> Done {
+    let texts = Texts::read(mover).await?;
+    let store = Store::read(mover).await?;
+    store.list_rest(mover);
+    let mut restrictions = store.restrictions(mover, &texts);
+
+    let mounts = auth::carry(mover, &texts).await?;
+    let groups = Groups::create(mover, &store, &mounts, &mut restrictions).await?;
+    let accessors = mounts.iter().filter_map(|mount| Some((mount.accessor(), mount.new_accessor()?)));
+    let ids = NewIds(accessors.chain(groups.ids()).map(|(old, new)| (old.to_owned(), new.to_owned())).collect());
+    let policies = texts.carry(mover, &ids).await?;
+    groups.carry(mover, &policies, &mut restrictions).await?;
+    roles::carry(mover, &mounts, &policies, &restrictions).await
 }

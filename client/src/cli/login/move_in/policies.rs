@@ -1,18 +1,21 @@
 //! ACL policies.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use symbolon_client::delegation::DEFAULT_POLICY;
+use symbolon_client::delegation::{DEFAULT_POLICY, folded_name};
 
-use super::api::{Called, Server};
+use super::api::{Called, Fields, Server};
+use super::ids::{NewIds, OF_ALIAS, code_lines, variables};
 use super::mover::Mover;
 use super::report::{Cause, Fault, Outcome, POLICY};
-use super::settings::{Record, only, text};
+use super::settings::{Record, text};
 use crate::cli::common::out::Done;
 
 const FOLDER: &str = "sys/policies/acl";
 /// No role can have the first, and the second bounds only the agents in Vault's own registry.
 const BUILT_IN: [&str; 2] = ["root", "default-ceiling"];
+/// The guide gives the source's token this policy. It has no use in the target.
+const OWN: &str = "move-in";
 const UNENFORCED: [&str; 8] = [
     "allowed_parameters",
     "denied_parameters",
@@ -24,55 +27,131 @@ const UNENFORCED: [&str; 8] = [
     "subscribe_event_types",
 ];
 
-/// The policies that have the same text on both sides.
-pub(super) struct Carried(BTreeSet<String>);
+/// The source's policies, by their names.
+pub(super) struct Texts(BTreeMap<String, String>);
 
-pub(super) async fn carry(mover: &Mover<'_>) -> Done<Carried> {
-    let mut names = mover.attempt(POLICY, "*", async || mover.source.list(FOLDER).await).await?.unwrap_or_default();
-    names.retain(|name| !BUILT_IN.contains(&name.as_str()));
-    let carried = mover.each(Some("policies"), &names, async |name| {
-        Ok(mover.carry(POLICY, name, async || carry_one(mover, name).await).await?.then(|| name.clone()))
-    });
-    Ok(Carried(carried.await?.into_iter().flatten().collect()))
+/// Those of them that mean the same on both sides.
+pub(super) struct Carried(BTreeMap<String, String>);
+
+fn may_deny(policy: &str) -> bool {
+    policy.contains("\"deny\"")
 }
 
-async fn carry_one(mover: &Mover<'_>, name: &str) -> Called<Outcome> {
-    let path = format!("{FOLDER}/{name}");
-    let wanted = only(&mover.source.existing(&path).await?, "policy");
-    let read = async || mover.target.read(&path).await;
-    let present = read().await?;
-    let is_vacant =
-        name == "default" && present.as_ref().is_some_and(|present| text(present, "policy") == DEFAULT_POLICY);
-    let record = Record { kind: POLICY, name, path: &path, wanted: &wanted };
-    let outcome = record.converge(mover, present.as_ref(), is_vacant, read).await?;
-    match unenforced(text(&wanted, "policy")).filter(|_| mover.args.dry_run && outcome == Outcome::Copied) {
-        Some(feature) => Err(Fault::new(Cause::Refused, format!("it seems to use {feature}, which the agent refuses"))),
-        None => Ok(outcome),
+impl Texts {
+    pub(super) async fn read(mover: &Mover<'_>) -> Done<Self> {
+        let mut names = mover.attempt(POLICY, "*", async || mover.source.list(FOLDER).await).await?.unwrap_or_default();
+        names.retain(|name| !BUILT_IN.contains(&name.as_str()) && name != OWN);
+        let texts = mover.each(None, &names, async |name| {
+            let read = async || mover.source.existing::<Fields>(&format!("{FOLDER}/{name}")).await;
+            Ok(mover
+                .attempt(POLICY, name, read)
+                .await?
+                .map(|policy| (name.clone(), text(&policy, "policy").to_owned())))
+        });
+        Ok(Self(texts.await?.into_iter().flatten().collect()))
+    }
+
+    fn contain(&self, words: &str) -> bool {
+        self.0.values().any(|policy| policy.contains(words))
+    }
+
+    /// Whether a template takes a value from the logins at a mount.
+    pub(super) fn name_mount(&self, accessor: &str) -> bool {
+        self.contain(&format!("{OF_ALIAS}{accessor}."))
+    }
+
+    /// Whether a template applies to the members of a group.
+    pub(super) fn name_group(&self, group: &Fields) -> bool {
+        ["id", "name"].iter().any(|field| self.contain(&format!("identity.groups.{field}s.{}.", text(group, field))))
+    }
+
+    /// The policies that deny come first, since the target may have roles from an earlier run.
+    pub(super) async fn carry(self, mover: &Mover<'_>, ids: &NewIds) -> Done<Carried> {
+        let (denying, others): (Vec<_>, Vec<_>) = self.0.into_iter().partition(|(_, policy)| may_deny(policy));
+        let mut carried = BTreeMap::new();
+        for (label, some) in [("policies that deny", denying), ("policies", others)] {
+            let results = mover.each(Some(label), &some, async |(name, policy)| {
+                let is_carried = mover.carry(POLICY, name, async || carry_one(mover, ids, name, policy).await).await?;
+                Ok(is_carried.then(|| (name.clone(), policy.clone())))
+            });
+            carried.extend(results.await?.into_iter().flatten());
+        }
+        Ok(Carried(carried))
     }
 }
 
-/// A guess for the dry run: only the agent parses policies. It accepts templates where it serves nothing.
+async fn carry_one(mover: &Mover<'_>, ids: &NewIds, name: &str, policy: &str) -> Called<Outcome> {
+    check_templates(ids, policy)?;
+    let path = format!("{FOLDER}/{name}");
+    let rewritten = ids.rewrite(policy);
+    let read = async || mover.target.read(&path).await;
+    let present = read().await?;
+    // An earlier run may have copied it before a mount or group that it names.
+    let is_vacant = (present.as_ref().map(|present| text(present, "policy")))
+        .is_some_and(|present| (name == "default" && present == DEFAULT_POLICY) || ids.rewrite(present) == rewritten);
+    let wanted = Fields::from_iter([("policy".to_owned(), rewritten.into())]);
+    let record = Record { kind: POLICY, name, path: &path, wanted: &wanted };
+    let outcome = record.converge(mover, present.as_ref(), is_vacant, read).await?;
+    if let Some(feature) = unenforced(policy).filter(|_| mover.args.dry_run && outcome == Outcome::Copied) {
+        return Err(Fault::new(Cause::Refused, format!("it seems to use {feature}, which the agent refuses")));
+    }
+    for id in ids.lacking(policy) {
+        let effect = "at the agent its rule allows nothing, and a `deny` refuses all that it might cover";
+        mover.leave(POLICY, name, Cause::Partial, format!("a template names {id}, which is not copied: {effect}"));
+    }
+    Ok(outcome)
+}
+
+/// Refuses a template that would get another value in the target, and so allow or deny another path.
+fn check_templates(ids: &NewIds, policy: &str) -> Called {
+    let is_group_id = |variable: &str| {
+        variable.starts_with("identity.groups.") && variable.ends_with(".id") && !variable.contains(".metadata.")
+    };
+    let reason = if variables(policy).any(is_group_id) {
+        "a template puts a group's id into a path, and that id changes: write the id itself".to_owned()
+    } else if let Some(id) = ids.lacking(policy).into_iter().find(|id| ids.is_taken(id)) {
+        format!("a template names {id}, which is not copied, and means something else in the target")
+    } else {
+        return Ok(());
+    };
+    Err(Fault::new(Cause::Refused, reason))
+}
+
+/// A guess for the dry run: only the agent parses policies. It accepts any template where it serves nothing.
 fn unenforced(policy: &str) -> Option<&'static str> {
-    let lines = policy.lines().map(str::trim_start);
-    lines.filter(|line| !line.starts_with('#') && !line.starts_with("//")).find_map(|line| {
-        let has_template = line.contains("{{") && !line.contains("\"identity/") && !line.contains("\"cubbyhole/");
-        UNENFORCED.into_iter().find(|word| line.contains(word)).or(has_template.then_some("a template"))
+    let takes_store = |variable: &str| match variable.strip_prefix(OF_ALIAS).and_then(|rest| rest.split_once('.')) {
+        Some((_, field)) => field != "name" && !field.starts_with("metadata."),
+        None => !variable.starts_with("identity.groups."),
+    };
+    code_lines(policy).find_map(|line| {
+        let is_served = !line.contains("\"identity/") && !line.contains("\"cubbyhole/");
+        let template = (is_served && variables(line).any(takes_store)).then_some("a template of the identity store");
+        UNENFORCED.into_iter().find(|word| line.contains(word)).or(template)
     })
 }
 
 impl Carried {
-    /// Checks that a role's policy means the same on both sides. A missing one may deny, or narrow a wider path of another.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(&folded_name(name.trim()))
+    }
+
+    pub(super) fn may_deny(&self, name: &str) -> bool {
+        self.0.get(&folded_name(name.trim())).is_some_and(|policy| may_deny(policy))
+    }
+
+    /// Checks that a policy of a role or group means the same on both sides. A missing one may deny, or narrow a wider path
+    /// of another.
     pub(super) async fn check(&self, mover: &Mover<'_>, name: &str) -> Called {
-        let name = name.trim().to_lowercase();
-        let exists = async |server: &Server| match server.read(&format!("{FOLDER}/{name}")).await {
+        let name = folded_name(name.trim());
+        let exists = async |server: &Server, folder: &str| match server.read(&format!("{folder}/{name}")).await {
             Err(fault) if fault.cause == Cause::Denied => Ok(true),
             found => found.map(|policy| policy.is_some()),
         };
-        let reason = if self.0.contains(&name) {
+        let reason = if self.contains(&name) {
             return Ok(());
-        } else if exists(&mover.source).await? {
+        } else if exists(&mover.source, FOLDER).await? || exists(&mover.source, "sys/policies/rgp").await? {
             format!("its policy `{name}` is left behind")
-        } else if exists(&mover.target).await? {
+        } else if exists(&mover.target, FOLDER).await? {
             format!("its policy `{name}` exists only in the target")
         } else {
             return Ok(());

@@ -7,7 +7,7 @@ use symbolon_client::Error;
 use symbolon_protocol::error::ErrorCode;
 
 use crate::cli::common::context::Context;
-use crate::cli::common::out::{Done, Stop};
+use crate::cli::common::out::{Done, Out, Stop};
 
 /// Why something is left behind. The greatest in a report decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,6 +95,25 @@ struct Left {
     fault: Fault,
 }
 
+impl Left {
+    /// Whether it is `KIND` or `KIND:NAME`. The tables spell a kind with blanks.
+    fn is_named(&self, given: &str) -> bool {
+        let (kind, name) = given.split_once(':').unwrap_or((given, self.name.as_str()));
+        kind.replace(' ', "_") == self.kind && name == self.name
+    }
+}
+
+fn print_left(out: &Out, title: &str, items: &BTreeSet<Left>) -> Done {
+    if items.is_empty() {
+        return Ok(());
+    }
+    out.block(&format!("\n{title}:"))?;
+    let rows = items.iter().map(|Left { kind, name, fault }| {
+        vec![kind.replace('_', " "), name.clone(), fault.cause.name().to_owned(), fault.reason.clone()]
+    });
+    out.table(&["KIND", "NAME", "CAUSE", "REASON"], rows.collect())
+}
+
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Replaced {
     kind: &'static str,
@@ -109,18 +128,27 @@ pub(super) struct Report {
     /// What `--overwrite` applies to.
     replaced: BTreeSet<Replaced>,
     left_behind: BTreeSet<Left>,
+    /// What `--accept` has taken out of `left_behind`.
+    accepted: BTreeSet<Left>,
 }
 
 pub(super) const KV_MOUNT: &str = "kv_mount";
 pub(super) const SECRET: &str = "secret";
 pub(super) const POLICY: &str = "policy";
 pub(super) const AUTH_MOUNT: &str = "auth_mount";
+pub(super) const GROUP: &str = "group";
 pub(super) const ROLE: &str = "role";
 
 impl Report {
     pub(super) fn new(dry_run: bool) -> Self {
-        let carried = [KV_MOUNT, SECRET, POLICY, AUTH_MOUNT, ROLE].map(|kind| (kind, Count::default()));
-        Self { dry_run, carried: carried.into(), replaced: BTreeSet::new(), left_behind: BTreeSet::new() }
+        let carried = [KV_MOUNT, SECRET, POLICY, AUTH_MOUNT, GROUP, ROLE].map(|kind| (kind, Count::default()));
+        Self {
+            dry_run,
+            carried: carried.into(),
+            replaced: BTreeSet::new(),
+            left_behind: BTreeSet::new(),
+            accepted: BTreeSet::new(),
+        }
     }
 
     pub(super) fn count(&mut self, kind: &'static str, outcome: Outcome) {
@@ -137,6 +165,13 @@ impl Report {
 
     pub(super) fn leave(&mut self, kind: &'static str, name: &str, fault: Fault) {
         self.left_behind.insert(Left { kind, name: name.to_owned(), fault });
+    }
+
+    /// Sets aside what is named. A failure, a denial or a difference may hide anything, so none can be accepted.
+    pub(super) fn accepting(self, named: &[String]) -> Self {
+        let is_accepted = |left: &Left| left.fault.cause <= Cause::Held && named.iter().any(|one| left.is_named(one));
+        let (accepted, left_behind) = self.left_behind.into_iter().partition(is_accepted);
+        Self { left_behind, accepted, ..self }
     }
 
     pub(super) fn print(&self, context: &Context) -> Done {
@@ -158,14 +193,14 @@ impl Report {
             let rows = self.replaced.iter().map(|Replaced { kind, name }| vec![kind.replace('_', " "), name.clone()]);
             out.table(&["KIND", "NAME"], rows.collect())?;
         }
+        print_left(out, "Left behind, as accepted", &self.accepted)?;
+        print_left(out, "Left behind", &self.left_behind)?;
         if self.left_behind.is_empty() {
-            out.block("\nNothing is left behind.")?;
-        } else {
-            out.block("\nLeft behind:")?;
-            let rows = self.left_behind.iter().map(|Left { kind, name, fault }| {
-                vec![kind.replace('_', " "), name.clone(), fault.cause.name().to_owned(), fault.reason.clone()]
-            });
-            out.table(&["KIND", "NAME", "CAUSE", "REASON"], rows.collect())?;
+            out.block(if self.accepted.is_empty() {
+                "\nNothing is left behind."
+            } else {
+                "\nNothing else is left behind."
+            })?;
         }
         if self.dry_run {
             out.note(

@@ -5,22 +5,17 @@ use super::report::Cause;
 use crate::cli::common::out::Done;
 
 /// The kind of each name in a list, and what to do about it.
-const NAMED: [(&str, &str, &str); 9] = [
+const NAMED: [(&str, &str, &str); 10] = [
     ("token_role", "auth/token/roles", "create tokens with the owner's token, or give the application an AppRole"),
-    ("group", "identity/group/name", "there are no groups: bind the claim in a role that has the group's policies"),
     ("mfa_enforcement", "identity/mfa/login-enforcement", "have the identity provider ask for the second factor"),
     ("identity_token_role", "identity/oidc/role", "see `symbolon jwt`"),
+    ("oidc_client", "identity/oidc/client", "the agent is no OIDC provider: register it at your identity provider"),
+    ("quota", "sys/quotas/lease-count", "the agent has only its own limits on sessions and leases"),
     ("quota", "sys/quotas/rate-limit", "limit the rate of a key with `symbolon key policy`"),
     ("password_policy", "sys/policies/password", "the agent has none"),
     ("sentinel_policy", "sys/policies/egp", "it binds no role here: write it with `symbolon policy put`"),
     ("sentinel_policy", "sys/policies/rgp", "it binds no role here: write it with `symbolon policy put`"),
     ("namespace", "sys/namespaces", "move it with --from-namespace, to an owner in a tenant of its own"),
-];
-
-/// These are only counted, beyond a number that is usual: the source's token is one of the tokens.
-const COUNTED: [(&str, &str, usize, &str); 2] = [
-    ("tokens", "auth/token/accessors", 1, "their holders log in again"),
-    ("entities", "identity/entity/id", 0, "a token has only the policies of its role"),
 ];
 
 pub(super) async fn list(mover: &Mover<'_>) -> Done {
@@ -30,11 +25,10 @@ pub(super) async fn list(mover: &Mover<'_>) -> Done {
     for (kind, path, advice) in NAMED {
         names(kind, path).await?.iter().for_each(|name| mover.leave(kind, name, Cause::Unsupported, advice));
     }
-    for (kind, path, usual, advice) in COUNTED {
-        let count = names(kind, path).await?.len().saturating_sub(usual);
-        if count > 0 {
-            mover.leave(kind, "*", Cause::Unsupported, format!("{count} in all; {advice}"));
-        }
+    // One of them is the source's token.
+    let tokens = names("tokens", "auth/token/accessors").await?.len().saturating_sub(1);
+    if tokens > 0 {
+        mover.leave("tokens", "*", Cause::Unsupported, format!("{tokens} in all; their holders log in again"));
     }
     let devices = mover.attempt("audit_device", "*", async || mover.source.read("sys/audit").await).await?;
     for (path, _) in devices.flatten().into_iter().flatten() {

@@ -96,7 +96,7 @@ fn differences(wanted: &Fields, present: &Fields) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// A write keeps the settings that it gives as null, so those are emptied.
+/// Vault keeps some settings that a write gives as null, so those are emptied.
 fn body(wanted: &Fields, present: Option<&Fields>) -> String {
     let given = |(name, value): (&String, &Value)| match (value, present.and_then(|present| present.get(name))) {
         (Value::Null, Some(Value::Array(_))) => Some((name.clone(), json!([]))),
@@ -148,6 +148,15 @@ impl Record<'_> {
             None => Ok(Outcome::Copied),
             Some(names) => Err(Fault::new(Cause::Differs, format!("after the copy, the target has another {names}"))),
         }
+    }
+
+    /// Whether it only adds to what is set in `present`.
+    pub(super) fn extends(&self, present: &Fields) -> bool {
+        self.wanted.iter().all(|(name, wanted)| match present.get(name) {
+            Some(Value::Object(part)) => part.iter().all(|(key, value)| wanted.get(key) == Some(value)),
+            Some(value) => value == wanted || !is_set(value),
+            None => true,
+        })
     }
 
     /// Whether none of its settings is set in `present`.

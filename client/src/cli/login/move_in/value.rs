@@ -1,10 +1,11 @@
 //! The value of a secret. It stays JSON text, so no number is rounded.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use symbolon_protocol::limits::SECRET_BYTES;
+use symbolon_client::json_text::fit_secret;
 use zeroize::Zeroizing;
 
 use super::api::Called;
@@ -21,17 +22,17 @@ impl Secret {
     }
 
     pub(super) fn check_size(&self) -> Called {
-        match self.0.len() {
-            ..=SECRET_BYTES => Ok(()),
-            size => Err(Fault::new(Cause::Refused, format!("it has {size} bytes, and the limit is {SECRET_BYTES}"))),
-        }
+        fit_secret(&self.0).map(drop).map_err(|error| Fault::new(Cause::Refused, error.message()))
     }
 }
 
 impl<'de> Deserialize<'de> for Secret {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text: Box<str> = Box::<RawValue>::deserialize(deserializer)?.into();
-        Ok(Self(Zeroizing::new(text.into())))
+        let text = Zeroizing::new(String::from(text));
+        // Vault's escapes may take it beyond the limit, which counts compact JSON.
+        let compact = if let Ok(Cow::Owned(compact)) = fit_secret(&text) { Some(compact) } else { None };
+        Ok(Self(compact.map_or(text, Zeroizing::new)))
     }
 }
 

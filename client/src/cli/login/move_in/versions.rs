@@ -184,7 +184,9 @@ async fn carry_settings(
         return Ok(Outcome::Unchanged);
     }
     let read = async || mover.target.read(&place.metadata).await;
-    record.converge(mover, present.map(|present| &present.settings), false, read).await
+    // The agent stores large metadata in several steps, between which a run may have ended.
+    let is_vacant = present.is_some_and(|present| present.current_version == 0 && record.extends(&present.settings));
+    record.converge(mover, present.map(|present| &present.settings), is_vacant, read).await
 }
 
 /// Writes the versions after `current`, and returns what the target then has.
