@@ -116,7 +116,8 @@ pub(super) async fn warnings(client: &Client, text: &str) -> Vec<String> {
                     Err(_) => true,
                 },
             };
-            let (noun, name) = (kind.noun(), excerpt(name));
+            let noun = kind.noun();
+            let name = excerpt(name);
             let warning = format!("the policy names {noun} `{name}`, which does not exist: check the spelling");
             warnings.extend(is_missing.then_some(warning));
         }
