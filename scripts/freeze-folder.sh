@@ -39,6 +39,7 @@ trap 'rm -rf "$files"' EXIT
     vault POST sys/auth/approle '{"type":"approle"}'
     vault POST auth/approle/role/web '{"token_policies":"app"}'
     vault POST auth/approle/role/web/secret-id
+    delegate_administration
   )
   vault POST transit/keys/labelled
   vault POST transit/keys/labelled/config '{"deletion_allowed":true}'

@@ -529,6 +529,27 @@ incident() {
   save 19-incident
 }
 
+# An owner's records of state version 5, and Vault's nested mounts and sizes.
+administration() {
+  local secret_id labels
+  start_cluster 3
+  symbolon audit init
+  start_agent_with_owner
+  (
+    cd owner
+    vault POST sys/auth/approle '{"type":"approle"}'
+    delegate_administration
+    secret_id=$(vault_as pipeline POST auth/approle/role/builds/secret-id | value secret_id)
+    vault POST auth/approle/login '{"role_id":"builds-id","secret_id":"'"$secret_id"'"}'
+    vault DELETE identity/group/name/developers
+    vault POST sys/config/administration '{"by_policy":false}'
+  )
+  vault POST sys/mounts/secret/team-a '{"type":"kv-v2"}'
+  labels=$(for key in {1..64}; do printf '"%s":"%0500d",' "$key" 0; done)
+  vault POST secret/team-a/metadata/application,prod '{"custom_metadata":{'"${labels%,}"'}}'
+  save 20-administration
+}
+
 frozen_store() {
   mkdir -p "$logs/01-store"
   tar --extract --file "$store" --to-stdout ./admin/genesis >"$logs/01-store/genesis"
@@ -536,7 +557,7 @@ frozen_store() {
 }
 
 scenarios=("${@:3}")
-(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format incident)
+(($# > 2)) || scenarios=(frozen_store commands restore upgrade clock deadlines service folder logins imports rsa rsa_restore engines guards strict_restore owners issuers first_format incident administration)
 for scenario in "${scenarios[@]}"; do
   (mkdir "$files/$scenario" && cd "$files/$scenario" || exit; $scenario)
 done

@@ -209,6 +209,10 @@ fn the_frozen_file_and_folder_of_the_third_format_restore() {
     restore_frozen("backup-v3.tar.gz", |sh| {
         sh.fails(3, "is suspended, by `admin`", "chmod 600 suspect; symbolon --identity suspect decrypt text.age");
         sh.ok("symbolon client list --removed").prints("former");
+        let owner = sh.ok("symbolon owner show platform -o json").json();
+        assert_eq!(owner["administration_by_policy"], true);
+        assert_eq!(owner["groups"][0]["alias"], "dev");
+        assert_eq!(owner["authors"][0]["record"], "auth/approle/role/builds");
         sh.fails(4, "from before the restore are missing", "symbolon audit search --key data --since 1d");
     });
 }
