@@ -7,6 +7,7 @@ pub use crate::crypto::rsa::RsaError;
 pub use crate::model::deletion::{COMPANION_SUFFIX, SCHEDULED_DELETION_REASON};
 pub use crate::model::login::{LOGIN_GROUP_PREFIX, SESSIONS_GROUP, check_subject, secret_id_hash};
 pub use crate::model::mount::{KV_WORDS, TRANSIT_WORDS};
+pub use crate::model::payload::pattern::covers as glob_matches;
 pub use crate::model::suite::spec::{
     Algorithm, EcdsaCurve, GroupId, Multiparty, Protocol, SshNames, SuiteSpec, X509Names,
 };

@@ -3,7 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use symbolon_client::delegation::{Delegate, Delegations, ExternalGroup, Record, RecordId, folded_name, shown_name};
+use symbolon_client::delegation::{
+    Delegate, Delegations, Entity, ExternalGroup, Record, RecordId, folded_name, shown_name,
+};
 use symbolon_client::{Client, Error, Name, now_ms};
 use symbolon_files::escape;
 use symbolon_protocol::error::{ErrorCode, Refusal};
@@ -18,6 +20,7 @@ use crate::base::config::IssuerSettings;
 
 /// A list does not say at which revision it was read, so that of the groups is also read again this often.
 const GROUPS_MS: u64 = 60_000;
+const ALIAS_CHANGED: &str = "the alias of one of the token's groups was changed or deleted: log in again";
 
 type Policies = Arc<[Arc<Policy>]>;
 
@@ -38,13 +41,12 @@ pub(crate) struct Delegator {
 struct Membership {
     /// All of the owner's.
     groups: Arc<Vec<ExternalGroup>>,
-    mount: Name,
     alias: Arc<Alias>,
 }
 
 impl Membership {
     fn groups(&self) -> impl Iterator<Item = &ExternalGroup> {
-        groups_of(&self.groups, &self.mount, &self.alias.entity.groups)
+        groups_of(&self.groups, &self.alias.entity)
     }
 
     fn policies(&self) -> impl Iterator<Item = Name> {
@@ -52,16 +54,17 @@ impl Membership {
     }
 }
 
-/// The groups that the values of a claim make a login at a mount a member of. Vault ignores the case of an alias.
+/// Those of an owner's groups that an entity joined at its login.
 pub(crate) fn groups_of<'a>(
     groups: &'a [ExternalGroup],
-    mount: &'a Name,
-    values: &BTreeSet<String>,
-) -> impl Iterator<Item = &'a ExternalGroup> + use<'a> {
-    let values = BTreeSet::from_iter(values.iter().map(|value| folded_name(value)));
-    groups.iter().filter(move |group| {
-        group.alias.as_ref().is_some_and(|alias| alias.mount == *mount && values.contains(&folded_name(&alias.name)))
-    })
+    entity: &'a Entity,
+) -> impl Iterator<Item = &'a ExternalGroup> {
+    groups.iter().filter(|group| entity.groups.contains_key(&group.id))
+}
+
+/// The name of a group's alias, if that is at this mount. Vault ignores its case.
+pub(crate) fn folded_alias(group: &ExternalGroup, mount: &Name) -> Option<String> {
+    group.alias.as_ref().filter(|alias| alias.mount == *mount).map(|alias| folded_name(&alias.name))
 }
 
 /// Whether a read of an owner's records failed because the client is none.
@@ -150,14 +153,21 @@ impl Delegator {
         self.aliases.get(identity.as_bytes(), (), fetch).await
     }
 
-    /// `None` unless a session has logged in at a mount that has groups.
+    /// `None` unless a session has logged in, and the owner has groups.
     async fn membership(&self, identity: PublicKey, delegate: &Delegate) -> Result<Option<Membership>, Error> {
         let Some(login) = &delegate.login else { return Ok(None) };
         let groups = self.groups().await?;
-        if groups.iter().all(|group| group.mount() != Some(&login.mount)) {
+        if groups.is_empty() {
             return Ok(None);
         }
-        Ok(self.alias(identity, delegate).await?.map(|alias| Membership { groups, mount: login.mount.clone(), alias }))
+        let Some(alias) = self.alias(identity, delegate).await? else { return Ok(None) };
+        // Keeping such a group would keep its grants, and leaving it out would lift its denials.
+        let has_changed =
+            |group: &ExternalGroup| folded_alias(group, &login.mount).as_ref() != alias.entity.groups.get(&group.id);
+        if groups_of(&groups, &alias.entity).any(has_changed) {
+            return Err(Error::new(ErrorCode::PermissionDenied, ALIAS_CHANGED));
+        }
+        Ok(Some(Membership { groups, alias }))
     }
 
     /// The policies that the session with this identity has through its groups.

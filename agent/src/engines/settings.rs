@@ -6,9 +6,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use symbolon_files::escape::excerpt;
+pub(super) use symbolon_protocol::internal::glob_matches as matches;
 
 use super::error::{Error, Result, bad};
-pub(super) use crate::auth::methods::settings::matches;
 use crate::base::fields::{Fields, PADDED, decode, pairs};
 
 pub(crate) trait Settings: Serialize + DeserializeOwned + Default + Send + Sync {

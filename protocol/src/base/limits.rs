@@ -275,7 +275,7 @@ pub const POLICIES_OF_TOKEN: usize = 64;
 pub const TOKEN_DETAILS_BYTES: usize = 2048;
 /// The size of a delegated session's entity: its name, metadata and groups.
 #[doc(hidden)]
-pub const ENTITY_BYTES: usize = 4096;
+pub const ENTITY_BYTES: usize = 16 * 1024;
 /// The external groups of one owner.
 #[doc(hidden)]
 pub const EXTERNAL_GROUPS_OF_OWNER: usize = 1024;

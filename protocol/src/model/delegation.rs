@@ -127,6 +127,8 @@ crate::wire_struct!(GroupAlias { mount, name, settings });
 pub struct ExternalGroup {
     /// Its id, which stays when it is renamed.
     pub id: Name,
+    /// Its name as agents compare it, which no other group has.
+    pub folded_name: String,
     /// The policies of its members.
     pub policies: BTreeSet<Name>,
     /// Who its members are. Removing the mount removes it.
@@ -134,7 +136,7 @@ pub struct ExternalGroup {
     /// Its name and metadata, in JSON.
     pub settings: String,
 }
-crate::wire_struct!(ExternalGroup { id, policies, alias, settings });
+crate::wire_struct!(ExternalGroup { id, folded_name, policies, alias, settings });
 
 impl ExternalGroup {
     /// The mount at which its members log in.
@@ -532,8 +534,8 @@ pub struct Entity {
     pub name: String,
     /// The metadata of that alias.
     pub metadata: BTreeMap<String, String>,
-    /// The values of its claim of groups that were the alias of an external group.
-    pub groups: BTreeSet<String>,
+    /// The ids of its external groups, each with the name that its alias had at the login.
+    pub groups: BTreeMap<Name, String>,
 }
 crate::wire_struct!(Entity { name, metadata, groups });
 

@@ -67,7 +67,35 @@ def test_a_rule_that_cannot_match_draws_a_warning(root):
     assert "only at the end" in warnings(root, "middle", {"secret/data/*/admin": "deny"})
     gone = "secret/data/{{identity.entity.aliases.auth_jwt_00000000.name}}"
     assert 'accessor "auth_jwt_00000000"' in warnings(root, "gone", {gone: "read"})
+    for group in ("names.typo", "ids.typo"):
+        assert 'name or id "typo"' in warnings(root, "gone", {f"secret/data/{{{{identity.groups.{group}.id}}}}": "deny"})
     assert "policy=@FILE" in root.call("PUT", "sys/policies/acl/a", {"policy": "policy.hcl"}).text
+
+
+def test_a_templated_rule_on_groups_is_checked_like_any_other(root):
+    assert warnings(root, "as-default", {"identity/entity/id/{{identity.entity.id}}": "read"}) == ""
+    for rules, cause in [
+        ({"identity/group/name/{{identity.entity.metadata.team}}": "read"}, "no identity store"),
+        ({"identity/{{identity.entity.aliases.a.name}}": "raed"}, "invalid capability"),
+    ]:
+        assert cause in root.call("PUT", "sys/policies/acl/a", {"policy": hcl(rules)}).text
+
+
+def test_simultaneous_writes_give_one_group_a_name(root):
+    bodies = [{"name": name, "type": "external"} for name in ("twin", "Twin", "TWIN")]
+    assert any(answer.ok for answer in in_parallel(lambda body: root.call("POST", "identity/group", body), bodies))
+    assert [name.lower() for name in root.ok("LIST", "identity/group/name")["data"]["keys"]] == ["twin"]
+    assert len(root.ok("LIST", "identity/group/id")["data"]["keys"]) == 1
+    assert "24576 bytes" in root.call("POST", "identity/group/name/twin", {"metadata": {"a": "x" * 30_000}}).text
+    root.ok("DELETE", "identity/group/name/twin")
+
+
+def test_an_empty_value_drops_no_bound_by_accident(root):
+    role, bound = "auth/approle/role/bound", ["10.0.0.0/8"]
+    root.ok("POST", role, {"secret_id_bound_cidrs": None, "bound_cidr_list": bound})
+    assert root.call("POST", f"{role}/secret-id-bound-cidrs", {"secret_id_bound_cidrs": ""}).status == 400
+    assert root.call("DELETE", "sys/auth/approle/tune").status == 405
+    assert root.ok("GET", role)["data"]["secret_id_bound_cidrs"] == bound
 
 
 def test_destroying_a_secret_id_fails_where_it_fails_in_vault(root):
@@ -79,8 +107,9 @@ def test_destroying_a_secret_id_fails_where_it_fails_in_vault(root):
         ("absent/secret-id-accessor", by_accessor, "does not exist"),
         ("other/secret-id-accessor", by_accessor, "failed to find accessor"),
     ]:
-        answer = root.call("POST", f"auth/approle/role/{path}/destroy", body)
-        assert answer.status == 404 and cause in answer.text, path
+        for last in ("lookup", "destroy"):
+            answer = root.call("POST", f"auth/approle/role/{path}/{last}", body)
+            assert answer.status == 404 and cause in answer.text, path
     assert [root.call("POST", f"{SECRET_ID}-accessor/destroy", by_accessor).status for _ in range(2)] == [204, 404]
     assert "32 to 1024 bytes" in root.call("POST", "auth/approle/role/app/custom-secret-id", {"secret_id": "a"}).text
 

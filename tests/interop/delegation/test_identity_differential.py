@@ -168,6 +168,31 @@ def test_random_groups_give_the_policies_that_they_give_in_vault(sides):
     assert compare() != before
 
 
+@pytest.mark.parametrize("change", ["rename", "move", "delete"])
+def test_changing_an_alias_gives_its_tokens_nothing(sides, change):
+    """Neither is the group's denial lifted, nor do they join the next group that has the alias."""
+    paths = ["kv/denied", "kv/next"]
+    for side in sides:
+        side.put_policy("reads", hcl({"kv/denied": "read"}))
+        side.put_policy("denies", hcl({"kv/denied": "deny"}))
+        side.put_policy("of-next", hcl({"kv/next": "read"}))
+        side.put_role("reader", ["reads"])
+        side.put_group(change, ["denies"])
+        token = side.log_in("reader", sub=change, groups=[change])
+        group = side.root.ok("GET", f"identity/group/name/{change}")["data"]
+        alias = {"name": change, "mount_accessor": side.accessors["jobs"]}
+        changed = {"rename": {"name": "renamed"}, "move": {"mount_accessor": side.accessors["other"]}}.get(change)
+        body = changed and alias | changed | {"canonical_id": group["id"]}
+        side.root.ok("POST" if body else "DELETE", f"identity/group-alias/id/{group['alias']['id']}", body)
+        following = side.root.ok("POST", "identity/group", {"type": "external", "policies": ["of-next"]})["data"]
+        side.root.ok("POST", "identity/group-alias", alias | {"canonical_id": following["id"]})
+        answers = [token.call("GET", path) for path in paths]
+        assert [answer.status for answer in answers] == [403, 403]
+        again = side.log_in("reader", sub=f"{change}-later", groups=[change])
+        assert side.allowed(again, paths) == {(path, "read") for path in paths}
+    assert "log in again" in answers[0].text
+
+
 POLICY = {"policy": "# Nothing."}
 JWT_ROLE = {"role_type": "jwt", "user_claim": "sub", "bound_audiences": ["vault"]}
 # None of them changes what another one does.
@@ -250,10 +275,11 @@ def test_random_policies_grant_administration_as_in_vault(administered, seed):
     assert_same(administered, {pattern(): one for one in some})
 
 
-def test_another_case_does_not_get_past_a_denial(administered):
+@pytest.mark.parametrize("narrower", ["deny", "list"])
+def test_another_case_does_not_get_past_a_narrower_rule(administered, narrower):
     folders = ["sys/policy", "sys/policies/acl", "auth/apps/role", "identity/group/name"]
     calls = [("GET", f"{folder}/APP", None) for folder in folders]
-    found = outcomes(administered, {"*": "read"} | {f"{folder}/app": "deny" for folder in folders}, calls)
+    found = outcomes(administered, {"*": "read"} | {f"{folder}/app": narrower for folder in folders}, calls)
     assert list(found.values()) == [[(True, False), (False, True)]] * len(calls)
     found = outcomes(administered, {path: "read" for _, path, _ in calls}, calls)
     assert list(found.values()) == [[(True, False)] * 2] * len(calls)

@@ -11,7 +11,7 @@ use super::access;
 use super::call::{Call, Verb};
 use super::engine_routes::rights;
 use super::error::{Error, Result, bad};
-use super::guard::is_denied_as_usually_spelt;
+use super::guard::as_usually_spelt;
 use super::kv::lookup::secret_path;
 use super::mounts;
 use super::namespace::Namespace;
@@ -108,11 +108,11 @@ async fn at(call: &Call<'_>, namespace: &Namespace<'_>, path: &str) -> Result<BT
 /// What a token's policies allow at a path, without what they cannot grant.
 async fn by_policies(acl: &Acl, owner: &Delegator, path: &str) -> Result<Capabilities> {
     let own = Vec::from_iter(path.split_terminator('/'));
-    let allowed = acl.for_list(path);
     let verb = if path.ends_with('/') { Verb::List } else { Verb::Read };
+    let allowed = as_usually_spelt(acl, verb, &own).into_iter().fold(acl.for_list(path), Capabilities::within);
     let none = Capabilities::default();
     let without_consent = match own.as_slice() {
-        own if own == access::CONSENT || is_denied_as_usually_spelt(acl, verb, own) => return Ok(none),
+        own if own == access::CONSENT => return Ok(none),
         ["auth", "token", "create"] => allowed.without(Capability::Sudo),
         ["auth", "token", "create-orphan" | "accessors" | "lookup-accessor" | "renew-accessor" | "revoke-accessor"]
         | ["sys", "capabilities-accessor"] => none,

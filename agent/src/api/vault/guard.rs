@@ -92,10 +92,16 @@ fn capabilities(acl: &Acl, verb: Verb, own: &[&str], has_final_slash: bool) -> [
     }
 }
 
-/// Whether a rule denies a policy, role or group under its usual name. In Vault another case gets past such a rule.
-pub(super) fn is_denied_as_usually_spelt(acl: &Acl, verb: Verb, own: &[&str]) -> bool {
-    let at = |path: String| if verb == Verb::List { acl.for_list(&format!("{path}/")) } else { acl.at(&path) };
-    usual_spelling(own).is_some_and(|path| at(path).is_denial())
+/// What the rules allow for a policy, role or group under its usual name, if the call spells it otherwise and a rule
+/// names that. In Vault another case gets past such a rule.
+pub(super) fn as_usually_spelt(acl: &Acl, verb: Verb, own: &[&str]) -> Option<Capabilities> {
+    let path = usual_spelling(own)?;
+    let folder = format!("{path}/");
+    if verb == Verb::List {
+        (acl.has_rule_for(&path) || acl.has_rule_for(&folder)).then(|| acl.for_list(&folder))
+    } else {
+        acl.has_rule_for(&path).then(|| acl.at(&path))
+    }
 }
 
 /// Whether a write may take `create`. For an engine or an auth mount, that is known once the path is resolved.
@@ -122,7 +128,8 @@ impl<'a> Permit<'a> {
             return Ok(permit);
         }
         let found = capabilities(acl, verb, own, has_final_slash);
-        let allows = |capability| found.iter().all(|at| at.allows(capability));
+        let usual = as_usually_spelt(acl, verb, own);
+        let allows = |capability| found.iter().chain(&usual).all(|at| at.allows(capability));
         let writes = match (verb, allows(Capability::Create), allows(Capability::Update)) {
             (Verb::Write, true, true) => Some(Writes::Both),
             (Verb::Write, false, true) => Some(Writes::OnlyUpdate),
@@ -136,11 +143,11 @@ impl<'a> Permit<'a> {
         let takes_sudo = takes_sudo(own) || (verb == Verb::List && own == ["sys", "leases", "lookup"]);
         match writes {
             Some(_) if takes_sudo && !allows(Capability::Sudo) => Err(lacks("sudo", own)),
-            Some(_) if is_denied_as_usually_spelt(acl, verb, own) => {
-                Err(denied("the token's policies deny this name in lower case"))
-            }
             Some(_) if has_final_slash && verb != Verb::List && !is_slash_optional(own) => unsupported_path(),
             Some(writes) => Ok(Self { writes, ..permit }),
+            None if usual.is_some() => {
+                Err(denied("the token's policies must also allow this for the name in lower case"))
+            }
             None => Err(lacks(verb.capability(), own)),
         }
     }

@@ -81,6 +81,12 @@ impl Acl {
         self.below_ceilings(found, &[path, bare])
     }
 
+    /// Whether some rule decides a path, even one that allows nothing.
+    pub(crate) fn has_rule_for(&self, path: &str) -> bool {
+        self.exact(path).or_else(|| self.most_specific(path)).is_some()
+            || self.ceilings.iter().any(|(pattern, _)| pattern.matches(path))
+    }
+
     fn exact(&self, path: &str) -> Option<Capabilities> {
         self.tables().filter_map(|rules| rules.exact(path)).reduce(Capabilities::union)
     }

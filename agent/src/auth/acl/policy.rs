@@ -54,7 +54,7 @@ impl Capabilities {
     }
 
     /// What both allow. It is a denial if either is.
-    pub(super) fn within(self, ceiling: Self) -> Self {
+    pub(crate) fn within(self, ceiling: Self) -> Self {
         if self.is_denial() || ceiling.is_denial() { Self::of(&[Capability::Deny]) } else { Self(self.0 & ceiling.0) }
     }
 
@@ -92,6 +92,8 @@ pub(crate) struct Policy {
     pub(super) templates: Vec<(Template, Capabilities)>,
     /// The paths that do not match what they seem to, and why.
     pub(super) mistakes: Vec<(String, &'static str)>,
+    /// A fault in a rule on groups. A stored text may have one, since groups were not always served, and a new one may not.
+    pub(crate) fault: Option<String>,
 }
 
 impl Policy {
@@ -100,6 +102,7 @@ impl Policy {
         let mut rules = Vec::new();
         let mut templates = Vec::new();
         let mut mistakes = Vec::new();
+        let mut fault = None;
         for (key, value) in syntax::parse(text)?.members()? {
             match key.as_str() {
                 "path" => {}
@@ -109,7 +112,17 @@ impl Policy {
             for (path, body) in value.members()? {
                 let located = |problem: String| format!("path {:?}: {problem}", excerpt(&path));
                 let why = if path.contains("{{") {
-                    let (template, allowed) = templated(&path, body).map_err(located)?;
+                    let (template, allowed) = match (Template::parse(&path), capabilities(body)) {
+                        (Ok(template), Ok(allowed)) => (template, allowed),
+                        (Err(problem), _) | (_, Err(problem)) if !is_lenient(&path) => return Err(located(problem)),
+                        (template, allowed) => {
+                            let unknown = Template::unknown(&path);
+                            let problem = template.as_ref().err().or_else(|| allowed.as_ref().err());
+                            fault =
+                                fault.or_else(|| problem.filter(|_| may_name_groups(&unknown)).cloned().map(located));
+                            (unknown, allowed.unwrap_or_else(|_| Capabilities::of(&[Capability::Deny])))
+                        }
+                    };
                     let why = mistake(&template.with("x"));
                     templates.push((template, allowed));
                     why
@@ -121,7 +134,7 @@ impl Policy {
                 mistakes.extend(why.map(|why| (path, why)));
             }
         }
-        Ok(Self { rules: Rules::of(rules), templates, mistakes })
+        Ok(Self { rules: Rules::of(rules), templates, mistakes, fault })
     }
 
     /// Whether its rules depend on who has logged in.
@@ -139,14 +152,9 @@ fn is_lenient(path: &str) -> bool {
     LENIENT.iter().any(|prefix| path.starts_with(prefix))
 }
 
-fn templated(path: &str, body: Node) -> Result<(Template, Capabilities), String> {
-    match (Template::parse(path), capabilities(body)) {
-        (Ok(template), Ok(allowed)) => Ok((template, allowed)),
-        (_, allowed) if is_lenient(path) => {
-            Ok((Template::unknown(path), allowed.unwrap_or_else(|_| Capabilities::of(&[Capability::Deny]))))
-        }
-        (Err(problem), _) | (_, Err(problem)) => Err(problem),
-    }
+fn may_name_groups(template: &Template) -> bool {
+    let covered = template.all_it_might_cover();
+    ["identity/group*", "identity/lookup/group"].into_iter().any(|served| covered.overlaps(&Pattern::unchecked(served)))
 }
 
 fn capabilities(body: Node) -> Result<Capabilities, String> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use symbolon_client::delegation::ExternalGroup;
 use symbolon_files::escape::excerpt;
 
 use super::pattern::Pattern;
@@ -91,6 +92,11 @@ impl Policy {
     /// The accessors that its templates name.
     pub(crate) fn accessors(&self) -> BTreeSet<&str> {
         self.templates.iter().flat_map(|(template, _)| template.accessors()).collect()
+    }
+
+    /// The names and ids in its templates that none of these groups has.
+    pub(crate) fn unknown_groups(&self, groups: &[ExternalGroup]) -> BTreeSet<&str> {
+        self.templates.iter().flat_map(|(template, _)| template.unknown_groups(groups)).collect()
     }
 
     /// A warning for each rule that does not match what it seems to.

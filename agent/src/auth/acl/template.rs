@@ -173,6 +173,18 @@ impl Template {
         })
     }
 
+    /// The names and ids in it that none of these groups has.
+    pub(super) fn unknown_groups(&self, groups: &[ExternalGroup]) -> Vec<&str> {
+        let named = self.rest.iter().filter_map(|(variable, _)| match variable {
+            Variable::OfGroupWithId(id, _) if groups.iter().all(|group| group.id.as_str() != id) => Some(id),
+            Variable::OfGroupNamed(name, _) if groups.iter().all(|group| GroupSettings::name_of(group) != *name) => {
+                Some(name)
+            }
+            _ => None,
+        });
+        named.map(String::as_str).collect()
+    }
+
     pub(super) fn has_known_variable(&self) -> bool {
         self.rest.iter().any(|(variable, _)| !matches!(variable, Variable::Unknown))
     }

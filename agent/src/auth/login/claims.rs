@@ -4,7 +4,7 @@
 use serde_json::Value;
 use symbolon_client::logins::TokenRule;
 use symbolon_files::escape::excerpt;
-use symbolon_protocol::internal::check_subject;
+use symbolon_protocol::internal::{check_subject, glob_matches};
 
 use super::failure::{Failure, refused};
 use super::jwt::Nonce;
@@ -193,7 +193,7 @@ impl<'a> Rule<'a> {
 
     fn allows(&self, allowed: &Value, given: &Value) -> bool {
         match (self.globs, allowed, given) {
-            (Globs::AnyText, Value::String(glob), Value::String(text)) => matches(glob, text),
+            (Globs::AnyText, Value::String(glob), Value::String(text)) => glob_matches(glob, text),
             _ => allowed == given,
         }
     }
@@ -241,16 +241,6 @@ impl Party<'_> {
             _ => Ok(()),
         }
     }
-}
-
-/// Whether a glob matches a text. As in Vault only `*` is special, and stands for any text.
-pub(crate) fn matches(glob: &str, text: &str) -> bool {
-    let Some((head, after_head)) = glob.split_once('*') else { return glob == text };
-    let (middle, tail) = after_head.rsplit_once('*').unwrap_or(("", after_head));
-    let between = text.strip_prefix(head).and_then(|rest| rest.strip_suffix(tail));
-    between
-        .and_then(|between| middle.split('*').try_fold(between, |rest, part| Some(rest.split_once(part)?.1)))
-        .is_some()
 }
 
 /// The items of a list, or else the value itself.

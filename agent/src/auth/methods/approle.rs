@@ -85,5 +85,11 @@ impl RoleSettings {
 pub(crate) fn subject(role: &AuthRole, mut metadata: BTreeMap<String, String>) -> Subject {
     metadata.insert("role_name".to_owned(), shown_name(&role.name));
     let entity = Entity { name: role.login_name().to_owned(), metadata: metadata.clone(), ..Entity::default() };
-    Subject { name: shown_name(&role.name), display_name: display_prefix(&role.mount), metadata, entity }
+    Subject {
+        name: shown_name(&role.name),
+        display_name: display_prefix(&role.mount),
+        metadata,
+        entity,
+        claimed_groups: [].into(),
+    }
 }

@@ -1,16 +1,16 @@
 //! Entities: the subjects of an auth mount, as templates and external groups see them. Nothing stores one but its sessions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use symbolon_client::delegation::Entity;
+use symbolon_client::delegation::{Entity, folded_name};
 use symbolon_client::logins::{Owner, Session};
 use symbolon_client::{Error, Name, STATE_VERSION_5};
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::identity::tagged_hash;
 
 use super::Methods;
-use crate::auth::delegator::{Delegator, groups_of};
+use crate::auth::delegator::{Delegator, folded_alias, groups_of};
 use crate::backend::Age;
 
 /// What replies say about a token's entity. It is empty for a token without one.
@@ -31,17 +31,22 @@ pub(crate) async fn is_supported(delegator: &Delegator) -> Result<bool, Error> {
     Ok(has_entities.load(Ordering::Relaxed))
 }
 
-/// The aliases of groups at a mount that some values of a claim name. As in Vault, case is ignored.
-pub(super) async fn aliases_among(
+/// The ids and aliases of the groups that the values of a claim make a login at a mount a member of.
+pub(super) async fn groups_for(
     delegator: &Delegator,
     mount: &Name,
     claimed: &BTreeSet<String>,
-) -> Result<BTreeSet<String>, Error> {
+) -> Result<BTreeMap<Name, String>, Error> {
+    let mut found = BTreeMap::new();
     if claimed.is_empty() {
-        return Ok(BTreeSet::new());
+        return Ok(found);
     }
-    let groups = delegator.groups().await?;
-    Ok(groups_of(&groups, mount, claimed).flat_map(|group| &group.alias).map(|alias| alias.name.clone()).collect())
+    let claimed = BTreeSet::from_iter(claimed.iter().map(|value| folded_name(value)));
+    for group in delegator.groups().await?.iter() {
+        let alias = folded_alias(group, mount).filter(|alias| claimed.contains(alias));
+        found.extend(alias.map(|alias| (group.id.clone(), alias)));
+    }
+    Ok(found)
 }
 
 impl ShownEntity {
@@ -52,7 +57,7 @@ impl ShownEntity {
         let mut policies = BTreeSet::new();
         if !entity.groups.is_empty() {
             let groups = delegator.groups().await?;
-            policies.extend(groups_of(&groups, mount, &entity.groups).flat_map(|group| &group.policies).cloned());
+            policies.extend(groups_of(&groups, entity).flat_map(|group| &group.policies).cloned());
         }
         Ok(Self { id: id_of(&accessor, entity), policies })
     }

@@ -203,9 +203,8 @@ impl RoleSettings {
         }
         let rule = self.rule(if has_signed_in { Party::Application(&config.oidc_client_id) } else { Party::Any });
         let Accepted { subject, claims } = rule.check(claims, login.user_info.as_ref(), login.nonce)?;
-        let alias =
-            Entity { name: rule.subject(&claims)?, metadata: self.mapped(&claims)?, groups: self.groups(&claims)? };
-        Ok(self::subject(role, subject, alias))
+        let alias = Entity { name: rule.subject(&claims)?, metadata: self.mapped(&claims)?, ..Entity::default() };
+        Ok(Subject { claimed_groups: self.groups(&claims)?, ..self::subject(role, subject, alias) })
     }
 
     /// Vault takes a token with neither `nbf` nor `iat` only shortly before it expires.
@@ -269,5 +268,5 @@ impl RoleSettings {
 pub(crate) fn subject(role: &AuthRole, name: String, mut entity: Entity) -> Subject {
     entity.metadata.insert("role".to_owned(), shown_name(&role.name));
     let display_name = format!("{}-{name}", display_prefix(&role.mount));
-    Subject { name, display_name, metadata: entity.metadata.clone(), entity }
+    Subject { name, display_name, metadata: entity.metadata.clone(), entity, claimed_groups: [].into() }
 }

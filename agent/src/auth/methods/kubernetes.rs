@@ -7,9 +7,10 @@ use serde_json::Value;
 use symbolon_client::Error;
 use symbolon_client::delegation::{AuthRole, Entity, shown_name};
 use symbolon_protocol::error::ErrorCode;
+use symbolon_protocol::internal::glob_matches;
 
 use super::servers::{Named, Servers};
-use super::settings::{Subject, TokenSettings, display_prefix, matches};
+use super::settings::{Subject, TokenSettings, display_prefix};
 use crate::auth::login::token_review::Reviewer;
 use crate::auth::login::{Failure, jwt, refused};
 
@@ -71,7 +72,7 @@ pub(crate) struct RoleSettings {
 impl RoleSettings {
     /// The namespace and the name of a user, if that is a service account which the role admits.
     fn account<'a>(&self, user: Option<&'a Value>) -> Result<(&'a str, &'a str), Failure> {
-        let admits = |patterns: &[String], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
+        let admits = |patterns: &[String], text: &str| patterns.iter().any(|pattern| glob_matches(pattern, text));
         match user.and_then(|user| user.as_str()?.strip_prefix(ACCOUNT_PREFIX)?.split_once(':')) {
             None => refused("the token is not that of a service account"),
             Some((namespace, _)) if !admits(&self.bound_service_account_namespaces, namespace) => {
@@ -132,6 +133,7 @@ impl RoleSettings {
             display_name: format!("{}-{namespace}-{name}", display_prefix(&role.mount)),
             metadata,
             entity,
+            claimed_groups: [].into(),
         }
     }
 }

@@ -268,7 +268,7 @@ impl Mount {
         if !entity::is_supported(&self.delegator).await? {
             return Ok(None);
         }
-        let groups = entity::aliases_among(&self.delegator, &self.record.path, &subject.entity.groups).await?;
+        let groups = entity::groups_for(&self.delegator, &self.record.path, &subject.claimed_groups).await?;
         Ok(Some(Entity { groups, ..subject.entity.clone() }))
     }
 

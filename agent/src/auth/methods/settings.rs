@@ -15,7 +15,6 @@ use symbolon_protocol::limits::{SESSION_MS, TOKEN_DETAILS_BYTES};
 use symbolon_protocol::wire::encode;
 
 use super::lifetime::Lifetime;
-pub(crate) use crate::auth::login::claims::matches;
 
 /// The lifetime of a token that nothing else limits, which is Vault's too.
 pub(crate) const LONGEST_S: u64 = SESSION_MS / 1_000;
@@ -107,8 +106,10 @@ pub(crate) struct Subject {
     pub(crate) name: String,
     pub(crate) display_name: String,
     pub(crate) metadata: BTreeMap<String, String>,
-    /// With the name and metadata that Vault gives its alias, and all the groups that its credential claims.
+    /// With the name and metadata that Vault gives its alias, and no groups yet.
     pub(crate) entity: Entity,
+    /// The values of its claim of groups.
+    pub(crate) claimed_groups: BTreeSet<String>,
 }
 
 /// What the display name of a token that has logged in at a mount starts with.

@@ -5,7 +5,7 @@ mod dsse;
 mod json;
 mod jws;
 mod migration;
-mod pattern;
+pub(crate) mod pattern;
 mod ssh;
 mod ssh_certificate;
 mod ssh_userauth;

@@ -7,7 +7,8 @@ use crate::base::limits;
 use crate::base::wire::WireError;
 
 /// Whether a pattern matches a text. `*` matches any sequence of characters, including the empty one.
-pub(crate) fn covers(pattern: &str, text: &str) -> bool {
+#[must_use]
+pub fn covers(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|head| text.strip_prefix(head)) else { return false };
     let mut middle: Vec<&str> = parts.collect();

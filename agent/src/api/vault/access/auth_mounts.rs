@@ -189,6 +189,7 @@ impl Administration<'_> {
                 let reply = self.change_mount(&found, |settings| tuned(settings, fields, fields)).await?;
                 with_lifetime_warning(reply, &tuned(MountSettings::default(), fields, fields)?)
             }
+            (Verb::Delete, [_, .., "tune"]) => Err(Error::unsupported_operation()),
             (Verb::Read, _) => data(self.show_mount(&name(path)?).await?),
             (Verb::Write, _) => self.enable(name(path)?).await,
             (Verb::Delete, _) => self.remove(RecordId::Mount(name(path)?)).await,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use symbolon_client::Name;
-use symbolon_client::delegation::{ExternalGroup, GroupAlias, Record, RecordId};
+use symbolon_client::delegation::{ExternalGroup, GroupAlias, Record, RecordId, folded_name};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::date::rfc3339_ms;
 
@@ -12,7 +12,7 @@ use super::groups::{Group, Groups, described_listing, new_group};
 use crate::api::vault::call::Verb;
 use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, no_content};
-use crate::auth::delegator::groups_of;
+use crate::auth::delegator::folded_alias;
 use crate::auth::methods::settings::parse;
 use crate::base::random::random_uuid;
 
@@ -33,8 +33,8 @@ impl Groups {
     }
 
     pub(super) fn with_alias(&self, mount: &Name, name: &str) -> Option<&Group> {
-        let claim = [name.to_owned()].into();
-        self.all.iter().find(|group| groups_of(std::slice::from_ref(&group.record), mount, &claim).next().is_some())
+        let name = Some(folded_name(name));
+        self.all.iter().find(|group| folded_alias(&group.record, mount) == name)
     }
 
     pub(super) fn mount_of(&self, accessor: &str) -> Option<&Name> {

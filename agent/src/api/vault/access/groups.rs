@@ -16,6 +16,7 @@ use crate::api::vault::error::{Error, Result, bad, unsupported_path};
 use crate::api::vault::reply::{Reply, data, listing, no_content};
 use crate::api::vault::token::missing_policies;
 use crate::auth::acl::ROOT;
+use crate::auth::methods::entity;
 use crate::auth::methods::settings::parse;
 use crate::base::fields::extend;
 use crate::base::random::random_uuid;
@@ -42,16 +43,9 @@ impl Groups {
         self.all.iter().find(|group| group.record.id.as_str() == id)
     }
 
-    /// The cluster does not read names, so simultaneous writes may have given two groups the same.
-    fn named(&self, name: &str) -> Result<Option<&Group>> {
+    fn named(&self, name: &str) -> Option<&Group> {
         let name = folded_name(name);
-        let mut found = self.all.iter().filter(|group| folded_name(&group.settings.name) == name);
-        match (found.next(), found.next()) {
-            (Some(one), Some(other)) => {
-                bad(format!("groups {} and {} have this name: rename one by its id", one.record.id, other.record.id))
-            }
-            (found, _) => Ok(found),
-        }
+        self.all.iter().find(|group| group.record.folded_name == name)
     }
 
     fn shown(&self, group: &Group) -> Result<Reply> {
@@ -88,7 +82,8 @@ pub(super) fn described_listing(described: Map<String, Value>) -> Result<Reply> 
 pub(super) fn new_group() -> Result<ExternalGroup> {
     let id = Name::new(&random_uuid()).or_else(|_| bad("no id can be drawn"))?;
     let settings = GroupSettings { name: format!("group_{:.8}", id.as_str()), ..GroupSettings::default() };
-    Ok(ExternalGroup { id, policies: [].into(), alias: None, settings: json!(settings).to_string() })
+    let folded_name = settings.name.clone();
+    Ok(ExternalGroup { id, folded_name, policies: [].into(), alias: None, settings: json!(settings).to_string() })
 }
 
 impl Administration<'_> {
@@ -97,7 +92,7 @@ impl Administration<'_> {
         if self.call.verb == Verb::Patch {
             return Err(Error::unsupported_operation());
         }
-        if self.call.verb == Verb::List && self.call.backend.client().state_version().await? < 5 {
+        if self.call.verb == Verb::List && !entity::is_supported(self.delegator).await? {
             return Err(Error::absent());
         }
         self.require_version_5("an external group").await?;
@@ -117,14 +112,14 @@ impl Administration<'_> {
                 let name = given("name")?;
                 let group = match given("id")? {
                     Some(id) => Some(existing(id)?),
-                    None => name.map_or(Ok(None), |name| groups.named(name))?,
+                    None => name.and_then(|name| groups.named(name)),
                 };
-                self.write_group(groups, group, name).await
+                self.write_group(group, name).await
             }
-            (Verb::Write, ["group", "id", id]) => self.write_group(groups, Some(existing(id)?), given("name")?).await,
-            (Verb::Write, ["group", "name", _, ..]) => self.write_group(groups, groups.named(last)?, Some(last)).await,
+            (Verb::Write, ["group", "id", id]) => self.write_group(Some(existing(id)?), given("name")?).await,
+            (Verb::Write, ["group", "name", _, ..]) => self.write_group(groups.named(last), Some(last)).await,
             (verb @ (Verb::Read | Verb::Delete), ["group", by @ ("id" | "name"), _, ..]) => {
-                match (verb, if *by == "id" { groups.with_id(last) } else { groups.named(last)? }) {
+                match (verb, if *by == "id" { groups.with_id(last) } else { groups.named(last) }) {
                     (Verb::Read, group) => groups.shown(group.ok_or_else(Error::absent)?),
                     (_, Some(group)) => self.remove(RecordId::Group(group.record.id.clone())).await,
                     (_, None) => no_content(),
@@ -149,7 +144,7 @@ impl Administration<'_> {
         let given = |name| Ok::<_, Error>(self.call.fields.text(name)?.filter(|text| !text.is_empty()));
         match [given("id")?, given("name")?, given("alias_id")?, given("alias_name")?, given("alias_mount_accessor")?] {
             [Some(id), None, None, None, None] => Ok(groups.with_id(id)),
-            [None, Some(name), None, None, None] => groups.named(name),
+            [None, Some(name), None, None, None] => Ok(groups.named(name)),
             [None, None, Some(id), None, None] => Ok(groups.with_alias_id(id)),
             [None, None, None, Some(name), Some(accessor)] => {
                 Ok(groups.mount_of(accessor).and_then(|mount| groups.with_alias(mount, name)))
@@ -159,19 +154,13 @@ impl Administration<'_> {
     }
 
     /// Changes the parameters that the call gives. Without a `group` it creates one.
-    async fn write_group(&self, groups: &Groups, group: Option<&Group>, name: Option<&str>) -> Result<Reply> {
+    async fn write_group(&self, group: Option<&Group>, name: Option<&str>) -> Result<Reply> {
         let fields = &self.call.fields;
         if !matches!((fields.text("type")?.unwrap_or_default(), group), ("external", _) | ("", Some(_))) {
             return bad(ONLY_EXTERNAL);
         }
-        if let Some(name) = name {
-            if name.len() > SUBJECT_BYTES || name.contains(char::is_control) {
-                return bad(format!("a group's name has at most {SUBJECT_BYTES} bytes, and no control characters"));
-            }
-            let is_other = |one: &Group| group.is_none_or(|group| group.record.id != one.record.id);
-            if groups.all.iter().any(|one| is_other(one) && folded_name(&one.settings.name) == folded_name(name)) {
-                return bad("group name is already in use");
-            }
+        if name.is_some_and(|name| name.len() > SUBJECT_BYTES || name.contains(char::is_control)) {
+            return bad(format!("a group's name has at most {SUBJECT_BYTES} bytes, and no control characters"));
         }
         let policies = fields.get("policies").map(|_| policy_names(&list(fields, "policies")?)).transpose()?;
         if policies.iter().flatten().any(|policy| policy.as_str() == ROOT) {
@@ -185,6 +174,7 @@ impl Administration<'_> {
         let change = |mut record: ExternalGroup| {
             let before: GroupSettings = parse(&record.settings)?;
             let name = name.map_or(before.name, str::to_owned);
+            record.folded_name = folded_name(&name);
             let settings = GroupSettings { name, metadata: metadata.clone().unwrap_or(before.metadata) };
             record.settings = json!(settings).to_string();
             record.policies = policies.clone().unwrap_or(record.policies);

@@ -184,6 +184,7 @@ impl Administration<'_> {
             let parent = found.iter().find(|stored| stored.record.id() != *id);
             self.writes.check(before.is_some())?;
             let record = change(before.map(|stored| &stored.record))?;
+            record.check().map_err(|refusal| Error::bad(refusal.message))?;
             match changing(Box::pin(self.records.put(record, before, parent))).await {
                 Err(error) if error.code() == ErrorCode::WrongState && !error.may_take_effect() => {}
                 Err(error) if error.code() == ErrorCode::AlreadyExists => return bad(error.message()),

@@ -80,6 +80,9 @@ impl Administration<'_> {
         let record = Record::Policy(AclPolicy { name, text: text.clone() });
         record.check().map_err(|refusal| Error::bad(refusal.message))?;
         let policy = parse(&text)?;
+        if let Some(fault) = &policy.fault {
+            return bad(format!("failed to parse policy: {fault}"));
+        }
         if policy.needs_version_5() {
             self.require_version_5("a policy with templates").await?;
         }
@@ -96,6 +99,12 @@ impl Administration<'_> {
         warnings.extend(unknown.take(NAMED).map(|accessor| {
             format!("no auth mount has the accessor {:?}, so no token fills its templates", excerpt(accessor))
         }));
+        if !policy.unknown_groups(&[]).is_empty() {
+            let unknown = policy.unknown_groups(&self.records.groups().await?).into_iter().take(NAMED);
+            warnings.extend(unknown.map(|group| {
+                format!("no group has the name or id {:?}, so no token fills its templates", excerpt(group))
+            }));
+        }
         let patterns = policy.administrative_patterns(&Vec::from_iter(accessors.keys().map(Name::as_str)));
         if !patterns.is_empty() && self.records.administration().await?.is_none() {
             let named = Vec::from_iter(patterns.iter().take(NAMED).map(|pattern| format!("{:?}", excerpt(pattern))));

@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::Administration;
 use super::auth_mounts::Found;
+use super::roles::is_empty;
 use crate::api::vault::call::{Call, Verb};
 use crate::api::vault::error::{Error, Result, bad};
 use crate::api::vault::reply::{Data, Reply, data};
@@ -38,9 +39,13 @@ impl Administration<'_> {
             return Err(Error::absent());
         };
         let value = settings.get(field);
+        let given = self.call.fields.clone().into_values();
         match self.call.verb {
             Verb::Read => data(json!({field: value})),
-            Verb::Write if self.call.fields.clone().into_values().is_empty() => bad(format!("missing {field}")),
+            Verb::Write if given.is_empty() => bad(format!("missing {field}")),
+            Verb::Write if field.ends_with("_cidrs") && given.values().all(is_empty) => {
+                bad(format!("missing {field}: DELETE removes the bound"))
+            }
             Verb::Write => at_role(Verb::Write, self.call.fields.clone()).await,
             Verb::Delete => {
                 let unset = if value.is_some_and(Value::is_number) { json!(0) } else { json!([]) };

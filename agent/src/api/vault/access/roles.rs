@@ -285,10 +285,16 @@ fn take_sign(fields: &mut Fields, name: &str) -> i64 {
     }
 }
 
+/// Whether a value is `null`, or an empty text or list.
+pub(super) fn is_empty(value: &Value) -> bool {
+    value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// A value under a former name also replaces an empty one under the present name, or its restriction would be dropped.
 fn with_present_names(fields: &Fields) -> Fields {
     let mut renamed = fields.clone();
     for (former, present) in FORMER_NAMES {
-        if let Some(value) = fields.get(former).filter(|_| fields.get(present).is_none()) {
+        if let Some(value) = fields.get(former).filter(|_| fields.get(present).is_none_or(is_empty)) {
             renamed.set(present, value.clone());
         }
     }

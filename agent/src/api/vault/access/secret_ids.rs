@@ -73,6 +73,12 @@ impl Administration<'_> {
             };
             Ok::<_, Error>(RecordId::SecretId(mount.clone(), role.clone(), hash))
         };
+        let missed = async |by: &str| match self.records.get(&RecordId::Role(mount.clone(), role.clone())).await? {
+            None => Err(no_role(role)),
+            // As in Vault. A secret id may have been used up, or have expired.
+            Some(_) if by == "secret-id" => no_content(),
+            Some(_) => Err(unknown_accessor()),
+        };
         match (self.call.verb, action) {
             (Verb::Write, ["secret-id"]) => self.add_secret_id(parent, role, &Zeroizing::new(random_uuid())).await,
             (Verb::Write, ["custom-secret-id"]) => match text("secret_id")? {
@@ -94,19 +100,13 @@ impl Administration<'_> {
                     Some(Stored { record: Record::SecretId(found), created_ms, .. }) if is_live(&found) => {
                         data(shown(&found, created_ms)?)
                     }
-                    _ if *by == "secret-id" => no_content(),
-                    _ => Err(unknown_accessor()),
+                    _ => missed(by).await,
                 }
             }
             (Verb::Write | Verb::Delete, [by @ ("secret-id" | "secret-id-accessor"), "destroy"]) => {
                 match self.try_remove(id(by)?).await? {
                     Some(reply) => Ok(reply),
-                    None if self.records.get(&RecordId::Role(mount.clone(), role.clone())).await?.is_none() => {
-                        Err(no_role(role))
-                    }
-                    // As in Vault. A secret id may have been used up, or have expired.
-                    None if *by == "secret-id" => no_content(),
-                    None => Err(unknown_accessor()),
+                    None => missed(by).await,
                 }
             }
             _ => Err(Error::new(404, "unsupported path: this setting is read and written at the role's own path")),

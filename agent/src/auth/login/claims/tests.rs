@@ -103,17 +103,3 @@ fn every_claim_must_match_and_name_a_subject() {
         assert!(subject(&rule, &claims, Nonce::None).is_err(), "{claims}");
     }
 }
-
-#[test]
-fn a_glob_matches_what_a_login_roles_pattern_covers() {
-    let mut texts = vec![String::new()];
-    for at in 0..121 {
-        let shorter = texts.get(at).unwrap().clone();
-        texts.extend(['a', 'é', '*'].map(|last| format!("{shorter}{last}")));
-    }
-    for glob in texts.iter().skip(1) {
-        let pattern = Pattern::new(glob).unwrap();
-        texts.iter().for_each(|text| assert_eq!(matches(glob, text), pattern.covers(text), "{glob} {text}"));
-    }
-    assert_eq!(["a?cd", "abcd"].map(|text| matches("a?c*", text)), [true, false]);
-}

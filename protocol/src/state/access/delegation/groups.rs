@@ -13,7 +13,7 @@ pub(super) fn all(tables: &impl Tables, owner: &Name) -> Result<Vec<ExternalGrou
     Ok(stored.filter_map(|one| if let Record::Group(group) = one.record { Some(group) } else { None }).collect())
 }
 
-/// Checks that there is room for a group, that its mount exists, and that no other group has its alias.
+/// Checks that there is room for a group, that its mount exists, and that no other group has its name or alias.
 pub(super) fn check(tables: &impl Tables, owner: &Name, group: &ExternalGroup) -> Result<(), Stop> {
     let mut others = all(tables, owner)?;
     others.retain(|other| other.id != group.id);
@@ -22,6 +22,9 @@ pub(super) fn check(tables: &impl Tables, owner: &Name, group: &ExternalGroup) -
             ErrorCode::TooLarge,
             format!("an owner has at most {} groups", limits::EXTERNAL_GROUPS_OF_OWNER),
         );
+    }
+    if others.iter().any(|other| other.folded_name == group.folded_name) {
+        return refuse(ErrorCode::AlreadyExists, "group name is already in use");
     }
     let Some(alias) = &group.alias else { return Ok(()) };
     records::existing(tables, owner, &RecordId::Mount(alias.mount.clone()))?;

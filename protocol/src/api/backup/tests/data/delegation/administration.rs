@@ -11,7 +11,8 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 fn group(id: &str, at: &str, policy: &str) -> Record {
     let alias = Some(GroupAlias { mount: name(at), name: "staff".to_owned(), settings: String::new() });
-    Record::Group(ExternalGroup { id: name(id), policies: [name(policy)].into(), alias, settings: String::new() })
+    let policies = [name(policy)].into();
+    Record::Group(ExternalGroup { id: name(id), folded_name: id.to_owned(), policies, alias, settings: String::new() })
 }
 
 fn entity(namespace: &str) -> Entity {
@@ -235,6 +236,9 @@ fn a_group_binds_every_login_of_its_mount_and_leaves_with_it() {
     assert_eq!(code(cluster.store(OWNER, group("a", "absent", "extra"))), NotFound);
     cluster.store(OWNER, group("a", "approle", "extra")).unwrap();
     assert_eq!(code(cluster.store(OWNER, group("b", "approle", "extra"))), AlreadyExists);
+    let Record::Group(first) = group("a", "approle", "extra") else { unreachable!() };
+    let namesake = Record::Group(ExternalGroup { id: name("b"), alias: None, ..first });
+    assert_eq!(code(cluster.store(OWNER, namesake)), AlreadyExists);
     assert_eq!(code(cluster.use_secret_id(1, NEXT)), ErrorCode::Unsupported);
 
     for change in [policy("extra", "narrow"), group("a", "approle", "other")] {
