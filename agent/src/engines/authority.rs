@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use symbolon_client::catalog::EntryChange;
+use symbolon_client::delegation::Delegations;
 use symbolon_client::logins::Owner;
 use symbolon_client::mounts::Mount;
 use symbolon_client::x509::names::LONG_COMMON_NAME;
@@ -141,8 +142,27 @@ impl Mounted<'_> {
         Ok(())
     }
 
+    /// What threatens a key that has become a CA's.
+    pub(super) async fn key_warnings(&self, key: &Key) -> Vec<String> {
+        self.backup_warning(key).await.into_iter().chain(self.transit_warning(key).await).collect()
+    }
+
+    /// Warns an owner if its policies reach the key outside this mount too.
+    async fn transit_warning(&self, key: &Key) -> Option<String> {
+        let mount = &self.mount.path;
+        let is_within = Scope::of(key).0.prefix().starts_with(&format!("{mount}/"));
+        let client = self.caller.patient_client();
+        let owner = Name::new(&self.caller.caller(Age::Recent).await.ok()??.label).ok().filter(|_| !is_within)?;
+        Box::pin(Delegations::new(client, owner).show([].into())).await.ok()?;
+        Some(format!(
+            "key `{}` is a Transit key too, so a policy that names it there can use, rotate and delete it: deny that \
+             path, or use a key whose name starts with `{mount}/`",
+            key.name()
+        ))
+    }
+
     /// Warns if no backup will hold a CA's key. None also if the caller may not see that.
-    pub(super) async fn backup_warning(&self, key: &Key) -> Option<String> {
+    async fn backup_warning(&self, key: &Key) -> Option<String> {
         let name = key.name();
         let overview = Box::pin(self.caller.client().backups_of(name)).await.ok()?;
         let first_step = if overview.custody.is_some() { "" } else { "`symbolon custodian set`, and then " };

@@ -360,7 +360,7 @@ pub(crate) async fn configure(mounted: &Mounted<'_>) -> Result<Outcome> {
         mounted.provide_key(source, suite, "give its name as `key_ref`; or set `key_type` to ssh-ed25519").await?;
     let public_key = public_key(&key)?;
     mounted.bind(Some(key.name())).await?;
-    let mut warnings = Vec::from_iter(mounted.backup_warning(&key).await);
+    let mut warnings = mounted.key_warnings(&key).await;
     let rule = &key.view.policy.content;
     if !matches!(rule, ContentRule::SshCertificate(_)) && *rule != ContentRule::default() {
         let name = key.name();

@@ -78,15 +78,27 @@ def test_the_keys_of_the_cluster_are_no_transit_keys(site):
         site.admin.ok("POST", "transit/encrypt/secrets", PLAIN)
 
 
-def test_the_key_of_a_disabled_authority_is_no_transit_key(site, name):
+AUTHORITIES = {"pki": ("root/generate/internal", {"common_name": "CA", "key_type": "ec"}), "ssh": ("config/ca", {})}
+
+
+@pytest.mark.parametrize("engine", AUTHORITIES)
+def test_the_key_of_a_disabled_authority_is_no_transit_key(site, name, engine):
     token = site.anything
-    token.ok("POST", f"sys/mounts/{name}", {"type": "pki"})
-    token.ok("POST", f"{name}/root/generate/internal", {"common_name": "CA", "key_type": "ec"})
+    path, body = AUTHORITIES[engine]
+    token.ok("POST", f"sys/mounts/{name}", {"type": engine})
+    assert "Transit" not in str(token.ok("POST", f"{name}/{path}", body)["warnings"])
     token.ok("DELETE", f"sys/mounts/{name}")
     token.ok("POST", f"sys/mounts/{name}", {"type": "transit"})
     (key,) = keys(site.root, f"{name}/keys")
     assert keys(token, f"{name}/keys") == []
     assert token.call("POST", f"{name}/keys/{key}/rotate").status == 403
+
+
+def test_an_owner_is_told_if_transit_has_the_key_of_its_authority(site, name):
+    site.root.ok("POST", f"transit/keys/{name}", {"type": "ed25519"})
+    site.root.ok("POST", f"sys/mounts/{name}", {"type": "ssh"})
+    key = site.root.ok("GET", f"transit/keys/{name}")["data"]["name"]
+    assert "a Transit key too" in str(site.root.ok("POST", f"{name}/config/ca", {"key_ref": key})["warnings"])
 
 
 @pytest.mark.parametrize("engine", ["default", "kv-v2", "kv"])

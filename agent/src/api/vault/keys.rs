@@ -18,7 +18,6 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
-use symbolon_protocol::payload::ContentRule;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
 
@@ -98,8 +97,7 @@ fn reserved_use(name: &Name) -> Option<&'static str> {
 /// Whether a PKI or SSH mount generated it. It outlives that mount, whose path a Transit mount may then take.
 fn is_authority(key: &Key) -> bool {
     let random = key.name().as_str().rsplit_once('/').and_then(|(_, own)| own.strip_prefix(KEY_PREFIX));
-    random.is_some_and(|random| random.len() == 8 && hex::decode(random).is_ok())
-        && matches!(key.view.policy.content, ContentRule::X509(_) | ContentRule::SshCertificate(_))
+    random.is_some_and(|random| random.len() == 8 && hex::decode(random).is_ok()) && key.purpose() == KeyPurpose::Sign
 }
 
 /// A companion has the access and the deletion rules of its key.

@@ -264,7 +264,7 @@ pub(crate) async fn generate_root(mounted: &Mounted<'_>, kind: &str, intent: Int
     let (issuers, mut all) = change.save().await?;
     warnings.append(&mut all);
     warnings.extend(issuers.usability_warnings(&id, &key));
-    warnings.extend(mounted.backup_warning(&key).await);
+    warnings.extend(mounted.key_warnings(&key).await);
     // The issuer exists, so the call must not fail now.
     warnings.extend(store::keep(mounted, &root).await.unwrap_or_else(|error| Some(store::not_stored(&error))));
     let certificate = format.encode("CERTIFICATE", root.der.clone());
@@ -426,7 +426,7 @@ pub(crate) async fn import(mounted: &Mounted<'_>, parameter: &str, intent: Inten
         }
         change.pin_chain(&id, &above)?;
         change.consider_as_default(&id, intent)?;
-        change.warnings.extend(mounted.backup_warning(key).await);
+        change.warnings.extend(mounted.key_warnings(key).await);
         installed = Some((id, key));
     }
     let (issuers, mut warnings) = change.save().await?;
