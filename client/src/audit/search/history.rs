@@ -140,7 +140,8 @@ impl Registry {
         for member in client.members().members.values() {
             registry.add(member.key, 0, Actor::Client(member.name.clone()));
         }
-        registry
+        // No request registered these, so knowing them says nothing about how far the history goes back.
+        Self { has_token: false, ..registry }
     }
 
     /// Whether [`Self::family`] has every descendant. A periodic one may have been opened at any time since the token.
