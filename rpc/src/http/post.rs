@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use http_body_util::{BodyExt as _, Limited};
@@ -327,18 +327,28 @@ const CA_FILE_BYTES: usize = 16 << 20;
 /// # Errors
 /// When the file cannot be read, or has no certificate.
 pub fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
-    let path = match authorities {
-        Some(path) => path.to_owned(),
-        None => AUTHORITIES.into_iter().map(PathBuf::from).find(|path| path.exists()).ok_or_else(|| {
-            "this machine has no list of certification authorities: install ca-certificates, or name a ca_file"
-                .to_owned()
-        })?,
-    };
+    trusting(match authorities {
+        Some(path) => authorities_in(path)?,
+        None => system_authorities().map_err(|problem| format!("{problem}, or name a ca_file"))?,
+    })
+}
+
+/// The CA certificates that this machine trusts.
+///
+/// # Errors
+/// When it has no list of them that can be read. The caller may add an alternative to the text.
+pub fn system_authorities() -> Result<RootCertStore, String> {
+    let path = AUTHORITIES.into_iter().map(Path::new).find(|path| path.exists());
+    path.map_or_else(|| Err("this machine has no list of certification authorities".to_owned()), authorities_in)
+        .map_err(|problem| format!("{problem}: install ca-certificates"))
+}
+
+fn authorities_in(path: &Path) -> Result<RootCertStore, String> {
     let named = |what: String| format!("{}: {what}", path.display());
     let bytes = input::read(&path, CA_FILE_BYTES).map_err(|error| named(error.to_string()))?;
     // Comments in a bundle may be in any encoding.
     let bytes = text::decode(&bytes).map_or(bytes, |text| text::tidy(&text).into_bytes());
-    tls_config_of(&bytes).map_err(named)
+    authorities_of(&bytes).map_err(named)
 }
 
 /// A TLS client that trusts these CA certificates in PEM.
@@ -346,6 +356,10 @@ pub fn tls_config(authorities: Option<&Path>) -> Result<ClientConfig, String> {
 /// # Errors
 /// When there is none.
 pub fn tls_config_of(pem: &[u8]) -> Result<ClientConfig, String> {
+    trusting(authorities_of(pem)?)
+}
+
+fn authorities_of(pem: &[u8]) -> Result<RootCertStore, String> {
     let certificates = CertificateDer::pem_slice_iter(pem);
     let mut roots = RootCertStore::empty();
     // The list of a machine may hold some that this library does not read.
@@ -353,6 +367,10 @@ pub fn tls_config_of(pem: &[u8]) -> Result<ClientConfig, String> {
     if roots.is_empty() {
         return Err("there is no certification authority in it".to_owned());
     }
+    Ok(roots)
+}
+
+fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_protocol_versions(&[&TLS13, &TLS12]).map_err(|error| error.to_string())?;
     Ok(config.with_root_certificates(roots).with_no_client_auth())

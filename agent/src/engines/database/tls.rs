@@ -9,7 +9,7 @@ use rustls::crypto::{self, WebPkiSupportedAlgorithms, verify_tls13_signature_wit
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use symbolon_files::{input, text};
+use symbolon_rpc::http::post::system_authorities;
 use x509_cert::der::oid::db::rfc5280::{
     ID_CE_BASIC_CONSTRAINTS, ID_CE_EXT_KEY_USAGE, ID_CE_KEY_USAGE, ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT_NAME,
     ID_KP_SERVER_AUTH,
@@ -21,15 +21,6 @@ use x509_cert::{Certificate, Version};
 
 use super::handshake::provider;
 use crate::base::pem::stored_blocks;
-
-/// Where systems keep the CAs that they trust.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-const BUNDLE_BYTES: usize = 16 << 20;
 
 /// What is checked of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +37,8 @@ pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, 
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     if check != Check::Nothing && ca_pem.is_empty() {
-        return Ok(builder.with_root_certificates(system_roots()?).with_no_client_auth());
+        let roots = system_authorities().map_err(|problem| format!("{problem}, or give `tls_ca`"))?;
+        return Ok(builder.with_root_certificates(roots).with_no_client_auth());
     }
     let given = certificates(ca_pem);
     let trusted = Vec::from_iter(given.iter().filter_map(|der| Certificate::from_der(der).ok()));
@@ -59,15 +51,6 @@ pub(super) fn client_config(check: Check, ca_pem: &str) -> Result<ClientConfig, 
 
 fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
     stored_blocks(pem).into_iter().map(|block| block.into_contents().into()).collect()
-}
-
-fn system_roots() -> Result<RootCertStore, String> {
-    let bundle = SYSTEM_BUNDLES.into_iter().find_map(|path| input::read(path.as_ref(), BUNDLE_BYTES).ok());
-    let roots = roots(certificates(&text::decode_pem(&bundle.unwrap_or_default())).iter());
-    if roots.is_empty() {
-        return Err("the agent's machine has no list of CAs: install ca-certificates, or give `tls_ca`".to_owned());
-    }
-    Ok(roots)
 }
 
 #[derive(Debug)]
