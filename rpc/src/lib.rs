@@ -8,6 +8,7 @@
 //! - [`stream`]: many requests for signatures in one call, as a server takes them.
 //! - [`dispatch`]: calls that run on another runtime than their connection.
 //! - [`bootstrap`]: how a caller without the genesis file shows that it knows the cluster id.
+//! - [`scrub`]: the finding of a damaged store.
 //! - [`http`]: metrics and webhooks.
 //! - [`convert`]: a [`Refusal`](symbolon_protocol::error::Refusal) as a gRPC status and back.
 //!
@@ -35,6 +36,7 @@ pub mod connect;
 pub mod convert;
 pub mod dispatch;
 pub mod http;
+pub mod scrub;
 pub mod serve;
 pub mod stream;
 pub mod tls;

@@ -10,6 +10,7 @@ use symbolon_protocol::error::{ErrorCode, Refusal};
 use symbolon_protocol::id::NodeId;
 use symbolon_protocol::wire::Bytes;
 use symbolon_rpc::convert::bounded;
+use symbolon_rpc::scrub::is_store_damage;
 use tokio::time::Instant;
 
 use super::SignedCheckpoint;
@@ -31,6 +32,18 @@ pub struct StoreReport {
     pub result: Result<(Vec<Finding>, u64), Error>,
     /// Records that it lacks and knows of: from an index up to before another.
     pub gaps: Vec<(u64, u64)>,
+}
+
+impl StoreReport {
+    /// Whether the node's scrub has found its store damaged, or has not read all of it. Every node takes part in a checkpoint,
+    /// so **if one report says this, no node was compared with a checkpoint.**
+    #[must_use]
+    pub fn may_be_damaged(&self) -> bool {
+        match &self.result {
+            Ok((findings, _)) => findings.iter().any(is_store_damage),
+            Err(error) => error.code() == ErrorCode::DeadlineExceeded,
+        }
+    }
 }
 
 /// What the nodes signed and had ordered before they were asked again.
@@ -58,9 +71,10 @@ impl Client {
         // Each examination begins with a scrub. Any other question may read a damaged block, which stops the node.
         let mut reports = join_all(links.iter().map(|link| self.examine_store(link))).await;
         // Every node takes part in a checkpoint. The log may also have no key yet.
-        let checkpoint = if reports.iter().any(may_be_damaged) { None } else { self.checkpoint(None).await.ok() };
+        let checkpoint =
+            if reports.iter().any(StoreReport::may_be_damaged) { None } else { self.checkpoint(None).await.ok() };
         let mut readable = Vec::from_iter(links.iter().zip(&mut reports));
-        readable.retain(|(_, report)| report.result.is_ok() && !may_be_damaged(report));
+        readable.retain(|(_, report)| report.result.is_ok() && !report.may_be_damaged());
         let places =
             readable.iter().map(|(link, _)| self.ask_audit_at::<PlaceAnswer>(link, Question::Place { size: 0 }));
         let places: Vec<_> = join_all(places).await.into_iter().flatten().collect();
@@ -134,14 +148,6 @@ impl Client {
             (Err(error), Ok((findings, _))) if findings.is_empty() => report.result = Err(error),
             _ => {}
         }
-    }
-}
-
-/// Whether a node's scrub has found its store damaged, or has not read all of it.
-fn may_be_damaged(report: &StoreReport) -> bool {
-    match &report.result {
-        Ok((findings, _)) => findings.iter().any(|finding| finding.kind == "disk" && finding.record == "the store"),
-        Err(error) => error.code() == ErrorCode::DeadlineExceeded,
     }
 }
 

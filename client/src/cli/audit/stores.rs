@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(super) async fn run(context: &Context) -> Done {
     let client = context.client(DEADLINE).await?;
     let reports = client.examine_stores().await?;
-    let nodes: Vec<json::StoreChecked> = reports.iter().map(checked).collect();
+    let nodes = all_checked(&reports);
     let found = nodes.iter().any(|node| !node.findings.is_empty());
     let silent = nodes.iter().any(|node| node.error.is_some());
     if context.out.is_json() {
@@ -31,7 +31,12 @@ pub(super) async fn run(context: &Context) -> Done {
     }
 }
 
-fn checked(report: &StoreReport) -> json::StoreChecked {
+fn all_checked(reports: &[StoreReport]) -> Vec<json::StoreChecked> {
+    let damaged = Vec::from_iter(reports.iter().filter(|one| one.may_be_damaged()).map(|one| one.node.clone()));
+    reports.iter().map(|report| checked(report, &damaged)).collect()
+}
+
+fn checked(report: &StoreReport, damaged: &[String]) -> json::StoreChecked {
     let error = report.result.as_ref().err();
     json::StoreChecked {
         node: report.node.clone(),
@@ -42,6 +47,7 @@ fn checked(report: &StoreReport) -> json::StoreChecked {
         records: report.result.as_ref().map_or(0, |(_, read)| *read),
         findings: report.result.iter().flat_map(|(findings, _)| findings).map(Into::into).collect(),
         gaps: report.gaps.clone(),
+        comparison_skipped_for: damaged.to_vec(),
     }
 }
 
@@ -60,5 +66,39 @@ fn rows(node: &json::StoreChecked) -> Vec<Vec<String>> {
     if rows.is_empty() {
         rows.push(row("-", "-", format!("{} records are as they were written", node.records)));
     }
+    if !node.comparison_skipped_for.is_empty() {
+        let damaged = node.comparison_skipped_for.join(", ");
+        rows.push(row(
+            "skipped",
+            "its root",
+            format!("not compared with a checkpoint, since {damaged} may be damaged"),
+        ));
+    }
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use symbolon_client::Error;
+    use symbolon_protocol::audit::question::Finding;
+    use symbolon_rpc::scrub::store_damage;
+
+    use super::*;
+
+    #[test]
+    fn an_intact_node_says_when_its_root_was_not_compared() {
+        for (other, is_skipped) in [
+            (Ok((vec![store_damage("a block".to_owned())], 0)), true),
+            (Err(Error::new(ErrorCode::DeadlineExceeded, "slow")), true),
+            (Ok((vec![Finding::new("disk", "genesis", "is changed")], 0)), false),
+        ] {
+            let reports = [("node1", Ok((Vec::new(), 7))), ("node2", other)].map(|(node, result)| StoreReport {
+                node: node.to_owned(),
+                result,
+                gaps: Vec::new(),
+            });
+            let shown = all_checked(&reports).iter().take(1).flat_map(rows).flatten().collect::<String>();
+            assert_eq!(shown.contains("not compared with a checkpoint, since node2"), is_skipped, "{shown}");
+        }
+    }
 }

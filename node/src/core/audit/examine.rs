@@ -11,6 +11,7 @@ use symbolon_protocol::state::anchors::anchor_of;
 use symbolon_protocol::table::StoreFault;
 use symbolon_protocol::usage::{NO_RECORD, UsageRecord};
 use symbolon_protocol::wire::{Bytes, decode, encode};
+use symbolon_rpc::scrub::store_damage;
 
 use crate::core::consensus::raft_state::applied_in;
 use crate::core::consensus::records::Records;
@@ -67,8 +68,8 @@ pub(super) fn disk_findings(health: DiskHealth, number: u64) -> Vec<Finding> {
     let DiskHealth { damage, unfinished, changed_files, last_repair, .. } = health;
     let repaired = "was damaged, and is written again from memory: check the disk";
     let changed = "is changed or gone, and the next start needs it: put it back";
-    (damage.into_iter().map(|damage| Finding::new("disk", "the store", damage)))
-        .chain(unfinished.map(|cause| Finding::new("disk", "the store", format!("could not be read whole: {cause}"))))
+    (damage.into_iter().map(store_damage))
+        .chain(unfinished.map(|cause| store_damage(format!("could not be read whole: {cause}"))))
         .chain(changed_files.into_iter().map(|file| Finding::new("disk", file, changed)))
         .chain(last_repair.filter(|it| it.scrub >= number).map(|it| Finding::new("repaired", it.what, repaired)))
         .collect()

@@ -259,6 +259,8 @@ pub(crate) struct StoreChecked {
     pub(crate) findings: Vec<Found>,
     /// Records of the history that the node lacks and knows of: from an index up to before another.
     pub(crate) gaps: Vec<(u64, u64)>,
+    /// Its root was not compared with a checkpoint, because these nodes may be damaged.
+    pub(crate) comparison_skipped_for: Vec<String>,
 }
 
 /// Something that is not as it was written.
