@@ -219,8 +219,50 @@ def test_a_root_keeps_its_utf8_name_and_its_key_id(site, name, verifiers, tmp_pa
     cross = other.write("root/sign-intermediate", csr=csr, use_csr_values=True)["ca_chain"]
     assert not verifiers.refusals(other.root, earlier | {"ca_chain": cross})
 
-    assert "encoded in two ways" in ca.warnings("root/generate/existing", common_name="ROOT")
+    reply = ca.ok("POST", "root/generate/existing", common_name="ROOT").json()
+    assert re.search("encoded in two ways.*stays the default", str(reply["warnings"]))
+    ca.write("config/issuers", default=reply["data"]["issuer_id"])
     assert "and not `crl`" in ca.warnings("revoke", certificate=earlier["certificate"])
+
+
+@pytest.mark.parametrize("requested", [{"common_name": "Issuing"}, {}])
+def test_an_intermediate_keeps_a_utf8_name_that_its_parent_completes(site, name, requested, verifiers, tmp_path):
+    """Release 0.4.0 certified such names."""
+    ca, key = new_root(site.admin, name), ed25519.Ed25519PrivateKey.generate()
+    subject = x509.Name.from_rfc4514_string("CN=Issuing,O=Example,C=DE")
+    csr = x509.CertificateSigningRequestBuilder(subject).sign(key, None).public_bytes(PEM).decode()
+    first = ca.write("root/sign-intermediate", csr=csr, use_csr_values=True, ttl="50h")["certificate"]
+    private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()).decode()
+    below = move_in(site, f"{name}-below", f"{first}\n{ca.root}", private, tmp_path)
+    earlier, completed = issued_by(below), {"common_name": "Issuing", "organization": "Example", "country": "DE"}
+    below.csr = below.write("intermediate/generate/existing", **requested)["csr"]
+    certify(ca, below, **completed)
+    chain = issued_by(below)["ca_chain"]
+    assert chain[0] != first and not verifiers.refusals(ca.root, earlier | {"ca_chain": chain})
+
+    printable = x509.NameAttribute(x509.NameOID.COMMON_NAME, "Issuing", x509.name._ASN1Type.PrintableString)
+    csr = x509.CertificateSigningRequestBuilder(x509.Name([printable])).sign(key, None).public_bytes(PEM).decode()
+    reencoded = ca.write("root/sign-intermediate", csr=csr, **completed, ttl="200h")["certificate"]
+    assert "stays the default" in below.warnings("intermediate/set-signed", certificate=reencoded)
+    assert issued_by(below)["ca_chain"] == chain
+    below.write("revoke", certificate=earlier["certificate"])
+    assert crl_of(below).issuer.public_bytes() == parse(earlier["certificate"]).issuer.public_bytes()
+
+
+def test_an_old_root_bounds_names_while_it_is_in_the_chain(site, name, verifiers):
+    ca = new_root(site.admin, name, permitted_dns_domains="example.org")
+    new, cross = rotate(ca), cross_sign(ca)
+    ca.write("root/replace", default="new")
+    below = mount_below(site, f"{name}-below")
+    certify(ca, below)
+    for one in (ca, below):
+        assert not verifiers.refusals(ca.root, issued_by(one))
+        one.write("roles/any", **WEB, allow_any_name=True)
+        one.refuses(400, "do not permit DNS:www.other.test.*manual_chain", "issue/any", common_name="www.other.test")
+    ca.ok("PATCH", "issuer/new", manual_chain=["self"])
+    below.ok("DELETE", f"issuer/{below.write('issuers/import/cert', pem_bundle=cross)['existing_issuers'][0]}")
+    for one in (ca, below):
+        assert one.write("issue/any", common_name="www.other.test")["ca_chain"][-1] == new
 
 
 def test_roots_that_succeed_and_cross_sign_each_other_give_one_path(site, name, verifiers):

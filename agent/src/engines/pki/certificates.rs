@@ -205,8 +205,9 @@ pub(crate) async fn sign_intermediate(mounted: &Mounted<'_>, issuer: Option<&str
             issuance.warnings.push(warning.to_owned());
         }
         let common_name = mounted.text("common_name")?.map(str::to_owned).or_else(|| common_name_of(&request.subject));
-        let name = role.subject(&common_name.ok_or_else(|| Error::bad("the common_name field is required"))?)?;
+        let common_name = common_name.ok_or_else(|| Error::bad("the common_name field is required"))?;
         let requested = &request.subject.name;
+        let name = role.subject_like(&common_name, predecessors.names().chain([requested]).next())?;
         if !requested.iter().all(|asked| name.iter().any(|attribute| attribute.oid == asked.oid)) {
             let warning = "the new CA's name lacks attributes of its CSR: set use_csr_values=true to copy them";
             issuance.warnings.push(warning.to_owned());

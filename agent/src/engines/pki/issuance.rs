@@ -181,6 +181,13 @@ impl<'a> Issuance<'a> {
             return bad("the subject equals the issuer's name, so the certificate would look self-signed");
         }
         check_name_constraints(&subject, is_ca, &issuer.bounds).map_err(Error::bad)?;
+        check_name_constraints(&subject, is_ca, issuer.chain.iter().map(|link| &link.parsed)).or_else(|problem| {
+            bad(format!(
+                "{problem}, and a cross-certificate puts that CA into `ca_chain`: once verifiers trust the new root, delete the \
+                cross-certificate's issuer, or give {} a `manual_chain` without it",
+                issuer.description
+            ))
+        })?;
         self.warnings.extend(name_warnings(self.mounted, &subject)?);
         self.warnings.extend(role.hash_warning(&issuer.key));
         self.warnings.extend(fit_key_usage(&mut extensions, &subject.key)?);

@@ -28,7 +28,7 @@ pub(super) struct Issuer {
     pub(super) version: KeyVersion,
     pub(super) public_key: ClusterKey,
     pub(super) certificate: Document,
-    /// See [`Issuers::chain`].
+    /// See [`Issuers::chain`]. Its name constraints apply too, since verifiers may follow it.
     pub(super) chain: Vec<Document>,
     /// See [`Issuers::replaced_roots`].
     pub(super) replaced_roots: Vec<Document>,

@@ -59,7 +59,7 @@ impl Entry {
         self.certificate.expiry_s() <= now_s()
     }
 
-    fn is_usable(&self) -> bool {
+    pub(super) fn is_usable(&self) -> bool {
         self.record.revoked_s.is_none() && !self.has_expired()
     }
 

@@ -86,6 +86,13 @@ fn difference(earlier: &Document, new: &Document) -> Option<String> {
     differs.then(|| "the key has two subject key identifiers, which verifiers take for two CAs".to_owned())
 }
 
+/// Warns if a new certificate has the public key and the name of an earlier one, but encodes that name otherwise.
+pub(super) fn reencoding_warning(earlier: &Document, new: &Document) -> Option<String> {
+    let [before, now] = [earlier, new].map(Document::content);
+    encoding_warning(before.subject(), now.subject())
+        .filter(|_| before.subject_public_key_info() == now.subject_public_key_info())
+}
+
 /// Warns of what a key's new certificate no longer does.
 pub(super) fn renewal_warnings(earlier: &Document, new: &Document) -> Vec<String> {
     let limits = |certificate: &Document| {

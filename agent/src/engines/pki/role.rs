@@ -9,8 +9,8 @@ use symbolon_client::{KeySuite, RsaScheme};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::payload::ContentRule;
 use x509_cert::der::flagset::FlagSet;
-use x509_cert::der::oid::db::rfc5280;
-use x509_cert::der::{Any, Encode as _, Tag};
+use x509_cert::der::oid::db::{rfc4519, rfc5280};
+use x509_cert::der::{Any, Encode as _, Tag, Tagged as _};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{ExtendedKeyUsage, KeyUsage, KeyUsages};
 use x509_cert::ext::{Extension, ToExtension as _};
@@ -246,9 +246,16 @@ impl Role {
 
     /// The role's attributes, and a common name unless that is empty. As in Vault, each is a PrintableString if it can be.
     pub(super) fn subject(&self, common_name: &str) -> Result<Name> {
+        self.subject_like(common_name, None)
+    }
+
+    /// The same, but in UTF8String if a CA's earlier name or its request has only that, as all names of release 0.4.0 do.
+    pub(super) fn subject_like(&self, common_name: &str, model: Option<&Name>) -> Result<Name> {
+        let is_utf8 = model.is_some_and(is_in_utf8);
         // Values are written as DER in hexadecimal, so that none adds an attribute.
         let part = |(kind, value): (&str, &str)| {
-            let tag = if is_printable(value) { Tag::PrintableString } else { Tag::Utf8String };
+            let tag =
+                if is_printable(value) && (kind == "C" || !is_utf8) { Tag::PrintableString } else { Tag::Utf8String };
             let der = Any::new(tag, value.as_bytes()).and_then(|value| value.to_der()).map_err(unencodable)?;
             Ok(format!("{kind}=#{}", hex::encode(der)))
         };
@@ -315,6 +322,12 @@ impl Role {
                 && ["localhost", "localdomain"].into_iter().any(|local| name == local || is_below(local)))
             || self.allowed_domains.iter().map(|domain| domain.to_ascii_lowercase()).any(covers)
     }
+}
+
+/// A country is always a PrintableString.
+fn is_in_utf8(name: &Name) -> bool {
+    let mut texts = name.iter().filter(|attribute| attribute.oid != rfc4519::COUNTRY_NAME).peekable();
+    texts.peek().is_some() && texts.all(|attribute| attribute.value.tag() == Tag::Utf8String)
 }
 
 /// A text as an alternative name, if it is exactly a DNS name.

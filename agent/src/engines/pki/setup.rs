@@ -23,9 +23,12 @@ use super::issuance::Format;
 use super::issuer::certified_version;
 use super::issuers::{Entry, Issuers};
 use super::management::{key_name, key_type};
-use super::predecessors::{Predecessors, key_id_extension, renewal_warnings, root_key_id_extensions};
+use super::predecessors::{
+    Predecessors, key_id_extension, reencoding_warning, renewal_warnings, root_key_id_extensions,
+};
 use super::records::{CHAIN, DEFAULT, ISSUER, IssuerRecord, NEXT_DEFAULT, check_reference};
 use super::request::{ca_role, given_names, path_length};
+use super::role::Role;
 use super::store;
 use super::usability::is_readable;
 use crate::backend::{Age, Key};
@@ -148,12 +151,19 @@ impl Change<'_> {
         let Ok(present) = self.issuers.find(DEFAULT) else { return self.set_default(id) };
         let is_known = self.issuers.labels.contains_key(&format!("{ISSUER}{id}"));
         let is_latest = !is_known || self.issuers.labels.get(NEXT_DEFAULT).is_some_and(|next| next == id);
+        let stays = format!("{} stays the default: `config/issuers` can make it `{id}`", present.describe());
         if intent == Intent::Renewal && present.key == new.key && !new.record.is_cross_signed {
+            // `crl` must go on covering the CA's earlier certificates.
+            if let Some(warning) = reencoding_warning(&present.certificate, &new.certificate)
+                && present.is_usable()
+            {
+                self.warnings.push(format!("{warning}, so {stays}"));
+                return Ok(());
+            }
             self.warnings.extend(renewal_warnings(&present.certificate, &new.certificate));
         } else if !is_latest || !Defaults::stored(&self.issuers.labels)?.default_follows_latest_issuer {
-            let warning = || format!("{} stays the default: `config/issuers` can make it `{id}`", present.describe());
             let was_expected = intent == Intent::Renewal && (!new.record.is_cross_signed || present.key == new.key);
-            self.warnings.extend((was_expected && present.id != id).then(warning));
+            self.warnings.extend((was_expected && present.id != id).then_some(stays));
             return Ok(());
         }
         self.set_default(id)
@@ -297,18 +307,20 @@ pub(crate) async fn generate_key(mounted: &Mounted<'_>) -> Result<Outcome> {
     Ok(Outcome { data, warnings: Vec::new() })
 }
 
-/// The name for a request, as the key's certificates encode it; for cross-signing it may be left out. With it comes their key id,
+/// The name for a request, as the key's certificates encode it; if the call has none, it is theirs. With it comes their key id,
 /// if the parent would derive another one.
 fn requested_identity(
     issuers: &Issuers,
     key: &ClusterKey,
-    given: x509_cert::name::Name,
-    intent: Intent,
+    role: &Role,
+    common_name: &str,
 ) -> Result<(x509_cert::name::Name, Option<Extension>)> {
     let info = key.info().map_err(unencodable)?;
     let predecessors = Predecessors::of(issuers, &info);
-    let own = predecessors.names().next().filter(|_| given.is_empty() && intent == Intent::Addition).cloned();
-    let name = own.unwrap_or_else(|| as_encoded_before(given, predecessors.names()));
+    let own = predecessors.names().next();
+    let given = role.subject_like(common_name, own)?;
+    let name =
+        own.filter(|_| given.is_empty()).cloned().unwrap_or_else(|| as_encoded_before(given, predecessors.names()));
     let derived = SubjectKeyIdentifier::try_from(info.owned_to_ref()).map_err(unencodable)?;
     let key_id = predecessors.key_id(&name).filter(|id| *id != derived);
     Ok((name, key_id.as_ref().map(key_id_extension).transpose()?))
@@ -318,13 +330,15 @@ pub(crate) async fn generate_request(mounted: &Mounted<'_>, kind: &str, intent: 
     let format = Format::of(mounted)?;
     let role = ca_role(mounted)?;
     let scheme = role.scheme()?;
-    let name = role.subject(mounted.text("common_name")?.unwrap_or_default())?;
+    let common_name = mounted.text("common_name")?.unwrap_or_default();
+    // A name is refused before a key is generated.
+    role.subject(common_name)?;
     let names = Some(given_names(mounted)?).filter(|names| !names.is_empty());
     let mut extensions = Vec::from_iter(name_constraints(mounted.fields)?);
     let issuers = change::read(mounted).await?;
     let key = provide_key(mounted, &issuers, kind, any_name(mounted, 0)).await?;
     let public_key = current_public_key(&key, scheme)?;
-    let (name, key_id) = requested_identity(&issuers, &public_key, name, intent)?;
+    let (name, key_id) = requested_identity(&issuers, &public_key, &role, common_name)?;
     extensions.extend(key_id);
     let info = request::unsigned(&public_key, name, names, true, &extensions).map_err(unencodable)?;
     let payload = info.to_der().map_err(unencodable)?;
