@@ -1,7 +1,6 @@
 //! Reads libpq's connection strings: a URL, or `KEYWORD=VALUE` pairs.
 //!
-//! tokio-postgres judges the values of the options that it has. Its own parser refuses all others without naming them, and
-//! adds a later `host` or `port` to an earlier one where libpq replaces it.
+//! tokio-postgres judges the values of the options that it has. Its own parser refuses all others without naming them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -27,6 +26,9 @@ const OF_SESSION: &str =
 /// The agent always speaks UTF-8, and has neither Kerberos, compression nor a cache of statements.
 const WITHOUT_EFFECT: &str = "binary_parameters client_encoding default_query_exec_mode description_cache_capacity \
     fallback_application_name gssdelegation gsslib krbsrvname prefer_simple_protocol sslcompression statement_cache_capacity";
+/// For libpq, an empty value of these is the same as none.
+const MAY_BE_EMPTY: &str = "application_name dbname hostaddr options ssl_max_protocol_version ssl_min_protocol_version \
+    sslcert sslkey sslpassword sslrootcert sslsni user";
 
 /// Names and values, in the order of the text.
 type Pairs = Vec<(String, String)>;
@@ -105,16 +107,24 @@ fn host_and_port(text: &str) -> Result<(&str, &str)> {
 
 /// `url` is what follows `://`.
 fn url_pairs(url: &str) -> Result<Pairs> {
-    let is_in_query = |before: &str| before.split_once('/').is_some_and(|(_, path)| path.contains('?'));
-    let (login, rest) = url.split_once('@').filter(|(before, _)| !is_in_query(before)).unwrap_or(("", url));
+    let (login, rest) = match url.split_once('@') {
+        Some((login, rest)) if !login.contains('/') => (login, rest),
+        // For libpq this is a host and a port, but it may be a user and a password with a `/`.
+        Some((before, _)) if before.contains(':') && !before.contains('?') => {
+            return Err(invalid("must not have a password; in the name of a database, write `@` as %40"));
+        }
+        _ => ("", url),
+    };
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, database) = rest.split_once('/').unwrap_or((rest, ""));
     let (hosts, ports): (Vec<_>, Vec<_>) = servers.split(',').map(host_and_port).collect::<Result<_>>()?;
     let hosts = hosts.join(",");
     let ports = ports.join(",");
-    let mut pairs =
-        vec![("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", database)];
+    let mut pairs = vec![("user", user), ("password", password), ("dbname", database)];
+    if !servers.is_empty() {
+        pairs.extend([("host", hosts.as_str()), ("port", ports.as_str())]);
+    }
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         pairs.push(pair.split_once('=').ok_or_else(|| invalid("has an option without `=`"))?);
     }
@@ -125,15 +135,23 @@ fn url_pairs(url: &str) -> Result<Pairs> {
     pairs.into_iter().map(|(name, value)| Ok((decode(name)?, decode(value)?))).collect()
 }
 
+/// A repeated `host` adds to the list, where libpq would replace it: connections of release 0.4.0 rely on that. So does a repeated
+/// `port`, if each host then has one.
+///
 /// A Unix socket would admit the agent's own user, and `hostaddr` would evade the check of names.
-fn take_hosts(options: &mut BTreeMap<String, String>) -> Result<Vec<Host>> {
-    let [names, ports] = ["host", "port"].map(|name| options.remove(name).unwrap_or_default());
-    let names = Vec::from_iter(names.split(','));
-    if options.contains_key("hostaddr") || names.iter().any(|name| name.is_empty() || name.starts_with(['/', '@'])) {
+fn hosts(pairs: &Pairs) -> Result<Vec<Host>> {
+    let values = |option| pairs.iter().filter(move |(name, _)| name == option).map(|(_, value)| value.as_str());
+    let names = Vec::from_iter(values("host").filter(|list| !list.is_empty()).flat_map(|list| list.split(',')));
+    let is_socket = |name: &&str| name.is_empty() || name.starts_with(['/', '@']);
+    if names.is_empty() || names.iter().any(is_socket) || values("hostaddr").any(|address| !address.is_empty()) {
         return Err(invalid("must name a host, and no socket or hostaddr"));
     }
+    let mut ports = Vec::from_iter(values("port").flat_map(|list| list.split(',')));
+    if ports.len() != names.len() {
+        ports = values("port").next_back().unwrap_or_default().split(',').collect();
+    }
     let number = |port: &str| if port.is_empty() { Ok(DEFAULT_PORT) } else { port.trim().parse() };
-    let ports: std::result::Result<Vec<u16>, _> = ports.split(',').map(number).collect();
+    let ports: std::result::Result<Vec<u16>, _> = ports.into_iter().map(number).collect();
     let ports = ports.map_err(|_| invalid("has a port that is no number up to 65535"))?;
     if ports.len() > 1 && ports.len() != names.len() {
         return Err(invalid("must have one port, or one for each host"));
@@ -155,11 +173,11 @@ impl ConnectionString {
         if pairs.iter().any(|(name, value)| name == "password" && !value.is_empty() && value != PASSWORD) {
             return Err(invalid("must not have a password: write {{password}} there, and give `password`"));
         }
+        let hosts = hosts(&pairs)?;
         // The last value counts.
         let mut options = BTreeMap::new();
-        options.extend(pairs);
-        options.retain(|name, value| name != "password" && !value.is_empty());
-        let hosts = take_hosts(&mut options)?;
+        options.extend(pairs.into_iter().filter(|(name, _)| !is_among("host password port", name)));
+        options.retain(|name, value| !value.is_empty() || !is_among(MAY_BE_EMPTY, name));
         let user = match options.remove("user").filter(|given| given != USERNAME) {
             Some(given) if username.is_empty() || username == given => given,
             None if !username.is_empty() => username.to_owned(),
@@ -234,14 +252,20 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_ports_are_read_as_by_libpq() {
+    fn every_host_gets_its_port() {
         for (text, expected) in [
             ("postgresql://{{username}}:{{password}}@db/shop", "db:5432"),
             ("postgres://db:1/shop?port=6432", "db:6432"),
-            ("postgresql://old:7/shop?host=a,b&port=1,2", "a:1 b:2"),
+            ("postgresql://old:7/shop?host=a,b&port=1,2", "old:7 a:1 b:2"),
+            ("postgresql:///shop?host=a&port=1&host=b&port=2", "a:1 b:2"),
+            ("postgresql://a:1/shop?host=b", "a:1 b:1"),
+            ("postgresql://a,b/shop?port=1,2", "a:1 b:2"),
+            ("postgresql://a/shop@b:1/postgres?user=ann", "a:5432"),
+            ("postgresql://:1/?host=a&user=&dbname=&options=&sslrootcert=&hostaddr=", "a:1"),
+            ("host=a port=1 host=b port=2", "a:1 b:2"),
             ("postgresql:///shop?host=a%2Cb&port=1&application_name=a@b", "a:1 b:1"),
             ("postgresql://a,[::1]:2,[::2]?sslsni=1\n", "a:5432 ::1:2 ::2:5432"),
-            ("host=old\thost = 'a,b' port= ,2 password='{{password}}'", "a:5432 b:2"),
+            ("host=''\thost = 'a,b' port= ,2 password='{{password}}'", "a:5432 b:2"),
         ] {
             let hosts = parse(text).hosts.into_iter().map(|host| format!("{}:{}", host.name, host.port));
             assert_eq!(Vec::from_iter(hosts).join(" "), expected, "{text}");
@@ -275,6 +299,12 @@ mod tests {
             ("postgres://db?work_mem=hunter2", "`work_mem`"),
             ("postgres://db?connect_timeout=hunter2", "`connect_timeout`, with an invalid"),
             ("host=db sslmode=hunter2", "`sslmode`"),
+            ("postgres://db?sslmode=verify-full&sslmode=", "`sslmode`, with an invalid"),
+            ("postgres://db?channel_binding=", "`channel_binding`, with an invalid"),
+            ("postgres://ann:1/hunter2@db", "must not have a password"),
+            ("postgres://ann:hunter2/a@db/shop?sslsni=1", "must not have a password"),
+            ("postgres:///shop", "must name a host"),
+            ("host=db hostaddr=127.0.0.1", "hostaddr"),
             ("host=db gssencmode=require", "`gssencmode`"),
             ("host=db sslpassword=hunter2", "client certificates"),
             ("host=db hunter2=1", "(hidden)"),
