@@ -10,8 +10,12 @@ use x509_cert::der::{Decode as _, Tag, Tagged as _};
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
-/// The shortest line that counts as encoded data. An Ed25519 private key takes 64 characters.
+/// Comments out a block.
+const COMMENT: char = '#';
+/// The shortest run of base64 that counts as encoded data. An Ed25519 private key takes 64 characters.
 const ENCODED_CHARS: usize = 60;
+/// SHA-256 in hexadecimal.
+const FINGERPRINT_CHARS: usize = 64;
 /// The longest label that an error repeats.
 const LABEL_BYTES: usize = 32;
 
@@ -36,7 +40,7 @@ const PRIVATE_MARKS: [&str; 8] = [
 pub(crate) enum Content {
     /// One or more.
     Certificates,
-    /// Exactly one, which may come in a certificate.
+    /// Exactly one, which may come in a certificate. As in Vault, no comment may follow it.
     PublicKey,
     /// Exactly one.
     Request,
@@ -86,53 +90,74 @@ fn is_public(block: &Pem) -> bool {
         && matches!(shape(block)[..], [Tag::Sequence, Tag::BitString] | [Tag::Sequence, Tag::Sequence, Tag::BitString])
 }
 
-/// Comments may stand between blocks. Base64 there is a block that has lost a line, and may be a private key.
+/// Whether a run of base64 characters may be a key.
+fn is_encoded(run: &str) -> bool {
+    let is_fingerprint = run.len() == FINGERPRINT_CHARS && run.bytes().all(|byte| byte.is_ascii_hexdigit());
+    run.len() >= ENCODED_CHARS && !is_fingerprint && run.bytes().any(|byte| byte.is_ascii_alphabetic())
+}
+
+/// Comments may stand between blocks. Base64 or UTF-16 there may be a private key.
 fn check_comment(text: &str) -> Result<(), String> {
-    let is_encoded = |line: &str| {
-        line.len() >= ENCODED_CHARS
-            && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
-            && line.bytes().any(|byte| byte.is_ascii_alphabetic())
-    };
-    match text.contains(END) || text.lines().any(is_encoded) {
-        true => Err("has encoded data without a BEGIN line".to_owned()),
-        false => Ok(()),
+    if text.contains(|c: char| c.is_ascii_control() && !c.is_whitespace()) {
+        return Err("has control characters, as text in UTF-16 does".to_owned());
+    }
+    if text.contains(END) || text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c)).any(is_encoded) {
+        return Err("has encoded data without a BEGIN line".to_owned());
+    }
+    Ok(())
+}
+
+/// A block in its text.
+struct Part {
+    block: Pem,
+    is_commented_out: bool,
+    /// What stands between it and the next one.
+    comment: String,
+}
+
+impl Part {
+    /// Takes the texts on both sides of a [`BEGIN`].
+    fn parse((before, text): (&str, &str)) -> Result<Self, String> {
+        let end = text.split_once(END).and_then(|(_, end)| end.split_once(DASHES));
+        let (_, comment) = end.ok_or("is cut short: a block has no END line")?;
+        let is_commented_out = before.trim_end_matches([' ', '\t']).ends_with(COMMENT);
+        let text = if is_commented_out { &text.replace(COMMENT, "") } else { text };
+        let block = pem::parse(format!("{BEGIN}{text}")).map_err(|_| "has a damaged PEM block")?;
+        Ok(Self { block, is_commented_out, comment: comment.to_owned() })
+    }
+
+    fn all(text: &str) -> impl Iterator<Item = Result<Self, String>> {
+        text.split(BEGIN).zip(text.split(BEGIN).skip(1)).map(Self::parse)
     }
 }
 
-/// The block that follows a [`BEGIN`], and the text after it.
-fn block(part: &str) -> Result<(Pem, &str), String> {
-    let end = part.split_once(END).and_then(|(_, end)| end.split_once(DASHES));
-    let (_, comment) = end.ok_or("is cut short: a block has no END line")?;
-    let block = pem::parse(format!("{BEGIN}{part}")).map_err(|_| "has a damaged PEM block")?;
-    Ok((block, comment))
-}
-
-/// All blocks, if the text has only public ones and comments.
-fn public_blocks(text: &str) -> Result<Vec<Pem>, String> {
+/// The blocks that are not commented out, if the text has only public ones and comments.
+fn public_parts(text: &str) -> Result<Vec<Part>, String> {
     if has_private_key(text) {
         return Err("holds a private key".to_owned());
     }
     let text = tidy(text);
-    let mut parts = text.split(BEGIN);
-    check_comment(parts.next().unwrap_or_default())?;
-    let mut blocks = Vec::new();
-    for (part, number) in parts.zip(1_usize..) {
-        let (block, comment) = block(part)?;
-        check_comment(comment)?;
-        if shape(&block).first() == Some(&Tag::ObjectIdentifier) {
+    check_comment(text.split(BEGIN).next().unwrap_or_default())?;
+    let mut parts = Vec::new();
+    for (part, number) in Part::all(&text).zip(1_usize..) {
+        let part = part?;
+        check_comment(&part.comment)?;
+        if shape(&part.block).first() == Some(&Tag::ObjectIdentifier) {
             return Err("is PKCS#7: convert it with `openssl pkcs7 -print_certs`".to_owned());
         }
-        if !is_public(&block) {
+        if !is_public(&part.block) {
             return Err(format!("has a block, number {number}, that is no certificate, request or public key in DER"));
         }
-        blocks.push(block);
+        parts.extend(Some(part).filter(|part| !part.is_commented_out));
     }
-    Ok(blocks)
+    Ok(parts)
 }
 
 /// The blocks of a request's text. An error continues a sentence that begins with the parameter's name.
 pub(crate) fn read(text: &str, content: Content) -> Result<Vec<Pem>, String> {
-    let blocks = public_blocks(text)?;
+    let parts = public_parts(text)?;
+    let has_text_after = parts.iter().any(|part| !part.comment.trim().is_empty());
+    let blocks = Vec::from_iter(parts.into_iter().map(|part| part.block));
     let is_shown = |label: &&str| {
         label.len() <= LABEL_BYTES && label.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ')
     };
@@ -140,6 +165,7 @@ pub(crate) fn read(text: &str, content: Content) -> Result<Vec<Pem>, String> {
         Some(label) => format!("a block of {}", Some(label).filter(is_shown).unwrap_or("another kind")),
         None if blocks.is_empty() => "no PEM block".to_owned(),
         None if blocks.len() > 1 && content != Content::Certificates => format!("{} blocks", blocks.len()),
+        None if has_text_after && content == Content::PublicKey => "text after it".to_owned(),
         None => return Ok(blocks),
     };
     Err(format!("takes {}, and has {found}", content.describe()))
@@ -147,7 +173,8 @@ pub(crate) fn read(text: &str, content: Content) -> Result<Vec<Pem>, String> {
 
 /// The public blocks of a stored text. Release 0.4.0 stored texts that [`read`] refuses, and they stay usable.
 pub(crate) fn stored_blocks(text: &str) -> Vec<Pem> {
-    tidy(text).split(BEGIN).skip(1).filter_map(|part| Some(block(part).ok()?.0)).filter(is_public).collect()
+    let text = tidy(text);
+    Part::all(&text).flatten().filter(|part| !part.is_commented_out).map(|part| part.block).filter(is_public).collect()
 }
 
 /// Cuts each PEM text in stored settings down to its public blocks if it has more. Returns whether one had.
@@ -156,7 +183,7 @@ pub(crate) fn withhold_private_keys(settings: &mut Value) -> bool {
         values.map(withhold_private_keys).filter(|is_withheld| *is_withheld).count() > 0
     };
     match settings {
-        Value::String(text) if text.contains(BEGIN) && public_blocks(text).is_err() => {
+        Value::String(text) if text.contains(BEGIN) && public_parts(text).is_err() => {
             *text = pem::encode_many_config(&stored_blocks(text), EncodeConfig::new().set_line_ending(LineEnding::LF));
             true
         }
@@ -185,6 +212,10 @@ pub(crate) mod tests {
         }
     }
 
+    fn commented_out(text: &str) -> String {
+        text.lines().flat_map(|line| ["# ", line, "\n"]).collect()
+    }
+
     /// A line of a private key, and texts that contain it.
     pub(crate) fn private_keys() -> (String, Vec<String>) {
         let key = KeyPair::generate().unwrap().serialize_pem();
@@ -196,6 +227,11 @@ pub(crate) mod tests {
             key.replace('\n', r"\n"),
             key.split_once(END).unwrap().0.to_owned(),
             format!("{line}\n"),
+            format!("CI_KEY={line}\n"),
+            format!("client-key-data: {} # {line}\n", crate::base::fields::base64(&key)),
+            key.chars().flat_map(|c| [c, '\0']).collect(),
+            commented_out(&key),
+            commented_out(&key.replace("PRIVATE KEY", "CERTIFICATE")),
             format!("---- BEGIN SSH2 ENCRYPTED PRIVATE KEY ---- {line}"),
             format!("PuTTY-User-Key-File-3: ssh-ed25519 {line}"),
             format!("Private-Key: (256 bit) {line}"),
@@ -216,11 +252,24 @@ pub(crate) mod tests {
             format!("\u{feff}{}", text.replace('\n', " \r\n")),
             text.replace('\n', "\n    "),
             text.replace('\n', " "),
+            format!(
+                "{}\nsubject=/C=US/ST=California/L=Berkeley/O=Example/OU=Engineering/CN=Root\n{text}",
+                "0a".repeat(32)
+            ),
+            commented_out(&sample(Content::Certificates)) + &text + &commented_out(&sample(Content::Certificates)),
             text.replace(BEGIN, &format!("Zürich's CA, 2024\n{}\n{BEGIN}", "=".repeat(70))),
         ] {
             assert_eq!(read(&other, Content::Certificates).unwrap(), expected, "{other}");
+            assert_eq!(stored_blocks(&other), expected, "{other}");
             assert!(!withhold_private_keys(&mut json!(other)));
         }
+    }
+
+    #[test]
+    fn no_comment_follows_a_public_key() {
+        let key = sample(Content::PublicKey);
+        assert!(read(&format!("of CI\n{key}\r\n "), Content::PublicKey).is_ok());
+        assert!(read(&format!("{key}of CI"), Content::PublicKey).unwrap_err().contains("text after it"));
     }
 
     #[test]

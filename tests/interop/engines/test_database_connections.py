@@ -4,6 +4,7 @@ import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
+from textwrap import indent
 
 import pytest
 from cryptography import x509
@@ -136,6 +137,7 @@ def test_connection_strings_are_read_as_by_libpq(shop, postgres):
         f"host = localhost port='{port}' dbname={shop.name} sslmode='verify-full' password={{{{password}}}}",
         shop.url("localhost", closed, f"?port={port}&{harmless}"),
         f"postgresql:///{shop.name}?host=localhost,localhost&port={closed},{port}",
+        f"postgresql:///{shop.name}?host=localhost&port={port}&host=localhost&port={closed}",
     ):
         shop.configure(connection_url=url, tls_ca=postgres.ca)
         assert shop.vault.read(shop.config)["data"]["tls_checks"] == "issuer and host"
@@ -143,6 +145,20 @@ def test_connection_strings_are_read_as_by_libpq(shop, postgres):
     shop.define(creation_statements=[CREATE, "INSERT INTO orders SELECT current_setting('timezone')"])
     shop.lease()
     assert shop.sql("SELECT item FROM orders") == ["tea", "Asia/Tokyo"]
+
+
+def test_null_keeps_the_ca(shop, postgres):
+    shop.configure(connection_url=shop.url("localhost", query="?sslmode=require"), tls_ca=postgres.ca)
+    reply = shop.vault.write_data(shop.config, data={"tls_ca": None, "password": shop.admin["password"]})
+    assert shop.vault.read(shop.config)["data"]["tls_checks"] == "issuer and host"
+    assert "[tls_ca]" in str(reply["warnings"])
+
+
+def test_a_ca_that_is_commented_out_is_not_trusted(shop, postgres, tmp_path):
+    url, other = shop.url("localhost", query="?sslmode=verify-full"), certify(tmp_path / "other", "other")
+    shop.configure(connection_url=url, tls_ca=indent(other, "# ") + postgres.ca)
+    with pytest.raises(InvalidRequest, match="error verifying connection"):
+        shop.configure(connection_url=url, tls_ca=indent(postgres.ca, "# ") + other)
 
 
 def test_every_mode_works_and_says_what_it_does_not_check(shop, postgres):

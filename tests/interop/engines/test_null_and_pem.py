@@ -2,12 +2,13 @@
 
 import json
 import re
+from base64 import b64encode
 
 import pytest
 
 from harness import BIN, run
 from owners import Owner
-from postgres_server import certify
+from postgres_server import PLUGIN, certify
 from vault_support import DevVault, Server
 
 TOKEN = {
@@ -54,7 +55,7 @@ class Twin:
             server.session.headers["Content-Type"] = "application/merge-patch+json"
 
     def call(self, method, path, body=None):
-        return (self.access if "auth/" in path else self.engines).call(method, path, body)
+        return (self.access if "auth/" in path or "policy" in path else self.engines).call(method, path, body)
 
     def write(self, path, body, method="POST"):
         reply = self.call(method, path, body)
@@ -99,7 +100,55 @@ def after_null(twin, method, path, needed, settings):
 def test_null_withdraws_what_it_does_in_vault_and_warns_of_the_rest(twins, case):
     (kept, warnings), (kept_by_vault, _) = (after_null(twin, *case) for twin in twins)
     assert kept == kept_by_vault
-    assert kept == {name: name in re.findall(r"\w+", warnings) for name in kept}
+    assert {name for name in kept if kept[name]} == named_as_kept(warnings)
+
+
+def named_as_kept(warnings):
+    return set(" ".join(re.findall(r"null counts as not given for \[(.*?)\]", warnings)).split())
+
+
+def test_null_gives_the_default_where_nothing_can_be_empty(twins):
+    agent = twins[0]
+    agent.write("ssh/config/ca", {"generate_signing_key": None, "key_type": None})
+    agent.write("pki/roles/plain", {"key_type": None})
+    assert agent.read("pki/roles/plain")["key_type"] == "rsa"
+
+
+def test_null_turns_off_no_safeguard(twins):
+    agent, flags = twins[0], {"enforce_hostnames", "require_cn", "server_flag", "client_flag"}
+    for method in ("POST", "PATCH"):
+        reply = agent.write("pki/roles/safe", dict.fromkeys(flags), method)
+        assert all(map(agent.read("pki/roles/safe").get, flags)) and named_as_kept(reply.text) == flags
+
+
+@pytest.mark.long
+def test_null_is_not_refused_where_the_parameter_may_be_left_out(twins):
+    agent = twins[0]
+    tables = json.loads(run(BIN / "symbolon-agent", "--parameters").stdout)["tables"]
+    connection = {"plugin_name": PLUGIN, "connection_url": "host=127.0.0.1 port=1", "username": "a", "password": "a"}
+    more = [
+        ("POST", "database/config/b", {"verify_connection": False}, connection),
+        ("POST", "transit/keys/k", {}, {}),
+        ("POST", "pki/config/issuers", {}, {"default": "default"}),
+        ("POST", "pki/config/crl", {}, {}),
+        ("POST", "sys/policy/a", {"rules": 'path "a" {capabilities = ["read"]}'}, {}),
+    ]
+    refused = set()
+    for method, path, needed, settings in SETTINGS + more:
+        table = next(one for one in tables if any(is_endpoint(each, method, path) for each in one["endpoints"]))
+        agent.write(path, needed | settings)
+        for name in (name for name, one in table["parameters"].items() if one.get("null") == "empties"):
+            others = {key: value for key, value in needed.items() if key != name}
+            if not agent.call(method, path, others | {name: None}).ok and agent.call(method, path, others).ok:
+                refused.add(f"{path} {name}")
+            if name in needed | settings:
+                agent.write(path, needed | settings)
+    assert not refused
+
+
+def is_endpoint(endpoint, method, path):
+    methods, _, pattern = endpoint.partition(" ")
+    return method in methods and re.fullmatch(re.sub(r"\{.*?\}", "[^/]+", pattern), path)
 
 
 def test_null_keeps_each_of_vaults_durations(twins):
@@ -134,10 +183,14 @@ def test_a_private_key_that_follows_a_public_block_is_refused(twins, tmp_path):
     certificate, key = certify(tmp_path / "ci", "ci"), (tmp_path / "ci.key").read_text()
     public = run("openssl", "pkey", "-pubout", input=key).stdout
     line = key.splitlines()[1]
+    disguised = [f"CI_KEY={line}", f"client-key-data: {b64encode(key.encode()).decode()}", "\0".join(key)]
     for twin in twins:
         twin.write("auth/jwt/config", {"jwt_validation_pubkeys": public})
-        for text in (public + key, public + public):
-            assert twin.call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": text}).status_code == 400
+        for rest in (key, public, "a comment", *disguised):
+            assert twin.call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": public + rest}).status_code == 400
+    for rest in disguised:
+        reply = twins[0].call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": f"{rest}\n{public}"})
+        assert reply.status_code == 400 and line not in reply.text
     for path, name in [
         ("auth/jwt/config", "jwt_validation_pubkeys"),
         ("auth/kubernetes/config", "kubernetes_ca_cert"),
@@ -148,6 +201,12 @@ def test_a_private_key_that_follows_a_public_block_is_refused(twins, tmp_path):
         reply = twins[0].call("POST", path, {name: certificate + key})
         assert reply.status_code == 400 and f"`{name}` holds a private key" in reply.text and line not in reply.text
     assert twins[0].read("auth/jwt/config")["jwt_validation_pubkeys"] == [public.strip()]
+
+
+def test_a_public_key_may_follow_its_fingerprint(twins, tmp_path):
+    text = "0123456789abcdef" * 4 + "\n" + certify(tmp_path / "ci", "ci")
+    for twin in twins:
+        twin.write("auth/jwt/config", {"jwt_validation_pubkeys": text})
 
 
 def test_a_revocation_takes_one_certificate_and_its_chain(twins):

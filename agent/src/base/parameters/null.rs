@@ -7,7 +7,13 @@ use super::table::Table;
 /// How the names of Vault's durations end.
 const DURATIONS: [&str; 8] = ["ttl", "period", "leeway", "duration", "interval", "buffer", "expiry", "_after"];
 /// Nobody could read these back before they are lost, or make do without them.
-const CREDENTIALS: [&str; 2] = ["password", "role_id"];
+const CREDENTIALS: &str = "password role_id tls_ca";
+/// These have no useful empty value: they are required, or choose one of several ways.
+const NEVER_EMPTY: &str = "alias_name_source bound_claims_type bound_service_account_names \
+    bound_service_account_namespaces connection_url creation_statements db_name generate_signing_key key_type \
+    leaf_not_after_behavior password_authentication plugin_name policy role_type type usage user_claim username";
+/// These are true by default, and restrict. A certificate with neither usage flag would serve any purpose.
+const SAFEGUARDS: &str = "client_flag enforce_hostnames require_cn server_flag verify_connection";
 
 /// What `null` does to a setting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +26,8 @@ pub(super) enum Null {
 
 impl Null {
     pub(super) fn of(name: &str) -> Self {
-        let keeps = CREDENTIALS.contains(&name) || DURATIONS.iter().any(|end| name.ends_with(end));
+        let mut listed = [CREDENTIALS, NEVER_EMPTY, SAFEGUARDS].into_iter().flat_map(str::split_whitespace);
+        let keeps = listed.any(|one| one == name) || DURATIONS.iter().any(|end| name.ends_with(end));
         if keeps { Self::Keeps } else { Self::Empties }
     }
 }

@@ -57,6 +57,9 @@ fn null_empties_a_setting_or_draws_a_warning() {
     for expected in ["token_policies empties", "deletion_allowed empties", "key_name empties", "max_lease_ttl keeps"] {
         assert!(settings.iter().any(|one| one == expected), "{expected}");
     }
+    for kept in ["tls_ca", "key_type", "usage", "enforce_hostnames", "verify_connection"] {
+        assert!(settings.contains(&format!("{kept} keeps")), "{kept}");
+    }
     assert!(!settings.iter().any(|one| one.starts_with("plaintext ") || one.starts_with("csr ")));
 }
 
