@@ -97,7 +97,7 @@ def test_the_key_of_a_disabled_authority_is_no_transit_key(site, name, engine):
 def test_an_owner_is_told_if_transit_has_the_key_of_its_authority(site, name):
     site.root.ok("POST", f"transit/keys/{name}", {"type": "ed25519"})
     site.root.ok("POST", f"sys/mounts/{name}", {"type": "ssh"})
-    key = site.root.ok("GET", f"transit/keys/{name}")["data"]["name"]
+    key = f"acme/transit/{name}" if site.tenant else name
     assert "a Transit key too" in str(site.root.ok("POST", f"{name}/config/ca", {"key_ref": key})["warnings"])
 
 
