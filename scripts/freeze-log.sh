@@ -544,6 +544,7 @@ administration() {
     vault DELETE identity/group/name/developers
     vault POST sys/config/administration '{"by_policy":false}'
   )
+  symbolon cluster settings --enable strict-mounts
   vault POST sys/mounts/secret/team-a '{"type":"kv-v2"}'
   labels=$(for key in {1..64}; do printf '"%s":"%0500d",' "$key" 0; done)
   vault POST secret/team-a/metadata/application,prod '{"custom_metadata":{'"${labels%,}"'}}'

@@ -75,6 +75,15 @@ pub fn decode(stored: &str, position: Position) -> String {
     })
 }
 
+/// `shop` for a name whose first segment is `@shop`, escaped any number of times. Only for such a name does it matter whether
+/// it stands at [`Position::Start`] or [`Position::StartOrMount`].
+#[must_use]
+pub fn named_mount(name: &str) -> Option<String> {
+    let first = name.split('/').next().map(str::to_owned);
+    let plain = std::iter::successors(first, |outer| unescape(outer, Position::Start)).last()?;
+    plain.strip_prefix('@').filter(|_| !is_unstorable(&plain, Position::StartOrMount)).map(str::to_owned)
+}
+
 /// The stored form of a path in which each segment is either stored already, or a name that cannot be.
 #[must_use]
 pub fn encode_typed_path(text: &str) -> String {
@@ -87,18 +96,22 @@ pub fn encode_typed_path(text: &str) -> String {
 /// Like [`encode_typed_path`], for a pattern in which `*` stands for any text.
 #[must_use]
 pub fn encode_typed_pattern(text: &str) -> String {
-    map_segments(text, Position::Inner, |segment, position| {
+    let first = if text.starts_with('*') { Position::Inner } else { Position::StartOrMount };
+    map_segments(text, first, |segment, position| {
         if !is_unstorable(&segment.replace('*', ""), position) {
             return segment.to_owned();
         }
-        let pieces = Vec::from_iter(segment.split('*').map(|piece| escape(piece, position)));
+        let pieces = Vec::from_iter(segment.split('*').zip(positions(position)).map(|(piece, at)| escape(piece, at)));
         pieces.join("*") + if segment.ends_with('*') { "" } else { MARKER }
     })
 }
 
+fn positions(first: Position) -> impl Iterator<Item = Position> {
+    std::iter::once(first).chain(std::iter::repeat(Position::Inner))
+}
+
 fn map_segments(path: &str, first: Position, map: impl Fn(&str, Position) -> String) -> String {
-    let positions = std::iter::once(first).chain(std::iter::repeat(Position::Inner));
-    Vec::from_iter(path.split('/').zip(positions).map(|(segment, position)| map(segment, position))).join("/")
+    Vec::from_iter(path.split('/').zip(positions(first)).map(|(segment, position)| map(segment, position))).join("/")
 }
 
 /// As in Vault, the only blank is the space. The replacement character stands for bytes that were not UTF-8.
@@ -205,6 +218,7 @@ mod tests {
                 let stored = encode(&name, position);
                 assert_eq!(decode(&stored, position), name);
                 assert_eq!(stored_path(prefix, &name, position).is_ok(), !name.split('/').any(str::is_empty), "{name}");
+                assert_eq!(named_mount(&name).is_some(), encode(&name, Start) != encode(&name, StartOrMount), "{name}");
                 assert!(position != Start || !stored.starts_with('@'), "{name}");
                 if SecretPath::new(&format!("{prefix}{name}")).is_ok() && !(position == Start && name.starts_with('@'))
                 {
@@ -222,6 +236,9 @@ mod tests {
             ("@kv/My App/*", "@kv/My+20App+@/*"),
             ("application,*", "application+2C*"),
             ("*,prod", "*+2Cprod+@"),
+            ("-a/-b*", "+2Da+@/-b*"),
+            ("-a*-b", "+2Da*-b+@"),
+            ("*-a", "*-a"),
             ("a+2Cb+@/c@*", "a+2Cb+@/c@*"),
         ] {
             assert_eq!(encode_typed_pattern(typed), stored);

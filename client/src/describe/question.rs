@@ -39,13 +39,24 @@ pub fn default_key() -> Result<Name, Error> {
     Ok(Name::new(DEFAULT_KEY).map_err(Refusal::from)?)
 }
 
+/// Policies see the stored form of a path, so a question must give that.
+fn stored(path: &str) -> Result<SecretPath, Error> {
+    SecretPath::new(path).map_err(|invalid| {
+        let error = Error::from(Refusal::from(invalid));
+        match SecretPath::new(&crate::secret_names::encode_typed_path(path)) {
+            Ok(stored) => error.with_hint(format!("policies see the stored form of this path: give path={stored}")),
+            Err(_) => error,
+        }
+    })
+}
+
 /// Fills in the key and the time of a question about a secret, unless it has them.
 pub async fn completed(client: &Client, mut question: Question) -> Result<Question, Error> {
     let Some(path) = path(&question.action, &question.context)?.filter(|_| is_about_secret(&question.action)) else {
         return Ok(question);
     };
     if question.key.is_none() {
-        question.key = match client.show_secret(&SecretPath::new(path).map_err(Refusal::from)?).await {
+        question.key = match client.show_secret(&stored(path)?).await {
             Ok(mut secret) => secret.record.key().and_then(|key| secret.keys.remove(&key)),
             Err(error) if error.code() == ErrorCode::NotFound => Some(default_key()?),
             Err(error) => return Err(error.with_hint("name the secret's key with --key")),

@@ -135,14 +135,53 @@ def test_the_command_line_and_grants_take_such_names(cluster, site, name):
     assert [one["path"] for one in listed] == [stored]
     assert stored in cluster.cli("audit", "search", "--csv", "--secret", f"{name}/My App/application,prod")
 
+    cluster.cli("secret", "put", "--", f"-{name}/db:password", input="three")
+    assert f"+2D{name}+@/db+3Apassword+@" in cluster.cli("secret", "list", "--", f"-{name}/")
+    assert cluster.cli("secret", "run", f"--env-prefix=-{name}/", "--", "printenv", "DB_PASSWORD").strip() == "three"
+    with pytest.raises(AssertionError, match=r"path=application\+2Cprod\+@"):
+        cluster.cli("policy", "check", "--client", name, "--action=read-secret", "--context", "path=application,prod")
+
+
+def test_no_name_that_the_default_mount_lists_means_another_mount(cluster, name, tmp_path):
+    owner = Owner(cluster, name)
+    with owner.agent(tmp_path) as agent:
+        root = Caller(agent.vault, owner.token)
+        token = root.allowing({"secret/*": EVERYTHING})
+        assert put(root, f"secret/data/@{name}/db", "own").ok and put(token, f"secret/data/+40{name}+@/db", "odd").ok
+        root.ok("POST", f"sys/mounts/{name}", {"type": "kv-v2"})
+        put(root, f"{name}/data/db", "mount")
+        # A writer in `secret` cannot redirect the calls that reach the mount.
+        assert [get(caller, f"secret/data/@{name}/db") for caller in (root, token)] == ["mount", "own"]
+
+        folders = [one for one in keys(root, "secret/metadata") if name in one]
+        paths = [folder + one for folder in folders for one in keys(root, f"secret/metadata/{folder}")]
+        assert sorted(get(root, f"secret/data/{path}") for path in paths) == ["odd", "own"]
+        for path in paths * 2:
+            root.ok("DELETE", f"secret/metadata/{path}")
+        assert get(root, f"{name}/data/db") == "mount"
+        assert not any(name in one for one in keys(token, "secret/metadata"))
+
+
+def test_without_an_owner_or_strict_mounts_a_nested_mount_leaves_the_default_one_free(own_cluster, start_agent):
+    agent = start_agent(own_cluster)
+    admin = Caller(agent.vault, agent.token)
+    for default, engine in {"secret": "kv-v2", "transit": "transit"}.items():
+        assert "not recorded" in admin.ok("POST", f"sys/mounts/{default}/team", {"type": engine})["warnings"][0]
+        admin.ok("POST", f"sys/mounts/{default}", {"type": engine, "description": "shared"})
+    admin.ok("POST", "secret/config", {"max_versions": 5})
+    assert put(admin, "secret/team/data/db", 1).ok and get(admin, "secret/team/data/db") == 1
+
 
 def test_a_nested_mount_and_the_default_one_share_nothing(site, name):
     root, token, nested = site.root, site.anything, f"secret/{name}/a"
     put(root, f"secret/data/{name}-used/db", "default")
     assert_refused(root.call("POST", f"sys/mounts/secret/{name}-used", {"type": "kv-v2"}), 400, "has secrets")
     assert_refused(root.call("POST", "sys/mounts/secret/data", {"type": "kv-v2"}), 400, "names an endpoint")
-    for path, engine in {nested: "kv-v2", f"secret/{name}-db": "database", f"transit/{name}": "transit"}.items():
-        root.ok("POST", f"sys/mounts/{path}", {"type": engine})
+    for path, engine in {nested: "kv-v2", f"secret/{name}-db": "kv", f"transit/{name}": "transit"}.items():
+        answer = root.call("POST", f"sys/mounts/{path}", {"type": engine})
+        assert answer.ok and ("also covers this mount" in answer.text) == bool(site.tenant), answer
+    database = root.call("POST", f"sys/mounts/secret/{name}-sql", {"type": "database"})
+    assert (database.status, "passwords" in database.text) == ((400, True) if site.tenant else (204, False))
     assert root.ok("GET", f"sys/internal/ui/mounts/{nested}/db")["data"]["path"] == f"{nested}/"
     assert put(token, f"{nested}/data/db", "nested").ok
     for caller in (root, token):

@@ -3,6 +3,7 @@
 The agent never reports success where Vault refuses, and whatever both read is the same.
 """
 
+import json
 import random
 from urllib.parse import quote
 
@@ -18,6 +19,8 @@ CALLS = 250
 WORDS = ["a", "b", "data", "metadata", "keys", "config", "delete", "encrypt", "random"]
 # Names that are stored in another form, and some of those forms.
 NAMES = ["a,b", "a+2Cb+@", "a+2B2Cb+2B+40+@", "-a", "+2Da+@", "@z", "+40z+@", "a b", "é", "*", "%2C", "#?", "a"]
+# In a policy, `*` is a wildcard, and Vault refuses a `+` beside other characters.
+DENIABLE = [name for name in NAMES if not {"*", "+"} & set(name)]
 # A method, an endpoint and a body. A written secret gets the number of its call.
 KV = [("POST", "data", "data"), ("GET", "data", None)] * 3 + [
     *((method, "metadata", None) for method in ("GET", "LIST", "DELETE")),
@@ -114,30 +117,42 @@ def test_names_nested_mounts_and_disabling_have_vaults_effects(nesting_servers, 
     vault.mount(default := f"default{seed}", "kv-v2")
     written = {mount: set() for mount in (*nested, "secret")}
 
-    def both(method, mount, word, path, body=None):
+    denied = [(mount, name + end) for mount in written for name in chance.sample(DENIABLE, 3) for end in ("", "/*")]
+
+    def limited(server, own_default):
+        """A token that may do everything, except with the denied names."""
+        rules = {"*": {"capabilities": ["create", "read", "update", "delete", "list"]}}
+        for mount, name in denied:
+            for word in [""] if nested.get(mount) == "kv" else ["data/", "metadata/"]:
+                rules[f"{own_default if mount == 'secret' else mount}/{word}{name}"] = {"capabilities": ["deny"]}
+        assert server.call("POST", f"sys/policies/acl/p{seed}", {"policy": json.dumps({"path": rules})}).ok
+        return server.child({"policies": [f"p{seed}"]})
+
+    def both(method, mount, word, path, body=None, callers=(ours, theirs)):
         rest = quote(path) if nested.get(mount) == "kv" else f"{word}/{quote(path)}"
-        reply = ours.call(method, f"{mount}/{rest}", body)
-        expected = theirs.call(method, f"{default if mount == 'secret' else mount}/{rest}", body)
+        reply = callers[0].call(method, f"{mount}/{rest}", body)
+        expected = callers[1].call(method, f"{default if mount == 'secret' else mount}/{rest}", body)
         assert (reply.status_code, content(reply)) == (expected.status_code, content(expected)), (method, mount, rest)
 
     def empty(mount, word, method, body=None):
         for path in sorted(written[mount]):
             both(method, mount, word, path, body)
 
+    tokens = [(ours, theirs), (limited(ours, "secret"), limited(theirs, default))]
     for number in range(CALLS):
-        mount = chance.choice(list(written))
+        mount, callers = chance.choice(list(written)), chance.choice(tokens)
         new = "/".join(chance.choices(NAMES, k=chance.randint(1, 2)))
         path = chance.choice([new, chance.choice(sorted(written[mount] | {new}))])
         match chance.choice(["write", "write", "read", "read", "list", "delete"]):
             case "write":
-                both("POST", mount, "data", path, {"data": {"n": number}})
+                both("POST", mount, "data", path, {"data": {"n": number}}, callers)
                 written[mount].add(path)
             case "read":
-                both("GET", mount, "data", path)
+                both("GET", mount, "data", path, callers=callers)
             case "list":
-                both("LIST", mount, "metadata", path.rpartition("/")[0])
+                both("LIST", mount, "metadata", path.rpartition("/")[0], callers=callers)
             case "delete":
-                both("DELETE", mount, chance.choice(["data", "metadata"]), path)
+                both("DELETE", mount, chance.choice(["data", "metadata"]), path, callers=callers)
 
     mount = next(iter(nested))
     empty(mount, "data", "DELETE")

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 use symbolon_client::delegation::outlast_caches;
 use symbolon_client::mounts::{Engine, Mount, MountPage};
+use symbolon_client::secret_names::named_mount;
 use symbolon_client::{Name, STATE_VERSION_5};
 use symbolon_files::escape::excerpt;
 use symbolon_protocol::error::ErrorCode;
@@ -15,7 +16,7 @@ use super::call::{Call, Verb};
 use super::error::{Error, Result, bad};
 use super::guard::check_tenant;
 use super::keys::Named;
-use super::kv::lookup::{is_visible, secret_path};
+use super::kv::lookup::{Location, is_visible, secret_path};
 use super::kv::removal::empty_mount;
 use super::namespace::Namespace;
 use super::reply::{Reply, data, no_content, warned};
@@ -200,18 +201,35 @@ pub(super) async fn system(call: &Call<'_>, namespace: &Namespace<'_>, path: &[&
             let all = list(call, namespace, |path| call.permit.is_none_or(|permit| permit.acl.reaches(path))).await?;
             data(json!({"secret": all, "auth": {}}))
         }
-        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => match call.permit {
-            None => look_up(call.backend, namespace, own, &place(own).await?).await,
-            Some(permit) => {
-                let mount = place(own).await?.mount();
-                let own = |mount: &Mount| Some(format!("{}/", mount.path.as_str().strip_prefix(&namespace.prefix())?));
-                let path = mount.as_ref().and_then(own).filter(|path| permit.acl.reaches(path));
-                let (mount, path) = mount.zip(path).ok_or_else(|| Error::new(403, NO_ACCESS))?;
-                let mut found = shown(&mount);
-                extend(&mut found, json!({"path": path}));
-                data(found)
+        (Verb::Read, ["internal", "ui", "mounts", own @ ..]) => {
+            let mut found = match call.permit {
+                None => look_up(call.backend, namespace, own, &place(own).await?).await?,
+                Some(permit) => {
+                    let mount = place(own).await?.mount();
+                    let own =
+                        |mount: &Mount| Some(format!("{}/", mount.path.as_str().strip_prefix(&namespace.prefix())?));
+                    let path = mount.as_ref().and_then(own).filter(|path| permit.acl.reaches(path));
+                    let (mount, path) = mount.zip(path).ok_or_else(|| Error::new(403, NO_ACCESS))?;
+                    let mut found = shown(&mount);
+                    extend(&mut found, json!({"path": path}));
+                    found
+                }
+            };
+            if let [first, name @ ..] = own
+                && Engine::reserved(first) == Some(Engine::Kv)
+                && named_mount(&name.join("/")).is_some()
+            {
+                let location = Box::pin(Location::of(call, &namespace.with(&[first]), name)).await?;
+                extend(&mut found, json!({"is_literal_path": location.is_literal()}));
             }
-        },
+            data(found)
+        }
+        (Verb::Read, ["namespaces", name]) => {
+            match namespace.is_named_by(name) || (namespace.len() == 0 && place(&[name]).await?.page.is_tenant) {
+                true => data(json!({"id": name, "path": format!("{name}/"), "custom_metadata": {}})),
+                false => Err(Error::absent()),
+            }
+        }
         (Verb::Read, ["mounts", own @ .., "tune"]) if !own.is_empty() => data(tuning(&existing(&place(own).await?)?)),
         (Verb::Write, ["mounts", own @ .., "tune"]) if !own.is_empty() => tune(call, &place(own).await?).await,
         (Verb::Read, ["mounts", own @ ..]) => data(shown(&existing(&place(own).await?)?)),
@@ -308,7 +326,7 @@ async fn is_older(
 }
 
 /// How `vault kv` finds where a mount ends. It builds its path from the answer, also when it was given the mount.
-async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Reply> {
+async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], place: &Place) -> Result<Value> {
     let first = format!("{}{}/", namespace.prefix(), own.first().unwrap_or(&""));
     let is_older = is_older(backend, namespace, own, place, &first).await?;
     let (mut found, path) = match place.mount().filter(|_| !is_older) {
@@ -326,7 +344,7 @@ async fn look_up(backend: &Backend, namespace: &Namespace<'_>, own: &[&str], pla
         }
     };
     extend(&mut found, json!({"path": path.strip_prefix(&namespace.prefix()).unwrap_or_default()}));
-    data(found)
+    Ok(found)
 }
 
 /// Applies the settings that a request gives. `config` has those of leases.
@@ -388,7 +406,13 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     let default = place.nesting().map(|(default, _)| default);
     // Without a record, all that lies inside a default mount has its engine.
     let is_strict = is_strict || default.as_ref().is_some_and(|default| default.engine != engine);
-    let obstacle = Box::pin(obstacle_to_nesting(call, place)).await?;
+    // A record would keep scripts for release 0.4.0 from setting up the default mount, so it is made only where it is needed.
+    let default = default.filter(|_| is_strict || place.reserved.is_none());
+    let obstacle = if default.is_some() { Box::pin(obstacle_to_nesting(call, place, engine)).await? } else { None };
+    let recorded = async || {
+        let reply = changed(is_v1 || default.is_some()).await;
+        default.as_ref().and_then(|default| shared_grants(default, engine)).map_or(reply, warned)
+    };
     let why = match (place.mount().filter(|_| default.is_none()), name) {
         _ if let Some(obstacle) = obstacle => obstacle,
         (Some(mount), _) if mount.engine != engine => return in_use(&mount),
@@ -434,10 +458,10 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
                             .await?
                             .is_some_and(|now| now.engine == engine && is_unversioned(&now) == is_v1) =>
                 {
-                    return changed(is_v1 || default.is_some()).await;
+                    return recorded().await;
                 }
                 Err(error) => return Err(error.into()),
-                Ok(()) => return changed(is_v1 || default.is_some()).await,
+                Ok(()) => return recorded().await,
             }
         }
     };
@@ -447,12 +471,22 @@ async fn enable(call: &Call<'_>, own: &[&str], place: &Place) -> Result<Reply> {
     enable_unrecorded(own, engine, Some(&why))
 }
 
+/// A warning if the names in a mount start with those of the default mount around it, as they do in a tenant.
+fn shared_grants(default: &Mount, engine: Engine) -> Option<String> {
+    let prefix = default.engine.prefix(default.path.as_str());
+    (!prefix.is_empty() && prefix == engine.prefix(default.path.as_str())).then(|| {
+        format!("a role that is granted on '{prefix}*' also covers this mount; ACL policies keep the two apart")
+    })
+}
+
 /// Why a place inside a default mount cannot be recorded.
-async fn obstacle_to_nesting(call: &Call<'_>, place: &Place) -> Result<Option<String>> {
+async fn obstacle_to_nesting(call: &Call<'_>, place: &Place, engine: Engine) -> Result<Option<String>> {
     let Some((default, inner)) = place.nesting() else { return Ok(None) };
     let folder = format!("{}{inner}/", default.engine.prefix(default.path.as_str()));
     let why = if let Some(word) = inner.split('/').next().filter(is_word) {
         format!("where `{word}` names an endpoint")
+    } else if engine == Engine::Database && shared_grants(&default, engine).is_some() {
+        "whose readers would get the passwords of its connections".to_owned()
     } else if call.backend.client().state_version().await? < STATE_VERSION_5 {
         "which takes `symbolon cluster upgrade --to 5`".to_owned()
     } else if default.engine == Engine::Kv

@@ -9,6 +9,8 @@ use super::error::{Error, Result};
 pub(super) struct Namespace<'a> {
     segments: Vec<&'a str>,
     has_tenant: bool,
+    /// The first segment that a path may have in place of the header.
+    in_path: Option<&'a str>,
 }
 
 impl<'a> Namespace<'a> {
@@ -21,14 +23,15 @@ impl<'a> Namespace<'a> {
         let given: Vec<&str> =
             header.unwrap_or_default().split('/').filter(|one| !matches!(*one, "" | "root")).collect();
         let Some(tenant) = tenant.map(|tenant| tenant.name().as_str()) else {
-            return Ok((Self { segments: given, has_tenant: false }, path));
+            return Ok((Self { segments: given, has_tenant: false, in_path: None }, path));
         };
         match given.first() {
             // Vault also takes the namespace from the path.
             None => {
-                Ok((Self { segments: vec![tenant], has_tenant: true }, path.strip_prefix(&[tenant]).unwrap_or(path)))
+                let namespace = Self { segments: vec![tenant], has_tenant: true, in_path: Some(tenant) };
+                Ok((namespace, path.strip_prefix(&[tenant]).unwrap_or(path)))
             }
-            Some(first) if *first == tenant => Ok((Self { segments: given, has_tenant: true }, path)),
+            Some(first) if *first == tenant => Ok((Self { segments: given, has_tenant: true, in_path: None }, path)),
             Some(other) => {
                 let message = format!("permission denied: the token is for namespace {tenant}, not {}", excerpt(other));
                 Err(Error::new(403, message))
@@ -37,7 +40,7 @@ impl<'a> Namespace<'a> {
     }
 
     pub(super) const fn root() -> Self {
-        Self { segments: Vec::new(), has_tenant: false }
+        Self { segments: Vec::new(), has_tenant: false, in_path: None }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -47,6 +50,11 @@ impl<'a> Namespace<'a> {
     /// Whether it is the caller's own: its tenant, or else the root.
     pub(super) fn is_callers(&self) -> bool {
         self.len() == usize::from(self.has_tenant)
+    }
+
+    /// Whether a path that starts with this segment is taken to name the namespace itself.
+    pub(super) fn is_named_by(&self, first: &str) -> bool {
+        self.in_path == Some(first)
     }
 
     /// A path below it.

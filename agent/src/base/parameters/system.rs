@@ -111,6 +111,7 @@ pub(super) const TABLES: &[Table] = &[
             "GET sys/mounts/{path..}/tune",
             "GET|DELETE sys/mounts/{path..}",
             "GET sys/internal/ui/mounts/{path..}",
+            "GET sys/namespaces/{name}",
         ],
         rows: &[],
     },

@@ -6,7 +6,7 @@ use symbolon_client::mounts::Engine;
 use symbolon_client::secret_names::{self, Position};
 use symbolon_protocol::limits::PATH_BYTES;
 
-use super::lookup::Location;
+use super::lookup::{Location, position_at_root};
 use crate::api::vault::call::Call;
 use crate::api::vault::error::{Error, Result};
 use crate::api::vault::mounts;
@@ -14,10 +14,10 @@ use crate::api::vault::reply::{Reply, listing};
 use crate::backend::Age;
 
 pub(super) async fn list(call: &Call<'_>, location: &Location) -> Result<Reply> {
-    let (folder, position) = match location.name.is_empty() {
-        true => (location.prefix.clone(), location.position),
+    let folder = match location.name.is_empty() {
+        true => location.prefix.clone(),
         false => match location.stored() {
-            Ok(path) => (format!("{path}/"), Position::Inner),
+            Ok(path) => format!("{path}/"),
             Err(refusal) => return location.unstorable(call.verb, refusal),
         },
     };
@@ -37,6 +37,7 @@ pub(super) async fn list(call: &Call<'_>, location: &Location) -> Result<Reply> 
     for entry in &entries {
         let leads_to_hidden = entry.ends_with('/') && hidden.iter().any(|mount| mount.starts_with(entry));
         if !leads_to_hidden || (!hidden.contains(entry) && call.backend.has_secret_outside(entry, &hidden).await?) {
+            let position = if folder.is_empty() { position_at_root(call, entry).await? } else { Position::Inner };
             names.extend(entry.strip_prefix(&folder).map(|stored| secret_names::decode(stored, position)));
         }
     }

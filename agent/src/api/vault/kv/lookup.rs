@@ -25,12 +25,18 @@ pub(crate) struct Location {
 impl Location {
     pub(crate) async fn of(call: &Call<'_>, mount: &[&str], path: &[&str]) -> Result<Self> {
         let prefix = Engine::Kv.prefix(&mount.join("/"));
+        let name = path.join("/");
         let position = match prefix.is_empty() {
-            true if names_other_mounts(call, path).await? => Position::StartOrMount,
-            true => Position::Start,
+            true if call.verb == Verb::List => position_at_root(call, &format!("{name}/")).await?,
+            true => position_at_root(call, &name).await?,
             false => Position::Inner,
         };
-        Ok(Self { nested: nested_prefixes(call, mount).await?, prefix, name: path.join("/"), position })
+        Ok(Self { nested: nested_prefixes(call, mount).await?, prefix, name, position })
+    }
+
+    /// Whether it names the secret that a token with policies finds under this name.
+    pub(crate) fn is_literal(&self) -> bool {
+        self.position != Position::StartOrMount || secret_names::named_mount(&self.name).is_none()
     }
 
     /// The stored path, if a secret of this mount can have it.
@@ -57,23 +63,29 @@ impl Location {
     }
 }
 
-/// Whether a leading `@` in the root's default mount names another mount, or is part of a secret's name as in Vault.
+/// The position of a name in the root's default mount. That of a folder ends with a slash.
 ///
-/// An owner's token writes what tokens with policies read, so for it `@NAME` is a mount only if something has that name.
-async fn names_other_mounts(call: &Call<'_>, path: &[&str]) -> Result<bool> {
-    let Some(name) = path.first().and_then(|first| first.strip_prefix('@')).filter(|_| call.permit.is_none()) else {
-        return Ok(!call.has_owner);
+/// An owner's token writes what tokens with policies read, so for it `@NAME` is a mount only if something has that name. It
+/// then lists and reaches the default mount's own `@NAME` by the stored form, so that no writer there can redirect its calls.
+pub(super) async fn position_at_root(call: &Call<'_>, name: &str) -> Result<Position> {
+    let names_mount = match secret_names::named_mount(name) {
+        Some(mount) if call.has_owner && call.permit.is_none() => match name.contains('/') {
+            true => is_mount(call.backend, &mount).await?,
+            false => is_visible(call.backend, &format!("@{mount}")).await?,
+        },
+        _ => !call.has_owner,
     };
-    let stored = format!("@{name}");
-    if !call.has_owner || SecretPath::new(&stored).is_err() {
-        return Ok(!call.has_owner);
+    Ok(if names_mount { Position::StartOrMount } else { Position::Start })
+}
+
+/// Whether a first segment is that of a tenant or a mount, recorded or not.
+async fn is_mount(backend: &Backend, first: &str) -> Result<bool> {
+    if SecretPath::new(&format!("@{first}")).is_err() {
+        return Ok(false);
     }
-    if path.len() == 1 && call.verb != Verb::List {
-        return is_visible(call.backend, &stored).await;
-    }
-    let page = call.backend.mounts(name, Age::Recent).await?;
-    let is_recorded = page.mounts.iter().any(|mount| mount.path.as_str().split('/').next() == Some(name));
-    Ok(is_recorded || page.is_tenant || call.backend.has_secret_outside(&format!("{stored}/"), &[]).await?)
+    let page = backend.mounts(first, Age::Recent).await?;
+    let is_recorded = page.mounts.iter().any(|mount| mount.path.as_str().split('/').next() == Some(first));
+    Ok(is_recorded || page.is_tenant || backend.has_secret_outside(&format!("@{first}/"), &[]).await?)
 }
 
 /// Only a tenant's default mount stores its secrets where those of a recorded mount can be.

@@ -42,6 +42,7 @@ mod tests {
             assert_eq!(prefix(text).as_deref(), Ok(meant));
         }
         assert_eq!(prefix("My App/a,").as_deref(), Ok("My+20App+@/a+2C"));
+        assert_eq!(prefix("-a/").as_deref(), Ok("+2Da+@/"));
         assert_eq!(folder("My App").as_deref(), Ok("My+20App+@/"));
         for wrong in ["/", "/shop", "shop//", "*/db", "a\n", &"a".repeat(256)] {
             assert!(prefix(wrong).is_err(), "{wrong}");

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::ArgGroup;
 use futures::stream::{self, StreamExt as _};
+use symbolon_client::secret_names::{Position, decode};
 use symbolon_client::secrets::{Secret, SecretPath};
 use symbolon_client::{Client, Error};
 use symbolon_protocol::error::ErrorCode;
@@ -122,7 +123,8 @@ fn prefix(text: &str) -> Result<Prefix, &'static str> {
 impl Prefix {
     fn name_of(&self, path: &SecretPath) -> String {
         let rest = path.as_str().strip_prefix(&self.of_paths).unwrap_or_default();
-        let rest = rest.replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
+        let rest =
+            decode(rest, Position::Inner).replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_ascii_uppercase();
         format!("{}{rest}", self.of_names)
     }
 }
