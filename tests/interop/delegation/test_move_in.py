@@ -93,6 +93,13 @@ class Move:
         self.report = json.loads(done.stdout)
         return done.returncode, {(one["kind"], one["name"]): one["cause"] for one in self.report["left_behind"]}
 
+    def back(self):
+        """Moves from the agent to Vault. Returns the kinds that are left behind."""
+        env = {"SYMBOLON_FROM_TOKEN": self.owner.token, "SYMBOLON_TO_TOKEN": self.vault.token}
+        sides = ["--from", self.agent.vault, "--to", self.vault.url]
+        done = run(BIN / "symbolon", "move-in", *sides, "-o", "json", env=env, check=False)
+        return {one["kind"] for one in json.loads(done.stdout)["left_behind"]}
+
     def reason(self, name):
         return " ".join(one["reason"] for one in self.report["left_behind"] if one["name"] == name)
 
@@ -240,9 +247,91 @@ def test_no_login_lacks_a_denial_of_its_groups(move):
     alias = old.get("identity/group/name/deny")["alias"]["id"]
     old.call("DELETE", f"identity/group-alias/id/{alias}")
     old.put("identity/group/name/read", metadata={"floor": "2"})
-    assert move.run()[1] == {("group", "deny"): "differs", ("group", "read"): "held", ("role", "staff/r"): "differs"}
+    old.put("auth/staff/role/new", role_type="jwt", user_claim="sub", groups_claim="groups", bound_subject="ann")
+    left = {("group", "deny"): "differs", ("group", "read"): "held", ("role", "staff/r"): "differs"}
+    assert move.run()[1] == left | {("role", "staff/new"): "held"}
+    assert new.get("auth/staff/role/new") is None
     assert move.run("--overwrite") == (0, {}), move.report
     assert prod() == 404 and new.get("identity/group/name/read")["metadata"] == {"floor": "2"}
+
+
+def test_a_group_whose_alias_has_moved_to_a_mount_that_stays_behind_restricts_its_former_one(move):
+    old = move.old
+    group = old.put_group("admins", "admins", old.enable("staff", "jwt"), policies="default")
+    assert move.run() == (0, {}), move.report
+    old.call("DELETE", "identity/group-alias/id/" + old.get(f"identity/group/id/{group}")["alias"]["id"])
+    old.put("identity/group-alias", name="admins", canonical_id=group, mount_accessor=old.enable("people", "userpass"))
+    old.put("auth/staff/role/r", role_type="jwt", user_claim="sub", groups_claim="groups", bound_subject="ann")
+    assert move.run("--accept", "auth_mount") == (5, {("group", "admins"): "held", ("role", "staff/r"): "held"})
+    assert move.new.get("auth/staff/role/r") is None
+
+
+def test_a_refused_role_or_policy_cannot_be_accepted_while_its_earlier_copy_is_in_force(move):
+    old, new = move.old, move.new
+    old.enable("jwt", "jwt")
+    old.put("auth/jwt/role/r", role_type="jwt", user_claim="sub", bound_subject="ann")
+    old.put("sys/policies/acl/app", policy=READ)
+    assert move.run() == (0, {}), move.report
+    old.put("auth/jwt/role/r", role_type="jwt", user_claim="sub", bound_subject="bob", token_num_uses=5)
+    old.put("sys/policies/acl/app", policy=READ + TEMPLATE)
+    flags = ("--overwrite", "--accept", "role:jwt/r", "--accept", "policy:app")
+    for more in (["--dry-run"], []):
+        assert move.run(*flags, *more) == (6, {("role", "jwt/r"): "differs", ("policy", "app"): "differs"})
+    assert "token_num_uses" in move.reason("jwt/r") and "admits logins" in move.reason("jwt/r")
+    for path in ("auth/jwt/role/r", "sys/policies/acl/app"):
+        new.call("DELETE", path)
+    assert move.run(*flags) == (0, {}), move.report
+
+
+def test_a_policy_that_names_a_group_alias_by_its_id_is_refused(move):
+    old, new = move.old, move.new
+    new.put("sys/config/administration", by_policy=True)
+    group = old.put_group("admins", "admins", old.enable("staff", "jwt"))
+    alias = old.get(f"identity/group/id/{group}")["alias"]["id"]
+    old.put_policy("aliases", {"identity/group-alias/id/*": "read", f"identity/group-alias/id/{alias}": "deny"})
+    old.put_policy("groups", {"identity/*": "read", f"identity/+/id/{group}": "deny"})
+    assert move.run("--accept", "policy:groups") == (5, {("policy", "aliases"): "refused"}), move.report
+    assert new.get("sys/policies/acl/aliases") is None
+    copy = new.get("identity/group/name/admins")["id"]
+    assert new.child({"policies": ["groups"]}).call("GET", f"identity/group/id/{copy}").status_code == 403
+
+
+def test_no_mount_is_moved_into_a_tenant_by_its_name(move, cluster, name, tmp_path):
+    mounts = [f"{name}/kv", f"{name}/secret"]
+    for mount in mounts:
+        move.vault.mount(mount, "kv-v2")
+        move.old.put(f"{mount}/data/db", data={"v": VALUE})
+    left = {("kv_mount", mount): "refused" for mount in mounts} | {("secret", f"{one}/db"): "held" for one in mounts}
+    outsider = Owner(cluster, f"{name}-outside")
+    with outsider.agent(tmp_path / "outside") as agent:
+        for one in (Move(move.vault, agent, outsider), move):
+            for flags in (["--dry-run"], []):
+                code, found = one.run(*flags)
+                assert code >= 5 and left.items() <= found.items(), one.report
+    assert [move.new.get(f"{mount}/data/db") for mount in ("kv", "secret")] == [None, None]
+    assert move.run("--to-namespace", name) == (0, {}), move.report
+    assert move.new.get(f"{name}/{name}/kv/data/db")["data"] == {"v": VALUE}
+
+
+def test_a_leading_at_sign_is_carried_both_ways_unless_it_names_a_mount(move, own_cluster, tmp_path):
+    old, paths = move.old, ["@types/npm", "@shop", "+40types+@/npm", "@shop/db", "+40shop+@/db"]
+    old.put("sys/mounts/shop", type="kv-v2")
+    for path in paths:
+        old.put(f"secret/data/{path}", data={"at": path})
+    outsider = Owner(own_cluster, "outside")
+    with outsider.agent(tmp_path / "outside") as agent:
+        root = Move(move.vault, agent, outsider)
+        for one, count in ((move, 5), (root, 3)):
+            left = {("secret", f"secret/{path}"): "refused" for path in paths[count:]}
+            assert one.run()[1] == left, one.report
+            one.new.put("sys/policies/acl/read", policy=READ)
+            token = one.new.child({"policies": ["read"]})
+            read = [token.call("GET", f"secret/data/{path}") for path in paths]
+            assert [reply.json()["data"]["data"]["at"] for reply in read if reply.ok] == paths[:count]
+        assert root.new.get("shop/metadata?list=true") is None
+    move.new.put("secret/data/@later/db", data={"v": VALUE})
+    move.back()
+    assert old.get("secret/data/@later/db")["data"] == {"v": VALUE}
 
 
 def test_a_template_that_names_what_stays_behind_is_listed_and_still_denies(move):
@@ -297,11 +386,18 @@ def test_mounts_inside_the_default_one_and_half_written_metadata_are_copied(move
         part = {"custom_metadata": dict(list(METADATA.items())[:32])}
         return json.dumps(part).encode() if method == "POST" and "/metadata/" in path else None
 
-    assert move.run(intercept=half) == (6, {("secret", "secret/team-a/@db"): "differs"}), move.report
+    warned = {("kv_mount", f"secret/team-{letter}"): "partial" for letter in "ab"}
+    assert move.run(intercept=half) == (6, warned | {("secret", "secret/team-a/@db"): "differs"}), move.report
+    assert "also covers this mount" in move.reason("secret/team-a")
     assert move.run() == (0, {}), move.report
     assert new.get("secret/team-a/data/@db")["data"] == {"v": VALUE}
     assert new.get("secret/team-a/metadata/@db")["custom_metadata"] == METADATA
     assert new.get("secret/team-b/-a b/c=d") == old.get("secret/team-b/-a b/c=d")
+
+    for letter in "ab":
+        old.call("DELETE", f"sys/mounts/secret/team-{letter}")
+    assert not move.back() & {"kv_mount", "folder", "secret"}
+    assert old.get("secret/team-a/data/@db")["data"] == {"v": VALUE}
 
 
 def test_an_oidc_mount_uses_the_client_secret_of_the_agent(vault, cluster, name, tmp_path):
@@ -457,7 +553,7 @@ def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
     for engine in ("transit", "pki"):
         move.vault.mount(engine, engine)
     old.put("secret/data/large", data={"v": VALUE * 2000})
-    for path in ("@plain/a", f"{LONG}/a", f"{LONG}/b/c"):
+    for path in (f"{LONG}/a", f"{LONG}/b/c"):
         old.put(f"secret/data/{path}", data={"v": VALUE})
     for policy, text in {"read": READ, "templated": TEMPLATE}.items():
         old.put(f"sys/policies/acl/{policy}", policy=text)
@@ -492,7 +588,7 @@ def test_what_cannot_be_carried_is_listed_and_no_role_gains_access(move):
     causes = {
         "unsupported": "engine:transit engine:pki auth_mount:userpass secret_ids:approle/fine tokens:* "
         "token_role:nomad entity:ann group:staff oidc_client:wiki quota:all",
-        "refused": f"secret:secret/large secret:secret/@plain/a secret:secret/{LONG}/a secret:secret/{LONG}/b/c "
+        "refused": f"secret:secret/large secret:secret/{LONG}/a secret:secret/{LONG}/b/c "
         "policy:templated auth_mount:batch auth_mount:elsewhere role:approle/counted role:approle/open role:jwt/big",
         "held": "role:approle/narrowed role:approle/dangling role:batch/any role:elsewhere/pod",
     }

@@ -145,8 +145,13 @@ def answers(root, namespace=""):
             "custom_metadata": described.ok and described.json()["data"]["custom_metadata"],
         }
 
-    grants = {who: log_in(mount, role=role, jwt=signed(claims)) for who, (mount, role, claims) in LOGINS.items()}
-    if pipeline := as_app_role("ci", root):
-        grants["pipeline"] = pipeline
-        grants["config server"] = as_app_role("config-server", Server(root.url, pipeline["client_token"]))
-    return {who: view(granted) for who, granted in grants.items() if granted}
+    def logins():
+        for who, (mount, role, claims) in LOGINS.items():
+            yield who, log_in(mount, role=role, jwt=signed(claims))
+        if pipeline := as_app_role("ci", root):
+            yield "pipeline", pipeline
+            yield "config server", as_app_role("config-server", Server(root.url, pipeline["client_token"]))
+
+    # Both jobs are one entity, and in Vault a login changes the metadata of its earlier tokens.
+    # So each is used at once.
+    return {who: view(granted) for who, granted in logins() if granted}

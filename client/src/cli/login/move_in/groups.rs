@@ -24,6 +24,8 @@ struct Group<'a> {
     fields: &'a Fields,
     /// That of its alias.
     mount: Option<&'a Mount>,
+    /// That of the alias which it had in the target before this run.
+    former_mount: Option<&'a Mount>,
     /// Whether this run has created it.
     is_new: bool,
 }
@@ -44,6 +46,11 @@ fn settings(group: &Fields) -> Fields {
 
 fn alias(group: &Fields) -> Option<Fields> {
     group.get("alias")?.as_object().filter(|alias| !alias.is_empty()).cloned()
+}
+
+/// The mount at which a group of the target has its alias.
+fn mount_in_target<'a>(group: &Fields, mounts: &'a [Mount]) -> Option<&'a Mount> {
+    mounts.iter().find(|mount| aliases(group).any(|accessor| mount.new_accessor() == Some(accessor)))
 }
 
 async fn list_target(mover: &Mover<'_>) -> Done<Option<BTreeMap<String, Fields>>> {
@@ -74,10 +81,14 @@ impl<'a> Groups<'a> {
         let mut candidates = Vec::new();
         for fields in store.external_groups() {
             let mount = mounts.iter().find(|mount| aliases(fields).any(|accessor| accessor == mount.accessor()));
+            let present = groups.in_target(fields);
+            let former_mount = present.and_then(|present| mount_in_target(present, mounts));
+            let group = Group { fields, mount, former_mount, is_new: present.is_none() };
             if alias(fields).is_some() && !mount.is_some_and(|mount| mount.is_carried) {
                 mover.leave(GROUP, text(fields, "name"), Cause::Held, "the mount of its alias is left behind");
+                group.restrict(restrictions);
             } else if groups.present.is_some() {
-                candidates.push(Group { fields, mount, is_new: groups.id_of(fields).is_none() });
+                candidates.push(group);
             }
         }
         let created = mover.each(None, &candidates, async |group| {
@@ -101,8 +112,7 @@ impl<'a> Groups<'a> {
         };
         let known = BTreeSet::from_iter(store.external_groups().map(|group| folded_name(text(group, "name"))));
         for (_, group) in present.iter().filter(|(name, _)| !known.contains(*name)) {
-            let is_its = |mount: &&Mount| aliases(group).any(|accessor| mount.new_accessor() == Some(accessor));
-            if let Some(mount) = mounts.iter().find(is_its) {
+            if let Some(mount) = mount_in_target(group, mounts) {
                 let reason = format!("only the target has it, with an alias at {}: delete it there", mount.path);
                 mover.leave(GROUP, text(group, "name"), Cause::Differs, reason);
                 restrictions.add(&mount.fields);
@@ -110,9 +120,13 @@ impl<'a> Groups<'a> {
         }
     }
 
+    fn in_target(&self, group: &Fields) -> Option<&Fields> {
+        self.present.as_ref()?.get(&folded_name(text(group, "name")))
+    }
+
     /// The target's id for a group of the source.
     fn id_of(&self, group: &Fields) -> Option<&str> {
-        Some(text(self.present.as_ref()?.get(&folded_name(text(group, "name")))?, "id"))
+        Some(text(self.in_target(group)?, "id"))
     }
 
     /// Each group's id in the source, and in the target.
@@ -146,16 +160,23 @@ impl<'a> Groups<'a> {
     }
 }
 
-/// Returns the groups whose step has succeeded. Each other restricts its mount.
+/// Returns the groups whose step has succeeded. Each other restricts its mounts.
 fn keep_successful<'a>(steps: Vec<(Group<'a>, bool)>, restrictions: &mut Restrictions) -> Vec<Group<'a>> {
     let (successful, failed): (Vec<_>, Vec<_>) = steps.into_iter().partition(|(_, has_succeeded)| *has_succeeded);
-    failed.iter().filter_map(|(group, _)| group.mount).for_each(|mount| restrictions.add(&mount.fields));
+    for (group, _) in failed {
+        group.restrict(restrictions);
+    }
     successful.into_iter().map(|(group, _)| group).collect()
 }
 
 impl Group<'_> {
     fn name(&self) -> &str {
         text(self.fields, "name")
+    }
+
+    /// While it is left behind, the logins at its alias on either side may get other policies than in the source.
+    fn restrict(&self, restrictions: &mut Restrictions) {
+        self.mount.into_iter().chain(self.former_mount).for_each(|mount| restrictions.add(&mount.fields));
     }
 
     async fn create(&self, mover: &Mover<'_>) -> Called {

@@ -84,6 +84,10 @@ impl Store {
         self.groups.iter().filter(|group| is_external(group))
     }
 
+    pub(super) fn group_alias_ids(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().filter_map(|group| group.get("alias")?.get("id")?.as_str()).filter(|id| !id.is_empty())
+    }
+
     /// Lists what cannot be copied. An entity that only a login has made is not lost: the next login makes it again.
     pub(super) fn list_rest(&self, mover: &Mover<'_>) {
         for group in self.groups.iter().filter(|group| !is_external(group)) {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 pub(super) const OF_ALIAS: &str = "identity.entity.aliases.";
 const OF_GROUP: &str = "identity.groups.ids.";
 /// What stands before an id in a policy. Elsewhere the same text may be part of a secret's path, which does not change.
-const PREFIXES: [&str; 3] = [OF_ALIAS, OF_GROUP, "identity/group/id/"];
+const PREFIXES: [&str; 6] =
+    [OF_ALIAS, OF_GROUP, "identity/group/id/", "identity/+/id/", "identity/group/+/", "identity/+/+/"];
 
 /// The target's id for each of the source's. What a dry run only pretends to copy keeps its own.
 pub(super) struct NewIds(pub(super) BTreeMap<String, String>);
@@ -74,6 +75,7 @@ mod tests {
             ("{{identity.entity.aliases.a_12.name}}", "{{identity.entity.aliases.a_12.name}}"),
             ("g-1/{{identity.groups.ids.g-1.name}}", "g-1/{{identity.groups.ids.g-9.name}}"),
             ("identity/group/id/g-1", "identity/group/id/g-9"),
+            ("identity/+/id/g-1 identity/+/+/g-1", "identity/+/id/g-9 identity/+/+/g-9"),
         ] {
             assert_eq!(ids().rewrite(policy), rewritten);
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use symbolon_client::mounts::Engine;
-use symbolon_client::secret_names::{Position, stored_path};
+use symbolon_client::secret_names::{Position, named_mount, stored_path};
 
-use super::api::{Called, Fields};
+use super::api::{Called, Fields, Server};
 use super::mover::Mover;
 use super::report::{Cause, Fault, KV_MOUNT, Outcome, SECRET};
 use super::settings::{Record, has, only, text};
@@ -38,6 +38,7 @@ pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>)
     for (path, fields) in engines {
         let engine = text(fields, "type").trim_start_matches("ns_");
         match is_versioned(fields) {
+            Some(_) if is_only_a_folder(mover, path, engines).await? => {}
             Some(is_versioned) => mounts.push(carry_mount(mover, path, fields, is_versioned).await?),
             None if BUILT_IN.contains(&engine) => {}
             None => mover.leave("engine", path, Cause::Unsupported, format!("only KV is copied, and this is {engine}")),
@@ -50,6 +51,37 @@ pub(super) async fn carry(mover: &Mover<'_>, engines: &BTreeMap<String, Fields>)
         })
         .await
         .map(drop)
+}
+
+/// An agent lists `secret` even if it is unused and has mounts inside it, where Vault takes only the one or the others.
+async fn is_only_a_folder(mover: &Mover<'_>, path: &str, engines: &BTreeMap<String, Fields>) -> Done<bool> {
+    let folder = format!("{path}/");
+    if !engines.keys().any(|other| other.starts_with(&folder)) {
+        return Ok(false);
+    }
+    let list = async || mover.source.list(&format!("{folder}metadata/")).await;
+    Ok(mover.attempt("folder", &folder, list).await?.is_some_and(|names| names.is_empty()))
+}
+
+/// Refuses a mount whose secrets the target would put into a namespace, for that tenant's clients to read.
+async fn check_namespace(mover: &Mover<'_>, path: &str) -> Called {
+    let first = path.split('/').next().unwrap_or(path);
+    match mover.target.read(&format!("sys/namespaces/{first}")).await {
+        Ok(Some(_)) => {
+            let reason = format!("the target takes `{first}` for a tenant's namespace: move the mount to another path");
+            Err(Fault::new(Cause::Refused, reason))
+        }
+        // An agent tells every owner, and Vault itself refuses such a mount.
+        Err(fault) if fault.cause != Cause::Denied => Err(fault),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a path in `secret` means to this token what it means to one with policies.
+async fn is_literal(server: &Server, path: &str) -> Called<bool> {
+    let mount: Fields = server.existing(&format!("sys/internal/ui/mounts/{path}")).await?;
+    // Only Vault gives mounts a UUID. An agent of release 0.4.0 has neither field.
+    Ok(has(&mount, "is_literal_path") || has(&mount, "uuid"))
 }
 
 async fn carry_mount<'a>(mover: &Mover<'_>, path: &'a str, fields: &Fields, is_versioned: bool) -> Done<Mount<'a>> {
@@ -66,6 +98,7 @@ async fn carry_mount<'a>(mover: &Mover<'_>, path: &'a str, fields: &Fields, is_v
 }
 
 async fn enable(mover: &Mover<'_>, path: &str, fields: &Fields, versioned: bool) -> Called<Outcome> {
+    check_namespace(mover, path).await?;
     let present = async || Called::Ok(mover.target.mounts("sys/mounts").await?.remove(path));
     let fits = |mount: &Fields| is_versioned(mount) == Some(versioned);
     match present().await? {
@@ -81,10 +114,11 @@ async fn enable(mover: &Mover<'_>, path: &str, fields: &Fields, versioned: bool)
     body.insert("type".to_owned(), "kv".into());
     let warnings = mover.target.write(&format!("sys/mounts/{path}"), json!(body).to_string()).await?;
     // Policies reach only the mounts that are listed.
-    match present().await?.as_ref().is_some_and(fits) {
-        true => Ok(Outcome::Copied),
-        false => Err(Fault::new(Cause::Refused, format!("the target does not list it: {}", warnings.join("; ")))),
+    if !present().await?.as_ref().is_some_and(fits) {
+        return Err(Fault::new(Cause::Refused, format!("the target does not list it: {}", warnings.join("; "))));
     }
+    mover.warn(KV_MOUNT, path, warnings);
+    Ok(Outcome::Copied)
 }
 
 /// Every secret that can be listed, one level of folders after the other.
@@ -111,10 +145,16 @@ impl Mount<'_> {
         format!("{}/{}{folder}", self.path, if self.is_versioned { "metadata/" } else { "" })
     }
 
-    fn check_path(&self, path: &str) -> Called {
+    async fn check_path(&self, mover: &Mover<'_>, path: &str) -> Called {
         let prefix = Engine::Kv.prefix(self.path);
-        if prefix.is_empty() && path.starts_with('@') {
-            return Err(Fault::new(Cause::Refused, "in this mount, a leading @ may name another mount"));
+        if let Some(other) = named_mount(path).filter(|_| prefix.is_empty()) {
+            let whole = format!("{}/{path}", self.path);
+            if !is_literal(&mover.source, &whole).await?
+                || !(self.is_pretended || is_literal(&mover.target, &whole).await?)
+            {
+                let reason = format!("in this mount, the agent takes `@{other}` for the mount or tenant `{other}`");
+                return Err(Fault::new(Cause::Refused, reason));
+            }
         }
         let position = if prefix.is_empty() { Position::Start } else { Position::Inner };
         stored_path(&prefix, path, position).map(drop).map_err(|error| Fault::new(Cause::Refused, error.message()))
@@ -165,7 +205,7 @@ impl Mount<'_> {
         if !self.is_ready {
             return Err(Fault::new(Cause::Held, "its mount is left behind"));
         }
-        self.check_path(path)?;
+        self.check_path(mover, path).await?;
         if self.is_versioned {
             return versions::carry(mover, self.path, path, self.is_pretended).await;
         }

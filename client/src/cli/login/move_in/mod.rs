@@ -131,7 +131,7 @@ async fn carry_access(mover: &Mover<'_>) -> Done {
     let groups = Groups::create(mover, &store, &mounts, &mut restrictions).await?;
     let accessors = mounts.iter().filter_map(|mount| Some((mount.accessor(), mount.new_accessor()?)));
     let ids = NewIds(accessors.chain(groups.ids()).map(|(old, new)| (old.to_owned(), new.to_owned())).collect());
-    let policies = texts.carry(mover, &ids).await?;
+    let policies = texts.carry(mover, &store, &ids).await?;
     groups.carry(mover, &policies, &mut restrictions).await?;
     roles::carry(mover, &mounts, &policies, &restrictions).await
 }

@@ -91,6 +91,16 @@ impl<'a> Mover<'a> {
         Ok(())
     }
 
+    /// What is left behind must not be in force at `path` in the target, with other settings. `effect` says what that means.
+    pub(super) async fn check_absent(&self, step: Called<Outcome>, path: &str, effect: &str) -> Called<Outcome> {
+        match step {
+            Err(fault) if fault.cause.is_acceptable() && self.target.read(path).await?.is_some() => {
+                Err(Fault::new(Cause::Differs, format!("{}, yet the target {effect}", fault.reason)))
+            }
+            step => step,
+        }
+    }
+
     pub(super) fn note_replaced(&self, kind: &'static str, name: &str) {
         self.report.borrow_mut().replace(kind, name);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use symbolon_client::delegation::{DEFAULT_POLICY, folded_name};
 
 use super::api::{Called, Fields, Server};
+use super::identity::Store;
 use super::ids::{NewIds, OF_ALIAS, code_lines, variables};
 use super::mover::Mover;
 use super::report::{Cause, Fault, Outcome, POLICY};
@@ -66,12 +67,18 @@ impl Texts {
     }
 
     /// The policies that deny come first, since the target may have roles from an earlier run.
-    pub(super) async fn carry(self, mover: &Mover<'_>, ids: &NewIds) -> Done<Carried> {
+    pub(super) async fn carry(self, mover: &Mover<'_>, store: &Store, ids: &NewIds) -> Done<Carried> {
         let (denying, others): (Vec<_>, Vec<_>) = self.0.into_iter().partition(|(_, policy)| may_deny(policy));
         let mut carried = BTreeMap::new();
         for (label, some) in [("policies that deny", denying), ("policies", others)] {
             let results = mover.each(Some(label), &some, async |(name, policy)| {
-                let is_carried = mover.carry(POLICY, name, async || carry_one(mover, ids, name, policy).await).await?;
+                let carry = async || {
+                    check_aliases(store, policy)?;
+                    carry_one(mover, ids, name, policy).await
+                };
+                let path = format!("{FOLDER}/{name}");
+                let step = async || mover.check_absent(carry().await, &path, "enforces a policy of that name").await;
+                let is_carried = mover.carry(POLICY, name, step).await?;
                 Ok(is_carried.then(|| (name.clone(), policy.clone())))
             });
             carried.extend(results.await?.into_iter().flatten());
@@ -100,6 +107,14 @@ async fn carry_one(mover: &Mover<'_>, ids: &NewIds, name: &str, policy: &str) ->
         mover.leave(POLICY, name, Cause::Partial, format!("a template names {id}, which is not copied: {effect}"));
     }
     Ok(outcome)
+}
+
+/// A group gets its alias after the policies, so they cannot have its new id, and a `deny` would miss it.
+fn check_aliases(store: &Store, policy: &str) -> Called {
+    match store.group_alias_ids().find(|id| code_lines(policy).any(|line| line.contains(id))) {
+        Some(id) => Err(Fault::new(Cause::Refused, format!("it names the group alias {id}, whose id changes"))),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a template that would get another value in the target, and so allow or deny another path.

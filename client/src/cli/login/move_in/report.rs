@@ -39,6 +39,11 @@ impl Cause {
         }
     }
 
+    /// A failure, a denial or a difference may hide anything, so `--accept` takes none of them.
+    pub(super) fn is_acceptable(self) -> bool {
+        self <= Self::Held
+    }
+
     const fn code(self) -> ErrorCode {
         match self {
             Self::Unsupported | Self::Partial | Self::Refused | Self::Held => ErrorCode::WrongState,
@@ -69,7 +74,7 @@ impl Fault {
 
     /// Ends the run. Exit code 5 is kept for one that has come to its end.
     pub(super) fn stop(self, hint: &str) -> Stop {
-        let code = if self.cause <= Cause::Held { ErrorCode::InvalidArgument } else { self.cause.code() };
+        let code = if self.cause.is_acceptable() { ErrorCode::InvalidArgument } else { self.cause.code() };
         Error::new(code, self.reason).with_hint(hint).into()
     }
 }
@@ -167,9 +172,9 @@ impl Report {
         self.left_behind.insert(Left { kind, name: name.to_owned(), fault });
     }
 
-    /// Sets aside what is named. A failure, a denial or a difference may hide anything, so none can be accepted.
+    /// Sets aside what is named.
     pub(super) fn accepting(self, named: &[String]) -> Self {
-        let is_accepted = |left: &Left| left.fault.cause <= Cause::Held && named.iter().any(|one| left.is_named(one));
+        let is_accepted = |left: &Left| left.fault.cause.is_acceptable() && named.iter().any(|one| left.is_named(one));
         let (accepted, left_behind) = self.left_behind.into_iter().partition(is_accepted);
         Self { left_behind, accepted, ..self }
     }

@@ -34,15 +34,8 @@ pub(super) async fn carry(
             restrictions.check(&mount.fields)?;
             mount.carry_role(mover, policies, name, &is_new).await
         };
-        let step = async || match carry().await {
-            Err(fault) if fault.cause == Cause::Held && mover.target.read(&mount.role_path(name)).await?.is_some() => {
-                Err(Fault::new(
-                    Cause::Differs,
-                    format!("{}, yet the target has the role, and admits logins", fault.reason),
-                ))
-            }
-            outcome => outcome,
-        };
+        let path = mount.role_path(name);
+        let step = async || mover.check_absent(carry().await, &path, "has the role, and admits logins").await;
         mover.carry(ROLE, &format!("{}/{name}", mount.path), step).await?;
         mount.list_secret_ids(mover, name).await
     });
