@@ -307,3 +307,5 @@ def test_the_workloads_of_nomad_read_their_own_secrets(sides):
         assert [task.call("GET", f"secret/data/{path}").status for path in paths] == [200, 200, 403, 403, 403]
         assert task.ok("LIST", "secret/metadata/prod")["data"]["keys"] == ["billing/", "shop", "shop/", "shopping"]
         assert task.ok("POST", "auth/token/renew-self")["auth"]["lease_duration"] in range(1790, 1801)
+    nested = sides[1].log_in("nomad-workloads", aud="vault.io", nomad_namespace="prod", nomad_job_id="shop/db")
+    assert "is not filled" in nested.call("GET", "secret/data/prod/shop/db").text

@@ -26,6 +26,8 @@ use crate::backend::Writes;
 /// The digits that follow the name of a deleted key in that of its successor.
 const SUCCESSOR_DIGITS: usize = 8;
 const OWN_NAMESPACE: &str = "a token with policies stays in its owner's namespace";
+const UNFILLED: &str =
+    "a template for this path is not filled: the login's value is missing, empty, or has `/`, `*` or `+`";
 
 /// A call that the policies allow, as far as its path alone tells.
 #[derive(Clone, Copy)]
@@ -148,6 +150,7 @@ impl<'a> Permit<'a> {
             None if usual.is_some() => {
                 Err(denied("the token's policies must also allow this for the name in lower case"))
             }
+            None if acl.has_unfilled_rule_for(&own.join("/")) => Err(denied(UNFILLED)),
             None => Err(lacks(verb.capability(), own)),
         }
     }

@@ -83,8 +83,12 @@ impl Acl {
 
     /// Whether some rule decides a path, even one that allows nothing.
     pub(crate) fn has_rule_for(&self, path: &str) -> bool {
-        self.exact(path).or_else(|| self.most_specific(path)).is_some()
-            || self.ceilings.iter().any(|(pattern, _)| pattern.matches(path))
+        self.exact(path).or_else(|| self.most_specific(path)).is_some() || self.has_unfilled_rule_for(path)
+    }
+
+    /// Whether a template that could not be filled bounds what is allowed at a path.
+    pub(crate) fn has_unfilled_rule_for(&self, path: &str) -> bool {
+        self.ceilings.iter().any(|(pattern, _)| pattern.matches(path))
     }
 
     fn exact(&self, path: &str) -> Option<Capabilities> {

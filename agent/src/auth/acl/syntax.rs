@@ -165,6 +165,7 @@ fn token_length(text: &str) -> Result<usize, &'static str> {
             comment.find("*/").map(|end| end + "/**/".len()).ok_or("the comment is not closed")
         }
         Some('"') => string_length(text),
+        Some(':') => Err("HCL has no `:`, and a policy in JSON starts with `{` and has no comments"),
         _ => Err("a character is not expected here: a policy is UTF-8, with straight double quotes"),
     }
 }

@@ -64,6 +64,7 @@ fn what_is_not_enforced_or_not_understood_is_refused() {
         ("\n\npath \"a\" {\n capabilities = [\"read\" \"list\"]\n}", "line 4"),
         ("path \"a {\n}", "line 1: the string is not closed"),
         ("path \"a\" { /* ", "not closed"),
+        ("// JSON\n{\"path\": {}}", "has no comments"),
     ] {
         let problem = Policy::parse(text).unwrap_err();
         assert!(problem.contains(cause), "{text}: {problem}");
