@@ -186,7 +186,7 @@ def test_a_private_key_that_follows_a_public_block_is_refused(twins, tmp_path):
     disguised = [f"CI_KEY={line}", f"client-key-data: {b64encode(key.encode()).decode()}", "\0".join(key)]
     for twin in twins:
         twin.write("auth/jwt/config", {"jwt_validation_pubkeys": public})
-        for rest in (key, public, "a comment", *disguised):
+        for rest in (key, public, *disguised, "a comment"):
             assert twin.call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": public + rest}).status_code == 400
     for rest in disguised:
         reply = twins[0].call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": f"{rest}\n{public}"})
