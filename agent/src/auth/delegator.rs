@@ -170,15 +170,6 @@ impl Delegator {
         Ok(Some(Membership { groups, alias }))
     }
 
-    /// The policies that the session with this identity has through its groups.
-    pub(crate) async fn identity_policies(
-        &self,
-        identity: PublicKey,
-        delegate: &Delegate,
-    ) -> Result<BTreeSet<Name>, Error> {
-        Ok(self.membership(identity, delegate).await?.iter().flat_map(Membership::policies).collect())
-    }
-
     /// The rules of the session with this identity, as they were at most a second ago.
     pub(crate) async fn acl(&self, identity: PublicKey, delegate: &Delegate) -> Result<Acl, Error> {
         let membership = self.membership(identity, delegate).await?;

@@ -16,6 +16,7 @@ const COMMENT: char = '#';
 const ENCODED_CHARS: usize = 60;
 /// SHA-256 in hexadecimal.
 const FINGERPRINT_CHARS: usize = 64;
+const FINGERPRINT_LABELS: [&str; 3] = ["fingerprint", "sha256", "sha-256"];
 /// The longest label that an error repeats.
 const LABEL_BYTES: usize = 32;
 
@@ -40,7 +41,7 @@ const PRIVATE_MARKS: [&str; 8] = [
 pub(crate) enum Content {
     /// One or more.
     Certificates,
-    /// Exactly one, which may come in a certificate. As in Vault, no comment may follow it.
+    /// Exactly one, which may come in a certificate.
     PublicKey,
     /// Exactly one.
     Request,
@@ -90,10 +91,13 @@ fn is_public(block: &Pem) -> bool {
         && matches!(shape(block)[..], [Tag::Sequence, Tag::BitString] | [Tag::Sequence, Tag::Sequence, Tag::BitString])
 }
 
-/// Whether a run of base64 characters may be a key.
-fn is_encoded(run: &str) -> bool {
-    let is_fingerprint = run.len() == FINGERPRINT_CHARS && run.bytes().all(|byte| byte.is_ascii_hexdigit());
-    run.len() >= ENCODED_CHARS && !is_fingerprint && run.bytes().any(|byte| byte.is_ascii_alphabetic())
+/// Whether a line has a run of base64 characters that may be a key. A raw key looks like a fingerprint, so that needs its label.
+fn has_encoded_data(line: &str) -> bool {
+    let is_labelled = FINGERPRINT_LABELS.iter().any(|label| line.to_ascii_lowercase().contains(label));
+    line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c)).any(|run| {
+        let is_digest = run.len() == FINGERPRINT_CHARS && run.bytes().all(|byte| byte.is_ascii_hexdigit());
+        run.len() >= ENCODED_CHARS && !(is_digest && is_labelled) && run.bytes().any(|byte| byte.is_ascii_alphabetic())
+    })
 }
 
 /// Comments may stand between blocks. Base64 or UTF-16 there may be a private key.
@@ -101,7 +105,7 @@ fn check_comment(text: &str) -> Result<(), String> {
     if text.contains(|c: char| c.is_ascii_control() && !c.is_whitespace()) {
         return Err("has control characters, as text in UTF-16 does".to_owned());
     }
-    if text.contains(END) || text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/".contains(c)).any(is_encoded) {
+    if text.contains(END) || text.lines().any(has_encoded_data) {
         return Err("has encoded data without a BEGIN line".to_owned());
     }
     Ok(())
@@ -155,9 +159,7 @@ fn public_parts(text: &str) -> Result<Vec<Part>, String> {
 
 /// The blocks of a request's text. An error continues a sentence that begins with the parameter's name.
 pub(crate) fn read(text: &str, content: Content) -> Result<Vec<Pem>, String> {
-    let parts = public_parts(text)?;
-    let has_text_after = parts.iter().any(|part| !part.comment.trim().is_empty());
-    let blocks = Vec::from_iter(parts.into_iter().map(|part| part.block));
+    let blocks = Vec::from_iter(public_parts(text)?.into_iter().map(|part| part.block));
     let is_shown = |label: &&str| {
         label.len() <= LABEL_BYTES && label.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ')
     };
@@ -165,7 +167,6 @@ pub(crate) fn read(text: &str, content: Content) -> Result<Vec<Pem>, String> {
         Some(label) => format!("a block of {}", Some(label).filter(is_shown).unwrap_or("another kind")),
         None if blocks.is_empty() => "no PEM block".to_owned(),
         None if blocks.len() > 1 && content != Content::Certificates => format!("{} blocks", blocks.len()),
-        None if has_text_after && content == Content::PublicKey => "text after it".to_owned(),
         None => return Ok(blocks),
     };
     Err(format!("takes {}, and has {found}", content.describe()))
@@ -253,7 +254,7 @@ pub(crate) mod tests {
             text.replace('\n', "\n    "),
             text.replace('\n', " "),
             format!(
-                "{}\nsubject=/C=US/ST=California/L=Berkeley/O=Example/OU=Engineering/CN=Root\n{text}",
+                "# SHA256: {}\nsubject=/C=US/ST=California/L=Berkeley/O=Example/OU=Engineering/CN=Root\n{text}",
                 "0a".repeat(32)
             ),
             commented_out(&sample(Content::Certificates)) + &text + &commented_out(&sample(Content::Certificates)),
@@ -263,13 +264,6 @@ pub(crate) mod tests {
             assert_eq!(stored_blocks(&other), expected, "{other}");
             assert!(!withhold_private_keys(&mut json!(other)));
         }
-    }
-
-    #[test]
-    fn no_comment_follows_a_public_key() {
-        let key = sample(Content::PublicKey);
-        assert!(read(&format!("of CI\n{key}\r\n "), Content::PublicKey).is_ok());
-        assert!(read(&format!("{key}of CI"), Content::PublicKey).unwrap_err().contains("text after it"));
     }
 
     #[test]

@@ -26,6 +26,8 @@ use crate::base::random::random;
 
 /// What the name of a generated key starts with, after its mount.
 pub(crate) const KEY_PREFIX: &str = "ca-";
+/// Marks a generated key.
+pub(crate) const AUTHORITY_TAG: &str = "agent.authority";
 /// How long a generated key can be undeleted, as for Transit.
 const DELETION_WAIT: Duration = Duration::from_hours(7 * 24);
 
@@ -128,6 +130,7 @@ impl Mounted<'_> {
         let name = named(&format!("{}/", self.mount.path), &format!("{KEY_PREFIX}{}", hex::encode(random(4))))?;
         self.caller.authorise("sign", name.as_str()).await?;
         let mut template = Template { suite, payloads, ..Template::new(KeyPurpose::Sign) };
+        template.tag(AUTHORITY_TAG, true);
         template.set_min_deletion_wait(DELETION_WAIT);
         Ok(Box::pin(self.caller.generator.create(&name, template)).await?)
     }

@@ -345,7 +345,7 @@ pub fn system_authorities() -> Result<RootCertStore, String> {
 
 fn authorities_in(path: &Path) -> Result<RootCertStore, String> {
     let named = |what: String| format!("{}: {what}", path.display());
-    let bytes = input::read(&path, CA_FILE_BYTES).map_err(|error| named(error.to_string()))?;
+    let bytes = input::read(path, CA_FILE_BYTES).map_err(|error| named(error.to_string()))?;
     // Comments in a bundle may be in any encoding.
     let bytes = text::decode(&bytes).map_or(bytes, |text| text::tidy(&text).into_bytes());
     authorities_of(&bytes).map_err(named)

@@ -74,11 +74,9 @@ def test_a_rule_that_cannot_match_draws_a_warning(root):
 
 def test_a_templated_rule_on_groups_is_checked_like_any_other(root):
     assert warnings(root, "as-default", {"identity/entity/id/{{identity.entity.id}}": "read"}) == ""
-    for rules, cause in [
-        ({"identity/group/name/{{identity.entity.metadata.team}}": "read"}, "no identity store"),
-        ({"identity/{{identity.entity.aliases.a.name}}": "raed"}, "invalid capability"),
-    ]:
-        assert cause in root.call("PUT", "sys/policies/acl/a", {"policy": hcl(rules)}).text
+    assert "no identity store" in warnings(root, "dead", {"identity/group/name/{{identity.entity.name}}": "read"})
+    misspelt = hcl({"identity/{{identity.entity.aliases.a.name}}": "raed"})
+    assert "invalid capability" in root.call("PUT", "sys/policies/acl/a", {"policy": misspelt}).text
 
 
 def test_simultaneous_writes_give_one_group_a_name(root):
@@ -95,7 +93,8 @@ def test_an_empty_value_drops_no_bound_by_accident(root):
     root.ok("POST", role, {"secret_id_bound_cidrs": None, "bound_cidr_list": bound})
     assert root.call("POST", f"{role}/secret-id-bound-cidrs", {"secret_id_bound_cidrs": ""}).status == 400
     assert root.call("DELETE", "sys/auth/approle/tune").status == 405
-    assert root.ok("GET", role)["data"]["secret_id_bound_cidrs"] == bound
+    root.ok("POST", role, {"policies": ["admin"], "token_policies": []})
+    assert [root.ok("GET", role)["data"][name] for name in ("secret_id_bound_cidrs", "token_policies")] == [bound, []]
 
 
 def test_destroying_a_secret_id_fails_where_it_fails_in_vault(root):

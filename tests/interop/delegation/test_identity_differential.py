@@ -188,6 +188,7 @@ def test_changing_an_alias_gives_its_tokens_nothing(sides, change):
         side.root.ok("POST", "identity/group-alias", alias | {"canonical_id": following["id"]})
         answers = [token.call("GET", path) for path in paths]
         assert [answer.status for answer in answers] == [403, 403]
+        assert side.root.ok("POST", "auth/token/lookup", {"token": token.token})["data"]["entity_id"]
         again = side.log_in("reader", sub=f"{change}-later", groups=[change])
         assert side.allowed(again, paths) == {(path, "read") for path in paths}
     assert "log in again" in answers[0].text
@@ -281,7 +282,7 @@ def test_another_case_does_not_get_past_a_narrower_rule(administered, narrower):
     calls = [("GET", f"{folder}/APP", None) for folder in folders]
     found = outcomes(administered, {"*": "read"} | {f"{folder}/app": narrower for folder in folders}, calls)
     assert list(found.values()) == [[(True, False), (False, True)]] * len(calls)
-    found = outcomes(administered, {path: "read" for _, path, _ in calls}, calls)
+    found = outcomes(administered, {"*": "list"} | {path: "read" for _, path, _ in calls}, calls)
     assert list(found.values()) == [[(True, False)] * 2] * len(calls)
 
 

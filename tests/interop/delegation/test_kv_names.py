@@ -92,6 +92,8 @@ def test_the_key_of_a_disabled_authority_is_no_transit_key(site, name, engine):
     (key,) = keys(site.root, f"{name}/keys")
     assert keys(token, f"{name}/keys") == []
     assert token.call("POST", f"{name}/keys/{key}/rotate").status == 403
+    token.ok("POST", f"{name}/keys/ca-20240101", {"type": "ed25519"})
+    token.ok("POST", f"{name}/sign/ca-20240101", INPUT)
 
 
 def test_an_owner_is_told_if_transit_has_the_key_of_its_authority(site, name):

@@ -184,9 +184,10 @@ def test_a_private_key_that_follows_a_public_block_is_refused(twins, tmp_path):
     public = run("openssl", "pkey", "-pubout", input=key).stdout
     line = key.splitlines()[1]
     disguised = [f"CI_KEY={line}", f"client-key-data: {b64encode(key.encode()).decode()}", "\0".join(key)]
+    disguised.append("PRIVATE_KEY=" + "0123456789abcdef" * 4)
     for twin in twins:
         twin.write("auth/jwt/config", {"jwt_validation_pubkeys": public})
-        for rest in (key, public, *disguised, "a comment"):
+        for rest in (key, public, *disguised):
             assert twin.call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": public + rest}).status_code == 400
     for rest in disguised:
         reply = twins[0].call("POST", "auth/jwt/config", {"jwt_validation_pubkeys": f"{rest}\n{public}"})
@@ -204,9 +205,10 @@ def test_a_private_key_that_follows_a_public_block_is_refused(twins, tmp_path):
 
 
 def test_a_public_key_may_follow_its_fingerprint(twins, tmp_path):
-    text = "0123456789abcdef" * 4 + "\n" + certify(tmp_path / "ci", "ci")
+    text = "SHA256 Fingerprint=" + "0123456789abcdef" * 4 + "\n" + certify(tmp_path / "ci", "ci")
     for twin in twins:
         twin.write("auth/jwt/config", {"jwt_validation_pubkeys": text})
+    twins[0].write("auth/jwt/config", {"jwt_validation_pubkeys": text + "# of CI"})
 
 
 def test_a_revocation_takes_one_certificate_and_its_chain(twins):

@@ -99,11 +99,13 @@ fn capabilities(acl: &Acl, verb: Verb, own: &[&str], has_final_slash: bool) -> [
 pub(super) fn as_usually_spelt(acl: &Acl, verb: Verb, own: &[&str]) -> Option<Capabilities> {
     let path = usual_spelling(own)?;
     let folder = format!("{path}/");
-    if verb == Verb::List {
+    let bound = if verb == Verb::List {
         (acl.has_rule_for(&path) || acl.has_rule_for(&folder)).then(|| acl.for_list(&folder))
     } else {
         acl.has_rule_for(&path).then(|| acl.at(&path))
-    }
+    };
+    // The author of an exact rule meant that spelling.
+    bound.filter(|bound| bound.is_denial() || acl.exact(&own.join("/")).is_none())
 }
 
 /// Whether a write may take `create`. For an engine or an auth mount, that is known once the path is resolved.

@@ -18,6 +18,7 @@ use symbolon_protocol::date::rfc3339_ms;
 use symbolon_protocol::error::ErrorCode;
 use symbolon_protocol::id::KeyVersion;
 use symbolon_protocol::lifecycle::KeyState;
+use symbolon_protocol::payload::ContentRule;
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::view::VersionView;
 
@@ -27,7 +28,7 @@ use super::guard::denied;
 use super::reply::{Reply, data, listing, no_content};
 use crate::backend::{Age, Backend, Key, Scope, SigningAlgorithm, Template, Writes, fit, version};
 use crate::base::fields::{Fields, base64, extend, seconds};
-use crate::engines::authority::KEY_PREFIX;
+use crate::engines::authority::{AUTHORITY_TAG, KEY_PREFIX};
 
 const TYPE: &str = "vault.type";
 const DERIVED: &str = "vault.derived";
@@ -97,7 +98,12 @@ fn reserved_use(name: &Name) -> Option<&'static str> {
 /// Whether a PKI or SSH mount generated it. It outlives that mount, whose path a Transit mount may then take.
 fn is_authority(key: &Key) -> bool {
     let random = key.name().as_str().rsplit_once('/').and_then(|(_, own)| own.strip_prefix(KEY_PREFIX));
-    random.is_some_and(|random| random.len() == 8 && hex::decode(random).is_ok()) && key.purpose() == KeyPurpose::Sign
+    // Release 0.4.0 set no tag. Without a payload rule, decimal digits are more likely the date in a Transit key's name.
+    let is_drawn = |random: &str| {
+        let has_rule = matches!(key.view.policy.content, ContentRule::X509(_));
+        random.len() == 8 && hex::decode(random).is_ok() && (has_rule || random.contains(char::is_alphabetic))
+    };
+    key.tag(AUTHORITY_TAG).is_some() || (key.purpose() == KeyPurpose::Sign && random.is_some_and(is_drawn))
 }
 
 /// A companion has the access and the deletion rules of its key.

@@ -91,7 +91,8 @@ impl Acl {
         self.ceilings.iter().any(|(pattern, _)| pattern.matches(path))
     }
 
-    fn exact(&self, path: &str) -> Option<Capabilities> {
+    /// What the rules without a wildcard say of a path.
+    pub(crate) fn exact(&self, path: &str) -> Option<Capabilities> {
         self.tables().filter_map(|rules| rules.exact(path)).reduce(Capabilities::union)
     }
 

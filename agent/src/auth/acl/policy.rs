@@ -10,6 +10,7 @@ use super::template::Template;
 
 /// Vault's own `default` policy has templates below these that the agent does not know. It is taken all the same.
 const LENIENT: [&str; 2] = ["identity/", "cubbyhole/"];
+const NEVER_FILLED: &str = "no token fills its template, since there is no identity store";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Capability {
@@ -112,18 +113,20 @@ impl Policy {
             for (path, body) in value.members()? {
                 let located = |problem: String| format!("path {:?}: {problem}", excerpt(&path));
                 let why = if path.contains("{{") {
-                    let (template, allowed) = match (Template::parse(&path), capabilities(body)) {
-                        (Ok(template), Ok(allowed)) => (template, allowed),
+                    let (template, allowed, why) = match (Template::parse(&path), capabilities(body)) {
+                        (Ok(template), Ok(allowed)) => {
+                            let why = mistake(&template.with("x"));
+                            (template, allowed, why)
+                        }
                         (Err(problem), _) | (_, Err(problem)) if !is_lenient(&path) => return Err(located(problem)),
-                        (template, allowed) => {
-                            let unknown = Template::unknown(&path);
-                            let problem = template.as_ref().err().or_else(|| allowed.as_ref().err());
-                            fault =
-                                fault.or_else(|| problem.filter(|_| may_name_groups(&unknown)).cloned().map(located));
-                            (unknown, allowed.unwrap_or_else(|_| Capabilities::of(&[Capability::Deny])))
+                        (Err(_), Ok(allowed)) => {
+                            (Template::unknown(&path), allowed, may_name_groups(&path).then_some(NEVER_FILLED))
+                        }
+                        (_, Err(problem)) => {
+                            fault = fault.or_else(|| may_name_groups(&path).then(|| located(problem)));
+                            (Template::unknown(&path), Capabilities::of(&[Capability::Deny]), None)
                         }
                     };
-                    let why = mistake(&template.with("x"));
                     templates.push((template, allowed));
                     why
                 } else {
@@ -152,8 +155,8 @@ fn is_lenient(path: &str) -> bool {
     LENIENT.iter().any(|prefix| path.starts_with(prefix))
 }
 
-fn may_name_groups(template: &Template) -> bool {
-    let covered = template.all_it_might_cover();
+fn may_name_groups(path: &str) -> bool {
+    let covered = Template::unknown(path).all_it_might_cover();
     ["identity/group*", "identity/lookup/group"].into_iter().any(|served| covered.overlaps(&Pattern::unchecked(served)))
 }
 

@@ -54,12 +54,7 @@ impl ShownEntity {
         let ask = || async { delegator.own().await?.accessor(mount).await };
         let gone = || Error::new(ErrorCode::WrongState, format!("auth mount `{mount}` was disabled meanwhile"));
         let accessor = delegator.methods.accessors.get(mount, Age::Recent, ask).await?.ok_or_else(gone)?;
-        let mut policies = BTreeSet::new();
-        if !entity.groups.is_empty() {
-            let groups = delegator.groups().await?;
-            policies.extend(groups_of(&groups, entity).flat_map(|group| &group.policies).cloned());
-        }
-        Ok(Self { id: id_of(&accessor, entity), policies })
+        Self::at(delegator, &accessor, entity).await
     }
 
     pub(crate) async fn of_session(delegator: &Delegator, session: &Session) -> Result<Self, Error> {
@@ -68,8 +63,16 @@ impl ShownEntity {
             return Ok(Self::default());
         }
         let Some(alias) = delegator.alias(session.identity, delegate).await? else { return Ok(Self::default()) };
-        let policies = delegator.identity_policies(session.identity, delegate).await?;
-        Ok(Self { id: id_of(&alias.accessor, &alias.entity), policies })
+        Self::at(delegator, &alias.accessor, &alias.entity).await
+    }
+
+    async fn at(delegator: &Delegator, accessor: &str, entity: &Entity) -> Result<Self, Error> {
+        let mut policies = BTreeSet::new();
+        if !entity.groups.is_empty() {
+            let groups = delegator.groups().await?;
+            policies.extend(groups_of(&groups, entity).flat_map(|group| &group.policies).cloned());
+        }
+        Ok(Self { id: id_of(accessor, entity), policies })
     }
 }
 

@@ -290,11 +290,12 @@ pub(super) fn is_empty(value: &Value) -> bool {
     value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty)
 }
 
-/// A value under a former name also replaces an empty one under the present name, or its restriction would be dropped.
+/// The present name wins. If it has no networks and the former has some, those count, or their restriction would be dropped.
 fn with_present_names(fields: &Fields) -> Fields {
     let mut renamed = fields.clone();
     for (former, present) in FORMER_NAMES {
-        if let Some(value) = fields.get(former).filter(|_| fields.get(present).is_none_or(is_empty)) {
+        let is_unset = fields.get(present).is_none_or(|value| present.ends_with("_cidrs") && is_empty(value));
+        if let Some(value) = fields.get(former).filter(|_| is_unset) {
             renamed.set(present, value.clone());
         }
     }
