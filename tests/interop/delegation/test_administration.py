@@ -68,7 +68,8 @@ def test_a_rule_that_cannot_match_draws_a_warning(root):
     gone = "secret/data/{{identity.entity.aliases.auth_jwt_00000000.name}}"
     assert 'accessor "auth_jwt_00000000"' in warnings(root, "gone", {gone: "read"})
     for group in ("names.typo", "ids.typo"):
-        assert 'name or id "typo"' in warnings(root, "gone", {f"secret/data/{{{{identity.groups.{group}.id}}}}": "deny"})
+        rules = {f"secret/data/{{{{identity.groups.{group}.id}}}}": "deny"}
+        assert 'name or id "typo"' in warnings(root, "gone", rules)
     assert "policy=@FILE" in root.call("PUT", "sys/policies/acl/a", {"policy": "policy.hcl"}).text
 
 
