@@ -43,7 +43,7 @@ pub fn default_key() -> Result<Name, Error> {
 fn stored(path: &str) -> Result<SecretPath, Error> {
     SecretPath::new(path).map_err(|invalid| {
         let error = Error::from(Refusal::from(invalid));
-        match SecretPath::new(&crate::secret_names::encode_typed_path(path)) {
+        match SecretPath::new(&crate::base::secret_names::encode_typed_path(path)) {
             Ok(stored) => error.with_hint(format!("policies see the stored form of this path: give path={stored}")),
             Err(_) => error,
         }

@@ -226,7 +226,7 @@ def compare_random_policies(roots, send, seed, areas, tokens_each):
         tokens = roots.child(names, has_default)
         faults = [disagreement(send, tokens, call) for call in [*near, *rng.sample(CALLS, 4)]]
         faults += [disagreement(send, tokens, respelt(rng, call), call) for call in near]
-        paths = [call.path + end for call in near for end in ("", "/", "/x")]
+        paths = [call.path.replace("NEW", "new") + end for call in near for end in ("", "/", "/x")]
         theirs, ours = (root.capabilities(token, paths) for root, token in zip(roots, tokens, strict=True))
         faults += [f"{path}: Vault {theirs[path]}, agent {ours[path]}" for path in paths if theirs[path] != ours[path]]
         faults.append(disagreement(send, tokens, Call("POST", "auth/token/revoke-self")))

@@ -139,6 +139,12 @@ class History:
                 self.use_secret_id(*earlier)
             self.issue_secret_id(role)
 
+    def forget_former_members(self):
+        """Only the agent refuses a token once the alias of one of its groups has changed."""
+        for token in list(self.tokens):
+            if "log in again" in token.callers[1].call("GET", self.paths[0]).text:
+                self.tokens.remove(token)
+
     def use_tokens(self):
         for token in self.tokens:
             asked = [{"token": caller.token, "paths": self.paths} for caller in token.callers]
@@ -254,6 +260,7 @@ class History:
             return {"name": alias, "mount_accessor": self.accessors["jwt"][side], "canonical_id": shown[side]["id"]}
 
         self.change("POST", "identity/group-alias", body)
+        self.forget_former_members()
         self.use_jwt_role("r0")
 
     def delete_group_or_alias(self):
@@ -261,6 +268,7 @@ class History:
         aliases = [group["alias"] for group in self.shown_group(name)]
         if aliases and all(aliases) and self.chance.random() < 0.5:
             self.change("DELETE", lambda side: f"identity/group-alias/id/{aliases[side]['id']}")
+            self.forget_former_members()
         else:
             self.change("DELETE", f"identity/group/name/{name}")
         self.use_jwt_role("r0")
