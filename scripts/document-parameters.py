@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes docs/parameters.md from the agent's parameter tables. SYMBOLON_BIN names the directory of the programs."""
+"""Writes the manual's page of parameters from the agent's tables. SYMBOLON_BIN names the directory of the programs."""
 
 import argparse
 import json
@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
+PAGE = "docs/reference/parameters.md"
 INTRODUCTION = """# Parameters
 
-What the [agent](agent.md) does with each parameter of the original service. [Compatibility](compatibility.md) has the other
+What the [agent](../agent.md) does with each parameter of the original service. [Compatibility](compatibility.md) has the other
 differences. `symbolon-agent --parameters` prints the same as JSON, and `scripts/document-parameters.py` writes this page from that.
 
 | Treatment | Meaning |
@@ -59,7 +60,7 @@ def paragraphs(tables: list[dict[str, Any]]) -> Iterator[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--out", type=Path, default=ROOT / "docs/parameters.md", help="write this file instead")
+    parser.add_argument("--out", type=Path, default=ROOT / PAGE, help="write this file instead")
     out = parser.parse_args().out
     agent = Path(os.environ.get("SYMBOLON_BIN") or ROOT / "target/debug") / "symbolon-agent"
     tables = json.loads(subprocess.run([agent, "--parameters"], check=True, stdout=subprocess.PIPE).stdout)["tables"]

@@ -1,4 +1,4 @@
-//! Node configuration in TOML. Every key is documented here and in `docs/operating/configuration.md`.
+//! Node configuration in TOML. Every key is documented here and in `docs/reference/configuration.md`.
 //! An unknown key is rejected with an error that names it.
 
 use std::collections::BTreeMap;

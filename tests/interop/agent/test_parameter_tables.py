@@ -1,4 +1,4 @@
-"""The agent's parameter tables against the services' own descriptions, the handlers, and docs/parameters.md."""
+"""The agent's parameter tables against the services' own descriptions, the handlers, and the manual."""
 
 import json
 import re
@@ -278,5 +278,5 @@ def test_the_page_of_parameters_is_up_to_date(tmp_path):
         tmp_path / "page",
         env={"SYMBOLON_BIN": str(BIN)},
     )
-    is_current = (tmp_path / "page").read_text() == (ROOT / "docs/parameters.md").read_text()
+    is_current = (tmp_path / "page").read_text() == (ROOT / "docs/reference/parameters.md").read_text()
     assert is_current, "run scripts/document-parameters.py"

@@ -1,7 +1,7 @@
 """Seeded random changes at a real Vault and at the agent. SYMBOLON_CHANGE_SEEDS=FIRST:END selects seeds.
 
 After each step both sides log in and read with what it has touched. They must accept the same changes, and give equal
-answers. The agent may be stricter only where a comment here says so, as docs/compatibility.md does.
+answers. The agent may be stricter only where a comment here says so, as docs/reference/compatibility.md does.
 """
 
 import random

@@ -1,6 +1,6 @@
 """Seeded random token options, against a real Vault and the agent. SYMBOLON_TOKEN_SEEDS=FIRST:END selects seeds.
 
-Whatever Vault refuses or limits, the agent refuses or limits, unless docs/compatibility.md lists it as harmless.
+Whatever Vault refuses or limits, the agent refuses or limits, unless the manual lists it as harmless.
 """
 
 import random
@@ -66,7 +66,7 @@ def seconds_left(token):
 
 
 def test_the_harmless_differences_are_documented():
-    page = (ROOT / "docs/compatibility.md").read_text()
+    page = (ROOT / "docs/reference/compatibility.md").read_text()
     assert BATCH in page and NO_SHORTENING in page
 
 

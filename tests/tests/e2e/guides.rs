@@ -15,7 +15,7 @@ fn pages(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn guides() -> Vec<PathBuf> {
-    ["", "docs", "docs/operating"].iter().flat_map(|directory| pages(Path::new(directory))).collect()
+    ["", "docs", "docs/operating", "docs/reference"].iter().flat_map(|directory| pages(Path::new(directory))).collect()
 }
 
 /// The fenced blocks of one language, as one text.
@@ -88,7 +88,7 @@ page_tests! {
     monitoring: "docs/operating/monitoring.md",
     policies: "docs/operating/policies.md",
     reports: "docs/operating/reports.md",
-    settings: "docs/operating/settings.md",
+    settings: "docs/reference/settings.md",
     troubleshooting: "docs/operating/troubleshooting.md",
     upgrade: "docs/operating/upgrade.md",
 }

@@ -1,4 +1,4 @@
-//! The JSON API of AWS KMS (`docs/compatibility.md`).
+//! The JSON API of AWS KMS (`docs/reference/compatibility.md`).
 //!
 //! A key id is the name of a key, except that the UUID of a key that was created here stands for `aws/UUID`. For a tenant's
 //! credentials, all names are relative to the tenant.

@@ -1,4 +1,4 @@
-//! Google Cloud KMS over REST and gRPC (`docs/compatibility.md`).
+//! Google Cloud KMS over REST and gRPC (`docs/reference/compatibility.md`).
 //!
 //! Key `K` of ring `R` is the key `R/K`, or for the ring `default` just `K`. A tenant's credentials name their tenant as the
 //! project, and the key is then below it. Any other project, and the location, are repeated and otherwise ignored.

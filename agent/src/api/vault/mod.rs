@@ -1,5 +1,5 @@
 //! Vault's HTTP API: the Transit and KV engines, in [`engine_routes`] those that hand out credentials, and in [`access`]
-//! policies and auth methods (`docs/compatibility.md`).
+//! policies and auth methods (`docs/reference/compatibility.md`).
 //!
 //! A mount is a prefix of the names of keys or the paths of secrets. [`mounts`] knows the recorded ones, and [`route`] infers
 //! where any other ends.

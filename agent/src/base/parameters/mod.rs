@@ -1,4 +1,4 @@
-//! What each endpoint does with each parameter of the original service (`docs/parameters.md`).
+//! What each endpoint does with each parameter of the original service (`docs/reference/parameters.md`).
 //!
 //! A request passes through its endpoint's [`Table`] before the handler runs. The handler then sees only the parameters that
 //! the table applies, and [`Admitted::finish`] reports those that it did not read. Each part of a service has a file of tables.
