@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: At least half of the nodes cannot serve requests
           description: >-
-            Run `symbolon doctor` for the causes, and look them up under "Conditions" in monitoring.md. Do not restart
+            Run `symbolon doctor` for the causes, and look them up in reference/conditions.md. Do not restart
             the nodes: a restart makes a node trust a wrong clock.
 
       - alert: SymbolonLeasesExpired
@@ -124,7 +124,7 @@ groups:
         annotations:
           summary: A node reports the condition {{ $labels.condition }}
           description: >-
-            `symbolon doctor` names the node or key, and the command that helps. See "Conditions" in monitoring.md.
+            `symbolon doctor` names the node or key, and the command that helps. See reference/conditions.md.
 
       - alert: SymbolonWebhookEventsDropped
         expr: sum by (cluster, webhook) (increase(symbolon_webhook_events_total{outcome="dropped"}[1h])) > 0
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot serve requests"
           description: >-
-            Run `symbolond ready --config FILE` on that host, and look the causes up under "Conditions" in monitoring.md.
+            Run `symbolond ready --config FILE` on that host, and look the causes up in reference/conditions.md.
             Do not restart the node: a restart makes it trust a wrong clock.
 
       - alert: SymbolonNodeLeaseExpired

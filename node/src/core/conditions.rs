@@ -25,23 +25,38 @@ const HOLDERS_ADVICE: &str = "bring back the holders that `symbolon status` show
                               `symbolon key reshare KEY --roster NAMES`";
 
 /// One row of the table of conditions.
-pub(crate) struct Spec {
-    /// Its name for scripts, in JSON and in metrics.
-    pub(crate) code: &'static str,
-    pub(crate) impact: Impact,
-    /// The check of `doctor` that reports it.
+#[derive(Debug)]
+pub struct Spec {
+    /// The condition's name for scripts, in JSON and in metrics.
+    pub code: &'static str,
+    /// What the condition means, as the manual says it.
+    pub meaning: &'static str,
+    /// How much the condition affects the service.
+    pub impact: Impact,
+    /// The rule of `deploy/monitoring/alerts.yml` that reports the condition, without the prefix `Symbolon`.
+    pub alert: &'static str,
+    /// The check of `doctor` that reports the condition.
     pub(crate) check: &'static str,
     /// The kind of its events, and the start of their alarm's subject. Receivers match both, so they never change.
     alarm: (Kind, &'static str),
-    /// `NODE` stands for the node that it concerns.
-    advice: &'static str,
+    /// What to do about the condition. `NODE` and `KEY` stand for the node and the key that it concerns.
+    pub advice: &'static str,
+}
+
+/// Returns the whole table of conditions.
+pub fn specs() -> impl Iterator<Item = Spec> {
+    Condition::ALL.iter().map(|condition| condition.spec())
 }
 
 macro_rules! conditions {
-    ($($name:ident = $code:literal, $impact:ident, $check:literal, $kind:ident $about:literal, $advice:expr;)*) => {
-        /// Described in `docs/operating/monitoring.md`.
+    ($(
+        #[doc = $meaning:literal]
+        $name:ident = $code:literal, $impact:ident, $alert:literal, $check:literal, $kind:ident $about:literal,
+        $advice:expr;
+    )*) => {
+        /// A health condition. `docs/reference/conditions.md` is generated from their table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Condition { $($name,)* }
+        pub(crate) enum Condition { $(#[doc = $meaning] $name,)* }
 
         impl Condition {
             pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
@@ -50,7 +65,9 @@ macro_rules! conditions {
                 match self {
                     $(Self::$name => Spec {
                         code: $code,
+                        meaning: $meaning.trim_ascii(),
                         impact: Impact::$impact,
+                        alert: $alert,
                         check: $check,
                         alarm: (Kind::$kind, $about),
                         advice: $advice,
@@ -63,123 +80,190 @@ macro_rules! conditions {
 
 conditions! {
     // Time.
-    ClockJump = "clock_jump", HolderStopped, "ready", ClusterWarning "not-ready/clock_jump",
+    /// The system clock jumped forward.
+    ClockJump = "clock_jump", HolderStopped, "NodeNotReady", "ready", ClusterWarning "not-ready/clock_jump",
         "correct the clock; if the new time is right, run `symbolon cluster set-time` or restart the node";
-    StateTimeAhead = "state_time_ahead", NotReady, "state_time", ClusterWarning "not-ready/state_time_ahead",
+    /// State time is over 30 s ahead of the node's clock.
+    StateTimeAhead = "state_time_ahead", NotReady, "NodeNotReady", "state_time",
+        ClusterWarning "not-ready/state_time_ahead",
         "correct the clock if it is wrong; if it is right, run `symbolon cluster set-time`";
-    StateTimeBehind = "state_time_behind", NotReady, "state_time", ClusterWarning "not-ready/state_time_behind",
+    /// State time is over 90 s behind the node's clock.
+    StateTimeBehind = "state_time_behind", NotReady, "NodeNotReady", "state_time",
+        ClusterWarning "not-ready/state_time_behind",
         "correct the clock if it is wrong, or wait for the node to catch up; `symbolon doctor` compares the clocks";
-    TimeUnconfirmed = "time_unconfirmed", Risk, "state_time", ClusterWarning "time",
+    /// State time has skipped more than a day that no administrator has confirmed.
+    TimeUnconfirmed = "time_unconfirmed", Risk, "Condition", "state_time", ClusterWarning "time",
         "retention and scheduled destructions lag by that much; check the clocks, then run `symbolon cluster set-time`";
-    ClockSkew = "clock_skew", Risk, "clock", ClusterWarning "clock-skew",
+    /// A peer's clock differs by over 1 s. Beyond 10 s, log entries are rejected.
+    ClockSkew = "clock_skew", Risk, "ClockSkew", "clock", ClusterWarning "clock-skew",
         "synchronise the clocks: log entries are rejected beyond 10 s; `symbolon doctor` shows which node is off";
 
     // Consensus.
-    NotStarted = "not_started", NotReady, "ready", ClusterWarning "not-ready/not_started",
+    /// The cluster has not started, or this node has not joined it.
+    NotStarted = "not_started", NotReady, "NodeNotReady", "ready", ClusterWarning "not-ready/not_started",
         "start every voter listed in the genesis file; `symbolon status` shows which are up";
-    Removed = "removed", NotReady, "ready", ClusterWarning "not-ready/removed",
+    /// The node has applied its own removal from the cluster.
+    Removed = "removed", NotReady, "NodeNotReady", "ready", ClusterWarning "not-ready/removed",
         "stop it, and destroy its directory; `symbolon member list` shows the members";
-    NoMajority = "no_majority", NotReady, "ready", ClusterWarning "not-ready/no_majority",
+    /// Too few voters are reachable.
+    NoMajority = "no_majority", NotReady, "NoLeader", "ready", ClusterWarning "not-ready/no_majority",
         "bring back a majority of the voters; if they are lost for good, see `symbolon restore --help`";
-    NoLeader = "no_leader", NotReady, "ready", ClusterWarning "not-ready/no_leader",
+    /// A majority is reachable, but no leader is.
+    NoLeader = "no_leader", NotReady, "NoLeader", "ready", ClusterWarning "not-ready/no_leader",
         "an election takes a few seconds; if this lasts, run `symbolon doctor`";
-    CannotCommit = "cannot_commit", NotReady, "ready", ClusterWarning "not-ready/cannot_commit",
+    /// The leader is reachable, but a majority does not answer it in time, or it is giving up its leadership.
+    CannotCommit = "cannot_commit", NotReady, "NodeNotReady", "ready", ClusterWarning "not-ready/cannot_commit",
         "raise max_round_trip_ms on every node if it is too low; otherwise check disks and clocks with `symbolon doctor`";
-    Quarantined = "quarantined", NotReady, "ready", ClusterWarning "not-ready/quarantined", QUARANTINE_ADVICE;
-    PeersQuarantined = "peers_quarantined", NotReady, "ready", ClusterWarning "not-ready/peers_quarantined",
+    /// Peers have quarantined this node, and it has no leader.
+    Quarantined = "quarantined", NotReady, "NodeNotReady", "ready", ClusterWarning "not-ready/quarantined",
         QUARANTINE_ADVICE;
-    LeaseExpired = "lease_expired", Degraded, "freshness", ClusterWarning "not-fresh",
+    /// This node has quarantined peers, and it has no leader.
+    PeersQuarantined = "peers_quarantined", NotReady, "NodeNotReady", "ready",
+        ClusterWarning "not-ready/peers_quarantined",
+        QUARANTINE_ADVICE;
+    /// The node has no fresh lease, and uses no shares.
+    LeaseExpired = "lease_expired", Degraded, "NodeLeaseExpired", "freshness", ClusterWarning "not-fresh",
         "NODE uses no shares until it reaches a majority of the voters; `symbolon doctor` shows the round trips";
-    Lagging = "lagging", Risk, "applied", ClusterWarning "lagging",
+    /// The node is over 256 entries behind the leader.
+    Lagging = "lagging", Risk, "NodeLagging", "applied", ClusterWarning "lagging",
         "if NODE does not catch up, check its disk and network with `symbolon doctor`";
-    SlowNetwork = "slow_network", Risk, "round_trip", ClusterWarning "slow-network",
+    /// The round trip to a peer exceeds `max_round_trip_ms`, or is too long for a key's lease.
+    SlowNetwork = "slow_network", Risk, "Condition", "round_trip", ClusterWarning "slow-network",
         "raise max_round_trip_ms on every node, or place the nodes closer together; `symbolon doctor` shows the round trips";
-    VotersChanging = "voters_changing", Risk, "members", ClusterWarning "voters",
+    /// Raft has not completed a change of the voters.
+    VotersChanging = "voters_changing", Risk, "Condition", "members", ClusterWarning "voters",
         "start or remove the node that `symbolon member list` shows as unreachable";
 
     // Other members.
-    MemberUnreachable = "member_unreachable", Risk, "peers", MemberUnreachable "",
+    /// A member does not answer.
+    MemberUnreachable = "member_unreachable", Risk, "PeerUnreachable", "peers", MemberUnreachable "",
         "restart NODE or check the network; if it is lost, initialise a new node and run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost`";
-    MemberQuarantined = "member_quarantined", Risk, "peers", MemberQuarantined "",
+    /// A member's store was rolled back, or runs twice.
+    MemberQuarantined = "member_quarantined", Risk, "Condition", "peers", MemberQuarantined "",
         "stop it and put its current directory back; if that is lost, initialise a new node and run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost`";
-    MemberBlamed = "member_blamed", Risk, "peers", MemberBlamed "",
+    /// A member violated the signing protocol.
+    MemberBlamed = "member_blamed", Risk, "ProtocolViolation", "peers", MemberBlamed "",
         "`symbolon blame show NODE` has the proof; check the node's release and hardware";
-    MemberEquivocated = "member_equivocated", Risk, "freshness", MemberEquivocated "",
+    /// A voter signed two different histories.
+    MemberEquivocated = "member_equivocated", Risk, "ProtocolViolation", "freshness", MemberEquivocated "",
         "replace it; `symbolon blame show NODE` has the proof";
-    MemberDiverged = "member_diverged", Risk, "peers", MemberDiverged "",
+    /// A member's history differs from this node's.
+    MemberDiverged = "member_diverged", Risk, "Condition", "peers", MemberDiverged "",
         "find the node that differs from the others with `symbolon audit verify --cluster`";
-    MemberBanned = "member_banned", Degraded, "peers", ClusterWarning "banned",
+    /// A member failed a check of ECDSA signing.
+    MemberBanned = "member_banned", Degraded, "Condition", "peers", ClusterWarning "banned",
         "treat NODE as compromised or faulty, and replace it; if it is sound, run `symbolon member unban NODE`";
-    FalsePartial = "false_partial", Risk, "peers", ClusterWarning "false-partial",
+    /// Within ten minutes, a member's RSA partial signature contradicted those that gave a valid signature.
+    FalsePartial = "false_partial", Risk, "Condition", "peers", ClusterWarning "false-partial",
         "check the release and hardware of NODE; the name is no proof, because two other signers or the key's importer \
          can frame it: compare the signers in the coordinator's log before you run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost --confirm NODE`";
-    PairingFails = "pairing_fails", Degraded, "peers", ClusterWarning "pairing",
+    /// The set-up for ECDSA with a reachable member keeps failing.
+    PairingFails = "pairing_fails", Degraded, "Condition", "peers", ClusterWarning "pairing",
         "`symbolon status` at NODE shows whether it has banned this node; otherwise look for `pairwise set-up` in both logs";
-    MemberRestarting = "member_restarting", Risk, "peers", ClusterWarning "restarting",
+    /// A member has started five times within 15 minutes.
+    MemberRestarting = "member_restarting", Risk, "Condition", "peers", ClusterWarning "restarting",
         "read the last ERROR line in the log of NODE; if its store is damaged, initialise a new node and run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
-    MemberDuplicated = "member_duplicated", Risk, "peers", ClusterWarning "duplicated",
+    /// A second process connects with a member's identity, and is refused.
+    MemberDuplicated = "member_duplicated", Risk, "Condition", "peers", ClusterWarning "duplicated",
         "find the copy of NODE, stop it and erase it; if it is not yours, treat NODE as stolen: \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE --lost --confirm NODE`";
-    SharesLeaked = "shares_leaked", Risk, "members", ClusterWarning "left",
+    /// A node left the cluster with shares that can still be combined with those of the holders.
+    SharesLeaked = "shares_leaked", Risk, "Condition", "members", ClusterWarning "left",
         "repeat the replacement of NODE if one was cut off, or run `symbolon key reshare KEY --version N --roster NAMES`; a \
          revoked version of a signing key cannot be reshared, so run `symbolon key destroy KEY --version N --confirm KEY`";
 
     // A node's resources.
-    DiskLow = "disk_low", Risk, "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
-    DiskFull = "disk_full", HolderStopped, "disk_space", ClusterWarning "not-ready/disk_full", DISK_ADVICE;
-    StoreDamaged = "store_damaged", Risk, "store", ClusterWarning "store-damaged",
+    /// Under 4 GiB are free in the data directory.
+    DiskLow = "disk_low", Risk, "DiskLow", "disk_space", ClusterWarning "disk-low", DISK_ADVICE;
+    /// Under 256 MiB are free in the data directory.
+    DiskFull = "disk_full", HolderStopped, "NodeNotReady", "disk_space", ClusterWarning "not-ready/disk_full",
+        DISK_ADVICE;
+    /// A scrub found damage that it cannot repair. The node may not start again.
+    StoreDamaged = "store_damaged", Risk, "StoreDamaged", "store", ClusterWarning "store-damaged",
         "do not restart NODE: initialise a new node, and run `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
-    DiskRepaired = "disk_repaired", Risk, "store", ClusterWarning "disk-repaired",
+    /// Damaged data was repaired within the last day.
+    DiskRepaired = "disk_repaired", Risk, "Condition", "store", ClusterWarning "disk-repaired",
         "check the disk of NODE; if it is failing, initialise a new node and run \
          `symbolon member replace NODE ENROLMENT --id NUMBER --ticket FILE`";
-    FilesChanged = "files_changed", Risk, "store", ClusterWarning "files-changed",
+    /// A file that the next start needs is changed or gone.
+    FilesChanged = "files_changed", Risk, "Condition", "store", ClusterWarning "files-changed",
         "put the files back before NODE restarts, and run `symbolon audit verify --cluster`";
-    UsageLogFilling = "usage_log_filling", Risk, "usage_log", ClusterWarning "usage-log-80", TRIM_ADVICE;
-    UsageLogNearlyFull = "usage_log_nearly_full", Risk, "usage_log", ClusterWarning "usage-log-95", TRIM_ADVICE;
-    UsageLogFull = "usage_log_full", HolderStopped, "usage_log", ClusterWarning "not-ready/usage_log_full", TRIM_ADVICE;
-    OpenFiles = "open_files", Risk, "open_files", ClusterWarning "open-files",
+    /// The usage log is 80% full.
+    UsageLogFilling = "usage_log_filling", Risk, "UsageLogFilling", "usage_log", ClusterWarning "usage-log-80",
+        TRIM_ADVICE;
+    /// The usage log is 95% full.
+    UsageLogNearlyFull = "usage_log_nearly_full", Risk, "UsageLogFilling", "usage_log", ClusterWarning "usage-log-95",
+        TRIM_ADVICE;
+    /// The usage log has reached `usage_log_max_mib`.
+    UsageLogFull = "usage_log_full", HolderStopped, "NodeNotReady", "usage_log",
+        ClusterWarning "not-ready/usage_log_full",
+        TRIM_ADVICE;
+    /// 90% of the limit on open files is in use.
+    OpenFiles = "open_files", Risk, "Condition", "open_files", ClusterWarning "open-files",
         "raise LimitNOFILE (systemd) or `ulimit -n`, or lower max_connections; `symbolon doctor` says how many are needed";
-    Overloaded = "overloaded", Degraded, "load", ClusterWarning "overloaded",
+    /// The node has recently rejected requests as `overloaded`.
+    Overloaded = "overloaded", Degraded, "Overloaded", "load", ClusterWarning "overloaded",
         "spread clients over the endpoints that `symbolon member list` shows, reduce their concurrency, or raise max_requests";
 
     // Keys and secrets.
-    NoUsableKey = "no_usable_key", NotReady, "ready", ClusterWarning "not-ready/no_usable_key",
+    /// Stopped holders leave every key below its threshold.
+    NoUsableKey = "no_usable_key", NotReady, "NodeNotReady", "ready", ClusterWarning "not-ready/no_usable_key",
         "`symbolon status` says why those nodes do not use their shares";
-    KeysBelowThreshold = "keys_below_threshold", Degraded, "keys", KeyBelowThreshold "", HOLDERS_ADVICE;
-    KeysAtThreshold = "keys_at_threshold", Risk, "keys", KeyAtMargin "", HOLDERS_ADVICE;
-    SharesUnreadable = "shares_unreadable", Risk, "shares", ClusterWarning "shares-unreadable",
+    /// A key has too few usable holders.
+    KeysBelowThreshold = "keys_below_threshold", Degraded, "KeysBelowThreshold", "keys", KeyBelowThreshold "",
+        HOLDERS_ADVICE;
+    /// One more failure stops a key.
+    KeysAtThreshold = "keys_at_threshold", Risk, "KeysAtThreshold", "keys", KeyAtMargin "", HOLDERS_ADVICE;
+    /// The node cannot unseal one of its shares.
+    SharesUnreadable = "shares_unreadable", Risk, "Condition", "shares", ClusterWarning "shares-unreadable",
         "check the disk and the slot file of NODE; `symbolon key refresh KEY` gives it a new share if enough other holders remain";
-    SharesWorn = "shares_worn", Risk, "shares", ClusterWarning "shares-worn",
+    /// A P-256 key version has made so many signatures that it should be rotated.
+    SharesWorn = "shares_worn", Risk, "Condition", "shares", ClusterWarning "shares-worn",
         "run `symbolon key rotate KEY`, and let no earlier version sign; a refresh does not help";
-    PrfKeyExposed = "prf_key_exposed", Risk, "keys", ClusterWarning "prf-key-exposed",
+    /// A lost node held the PRF key of a post-quantum version.
+    PrfKeyExposed = "prf_key_exposed", Risk, "Condition", "keys", ClusterWarning "prf-key-exposed",
         "run `symbolon key rotate KEY`, move its data to the new version, and delete the earlier ones; \
          `symbolon report algorithms` has the steps";
-    KeyDue = "key_due", Risk, "key_dates", KeyWarning "", "`symbolon key show KEY` shows its dates and schedules";
-    KeyExpired = "key_expired", Degraded, "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
-    RotationStopped = "rotation_stopped", Risk, "key_dates", ClusterWarning "rotation-stopped",
+    /// An expiry or another date falls within a key's warning period.
+    KeyDue = "key_due", Risk, "KeysExpiring", "key_dates", KeyWarning "",
+        "`symbolon key show KEY` shows its dates and schedules";
+    /// A key's version expired within the last day.
+    KeyExpired = "key_expired", Degraded, "Condition", "key_dates", KeyExpired "", "run `symbolon key rotate KEY`";
+    /// A key has too many versions to be rotated automatically.
+    RotationStopped = "rotation_stopped", Risk, "Condition", "key_dates", ClusterWarning "rotation-stopped",
         "move to a new key, or rotate by hand with `symbolon key rotate KEY`";
-    NeedsRotation = "needs_rotation", Degraded, "keys", ClusterWarning "needs-rotation", "run `symbolon key rotate KEY`";
-    MlDsaKeysLost = "ml_dsa_keys_lost", Degraded, "keys", ClusterWarning "ml-dsa-keys-lost",
+    /// A key cannot be used until it is rotated.
+    NeedsRotation = "needs_rotation", Degraded, "Condition", "keys", ClusterWarning "needs-rotation",
+        "run `symbolon key rotate KEY`";
+    /// A restored hybrid key cannot sign until it is rotated.
+    MlDsaKeysLost = "ml_dsa_keys_lost", Degraded, "Condition", "keys", ClusterWarning "ml-dsa-keys-lost",
         "run `symbolon key rotate KEY`, and publish its new public key";
-    RestoreIncomplete = "restore_incomplete", Risk, "restore", ClusterWarning "restore-incomplete",
+    /// A restore is unfinished, or has left steps to do.
+    RestoreIncomplete = "restore_incomplete", Risk, "Condition", "restore", ClusterWarning "restore-incomplete",
         "`symbolon restore status` lists what is left, with the command for each";
-    CustodiansChanging = "custodians_changing", Risk, "backup", ClusterWarning "custodians-changing",
+    /// A change of the custodians waits for its delay.
+    CustodiansChanging = "custodians_changing", Risk, "Condition", "backup", ClusterWarning "custodians-changing",
         "`symbolon custodian list` names them; if nobody meant to appoint them, run `symbolon custodian cancel`";
-    NoBackup = "no_backup", Risk, "backup", ClusterWarning "no-backup",
+    /// A key version or a change has no backup.
+    NoBackup = "no_backup", Risk, "NoBackup", "backup", ClusterWarning "no-backup",
         "see `symbolon backup status`; run `symbolon backup run`, and include each key with `symbolon backup include` or exclude it";
-    VersionStaged = "version_staged", Degraded, "backup", ClusterWarning "staged",
+    /// A new version waits for its backup.
+    VersionStaged = "version_staged", Degraded, "VersionStaged", "backup", ClusterWarning "staged",
         "start `symbolon backup run`, or approve what it asks for; `symbolon backup promote KEY` overrides the wait";
-    SecretsQuota = "secrets_quota", Risk, "secrets", ClusterWarning "secrets-quota",
+    /// Secrets take over 75% of their quota.
+    SecretsQuota = "secrets_quota", Risk, "Condition", "secrets", ClusterWarning "secrets-quota",
         "at the limit no secret can be written: remove secrets or old versions with `symbolon secret delete`";
 
     // Access.
-    RolesWithoutBroker = "roles_without_broker", Degraded, "logins", ClusterWarning "no-broker",
+    /// A login role has lost its last broker, and admits nobody.
+    RolesWithoutBroker = "roles_without_broker", Degraded, "Condition", "logins", ClusterWarning "no-broker",
         "find them with `symbolon login-role list`; run `symbolon login-role assign-broker CLIENT ROLE`, or remove them";
-    MountKeyMissing = "mount_key_missing", Degraded, "mounts", ClusterWarning "mount-key-missing",
+    /// The key of a PKI or SSH mount does not exist.
+    MountKeyMissing = "mount_key_missing", Degraded, "Condition", "mounts", ClusterWarning "mount-key-missing",
         "`symbolon config show` has the key of each mount: set those mounts up with a new key, or remove them";
 }
 

@@ -6,7 +6,7 @@
 //! | Layer | Responsibility |
 //! |---|---|
 //! | `context` | Identity, store, clocks, counters |
-//! | `conditions` | The table of health conditions |
+//! | [`conditions`] | The table of health conditions |
 //! | `consensus` | Raft, membership, leases, barriers, snapshots |
 //! | `holder` | Sealed shares, the usage log, signing, evaluation |
 //! | `dealing` | DKG, resharing, healing, erasure |
@@ -24,7 +24,7 @@ pub mod audit;
 mod backup;
 mod clock;
 mod components;
-mod conditions;
+pub mod conditions;
 pub(crate) mod consensus;
 mod context;
 mod dealing;

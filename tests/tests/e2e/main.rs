@@ -45,6 +45,7 @@ mod payload;
 mod policy;
 mod production;
 mod readiness;
+mod reference;
 mod refusals;
 mod released;
 mod reports;

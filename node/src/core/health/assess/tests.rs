@@ -1,4 +1,4 @@
-//! Walks through all conditions: each must reach every report, the alert rules and the manual.
+//! Walks through all conditions: each must reach every report and the alert rules.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,6 @@ use crate::core::health::{doctor, series, status};
 use crate::core::testing::node;
 use crate::metrics::Counters;
 
-const MANUAL: &str = include_str!("../../../../../docs/operating/monitoring.md");
 const ALERTS: &str = include_str!("../../../../../deploy/monitoring/alerts.yml");
 
 fn key() -> Name {
@@ -172,14 +171,12 @@ fn every_condition_reaches_every_report() {
 }
 
 #[test]
-fn every_condition_is_documented_with_its_alert() {
+fn every_condition_has_an_alert() {
     let general = ALERTS.split("condition!~\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
     let excluded: BTreeSet<&str> = general.split('|').collect();
     let mut own_rule = BTreeSet::new();
     for spec in Condition::ALL.iter().map(|condition| condition.spec()) {
-        let row = MANUAL.lines().find(|line| line.starts_with(&format!("| `{}` | {} |", spec.code, spec.impact)));
-        assert!(row.is_some(), "the manual has no row for {} with impact {}", spec.code, spec.impact);
-        let alert = row.unwrap().trim_end_matches(['|', ' ']).rsplit(' ').next().unwrap();
+        let alert = spec.alert;
         assert!(ALERTS.contains(&format!("- alert: Symbolon{alert}\n")), "{}: no rule {alert}", spec.code);
         own_rule.extend((alert != "Condition" && spec.impact < Impact::NotReady).then_some(spec.code));
     }
