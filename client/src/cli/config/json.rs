@@ -64,10 +64,10 @@ impl<'a> Plan<'a> {
     pub(super) fn new(plan: &'a plan::Plan, digest: Digest, applied: bool) -> Self {
         let steps = plan.steps.iter().filter(|step| !step.changes.is_empty()).zip(1..);
         let changes = steps.flat_map(|(step, number)| {
-            step.changes.iter().map(move |plan::Change { difference, widens, loosens }| Change {
-                difference: Difference::new(difference),
-                widens,
-                loosens: *loosens,
+            step.changes.iter().map(move |change| Change {
+                difference: Difference::new(&change.difference),
+                widens: &change.widens,
+                loosens: change.loosens(),
                 step: number,
                 approvals: step.outlook.approvals.iter().map(ToString::to_string).collect(),
                 backup_approvals: step.outlook.backup_approvals.iter().map(ToString::to_string).collect(),

@@ -33,7 +33,7 @@ use symbolon_protocol::request::{Action, Command as Request, TenantCommand};
 
 use self::apply::Waiting;
 use self::cluster::Cluster;
-use self::plan::{Change, Circumstances, Plan, Step, Work};
+use self::plan::{Circumstances, Drift, Plan, Step, Work};
 use self::source::Source;
 use crate::cli::access::tenancy;
 use crate::cli::common::clients::removal;
@@ -134,7 +134,8 @@ async fn planned(context: &Context, options: &Options) -> Done<Planned> {
     let stated = source.parse()?;
     let client = context.client(KEY_DEADLINE).await?;
     let cluster = Cluster::read_for(&client, &stated.file).await?;
-    let mut plan = Plan::new(&stated, &cluster, options.prune).map_err(|problem| source.locate(problem))?;
+    let drift = if options.prune { Drift::Prune } else { Drift::Keep };
+    let mut plan = Plan::new(&stated, &cluster, drift).map_err(|problem| source.locate(problem))?;
     let creates_keys = plan.works().any(|work| matches!(work, Work::CreateKey(_) | Work::CreateLogKey));
     // Not everybody who may plan may ask for the status.
     let reachable = if creates_keys { client.reachable_members().await.ok() } else { None };
@@ -191,10 +192,10 @@ fn outlook(Step { changes, outlook, .. }: &Step) -> Vec<String> {
 fn print(context: &Context, plan: &Plan) -> Done {
     let mut lines = Vec::new();
     for step in &plan.steps {
-        for Change { difference, widens, loosens } in &step.changes {
-            lines.push(difference.to_string());
-            lines.extend(widens.iter().map(|how| format!("!     widens access: {how}")));
-            lines.extend(loosens.then(|| "!     removes or changes a restriction: takes --loosen".to_owned()));
+        for change in &step.changes {
+            lines.push(change.difference.to_string());
+            lines.extend(change.widens.iter().map(|how| format!("!     widens access: {how}")));
+            lines.extend(change.loosens().then(|| "!     removes or changes a restriction: takes --loosen".to_owned()));
         }
         lines.extend(outlook(step));
     }
@@ -291,7 +292,7 @@ fn check_allowed(plan: &Plan, options: &Options) -> Done {
             "nothing was changed; take them out of the file, or give them new identities. If one was not stolen, name it with --readmit",
         );
     }
-    let loosening = plan.changes().filter(|change| change.loosens).map(|change| change.difference.heading());
+    let loosening = plan.changes().filter(|change| change.loosens()).map(|change| change.difference.heading());
     match Vec::from_iter(loosening) {
         named if named.is_empty() || options.loosen => Ok(()),
         named => usage(

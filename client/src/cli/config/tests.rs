@@ -15,7 +15,7 @@ use symbolon_protocol::request::{Action, KeyCommand, RosterPlan, Suite};
 use self::machine::{Machine, ROOT, identity};
 use super::file;
 use super::payload::Payload;
-use super::plan::{Change, Plan, Work};
+use super::plan::{Change, Drift, Plan, Work};
 use super::source::{Place, Source};
 use crate::cli::common::out::Stop;
 
@@ -175,7 +175,7 @@ fn whatever_removes_or_changes_a_restriction_is_marked() {
     for (before, after, loosens) in cases {
         let plan = plan_between(&before, &after, true);
         assert!(!plan.steps.is_empty(), "{after}");
-        assert_eq!(plan.changes().any(|change| change.loosens), loosens, "from\n{before}\nto\n{after}");
+        assert_eq!(plan.changes().any(|change| change.loosens()), loosens, "from\n{before}\nto\n{after}");
     }
 }
 
@@ -273,8 +273,8 @@ fn plan_for_key(stated: &str, rest: &str) -> Result<String, String> {
     let text = file_with(&machine, &format!("keys.k = {{ {stated} }}\n{rest}"));
     let text = text.replace("strict-mounts = false", &format!("strict-mounts = {}", rest.contains("mounts")));
     let stated = Source::new(Path::new("cluster.toml"), text).parse().unwrap();
-    let plan = Plan::new(&stated, &cluster, false).map_err(|problem| problem.message)?;
-    let heading = |change: &Change| change.difference.heading() + if change.loosens { "!" } else { "" };
+    let plan = Plan::new(&stated, &cluster, Drift::Keep).map_err(|problem| problem.message)?;
+    let heading = |change: &Change| change.difference.heading() + if change.loosens() { "!" } else { "" };
     Ok(Vec::from_iter(plan.changes().map(heading)).join(", "))
 }
 

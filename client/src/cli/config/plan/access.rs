@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_client::Name;
+use symbolon_client::logins::LoginRole;
 use symbolon_client::tenants::Tenant;
 use symbolon_protocol::internal::config::{
     AccessState, AtomicChange, ClientAccess, ClientEntry, Delta, Difference, Edit,
@@ -11,9 +12,9 @@ use symbolon_protocol::internal::widening::{Gain, Grantee};
 use symbolon_protocol::membership::Membership;
 use symbolon_protocol::request::Role;
 
+use super::appointments::Appointments;
 use super::drift::{self, Gains};
-use super::stewards::Stewards;
-use super::{Change, Plan, Step, Work, policies};
+use super::{Change, Drift, Plan, Restrictions, Step, Work, policies};
 use crate::cli::common::out::first_of;
 use crate::cli::config::access::from_file;
 use crate::cli::config::cluster::Cluster;
@@ -26,8 +27,8 @@ pub(super) struct AccessSteps {
     pub(super) resignation: Option<Step>,
 }
 
-/// Also notes the drift, conflicts and warnings in `plan`.
-pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan) -> Checked<AccessSteps> {
+/// Plans the changes of access, and notes the drift, conflicts and warnings in `plan`.
+pub(super) fn steps(file: &File, cluster: &Cluster, drift: Drift, plan: &mut Plan) -> Checked<AccessSteps> {
     let present = &cluster.configuration.access;
     let stated = from_file(file, present)?;
     plan.warnings.extend(policies::check(file, &stated, cluster)?);
@@ -38,19 +39,22 @@ pub(super) fn steps(file: &File, cluster: &Cluster, prune: bool, plan: &mut Plan
         plan.readmitted.extend(removed.get(&client.key).map(|removed| (name.clone(), (*removed).clone())));
     }
     check_suspended(cluster, &stated, &mut plan.warnings)?;
-    let target = if prune { stated.clone() } else { drift::with_drift(&stated, present) };
+    let target = match drift {
+        Drift::Prune => stated.clone(),
+        Drift::Keep => drift::with_drift(&stated, present),
+    };
     if !target.clients.values().flat_map(|client| &client.access.grants).any(|grant| grant.role == Role::Admin) {
         return Place::of("clients").refuse("no client would have the role `admin`");
     }
     plan.drift = target.edits_to(&stated).iter().map(Edit::difference).collect();
-    if prune {
+    if drift == Drift::Prune {
         plan.pruned = drift::with_drift(&stated, present).edits_to(&stated).iter().map(Edit::difference).collect();
     }
     if !plan.drift.is_empty() && target != *present {
         plan.conflicts = conflicts(present, &stated, &target)?;
     }
 
-    let Stewards { before: mut steps, base, result, after, resignation } = Stewards::plan(cluster, &target)?;
+    let Appointments { before: mut steps, base, result, after, resignation } = Appointments::plan(cluster, &target)?;
     let edits = base.edits_to(&result);
     if !edits.is_empty() {
         edits.iter().try_for_each(|edit| place_of(edit).admit(edit.check()))?;
@@ -93,7 +97,8 @@ fn check_identities(cluster: &Cluster, stated: &AccessState) -> Checked<()> {
     Ok(())
 }
 
-/// Refuses what would end a suspension: renaming its client, or taking a steward's role, removes the client and adds it again.
+/// Refuses what would end a suspension: renaming its client, or taking its role `admin` or `operator`,
+/// removes the client and adds it again.
 fn check_suspended(cluster: &Cluster, stated: &AccessState, warnings: &mut Vec<String>) -> Checked<()> {
     let present = &cluster.configuration.access.clients;
     for (name, old) in cluster.suspended.iter().filter_map(|one| present.get_key_value(&one.client)) {
@@ -117,7 +122,7 @@ fn mark_renaming(change: &mut Change, present: &AccessState, target: &AccessStat
         change
             .widens
             .push(format!("its key becomes client `{heir}`, without its groups, second factors and shared secrets"));
-        change.loosens = true;
+        change.restrictions = Restrictions::Loosened;
     }
 }
 
@@ -152,7 +157,17 @@ fn conflicts(present: &AccessState, stated: &AccessState, target: &AccessState) 
     Ok(conflicts)
 }
 
-/// What a change does to access, from which each edit gets its share.
+/// The rights that a login role gives its sessions.
+fn access_of(role: &LoginRole) -> ClientAccess {
+    ClientAccess {
+        groups: role.groups.clone(),
+        grants: role.grants.clone(),
+        data_grants: role.data_grants.clone(),
+        subjects: BTreeSet::new(),
+    }
+}
+
+/// What the whole change of access does, so that each effect can be shown beside the edit that causes it.
 struct Effects<'a> {
     base: &'a AccessState,
     result: &'a AccessState,
@@ -167,7 +182,7 @@ impl<'a> Effects<'a> {
     }
 
     fn of(&self, edit: &Edit) -> Change {
-        let mut change = Change::new(edit.difference(), false);
+        let mut change = Change::new(edit.difference(), Restrictions::Kept);
         match edit {
             Edit::Client(Delta { name, before, after: Some(after) }) => {
                 let before = before.as_ref();
@@ -176,26 +191,19 @@ impl<'a> Effects<'a> {
                 change
                     .widens
                     .extend(before.filter(|old| old.key != after.key).map(|_| "another key acts as it".to_owned()));
-                let joined = |group: &&Name| before.is_none_or(|old| !old.access.groups.contains(*group));
-                let approving =
-                    after.access.groups.iter().filter(joined).filter(|group| self.approving.contains(*group));
+                let approving = after.access.groups.intersection(&self.approving);
+                let approving = approving.filter(|group| before.is_none_or(|old| !old.access.groups.contains(*group)));
                 change.widens.extend(approving.map(|group| format!("it can approve for group `{group}`")));
             }
             Edit::LoginRole(Delta { name, before, after: Some(after) }) => {
-                let access = |role: &symbolon_client::logins::LoginRole| ClientAccess {
-                    groups: role.groups.clone(),
-                    grants: role.grants.clone(),
-                    data_grants: role.data_grants.clone(),
-                    subjects: BTreeSet::new(),
-                };
                 let grantee = Grantee::LoginRole(name.clone());
-                self.describe(&mut change, &grantee, before.as_ref().map(access).as_ref(), &access(after));
+                self.describe(&mut change, &grantee, before.as_ref().map(access_of).as_ref(), &access_of(after));
                 // A new broker is an addition; new requirements replace a restriction.
-                change.loosens |= before.as_ref().is_some_and(|before| before.method != after.method)
-                    && self.gains_of(&grantee).any(|gain| *gain == Gain::MoreLogins);
+                let has_other_method = before.as_ref().is_some_and(|before| before.method != after.method);
+                change.loosen_if(has_other_method && self.gains_of(&grantee).any(|gain| *gain == Gain::MoreLogins));
             }
             Edit::Policy(Delta { name, before, .. }) => {
-                change.loosens = before.is_some();
+                change.loosen_if(before.is_some());
                 for gain in [Gain::LessForbidden(name.clone()), Gain::MorePermitted(name.clone())] {
                     let grantees = self.gains.iter().filter(|(_, gains)| gains.contains(&gain)).map(|(who, _)| who);
                     let grantees = Vec::from_iter(grantees);
@@ -222,7 +230,7 @@ impl<'a> Effects<'a> {
             || !before.grants.is_subset(&after.grants)
             || !before.data_grants.is_subset(&after.data_grants);
         for gain in self.gains_of(grantee) {
-            change.loosens |= match gain {
+            let is_loosened = match gain {
                 // The edit of that policy names this gain.
                 Gain::LessForbidden(policy) | Gain::MorePermitted(policy)
                     if self.base.policies.get(policy) != self.result.policies.get(policy) =>
@@ -233,6 +241,7 @@ impl<'a> Effects<'a> {
                 Gain::LeavesTenant(_) | Gain::ApprovesSubject(_) | Gain::LongerSessions => true,
                 Gain::MorePermitted(_) | Gain::Role { .. } | Gain::MoreLogins | Gain::ApprovesRole(_) => false,
             };
+            change.loosen_if(is_loosened);
             change.widens.push(gain.to_string());
         }
     }

@@ -11,20 +11,20 @@ use symbolon_client::{
 use symbolon_protocol::backup::custodian::Custody;
 use symbolon_protocol::date::DAY_MS;
 use symbolon_protocol::id::Threshold;
-use symbolon_protocol::internal::config::{Difference, KeyConfiguration, Mark};
+use symbolon_protocol::internal::config::{Difference, KeyConfiguration};
 use symbolon_protocol::kind::KeyKind;
 use symbolon_protocol::limits::{DEFAULT_ROSTER_NODES, DESTROY_WAIT_MS};
-use symbolon_protocol::request::{Action, BackupCommand, Command, DeletionCommand, SigningCommand};
 use symbolon_protocol::state::log_key::LOG_KEY;
 use symbolon_protocol::state::secrets::DEFAULT_KEY;
 
-use super::strictness::{self, Direction};
-use super::{Change, NewKey, Step, Work};
-use crate::cli::common::parse::{self, format_duration};
+use super::key_changes::{self, DeletionEdit, RuleChange, deletion_facts, earlier_facts};
+use super::strictness::Direction;
+use super::{Change, NewKey, Restrictions, Step, Work};
+use crate::cli::common::parse;
 use crate::cli::config::cluster::{Cluster, policy_section};
 use crate::cli::config::file::{self, Defaults, File, facts};
 use crate::cli::config::payload::Payload;
-use crate::cli::config::rules::{duration_ms, interval, interval_ms};
+use crate::cli::config::rules::{duration_ms, interval_ms};
 use crate::cli::config::source::{Checked, Place};
 use crate::cli::keys::rules::PolicyOptions;
 
@@ -33,7 +33,7 @@ pub(super) const DELETION_WAIT_MS: u64 = 7 * DAY_MS;
 
 #[derive(Default)]
 pub(super) struct KeySteps {
-    /// Those that go before the change of access: stricter rules, and exclusions from backups.
+    /// The steps that go before the change of access: stricter rules, and exclusions from backups.
     pub(super) early: Vec<Step>,
     pub(super) late: Vec<Step>,
     /// A key with a change that is safe neither before new access nor after it.
@@ -76,7 +76,7 @@ pub(super) fn steps(
     };
     if creates_log_key {
         let difference = Difference::of_facts("key", &LOG_KEY, None, Some(vec!["signs the audit log".to_owned()]));
-        planner.steps.late.push(Step::new(Work::CreateLogKey, Change::new(difference, false)));
+        planner.steps.late.push(Step::new(Work::CreateLogKey, Change::new(difference, Restrictions::Kept)));
     }
     // It comes first, because the next run no longer takes the cluster for new once it has any key.
     let implied = file::Key::default();
@@ -195,7 +195,7 @@ impl Planner<'_> {
         };
         let earlier_facts = earlier.map(|rule| earlier_facts(Some(rule))).unwrap_or_default();
         let all = [facts(&section), deletion_facts(options.deletion), earlier_facts].concat();
-        let change = Change::new(Difference::of_facts("key", &name, None, Some(all)), false);
+        let change = Change::new(Difference::of_facts("key", &name, None, Some(all)), Restrictions::Kept);
         let tags = stated.tags.clone().unwrap_or_default();
         let key = NewKey { name, kind, holders, tags, policy, options, custody, earlier };
         self.last.push(Step::new(Work::CreateKey(Box::new(key)), change));
@@ -224,86 +224,41 @@ impl Planner<'_> {
         let policy = self.policy(stated, place, key.id.kind(), Some(&key.policy))?;
         let deletion = deletion(stated, place, key.deletion)?;
         let earlier = earlier(stated, place, purpose, key.earlier)?;
-        let companion = companion(self.cluster, &key.name);
-        let step = |command: Command, before, after, loosens| {
-            let difference = Difference::of_facts("key", &key.name, Some(before), Some(after));
-            Step::order(command, Some(key.id), Change::new(difference, loosens))
-        };
-        let mut schedule = |direction, step| match direction {
+
+        self.schedule(place, key_changes::rules(key, policy));
+        // One step for each, since one may become stricter and the other laxer.
+        for edit in [DeletionEdit::Lock(deletion.locked), DeletionEdit::MinWaitMs(deletion.min_wait_ms)] {
+            // A companion follows its key, unless the file states the companion's own rule.
+            let companion = companion(self.cluster, &key.name).filter(|companion| {
+                !self.stated.get(companion.name.as_str()).is_some_and(|own| edit.is_stated_in(own))
+            });
+            self.schedule(place, key_changes::deletion(key, companion, edit));
+        }
+        self.schedule(place, key_changes::earlier_signing(key, earlier));
+
+        match (stated.backup, key.backup) {
+            (Some(true), None | Some(false)) => self.last.push(key_changes::include(key, &self.custodians(place)?)),
+            (Some(false), Some(true)) => self.steps.early.push(key_changes::exclude(key, Restrictions::Loosened)),
+            // A signing key is left out anyway.
+            (Some(false), None) if purpose.protects_data() => {
+                self.steps.early.push(key_changes::exclude(key, Restrictions::Kept));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Puts a stricter rule before the change of access, and any other after it.
+    fn schedule(&mut self, place: &Place, change: Option<RuleChange>) {
+        let Some(RuleChange { direction, step }) = change else { return };
+        match direction {
             Direction::Stricter => self.steps.early.push(step),
             Direction::Laxer => self.steps.late.push(step),
             Direction::Mixed => {
                 self.steps.mixed = Some(place.clone());
                 self.steps.late.push(step);
             }
-        };
-        if policy != key.policy {
-            let [before, after] = [&key.policy, &policy].map(|policy| facts(&policy_section(policy, purpose)));
-            let direction = Direction::of(&key.policy, &policy, strictness::of_policy);
-            let loosens = direction != Direction::Stricter || strictness::may_end_version(&key.policy, &policy);
-            schedule(direction, step(Action::SetKeyPolicy { policy }.into(), before, after, loosens));
         }
-        // One step for each, since one may become stricter and the other laxer.
-        for (locked, min_wait_ms) in [(Some(deletion.locked), None), (None, Some(deletion.min_wait_ms))] {
-            let changed = |old: DeletionRules| {
-                old.with_lock(locked.unwrap_or(old.locked)).with_min_wait_ms(min_wait_ms.unwrap_or(old.min_wait_ms))
-            };
-            let tightens = |old: DeletionRules| strictness::of_deletion(&old, &changed(old));
-            if changed(key.deletion) == key.deletion {
-                continue;
-            }
-            let loosens = !tightens(key.deletion);
-            let is_stated = |own: &file::Key| {
-                if locked.is_some() { own.deletion_lock.is_some() } else { own.min_deletion_wait.is_some() }
-            };
-            // A companion follows, unless the file states its rule or only it would lose protection.
-            let follower = companion
-                .filter(|companion| !self.stated.get(companion.name.as_str()).is_some_and(is_stated))
-                .filter(|companion| loosens || tightens(companion.deletion));
-            let change = |key: &KeyConfiguration| {
-                let [before, after] = [key.deletion, changed(key.deletion)].map(deletion_facts);
-                let mut difference = Difference::of_facts("key", &key.name, Some(before), Some(after));
-                // The other rule may change in another step.
-                difference.lines.retain(|line| line.mark != Mark::Kept);
-                Change::new(difference, !tightens(key.deletion))
-            };
-            let command = DeletionCommand::SetRules { locked, min_wait_ms, companion: follower.map(|key| key.id) };
-            let mut step = Step::order(command, Some(key.id), change(key));
-            step.changes.extend(follower.filter(|key| changed(key.deletion) != key.deletion).map(change));
-            schedule(if loosens { Direction::Laxer } else { Direction::Stricter }, step);
-        }
-        if earlier != key.earlier {
-            // A laxer rule signs more, and a stricter one silences versions for good.
-            let change = step(
-                SigningCommand::SetEarlier(earlier).into(),
-                earlier_facts(key.earlier),
-                earlier_facts(earlier),
-                true,
-            );
-            schedule(Direction::of(&key.earlier, &earlier, strictness::of_earlier), change);
-        }
-
-        let backup_facts = |backup: Option<bool>| Vec::from_iter(backup.map(|backup| format!("backup = {backup}")));
-        let before = backup_facts(key.backup);
-        let after = backup_facts(stated.backup);
-        match (stated.backup, key.backup) {
-            (Some(true), None | Some(false)) => {
-                let custody = self.custodians(place)?;
-                let mut include =
-                    step(BackupCommand::Include { custody: custody.digest() }.into(), before, after, false);
-                include.changes.iter_mut().for_each(|change| change.widens.push(format!("{custody} can restore it")));
-                self.last.push(include);
-            }
-            (Some(false), Some(true)) => {
-                self.steps.early.push(step(BackupCommand::Exclude.into(), before, after, true))
-            }
-            // A signing key is left out anyway.
-            (Some(false), None) if purpose.protects_data() => {
-                self.steps.early.push(step(BackupCommand::Exclude.into(), before, after, false));
-            }
-            _ => {}
-        }
-        Ok(())
     }
 }
 
@@ -358,13 +313,6 @@ fn deletion(stated: &file::Key, place: &Place, before: DeletionRules) -> Checked
         .with_min_wait_ms(wait_ms.unwrap_or(before.min_wait_ms)))
 }
 
-fn deletion_facts(rules: DeletionRules) -> Vec<String> {
-    vec![
-        format!("deletion_lock = {}", rules.locked),
-        format!("min_deletion_wait = {:?}", format_duration(rules.min_wait_ms)),
-    ]
-}
-
 fn earlier(
     stated: &file::Key,
     place: &Place,
@@ -383,9 +331,4 @@ fn earlier(
         }
         Some(ms) => Ok(Some(if only_crls { EarlierSigning::crls(ms) } else { EarlierSigning::anything(ms) })),
     }
-}
-
-fn earlier_facts(rule: Option<EarlierSigning>) -> Vec<String> {
-    let duration = format!("earlier_versions_sign = {:?}", interval(rule.map(|rule| rule.duration_ms)));
-    std::iter::once(duration).chain(rule.map(|rule| format!("only_crls = {}", rule.only_crls))).collect()
 }

@@ -4,13 +4,14 @@
 //! access changes, and loosens after it.
 
 mod access;
+mod appointments;
 mod doubts;
 mod drift;
+mod key_changes;
 mod keys;
 mod outlook;
 mod policies;
 mod settings;
-mod stewards;
 mod strictness;
 
 use sha2::{Digest as _, Sha256};
@@ -38,10 +39,10 @@ pub(super) struct Plan {
     pub(super) requester: Option<Name>,
     /// The access after the last step.
     target: AccessState,
-    /// Why the steps cannot be taken while that drift stays.
+    /// Why the steps cannot be taken while the drift stays.
     pub(super) conflicts: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// The clients to which it gives the identity of a removed client, which takes `--readmit`.
+    /// The clients to which the plan gives the identity of a removed client, which takes `--readmit`.
     pub(super) readmitted: Vec<(Name, RemovedClient)>,
 }
 
@@ -50,7 +51,7 @@ pub(super) struct Plan {
 pub(super) struct Step {
     pub(super) work: Work,
     pub(super) changes: Vec<Change>,
-    /// Empty before [`Plan::foresee`].
+    /// The approvals and refusals that the step will meet. Empty until [`Plan::foresee`] has run.
     pub(super) outlook: Outlook,
 }
 
@@ -58,10 +59,30 @@ pub(super) struct Step {
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) difference: Difference,
-    /// The ways in which it widens access.
+    /// The ways in which the change widens access.
     pub(super) widens: Vec<String>,
-    /// Whether it removes or changes a restriction, which takes `--loosen`.
-    pub(super) loosens: bool,
+    restrictions: Restrictions,
+}
+
+/// What a change does to the restrictions that are in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Restrictions {
+    Kept,
+    /// The change removes or alters a restriction, so `apply` makes it only with `--loosen`.
+    Loosened,
+}
+
+impl Restrictions {
+    const fn loosened_if(is_loosened: bool) -> Self {
+        if is_loosened { Self::Loosened } else { Self::Kept }
+    }
+}
+
+/// What becomes of the clients, login roles, policies and tenants that the cluster has and the file lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Drift {
+    Keep,
+    Prune,
 }
 
 #[derive(Debug)]
@@ -105,8 +126,19 @@ pub(super) struct NewKey {
 }
 
 impl Change {
-    const fn new(difference: Difference, loosens: bool) -> Self {
-        Self { difference, widens: Vec::new(), loosens }
+    const fn new(difference: Difference, restrictions: Restrictions) -> Self {
+        Self { difference, widens: Vec::new(), restrictions }
+    }
+
+    /// Whether the change takes `--loosen`.
+    pub(super) fn loosens(&self) -> bool {
+        self.restrictions == Restrictions::Loosened
+    }
+
+    fn loosen_if(&mut self, is_loosened: bool) {
+        if is_loosened {
+            self.restrictions = Restrictions::Loosened;
+        }
     }
 }
 
@@ -129,7 +161,7 @@ impl Step {
 }
 
 impl Plan {
-    pub(super) fn new(Stated { file, custodians }: &Stated, cluster: &Cluster, prune: bool) -> Checked<Self> {
+    pub(super) fn new(Stated { file, custodians }: &Stated, cluster: &Cluster, drift: Drift) -> Checked<Self> {
         if file.cluster.trim().to_ascii_lowercase().parse::<ClusterId>().ok() != Some(cluster.id) {
             let message =
                 format!("this is not the id of the cluster that the command reaches, which is {}", cluster.id);
@@ -141,7 +173,7 @@ impl Plan {
         let classes = settings::classes(file, cluster)?;
         let keys = keys::steps(file, cluster, &enabled, custody.wanted.as_ref(), &classes.wanted)?;
         let mounts = settings::mounts(file, cluster)?;
-        let access = access::steps(file, cluster, prune, &mut plan)?;
+        let access = access::steps(file, cluster, drift, &mut plan)?;
         let settings = settings::steps(cluster, &enabled, &mounts);
         let widens = access.steps.iter().flat_map(|step| &step.changes).any(|change| !change.widens.is_empty());
         if let Some(key) = keys.mixed.filter(|_| widens) {

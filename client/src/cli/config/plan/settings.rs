@@ -12,7 +12,7 @@ use symbolon_protocol::internal::config::Difference;
 use symbolon_protocol::limits::ROSTER_NODES;
 use symbolon_protocol::request::{Action, BackupCommand, MountCommand, SettingsCommand};
 
-use super::{Change, Step, Work};
+use super::{Change, Restrictions, Step, Work};
 use crate::cli::common::parse::{self, rfc3339};
 use crate::cli::config::access::undefined;
 use crate::cli::config::cluster::{Cluster, class_section, custodians_section, mount_section};
@@ -53,19 +53,30 @@ pub(super) struct SettingSteps {
 
 pub(super) fn steps(cluster: &Cluster, enabled: &BTreeSet<Setting>, mounts: &MountSteps) -> SettingSteps {
     let present = &cluster.configuration.settings;
-    let step = |changed: Vec<Setting>, loosens| {
-        let facts =
-            |on: &BTreeSet<Setting>| changed.iter().map(|one| format!("{one} = {}", on.contains(one))).collect();
-        let difference = Difference::of_facts("settings", &"", Some(facts(present)), Some(facts(enabled)));
-        let (enable, disable) = changed.iter().copied().partition(|setting| enabled.contains(setting));
-        let command = SettingsCommand::Change { enable, disable };
-        (!changed.is_empty()).then(|| Step::order(command, None, Change::new(difference, loosens)))
-    };
     let changed = enabled.symmetric_difference(present).copied();
     let (safer, laxer): (Vec<_>, _) = changed.partition(|one| enabled.contains(one) == one.protects());
     let may_be_in_use = !(cluster.is_new() || mounts.plain.is_empty() && mounts.with_key.is_empty());
     let (after_mounts, safer) = safer.into_iter().partition(|one| *one == Setting::StrictMounts && may_be_in_use);
-    SettingSteps { safer: step(safer, false), laxer: step(laxer, true), after_mounts: step(after_mounts, false) }
+    SettingSteps {
+        safer: step(safer, present, enabled, Restrictions::Kept),
+        laxer: step(laxer, present, enabled, Restrictions::Loosened),
+        after_mounts: step(after_mounts, present, enabled, Restrictions::Kept),
+    }
+}
+
+/// The step that switches the `changed` settings, if there are any.
+fn step(
+    changed: Vec<Setting>,
+    present: &BTreeSet<Setting>,
+    enabled: &BTreeSet<Setting>,
+    restrictions: Restrictions,
+) -> Option<Step> {
+    let [before, after] =
+        [present, enabled].map(|on| changed.iter().map(|one| format!("{one} = {}", on.contains(one))).collect());
+    let difference = Difference::of_facts("settings", &"", Some(before), Some(after));
+    let (enable, disable) = changed.iter().copied().partition(|setting| enabled.contains(setting));
+    let command = SettingsCommand::Change { enable, disable };
+    (!changed.is_empty()).then(|| Step::order(command, None, Change::new(difference, restrictions)))
 }
 
 pub(super) fn custody(
@@ -106,13 +117,13 @@ pub(super) fn custody(
     }
     let difference = Difference::of_facts("custodians", &"", latest.map(described), Some(described(&custody)));
     if let Some(record) = record.filter(|record| described(&record.current) == described(&custody)) {
-        let cancel = Step::order(BackupCommand::CancelCustodians, None, Change::new(difference, false));
+        let cancel = Step::order(BackupCommand::CancelCustodians, None, Change::new(difference, Restrictions::Kept));
         return Ok(Planned { wanted: Some(record.current.clone()), steps: vec![cancel] });
     }
     if threshold.get() == count {
         warnings.push("losing one custodian's key loses every backup".to_owned());
     }
-    let mut change = Change::new(difference, latest.is_some());
+    let mut change = Change::new(difference, Restrictions::loosened_if(latest.is_some()));
     change.widens.push(format!("{custody} can restore every included key"));
     let step = Step::new(Work::SetCustodians { custody: custody.clone(), custodians }, change);
     Ok(Planned { wanted: Some(custody), steps: vec![step] })
@@ -158,7 +169,7 @@ pub(super) fn classes(file: &File, cluster: &Cluster) -> Checked<Planned<BTreeMa
         let described = |rules: &ClassRules| facts(&class_section(rules));
         let difference = Difference::of_facts("class", &class, before.map(described), Some(described(&rules)));
         let command = Action::SetClass { class, rules: Some(rules.clone()) };
-        planned.steps.push(Step::order(command, None, Change::new(difference, loosens)));
+        planned.steps.push(Step::order(command, None, Change::new(difference, Restrictions::loosened_if(loosens))));
         planned.wanted.insert(class, rules);
     }
     Ok(planned)
@@ -195,7 +206,7 @@ pub(super) fn mounts(file: &File, cluster: &Cluster) -> Checked<MountSteps> {
         };
         let described = |mount: &Mount| facts(&mount_section(mount));
         let difference = Difference::of_facts("mount", &mount.path, before.map(described), Some(described(&mount)));
-        let mut change = Change::new(difference, loosens);
+        let mut change = Change::new(difference, Restrictions::loosened_if(loosens));
         change.widens.extend(mount.authority.as_ref().map(|key| format!("its roles sign with key `{key}`")));
         let list = if mount.authority.is_some() { &mut steps.with_key } else { &mut steps.plain };
         list.push(Step::order(MountCommand::Put { mount, before: before.cloned() }, None, change));

@@ -1,4 +1,4 @@
-//! Whether a key's new rule is stricter or laxer than its old one. Each `of_` function says if `new` is at least as strict.
+//! Whether a key's new rule is stricter or laxer than its old one.
 
 use symbolon_client::deletion::DeletionRules;
 use symbolon_client::{ClassRules, EarlierSigning, KeyPolicy, Quorum};
@@ -10,7 +10,7 @@ use crate::cli::config::payload::Payload;
 pub(super) enum Direction {
     Stricter,
     Laxer,
-    /// Some of each, or it cannot be told.
+    /// Stricter in one way and laxer in another, or not comparable.
     Mixed,
 }
 
@@ -24,7 +24,8 @@ impl Direction {
     }
 }
 
-/// Policies can depend on a key's class, so another class is neither stricter nor laxer.
+/// Whether the key's `new` rules are at least as strict as the `old`. Policies can depend on a key's class, so another
+/// class is neither stricter nor laxer.
 pub(super) fn of_policy(old: &KeyPolicy, new: &KeyPolicy) -> bool {
     let as_class = ClassRules { policy: old.clone(), quorum: Quorum::Majority };
     as_class.admit(new).is_ok()
@@ -40,10 +41,12 @@ pub(super) fn may_end_version(old: &KeyPolicy, new: &KeyPolicy) -> bool {
         || old.uses != new.uses
 }
 
+/// Whether the `new` deletion rules protect a key at least as well as the `old`.
 pub(super) const fn of_deletion(old: &DeletionRules, new: &DeletionRules) -> bool {
     (new.locked || !old.locked) && new.min_wait_ms >= old.min_wait_ms
 }
 
+/// Whether earlier versions sign at most as much under the `new` rule as under the `old`.
 pub(super) fn of_earlier(old: &Option<EarlierSigning>, new: &Option<EarlierSigning>) -> bool {
     new.is_none_or(|new| old.is_some_and(|old| new.duration_ms <= old.duration_ms && (new.only_crls || !old.only_crls)))
 }

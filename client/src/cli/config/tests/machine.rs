@@ -22,7 +22,7 @@ use symbolon_protocol::{limits, payload};
 
 use crate::cli::common::out::Done;
 use crate::cli::config::cluster::Cluster;
-use crate::cli::config::plan::{Plan, Work};
+use crate::cli::config::plan::{Drift, Plan, Work};
 use crate::cli::config::source::Source;
 
 /// The identity of the administrator `root`, who makes every request.
@@ -55,7 +55,8 @@ fn member(number: u8) -> Member {
 
 pub(super) fn plan(cluster: &Cluster, text: &str, prune: bool) -> Done<Plan> {
     let source = Source::new(Path::new("cluster.toml"), text.to_owned());
-    Plan::new(&source.parse()?, cluster, prune).map_err(|problem| source.locate(problem))
+    let drift = if prune { Drift::Prune } else { Drift::Keep };
+    Plan::new(&source.parse()?, cluster, drift).map_err(|problem| source.locate(problem))
 }
 
 pub(super) struct Machine {

@@ -7,18 +7,19 @@ use std::collections::BTreeSet;
 
 use symbolon_client::Name;
 use symbolon_client::tenants::Tenant;
+use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::internal::config::{AccessState, ClientAccess, ClientEntry, Delta, Difference, Edit};
 use symbolon_protocol::internal::widening::{Gain, only_requires_approvals};
 use symbolon_protocol::request::{Action, ClientCommand, Grant};
 use symbolon_protocol::state::records::ClientRecord;
 
 use super::drift::overreach;
-use super::{Change, Step, Work};
+use super::{Change, Restrictions, Step, Work};
 use crate::cli::config::cluster::Cluster;
 use crate::cli::config::source::{Checked, Place};
 
 /// The steps around the atomic change, and the two states between which that change lies.
-pub(super) struct Stewards {
+pub(super) struct Appointments {
     pub(super) before: Vec<Step>,
     pub(super) base: AccessState,
     pub(super) result: AccessState,
@@ -27,7 +28,7 @@ pub(super) struct Stewards {
     pub(super) resignation: Option<Step>,
 }
 
-impl Stewards {
+impl Appointments {
     pub(super) fn plan(cluster: &Cluster, target: &AccessState) -> Checked<Self> {
         let present = &cluster.configuration.access;
         let mut plan = Self {
@@ -52,7 +53,8 @@ impl Stewards {
         Ok(plan)
     }
 
-    /// Returns the dismissal, if it follows the atomic change.
+    /// Plans what becomes of a present administrator or operator. Returns its dismissal, if that follows the atomic
+    /// change.
     fn keep_or_dismiss(
         &mut self,
         cluster: &Cluster,
@@ -61,25 +63,21 @@ impl Stewards {
         old: &ClientEntry,
     ) -> Checked<Option<Step>> {
         let is_caller = old.key == cluster.caller;
-        let by_another = || {
-            Place::of("clients").at(name).refuse(
-                "this is the client that applies the file, and would lose its role or identity before the end: let another \
-                 administrator apply it",
-            )
-        };
-        let mut removal = Change::new(difference(name, Some(old), None), false);
+        let mut removal = Change::new(difference(name, Some(old), None), Restrictions::Kept);
         if let Some(new) = target.clients.get(name) {
             removal.widens.push("it is added again, without its second factors and shared secrets".to_owned());
-            removal.loosens = !old.access.groups.is_subset(&new.access.groups)
-                || !old.access.subjects.is_subset(&new.access.subjects);
+            removal.loosen_if(
+                !old.access.groups.is_subset(&new.access.groups)
+                    || !old.access.subjects.is_subset(&new.access.subjects),
+            );
         }
         let dismissal = Step::order(Action::RemoveClient { name: name.clone() }, None, removal);
         match target.clients.get(name) {
             Some(new) if old.access.steward_grants().is_subset(&new.access.grants) => {
                 if new.key != old.key && is_caller {
-                    return by_another();
+                    return refuse_for_caller(name);
                 }
-                self.follow_identity(name, old, new, cluster.unseated().contains(name));
+                self.follow_identity(cluster, name, old, new);
                 return Ok(None);
             }
             None if can_stay(&cluster.configuration.access, target, name, old)? => {
@@ -90,7 +88,7 @@ impl Stewards {
                 self.resignation = Some(dismissal);
                 return Ok(None);
             }
-            _ if is_caller => return by_another(),
+            _ if is_caller => return refuse_for_caller(name),
             // No command takes only the role, so a client that the file keeps is added again.
             Some(_) | None => {}
         }
@@ -100,16 +98,16 @@ impl Stewards {
         Ok(None)
     }
 
-    /// Gives it its new identity, or completes an earlier change of identity.
-    fn follow_identity(&mut self, name: &Name, old: &ClientEntry, new: &ClientEntry, is_unseated: bool) {
+    /// Gives an administrator or operator its new identity, or completes an earlier change of identity.
+    fn follow_identity(&mut self, cluster: &Cluster, name: &Name, old: &ClientEntry, new: &ClientEntry) {
         let renewed = ClientEntry { key: new.key, ..old.clone() };
         if renewed != *old {
             let command = ClientCommand::SetIdentity { name: name.clone(), key: new.key, overlap_ms: 0 };
-            let mut change = Change::new(difference(name, Some(old), Some(&renewed)), false);
+            let mut change = Change::new(difference(name, Some(old), Some(&renewed)), Restrictions::Kept);
             change.widens.push("another key acts as it".to_owned());
             self.before.push(Step::order(command, None, change));
         }
-        if renewed != *old || is_unseated {
+        if renewed != *old || cluster.unseated().contains(name) {
             let record = ClientRecord {
                 name: name.clone(),
                 key: new.key,
@@ -119,7 +117,7 @@ impl Stewards {
             };
             let seat = vec![format!("public key {}", new.key)];
             let difference = Difference::of_facts("membership seat of", name, Some(Vec::new()), Some(seat));
-            self.before.push(Step::new(Work::MoveSeats(record), Change::new(difference, false)));
+            self.before.push(Step::new(Work::MoveSeats(record), Change::new(difference, Restrictions::Kept)));
         }
         self.base.clients.insert(name.clone(), renewed);
     }
@@ -132,37 +130,54 @@ impl Stewards {
         new: &ClientEntry,
         grant: Grant,
     ) -> Checked<()> {
-        let step = |before: Option<&ClientEntry>, after: &ClientEntry| {
-            let mut change = Change::new(difference(name, before, Some(after)), false);
-            change.widens.push(format!("it gets the role `{}`", grant.role));
-            Step::order(Action::AddClient { name: name.clone(), key: new.key, grant: grant.clone() }, None, change)
-        };
         let known = self.base.clients.get(name).cloned();
         let mut early = known.clone().unwrap_or(ClientEntry { key: new.key, access: ClientAccess::default() });
         early.access.grants.insert(grant.clone());
         let is_possible = early.key == new.key
             && Tenant::of_groups(&early.access.groups).next().is_none()
             && self.base.clients.iter().all(|(other, client)| other == name || client.key != new.key);
-        // The approvers of a new rule may be the very administrators that are being appointed.
-        let is_harmless = |gain: &Gain| match gain {
-            Gain::LessForbidden(policy) if !present.policies.contains_key(policy) => {
-                target.policies.get(policy).is_some_and(|text| only_requires_approvals(text))
-            }
-            _ => false,
-        };
-        if is_possible && gains_as(present, target, &self.base, name, &early)?.iter().all(is_harmless) {
-            self.before.push(step(known.as_ref(), &early));
+        if is_possible
+            && gains_as(present, target, &self.base, name, &early)?
+                .iter()
+                .all(|gain| is_harmless(gain, present, target))
+        {
+            self.before.push(appointment(name, new.key, grant, known.as_ref(), &early));
             self.base.clients.insert(name.clone(), early);
         } else if let Some(waiting) = self.result.clients.get_mut(name) {
             let appointed = waiting.clone();
             waiting.access.grants.remove(&grant);
-            self.after.insert(0, step(Some(waiting), &appointed));
+            self.after.insert(0, appointment(name, new.key, grant, Some(waiting), &appointed));
         }
         Ok(())
     }
 }
 
-/// Whether a steward that the file lacks can keep all it has until the atomic change is made.
+fn refuse_for_caller<T>(name: &Name) -> Checked<T> {
+    Place::of("clients").at(name).refuse(
+        "this is the client that applies the file, and would lose its role or identity before the end: let another \
+         administrator apply it",
+    )
+}
+
+/// The step that makes a client an administrator or operator.
+fn appointment(name: &Name, key: PublicKey, grant: Grant, before: Option<&ClientEntry>, after: &ClientEntry) -> Step {
+    let mut change = Change::new(difference(name, before, Some(after)), Restrictions::Kept);
+    change.widens.push(format!("it gets the role `{}`", grant.role));
+    Step::order(Action::AddClient { name: name.clone(), key, grant }, None, change)
+}
+
+/// Whether a client only gains that a new policy does not yet ask it for approvals. That must be allowed, because the
+/// approvers may be the very administrators that are being appointed.
+fn is_harmless(gain: &Gain, present: &AccessState, target: &AccessState) -> bool {
+    match gain {
+        Gain::LessForbidden(policy) if !present.policies.contains_key(policy) => {
+            target.policies.get(policy).is_some_and(|text| only_requires_approvals(text))
+        }
+        _ => false,
+    }
+}
+
+/// Whether an administrator or operator that the file lacks can keep its rights until the atomic change is made.
 fn can_stay(present: &AccessState, target: &AccessState, name: &Name, old: &ClientEntry) -> Checked<bool> {
     let is_renamed = target.clients.values().any(|client| client.key == old.key);
     Ok(!is_renamed && gains_as(present, target, target, name, old)?.is_empty())
