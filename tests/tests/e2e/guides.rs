@@ -57,6 +57,7 @@ macro_rules! page_tests {
 
 page_tests! {
     readme: "README.md",
+    who_may_do_what: "docs/who-may-do-what.md",
     connecting: "docs/connecting.md",
     derivation: "docs/derivation.md",
     encryption: "docs/encryption.md",

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use symbolon_client::settings::Setting;
 use symbolon_node::core::conditions;
 use symbolon_protocol::error::TABLE;
 use symbolon_protocol::id::Name;
@@ -10,7 +11,6 @@ use symbolon_protocol::internal::backup::BACKUP_GROUP;
 use symbolon_protocol::limits;
 use symbolon_protocol::policy::{Asker, Circumstances, KeyFacts, Policies, Subject, is_about_key};
 use symbolon_protocol::request::{DataRole, Grant, Role};
-use symbolon_protocol::settings::Setting;
 use symbolon_tests::{Shell, workspace};
 
 /// Compares a table with the lines of `page` between `<!-- generated: NAME -->` and `<!-- end -->`.

@@ -346,7 +346,7 @@ fn the_passages_in_the_guides_can_be_planned() {
     let head = Vec::from_iter(head.lines().filter(|line| !line.contains("tenants =") && !line.contains("settings =")));
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for page in
-        ["tenants", "logins", "operating/policies", "operating/approvals", "operating/settings", "operating/keys"]
+        ["tenants", "logins", "operating/policies", "operating/approvals", "reference/settings", "operating/keys"]
     {
         let text = std::fs::read_to_string(docs.join(page).with_extension("md")).unwrap();
         let (_, passage) = text.split_once("config.md):\n\n```toml\n").unwrap();
