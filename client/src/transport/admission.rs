@@ -1,7 +1,8 @@
 //! Load shedding for calls that use shares.
 //!
-//! A burst waits in a queue, as do callers that start together and each wait for their answer. Calls that keep arriving faster than they
-//! finish would only make that queue longer for everyone, so then the excess is refused at once. Retries count as arrivals.
+//! A burst waits in a queue, as do callers that start together and each wait for their answer. Calls that keep arriving
+//! faster than they finish would only make that queue longer for everyone, so then the excess is refused at once.
+//! Retries count as arrivals.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::base::lock;
 
 /// A call waits for at most its deadline divided by this.
 const WAIT_DIVISOR: u32 = 10;
-/// It does not wait at all once the backlog has grown for its deadline divided by this.
+/// A call is shed without waiting once the backlog has been growing for the call's deadline divided by this.
 const GROWTH_DIVISOR: u32 = 64;
 /// The backlog is sampled at this interval.
 const WINDOW: Duration = Duration::from_millis(52);
-/// Keeps a caller that retries in a loop from taking the thread of the calls in flight.
+/// Delay before a shed call returns, so that a caller that retries in a loop cannot starve the calls in flight.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(1);
-/// Less growth in a window is noise.
+/// A backlog that grows by at most this many calls in a window does not count as growing.
 const NOISE: usize = 16;
 
 /// Limits the calls in flight.
@@ -36,34 +37,34 @@ struct Backlog {
     window_start: Instant,
     waiting_at_start: usize,
     shed_in_window: usize,
-    /// For how long more calls have arrived than finished, in every window.
+    /// How long the backlog has been growing in every consecutive window.
     growing: Duration,
 }
 
 impl Backlog {
-    /// Whether the backlog has grown for at least `patience`.
-    fn sheds(&mut self, now: Instant, patience: Duration) -> bool {
+    /// Whether new calls are shed, because the backlog has been growing for at least `growth_limit`.
+    fn sheds(&mut self, now: Instant, growth_limit: Duration) -> bool {
         let elapsed = now.saturating_duration_since(self.window_start);
         if elapsed >= WINDOW {
             let has_grown = self.waiting + self.shed_in_window > self.waiting_at_start + NOISE;
-            // A much longer window had a time without calls.
+            // A window that lasted much longer than usual included idle time, so the growth was not continuous.
             self.growing = if has_grown && elapsed < 2 * WINDOW { self.growing + elapsed } else { Duration::ZERO };
             self.window_start = now;
             self.waiting_at_start = self.waiting;
             self.shed_in_window = 0;
         }
-        self.growing >= patience.max(3 * WINDOW)
+        self.growing >= growth_limit.max(3 * WINDOW)
     }
 
-    /// Queues a call, or counts it as shed.
-    fn join(&mut self, now: Instant, patience: Duration) -> bool {
-        let joins = !self.sheds(now, patience);
+    /// Queues a call and returns `true`, or counts it as shed and returns `false`.
+    fn join(&mut self, now: Instant, growth_limit: Duration) -> bool {
+        let joins = !self.sheds(now, growth_limit);
         *if joins { &mut self.waiting } else { &mut self.shed_in_window } += 1;
         joins
     }
 }
 
-/// Leaves the queue when dropped.
+/// A call's place in the backlog, which is given up on drop.
 struct Waiting<'a>(&'a Mutex<Backlog>);
 
 impl Drop for Waiting<'_> {
@@ -92,7 +93,7 @@ impl Admission {
             }
         }
         sleep(REFUSAL_PAUSE).await;
-        Err(Error::new(ErrorCode::Overloaded, "this client asks for more than the cluster can do"))
+        Err(Error::new(ErrorCode::Overloaded, "this client sends requests faster than the cluster can serve them"))
     }
 }
 
@@ -103,7 +104,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_millis(156);
 
     /// Runs a queue that serves three calls a millisecond, and returns the milliseconds in which calls were shed.
-    fn shed_at(patience: Duration, arrivals: impl Fn(u32) -> usize) -> Vec<u32> {
+    fn shed_at(growth_limit: Duration, arrivals: impl Fn(u32) -> usize) -> Vec<u32> {
         let admission = Admission::new(0);
         let mut backlog = lock(&admission.backlog);
         let start = backlog.window_start;
@@ -112,7 +113,7 @@ mod tests {
             backlog.waiting = backlog.waiting.saturating_sub(3);
             let now = start + Duration::from_millis((*ms).into());
             let mut is_admitted =
-                || free.checked_sub(1).map(|left| free = left).is_some() || backlog.join(now, patience);
+                || free.checked_sub(1).map(|left| free = left).is_some() || backlog.join(now, growth_limit);
             (0..arrivals(*ms)).filter(|_| !is_admitted()).count() > 0
         };
         (0..2_000).filter(sheds).collect()

@@ -1,4 +1,4 @@
-//! What a node reports of a change, checked: that a majority has applied it, and whether a withdrawn right is gone
+//! Verifies a node's report of a change: that a majority has applied it, and whether a withdrawal is enforced
 //! (`docs/spec/fresh.md`).
 
 use symbolon_protocol::certificate::KeyCertificate;
@@ -14,51 +14,53 @@ use symbolon_protocol::request::{Action, AsCommand as _, Command, SignedRequest}
 use crate::trust::read;
 use crate::trust::{Trust, VerifiedKey, bad, newer};
 
-/// How far a right is gone that a request took away.
+/// How far the withdrawal of a permission is enforced.
 ///
-/// That the change stands in the history of the voters, with its outcome, and who of them confirmed it, is proved by their
-/// signatures. That the node waited for what is left, and who holds shares, is its word.
+/// The voters' signatures prove that the change and its outcome are in their history, and which of them confirmed it.
+/// The serving node is trusted for the rest: that it waited for the remaining leases to expire, and which nodes hold
+/// shares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Enforcement {
-    /// How far.
+    /// The level of enforcement.
     pub enforced: Enforced,
     /// Voters and holders that did not confirm.
     pub missing: Vec<NodeId>,
-    /// Index of the entry that took it away.
+    /// The log index of the entry that withdrew the permission.
     pub index: u64,
-    /// What shows it, for whoever keeps the proof.
+    /// The verified report, for callers that keep the proof.
     pub report: Report,
 }
 
 impl Enforcement {
-    /// Whether it may become more when the same request is sent again.
+    /// Whether enforcement is still unconfirmed, so that sending the same request again may confirm it.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.enforced == Enforced::No
     }
 }
 
-/// A request that changes state, as it was signed.
+/// A signed request that changes state, with what is needed to verify the report in its reply.
 #[derive(Debug, Clone)]
 pub(crate) struct SignedChange {
     request: SignedRequest,
     action: Command,
-    /// Whether executing it withdraws a right. For an approval, its proposal decides that.
+    /// Whether executing the request withdraws a permission. For an approval, this depends on the proposed command.
     withdraws: bool,
     /// The command that an approval may execute.
     proposed: Option<Box<Command>>,
-    /// Index of the last change of the membership that was known when it was signed: what comes of it comes later.
+    /// The log index of the last membership change known at signing time. The request can only be committed after it.
     after: Option<u64>,
 }
 
-/// What a node's report has shown.
+/// What a node's verified report proves about a change.
 #[derive(Debug, Default)]
 pub(crate) struct Shown {
-    /// Whether a majority of the voters has applied the request with this outcome.
+    /// Whether a majority of the voters has applied the request with the reported outcome.
     pub(crate) is_proved: bool,
-    /// If a barrier was due.
+    /// The result of the barrier, if the change withdraws a permission.
     pub(crate) enforcement: Option<Enforcement>,
-    /// The barrier of a change that restricts, and whose result has no place for it.
+    /// The result of the barrier of a proved change that restricts access, but whose result type cannot carry an
+    /// [`Enforcement`].
     pub(crate) restriction: Option<Enforcement>,
 }
 
@@ -79,18 +81,19 @@ impl SignedChange {
         self.proposed = Some(Box::new(proposed.clone()));
     }
 
-    /// The request.
+    /// The signed request.
     pub(crate) fn request(&self) -> &SignedRequest {
         &self.request
     }
 
-    /// Whether the reply must report a barrier. No outcome exempts a withdrawal, unless it says that nothing was executed.
+    /// Whether the reply must report a barrier. A withdrawal always needs one, unless the outcome says that it was not
+    /// executed.
     fn needs_barrier(&self, outcome: &Outcome) -> bool {
         let is_executed = !matches!(outcome, Outcome::Waiting { .. } | Outcome::Dropped { .. });
         (self.withdraws && is_executed) || outcome.needs_barrier(&self.action)
     }
 
-    /// Checks the report beside an outcome; `key` is the key in the reply, its certificates checked.
+    /// Verifies the report that came with an outcome. `key` is the key in the reply, with its certificates verified.
     pub(crate) fn check(
         &self,
         trust: &Trust,
@@ -103,7 +106,7 @@ impl SignedChange {
             return Ok(Shown::default());
         }
         let report: Report = read("report of a change", report)?;
-        // Voters that left since could make up that it was ordered in their time.
+        // Otherwise former voters could forge a commit at an index from the time when they were still voters.
         if self.after.is_some_and(|after| report.index <= after) {
             return Err(bad("answers with a report for an entry that was there before the request"));
         }
@@ -114,19 +117,16 @@ impl SignedChange {
             Claim::Request(&self.request, outcome, index)
         };
         let followed = trust.followed();
-        let named = report.positions.iter().map(|signed| signed.position.membership).max();
-        if let Some(version) = named.filter(|version| *version > followed.version()) {
-            return Err(newer(version));
-        }
+        check_membership_is_known(&followed, &report)?;
         let expected = Expected { cluster: trust.cluster(), followed: &followed, claim };
-        let began = || if rotates { report.check_began(&self.request, outcome, index) } else { Ok(()) };
-        let checked = report.check(&expected).and_then(|checked| began().map(|()| checked));
-        let checked = checked.map_err(|what| bad(format!("answers with a report {what}")))?;
+        let checked = report.check(&expected).map_err(bad_report)?;
+        if rotates {
+            report.check_began(&self.request, outcome, index).map_err(bad_report)?;
+        }
         let proved = report.place.as_ref().filter(|_| has_majority(&followed, &report));
-        // Those who signed a later membership change count for the barrier, whatever came before that change.
-        let is_link = matches!(outcome, Outcome::MembershipChanged { .. })
-            && followed.links().iter().any(|link| link.place.head.index == report.index);
-        if proved.is_none() && checked.enforced > Enforced::No && !is_link {
+        // The signers of a membership link count for the barrier of any earlier entry. So the level alone does not
+        // prove this request, unless the request is that membership change.
+        if proved.is_none() && checked.enforced > Enforced::No && !is_verified_link(&followed, &report, outcome) {
             return Err(unproved());
         }
         proved.inspect(|place| trust.note_proved(&claim.leaf(place)));
@@ -141,12 +141,31 @@ impl SignedChange {
     }
 }
 
-/// The failure of an attempt whose report is genuine, but lacks voters.
+/// The failure of an attempt whose report is valid, but signed by too few voters.
 pub(crate) fn unproved() -> Refusal {
     Refusal::new(ErrorCode::NoQuorum, "no majority of the voters has confirmed the change")
 }
 
-/// Whether a verified report has the positions of a majority of the voters: those right before its entry, or later ones.
+fn bad_report(flaw: String) -> Refusal {
+    bad(format!("answers with a report {flaw}"))
+}
+
+/// Fails if a position in the report names a membership version that the verified chain has not reached.
+fn check_membership_is_known(followed: &Followed, report: &Report) -> Result<(), Refusal> {
+    match report.positions.iter().map(|signed| signed.position.membership).max() {
+        Some(version) if version > followed.version() => Err(newer(version)),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the report is about a membership change whose link is in the verified chain.
+fn is_verified_link(followed: &Followed, report: &Report, outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::MembershipChanged { .. })
+        && followed.links().iter().any(|link| link.place.head.index == report.index)
+}
+
+/// Whether a verified report has positions from a majority of the voters, in the membership just before its entry or in
+/// a later one.
 fn has_majority(followed: &Followed, report: &Report) -> bool {
     let before = followed.links().iter().take_while(|link| link.place.head.index < report.index).count();
     (before as u64..=followed.version()).filter_map(|version| followed.at(version)).any(|membership| {
@@ -156,7 +175,8 @@ fn has_majority(followed: &Followed, report: &Report) -> bool {
     })
 }
 
-/// The entry from which on the version before does not sign, by the certificate of the new one.
+/// The history leaf that activated a rotation's new version, taken from that version's certificate. The previous
+/// version stops signing at this entry.
 fn activation(outcome: &Outcome, key: Option<&VerifiedKey>) -> Result<Leaf, Refusal> {
     let (Outcome::Generating { version, .. } | Outcome::Activated { version, .. }) = outcome else {
         return Err(bad("answers with an outcome that is not a rotation"));
@@ -188,7 +208,8 @@ mod tests {
     use crate::trust::is_incomplete;
     use crate::trust::tests::{first_link, genesis, verified};
 
-    /// Of the first entry in a history, whose second one is a request with its outcome, confirmed by these of the three voters.
+    /// Of the first entry in a history, whose second one is a request with its outcome, confirmed by these of the three
+    /// voters.
     fn report(
         trust: &Trust,
         first: &Head,

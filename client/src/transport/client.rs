@@ -30,19 +30,19 @@ use crate::transport::link::Link;
 use crate::trust::Trust;
 use crate::trust::key_cache::KeyCache;
 
-/// Requests for signatures that are under way at once, or as many as all endpoints work on.
+/// The limit on signing requests in flight. It is raised if the endpoints together can work on more.
 const SIGNING: usize = 256;
 
 /// The shortest time between two reports of a fallback.
 const FALLBACK_REPORTS: Duration = Duration::from_mins(1);
 
-/// A read or a change takes no longer than this while all voters answer.
+/// The longest that a read or a change usually takes while all voters answer.
 const USUAL_WAIT: Duration = Duration::from_secs(4);
 
 /// What a client does when it cannot connect to a majority of the voters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fallback {
-    /// It takes the answer of those that it reaches, and reports that.
+    /// Accept the answer of the nodes that can be reached, and report the fallback.
     Reported,
     Forbidden,
 }
@@ -65,10 +65,10 @@ fn default_endpoints(members: &BTreeMap<NodeId, Member>) -> Vec<String> {
     members.values().map(|member| member.client_address.clone()).collect()
 }
 
-/// What clients share whatever their identity.
+/// The state that is shared by all clients on the same connections, whatever their identity.
 struct Network {
     trust: Trust,
-    /// The endpoints that were given, then those of the other current members.
+    /// Links to the endpoints that were given, then to the other current members.
     links: Mutex<Arc<Vec<Arc<Link>>>>,
     /// How many endpoints were given.
     given: usize,
@@ -81,7 +81,7 @@ struct Network {
     signing: Admission,
 }
 
-/// What all handles of one client share.
+/// The state that all handles of one client share.
 struct Shared {
     network: Arc<Network>,
     identity: Identity,
@@ -106,12 +106,12 @@ impl Shared {
 ///
 /// # Methods by task
 ///
-/// An application needs the first few groups, and [the crate's page](crate#what-an-application-calls) picks a dozen calls from
-/// them. The later groups administer the cluster.
+/// An application needs the first few groups, and [the crate's page](crate#what-an-application-calls) picks a dozen
+/// calls from them. The later groups administer the cluster.
 ///
 /// - **Setting up:** [Connecting](#connecting) · [Handles with other settings](#handles-with-other-settings) ·
-///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) · [Known members](#known-members) ·
-///   [Justifying proposals](#justifying-proposals)
+///   [What a client knows](#what-a-client-knows) · [Confirmed reads](#confirmed-reads) ·
+///   [Known members](#known-members) · [Justifying proposals](#justifying-proposals)
 /// - **Signing:** [Signing](#signing) · [Signing many messages](#signing-many-messages) ·
 ///   [Signing with approvals](#signing-with-approvals)
 /// - **Protecting data:** [Encrypting and decrypting](#encrypting-and-decrypting) · [Data keys](#data-keys) ·
@@ -133,30 +133,30 @@ impl Shared {
 /// - **The cluster:** [Status](#status) · [Readiness and health](#readiness-and-health) · [Diagnosis](#diagnosis) ·
 ///   [Proofs against nodes](#proofs-against-nodes) · [Managing members](#managing-members) ·
 ///   [Cluster settings](#cluster-settings) · [Cluster time](#cluster-time) · [Upgrading](#upgrading)
-/// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Searching all uses](#searching-all-uses) · [Uses of keys](#uses-of-keys) ·
-///   [The revocation list](#the-revocation-list) · [Archiving usage logs](#archiving-usage-logs) ·
-///   [Examining stores](#examining-stores) · [Who may](#who-may)
+/// - **Audit:** [The audit log](#the-audit-log) · [Events](#events) · [Searching all uses](#searching-all-uses) ·
+///   [Uses of keys](#uses-of-keys) · [The revocation list](#the-revocation-list) ·
+///   [Archiving usage logs](#archiving-usage-logs) · [Examining stores](#examining-stores) · [Who may](#who-may)
 /// - **Backup:** [Custodians](#custodians) · [Including keys in backups](#including-keys-in-backups) ·
 ///   [Creating backups](#creating-backups) · [Backup status](#backup-status) · [Restoring](#restoring) ·
 ///   [Restoring key versions](#restoring-key-versions)
 ///
 /// # The error table
 ///
-/// Any call that asks the cluster can fail with a general code, such as `permission_denied`, `unreachable` or `deadline_exceeded`. An
-/// *ordered request* is a change that goes through the cluster's log: it can also fail with `approval_needed`, or
-/// [take effect despite its error](Error::may_take_effect). Each method names its own codes, and refers to "the table" for
-/// these: `symbolon help errors` prints it, and [`ErrorCode`] lists its codes.
+/// Any call that asks the cluster can fail with a general code, such as `permission_denied`, `unreachable` or
+/// `deadline_exceeded`. A change, which is committed through the cluster's Raft log, can also fail with
+/// `approval_needed`, or [take effect despite its error](Error::may_take_effect). Each method documents only its own
+/// specific codes. `symbolon help errors` prints the whole table, and [`ErrorCode`] lists its codes.
 pub struct Client {
     shared: Arc<Shared>,
-    /// The node that answered well last, by its place in the list of endpoints.
+    /// The index of the endpoint that last gave a valid answer, which is tried first.
     preferred: Arc<AtomicUsize>,
     deadline: Duration,
-    /// Attributes of its requests.
+    /// The attributes of this handle's requests.
     context: Arc<Attributes>,
     proposes: bool,
-    /// Is added to each proposal that it makes.
+    /// The justification that is added to each proposal of this handle.
     justification: Option<Arc<str>>,
-    /// The version with which it signs.
+    /// The key version with which this handle signs.
     signing_version: VersionSelector,
     fallback: Fallback,
     lists: Lists,
@@ -171,18 +171,18 @@ impl fmt::Debug for Client {
 
 /// # Connecting
 impl Client {
-    /// Makes a client. Connections are opened when they are first used, and again after they broke.
+    /// Creates a client. Connections are opened on first use, and reopened after they break.
     ///
-    /// Asynchronous because it needs a tokio runtime around it.
+    /// This function is asynchronous because it must run inside a Tokio runtime.
     ///
     /// # Errors
-    /// `invalid_argument` for an endpoint that is none.
+    /// `invalid_argument` for an endpoint that is not `host:port`.
     pub async fn connect(config: Config) -> Result<Self, Error> {
         let trust = Trust::new(config.genesis, config.state.as_deref());
         let given = config.endpoints.len();
         let (endpoints, first) = if config.endpoints.is_empty() {
             let endpoints = default_endpoints(&trust.membership().members);
-            // Without a preference of the caller, callers spread by chance.
+            // The caller has no preference, so start at a random node to spread the load.
             let first = usize::try_from(OsRng.next_u32()).unwrap_or(0) % endpoints.len().max(1);
             (endpoints, first)
         } else {
@@ -212,7 +212,8 @@ impl Client {
         Ok(client)
     }
 
-    /// After a change of membership: keeps the endpoints that were given, and beside them only those of current members.
+    /// Updates the links after a membership change. Keeps the endpoints that were given, and otherwise only those of
+    /// current members.
     pub(crate) fn update_links(&self) {
         let membership = self.trust().membership();
         if membership.version == 0 {
@@ -233,7 +234,8 @@ impl Client {
 
 /// # Handles with other settings
 impl Client {
-    /// A handle on the same connections that asks another node first; for callers that spread their load.
+    /// A handle on the same connections that tries the endpoint with index `node` first, for callers that spread their
+    /// load.
     #[must_use]
     pub fn starting_at(&self, node: usize) -> Self {
         self.handle(node % self.links().len().max(1))
@@ -257,11 +259,12 @@ impl Client {
         Self { context: Arc::new(context), ..self.handle(self.preferred.load(Ordering::Relaxed)) }
     }
 
-    /// A handle on the same connections that tells approvers why it asks, whenever one of its requests becomes a proposal.
+    /// A handle on the same connections that gives approvers this justification whenever one of its requests becomes a
+    /// proposal.
     ///
     /// # Errors
-    /// `invalid_argument` for a text that is blank or longer than 512 bytes, or below state version 5; and what the table has
-    /// for reads.
+    /// `invalid_argument` for a text that is blank or longer than 512 bytes, or below state version 5; and the [general
+    /// errors](Client#the-error-table) of a read.
     pub async fn with_justification(&self, text: &str) -> Result<Self, Error> {
         check_justification(text)?;
         if self.state_version_at_least_2().await? < STATE_VERSION_5 {
@@ -278,29 +281,32 @@ impl Client {
         Self { proposes: false, ..self.twin() }
     }
 
-    /// A handle on the same connections that never takes the word of fewer than a majority of the voters for an answer or a
-    /// refusal. Otherwise a client that cannot connect to a majority falls back to the nodes that it reaches, and tells
-    /// [`Config::report`]. Whoever controls the network can force that.
+    /// A handle on the same connections that accepts an answer or a refusal only from a majority of the voters.
+    ///
+    /// By default, a client that cannot connect to a majority falls back to the nodes that it reaches, and tells
+    /// [`Config::report`]. An attacker who controls the network can force that fallback.
     #[must_use]
     pub fn without_fallback(&self) -> Self {
         Self { fallback: Fallback::Forbidden, ..self.twin() }
     }
 
-    /// A handle on the same connections whose lists of keys, secrets, catalog entries, sessions and leases are confirmed by a
-    /// majority of the voters, as other reads are. Use it where an omission would do harm. A page that changes all the time can
-    /// fail with `no_quorum`.
+    /// A handle on the same connections whose lists of keys, secrets, catalog entries, sessions and leases are
+    /// confirmed by a majority of the voters, as other reads are. Use it where an omission would do harm. A page that
+    /// changes all the time can fail with `no_quorum`.
     #[must_use]
     pub fn with_confirmed_lists(&self) -> Self {
         Self { lists: Lists::Majority, ..self.twin() }
     }
 
-    /// Both [`Client::with_confirmed_lists`] and [`Client::without_fallback`].
+    /// A handle on the same connections that combines [`Client::with_confirmed_lists`] and
+    /// [`Client::without_fallback`].
     #[must_use]
     pub fn by_majority(&self) -> Self {
         Self { fallback: Fallback::Forbidden, lists: Lists::Majority, ..self.twin() }
     }
 
-    /// A handle on the same connections that tells [`Config::report`] when a read or a change has long waited for the voters.
+    /// A handle on the same connections that tells [`Config::report`] when a read or a change has waited unusually long
+    /// for the voters.
     #[doc(hidden)] // shared with the command line
     #[must_use]
     pub fn reporting_waits(&self) -> Self {
@@ -330,7 +336,8 @@ impl Client {
         self.lists == Lists::Majority
     }
 
-    /// Whether this handle takes the word of these nodes, the only ones that it can connect to. If so, it reports that.
+    /// Whether this handle accepts the answer of these nodes, the only ones that it can connect to. If so, it reports
+    /// the fallback.
     pub(crate) fn falls_back_to<'a>(&self, labels: impl Iterator<Item = &'a str>) -> bool {
         if !self.may_fall_back() {
             return false;
@@ -377,7 +384,7 @@ impl Client {
         self.signing_version
     }
 
-    /// Whether this error of a use is to be answered with a proposal.
+    /// Whether this handle makes a proposal when the use of a key fails with this error.
     pub(crate) fn proposes_after(&self, error: &Error) -> bool {
         self.proposes && error.code() == ErrorCode::ApprovalNeeded
     }
@@ -390,12 +397,12 @@ impl Client {
         self.justification.as_deref()
     }
 
-    /// This handle once more, for a task: what it learns of the nodes, this one knows too.
+    /// A copy of this handle, for example for a spawned task. Both share their preferred node.
     pub(crate) fn twin(&self) -> Self {
         Self { preferred: Arc::clone(&self.preferred), ..self.handle(0) }
     }
 
-    /// A twin whose requests have these attributes.
+    /// Like [`Client::twin`], with other request attributes.
     pub(crate) fn twin_with(&self, context: Attributes) -> Self {
         Self { context: Arc::new(context), ..self.twin() }
     }
@@ -420,17 +427,17 @@ impl Client {
 
 /// # What a client knows
 impl Client {
-    /// What certificates are checked against.
+    /// The trust anchor against which this client verifies certificates.
     #[must_use]
     pub fn trust(&self) -> &Trust {
         &self.shared.network.trust
     }
-    /// The identity that asks.
+    /// The public key of the identity that signs this client's requests.
     #[must_use]
     pub fn identity(&self) -> PublicKey {
         self.shared.identity.public()
     }
-    /// Deadline of one call.
+    /// The deadline of each call.
     #[must_use]
     pub fn deadline(&self) -> Duration {
         self.deadline
@@ -443,7 +450,7 @@ impl Client {
     pub(crate) fn note_committed(&self, request: RequestId) {
         *lock(&self.shared.committed) = Some(request);
     }
-    /// Attributes of its requests.
+    /// The attributes of this handle's requests.
     pub(crate) fn context(&self) -> &Attributes {
         &self.context
     }
@@ -467,7 +474,7 @@ impl Client {
     pub(crate) fn links(&self) -> Arc<Vec<Arc<Link>>> {
         Arc::clone(&lock(&self.shared.network.links))
     }
-    /// A link to a voter's own address; `None` if that is no endpoint.
+    /// A cached link to a voter's own address; `None` if the address is not valid.
     pub(crate) fn spare_link(&self, address: &str) -> Option<Arc<Link>> {
         let mut spare = lock(&self.shared.network.spare_links);
         if !spare.contains_key(address) {

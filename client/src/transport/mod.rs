@@ -1,10 +1,10 @@
 //! The `Client`, and how its requests reach the cluster. The layers above add their calls to it.
 //!
-//! - `connect`: what a client is made from. `client`: its state and handles.
+//! - `connect`: a client's configuration. `client`: its state and handles.
 //! - `link`: the connection to one node.
 //! - `call`: one signed request, sent to node after node until a reply verifies.
 //! - `batching`: concurrent calls that share a request. `admission`: load shedding.
-//! - `barrier`: the proof of a change, and whether a withdrawn right is gone.
+//! - `barrier`: the proof of a change, and whether a withdrawal is enforced.
 
 pub(crate) mod admission;
 pub mod barrier;

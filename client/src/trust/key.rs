@@ -17,9 +17,9 @@ use super::replies::incomplete;
 /// A version of a key whose certificate was checked.
 #[derive(Debug, Clone)]
 pub struct Certified<K = PublicKey> {
-    /// What the members voted for.
+    /// The certificate core, for which the members voted.
     pub core: CertificateCore,
-    /// Its digest.
+    /// The digest of the certificate core.
     pub digest: Digest,
     /// The public key.
     pub public_key: K,
@@ -29,13 +29,14 @@ pub struct Certified<K = PublicKey> {
 pub type AnyCertified = Certified<VerifyingKey>;
 
 impl AnyCertified {
-    /// The same, if the key is a plain Ed25519 key.
+    /// Narrows the version to a plain Ed25519 key; `None` for another suite.
     pub(crate) fn ed25519(&self) -> Option<Certified> {
         Some(Certified { core: self.core.clone(), digest: self.digest, public_key: self.public_key.ed25519()? })
     }
 }
 
-/// The refusal of a function whose result has room for Ed25519 values only.
+/// The refusal of a function that can only return Ed25519 values. `instead` names the function that works for every
+/// suite.
 pub(crate) fn not_ed25519(name: &Name, suite: KeySuite, instead: &str) -> Refusal {
     Refusal::new(
         ErrorCode::Unsupported,
@@ -43,17 +44,18 @@ pub(crate) fn not_ed25519(name: &Name, suite: KeySuite, instead: &str) -> Refusa
     )
 }
 
-/// A key with the versions whose certificate was checked. States, tags and dates are a majority's word, or in a list one node's.
+/// A key whose versions' certificates were verified. Certificates do not cover states, tags and dates: those come from
+/// a majority of the voters, or from one node if the key was read in a list.
 ///
 /// [`VerifiedKey::certified`], `public_key`, `current` and `active` know only Ed25519 keys. Their `any_` forms, and
 /// [`VerifiedKey::verifying_key`], work for every suite.
 #[derive(Debug, Clone)]
 pub struct VerifiedKey {
-    /// What the node showed.
+    /// The key as the node reported it.
     pub view: KeyView,
-    /// Index of the state that it was read from.
+    /// The log index of the state from which the key was read.
     pub index: u64,
-    /// State time of the reading, milliseconds since 1970.
+    /// The state time at which the key was read, in milliseconds since 1970.
     pub time_ms: u64,
     pub(super) certified: BTreeMap<KeyVersion, AnyCertified>,
     ed25519: OnceLock<BTreeMap<KeyVersion, Certified>>,
@@ -63,12 +65,12 @@ impl VerifiedKey {
     pub(super) fn new(view: KeyView, index: u64, time_ms: u64, certified: BTreeMap<KeyVersion, AnyCertified>) -> Self {
         Self { view, index, time_ms, certified, ed25519: OnceLock::new() }
     }
-    /// What the key is for. Its id says so, and every certificate binds the id.
+    /// The key's purpose. It is encoded in the key id, which every certificate binds.
     #[must_use]
     pub fn purpose(&self) -> KeyPurpose {
         self.view.id.purpose()
     }
-    /// How the key signs. Its id says so too.
+    /// The key's signature suite. It is encoded in the key id, which every certificate binds.
     #[must_use]
     pub fn suite(&self) -> KeySuite {
         self.view.id.suite()
@@ -78,7 +80,7 @@ impl VerifiedKey {
     pub fn is_post_quantum(&self, version: KeyVersion) -> bool {
         self.any_certified(version).is_some_and(|certified| certified.core.is_post_quantum())
     }
-    /// A version that is certified.
+    /// The verified certificate of a version, if it has one.
     #[must_use]
     pub fn any_certified(&self, version: KeyVersion) -> Option<&AnyCertified> {
         self.certified.get(&version)
@@ -120,21 +122,21 @@ impl VerifiedKey {
     pub fn active(&self) -> Option<&Certified> {
         self.certified(self.any_active()?.core.version)
     }
-    /// The same with a newer certificate of one version.
+    /// A copy of the key in which one version has a newer certificate.
     pub(crate) fn with(&self, certified: AnyCertified) -> Self {
         let mut key = Self { ed25519: OnceLock::new(), ..self.clone() };
         key.certified.insert(certified.core.version, certified);
         key
     }
-    /// Whether a version is certified with the shares that it has now. Right after they changed the certificate is the one
-    /// before, and who holds them is the node's word.
+    /// Whether a version's certificate covers its current shares. Right after a redistribution the certificate is still
+    /// the previous one, and the reported holders are unverified.
     #[must_use]
     pub fn is_settled(&self, version: KeyVersion) -> bool {
         let shares = self.view.version(version).and_then(|shown| shown.shares.as_ref());
         let certified = self.any_certified(version).map(|certified| certified.core.epoch);
         certified.is_some() && shares.is_none_or(|shares| Some(shares.epoch) <= certified)
     }
-    /// Demands the certificate of the shares that a version has now.
+    /// Fails unless a version's certificate covers its current shares.
     pub(crate) fn demand_settled(&self, version: KeyVersion) -> Result<(), Refusal> {
         self.demand(version)?;
         if self.is_settled(version) {
@@ -143,7 +145,7 @@ impl VerifiedKey {
         let name = &self.view.name;
         Err(incomplete(format!("shows new shares of version {version} of key `{name}` that are not certified yet")))
     }
-    /// Demands the certificate of a version.
+    /// Fails unless a version has a verified certificate.
     pub(crate) fn demand(&self, version: KeyVersion) -> Result<(), Refusal> {
         if self.certified.contains_key(&version) {
             return Ok(());

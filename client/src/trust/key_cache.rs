@@ -1,7 +1,8 @@
 //! Verified keys by name, and certificates by key id, so that using a key does not look it up every time.
 //!
-//! An entry is used for ten seconds after a node last confirmed it. With few keys, each is then looked up again. With many, the client
-//! reads the new events instead, and that confirms every key that no event names ([`crate::keys::lookup`]).
+//! An entry is used for ten seconds after a node last confirmed it. With few keys, each is then looked up again. With
+//! many, the client reads the new events instead, and that confirms every key that no event names
+//! ([`crate::keys::lookup`]).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ use crate::trust::{AnyCertified, Certified, VerifiedKey};
 const TTL: Duration = Duration::from_secs(10);
 /// With more keys than this, events are cheaper than lookups.
 const FEW_KEYS: usize = 100;
-/// A key is looked up this often even so, because a node can leave an event out.
+/// The longest time between lookups of a key that events confirm, because a node can omit an event.
 const LOOKUP_INTERVAL: Duration = Duration::from_mins(15);
 /// A client that is more than this many pages of events behind looks its keys up instead.
 const PAGES: usize = 8;
@@ -30,9 +31,9 @@ const CAPACITY: usize = 16_384;
 /// What a key is looked up for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Its versions or their states, which a majority must confirm. Not every change of those is an event.
+    /// The key's versions or their states, which a majority must confirm. Not every change to them is an event.
     View,
-    /// A request to the holders: its id, current version and payload rule.
+    /// A request to the holders, which needs only the key's id, current version and payload rule.
     Use,
 }
 
@@ -47,7 +48,7 @@ pub(crate) struct Miss {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cursor {
     place: Place,
-    /// When the feed began. It tells feeds apart.
+    /// When the feed began, which tells feeds apart.
     began: Instant,
 }
 
@@ -56,27 +57,27 @@ pub(crate) struct Changes {
     pub(crate) keys: Vec<Name>,
     /// Where the next page starts.
     pub(crate) next: Place,
-    /// Whether there may be more already.
+    /// Whether more events may be available already.
     pub(crate) more: bool,
 }
 
 struct Entry {
     key: Arc<VerifiedKey>,
-    /// What it was looked up for. One for a view serves a use too.
+    /// What the key was looked up for. An entry for [`Need::View`] also serves [`Need::Use`].
     serves: Need,
     asked: Instant,
-    /// Whether every event since its lookup has been read, or lies after the cursor.
+    /// Whether every event since the key's lookup has been read, or lies after the cursor.
     is_followed: bool,
 }
 
-/// The reading of events.
+/// The state of the event feed that keeps cached keys confirmed.
 struct Feed {
-    /// Policies may hide keys and their events by these.
+    /// The request attributes of the feed. Policies may hide keys and their events depending on them.
     attributes: Attributes,
     cursor: Cursor,
     /// When the request that reached the cursor was sent.
     confirmed: Instant,
-    /// When the last reading began.
+    /// When the last poll began.
     polled: Instant,
 }
 
@@ -96,7 +97,7 @@ impl Keys {
 #[derive(Default)]
 pub(crate) struct KeyCache {
     keys: Mutex<Keys>,
-    /// A version's public key never changes, so these do not expire.
+    /// Verified certificates by key and version. They do not expire, because a version's public key never changes.
     certified: Mutex<BTreeMap<(KeyId, KeyVersion), Arc<Certified>>>,
 }
 
@@ -111,7 +112,7 @@ impl KeyCache {
         entry.map(|entry| Arc::clone(&entry.key)).ok_or(Miss { at: now, cursor })
     }
 
-    /// A key's suite never changes, so an entry of any age tells it.
+    /// The suite of a cached key. A suite never changes, so an entry of any age will do.
     pub(crate) fn suite(&self, name: &Name) -> Option<KeySuite> {
         lock(&self.keys).by_name.get(name).map(|entry| entry.key.suite())
     }
@@ -127,11 +128,11 @@ impl KeyCache {
         if keys.by_name.len() >= CAPACITY {
             keys.by_name.extract_if(|_, _| true).next();
         }
-        // If the cursor has moved meanwhile, an event about this key may have been read before the key was here.
+        // If the cursor has moved meanwhile, an event about this key may have been read before the key was cached.
         let covers = |feed: &Feed| {
             miss.cursor == Some(feed.cursor) && feed.cursor.place.index <= key.index && feed.attributes == *attributes
         };
-        // A staged version shows as pending, and its promotion is no event.
+        // A staged version shows as pending, and its promotion produces no event.
         let is_settled = key.view.versions.iter().all(|version| version.state != KeyState::Pending);
         let is_followed = is_settled && keys.feed.as_ref().is_some_and(covers);
         keys.by_name.insert(name.clone(), Entry { key: Arc::clone(key), serves, asked: miss.at, is_followed });
@@ -142,12 +143,12 @@ impl KeyCache {
         }
     }
 
-    /// The cursor, if it is time for the caller to read the events after it, with these attributes.
+    /// If a poll is due, returns the cursor after which the caller must read events, and the attributes to use.
     pub(crate) fn begin_poll(&self, now: Instant) -> Option<(Cursor, Attributes)> {
         let keys = &mut *lock(&self.keys);
         let feed = keys.feed.as_mut().filter(|feed| now - feed.polled >= TTL / 2)?;
-        // A feed that serves no key, perhaps because of its attributes, makes room for another. A new one serves none
-        // until the entries that are older than it have been renewed.
+        // Drop a feed that confirms no key, perhaps because of its attributes, so that another can start. A new feed
+        // gets a grace period: it confirms no key until the older entries have been renewed.
         let is_served = |entry: &Entry| entry.is_followed && now - entry.asked < LOOKUP_INTERVAL;
         if now - feed.cursor.began >= 2 * TTL && !keys.by_name.values().any(is_served) {
             keys.drop_feed();
@@ -171,7 +172,7 @@ impl KeyCache {
                 Ok(page) => page,
                 // The events were pruned.
                 Err(error) if error.code() == ErrorCode::NotFound => break,
-                // The next poll starts at the same place. Until then, the last confirmation runs out by itself.
+                // The next poll starts at the same place. Meanwhile the last confirmation expires as usual.
                 Err(_) => return,
             };
             changed.extend(page.keys);
@@ -193,7 +194,7 @@ impl KeyCache {
         }
     }
 
-    /// Gives up on the events after a place. Every key is looked up again, and a new cursor starts there.
+    /// Abandons the feed, if it is still at `from`. Every key is then looked up again, which starts a new feed.
     fn stop_following(&self, from: Cursor) {
         let mut keys = lock(&self.keys);
         if keys.feed.as_ref().is_some_and(|feed| feed.cursor == from) {

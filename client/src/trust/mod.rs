@@ -1,13 +1,14 @@
-//! What a client believes, and why: public keys whose certificate verifies against the members, who are known from the genesis
-//! file and from the changes that administrators and a majority of the voters signed since.
+//! The client's root of trust. A public key is accepted only if its certificate verifies against the members. These are
+//! known from the genesis file, and from the changes that administrators and a majority of the voters have signed
+//! since.
 //!
-//! Nothing that a node says about a key counts by itself. A certificate is believed when the cluster's members voted for it
-//! ([`KeyCertificate::verify`]) and when it speaks of the key, the name and the version that were asked for. So one lying
-//! node can withhold a key, never put another in its place.
+//! A node's claim about a key counts for nothing by itself. A certificate is accepted if the cluster's members voted
+//! for it ([`KeyCertificate::verify`]) and if it names the key, name and version that were asked for. So one Byzantine
+//! node can withhold a key, but cannot substitute another.
 //!
-//! A change of shares makes a new certificate for the same public key. Until that has all of its votes, nodes show the one
-//! before. A public key that was certified once is remembered for as long as the process lives: no later certificate of the
-//! same version may name another.
+//! A redistribution creates a new certificate for the same public key. Until that has all its votes, nodes return the
+//! previous one. A certified public key is remembered for the life of the process, and no later certificate of the same
+//! version may name another.
 
 // `key` has the verified keys, `key_cache` remembers them, and `replies` has the refusals for what does not verify.
 
@@ -43,42 +44,50 @@ pub(crate) use self::replies::{bad, is_incomplete, is_newer, newer, page_end, re
 use crate::base::STATE_VERSION_5;
 use crate::base::lock;
 
-/// The most certificates that are remembered as verified. A client with more keys in use would verify each at every lookup.
+/// The most certificates that are remembered as verified. A client with more keys in use would verify each at every
+/// lookup.
 const PROVEN: usize = 32_768;
-/// Keys whose public keys are remembered; then the memory starts anew.
+/// The most keys whose public keys are remembered. At this limit the cache is cleared.
 const PUBLIC_KEYS: usize = 65_536;
-/// Where the links are kept, in the form of a join ticket.
+/// The file that holds the chain of membership links, as a join ticket.
 const LINKS_FILE: &str = "links";
-/// Where the highest version of the membership is kept.
+/// The file that holds the highest membership version seen.
 const VERSION_FILE: &str = "membership";
-/// Exists once a majority has confirmed [`PROVES_CHANGES`].
+/// A marker file that exists once a majority has confirmed state version [`PROVES_CHANGES`].
 const PROOFS_FILE: &str = "proofs";
 /// From this state version on, every node proves the changes that it reports.
 pub(crate) const PROVES_CHANGES: u32 = STATE_VERSION_5;
 
-/// Why a certificate was not taken.
+/// Why a certificate was not accepted.
 enum Flaw {
     Incomplete,
     Newer(u64),
-    False(Refusal),
+    Invalid(Refusal),
 }
 
-/// What certificates are checked against.
+impl Flaw {
+    fn false_certificate(what: &str, why: &str) -> Self {
+        Self::Invalid(bad(format!("shows a false certificate for {what}: {why}")))
+    }
+}
+
+/// The trust anchor against which certificates are verified: the genesis file, and the membership changes verified
+/// since.
 #[derive(Debug)]
 pub struct Trust {
     cluster: ClusterId,
     genesis: Genesis,
-    /// The membership, as far as links led.
+    /// The verified chain of memberships.
     followed: Arc<Mutex<Followed>>,
-    /// Highest version of the membership that was seen on this machine.
+    /// The highest membership version that this machine has seen.
     membership: AtomicU64,
-    /// Where this outlives the process.
+    /// The directory in which this state outlives the process.
     memory: Option<PathBuf>,
-    /// Digests of certificate cores that were proved.
+    /// The digests of the certificate cores that have been verified.
     proven: Mutex<HashSet<Digest>>,
-    /// What was proved of each key.
+    /// The verified public keys of each key's versions.
     public_keys: Mutex<HashMap<KeyId, ProvenKey>>,
-    /// Whether a change is believed only with its proof.
+    /// Whether a change is accepted only with a proof of its commit.
     demands_proofs: AtomicBool,
     /// The newest entry that was proved to this process: its index, and the hash of its leaf.
     newest_proved: Mutex<Option<(u64, Digest)>>,
@@ -87,20 +96,21 @@ pub struct Trust {
 #[derive(Debug, Default)]
 struct ProvenKey {
     versions: BTreeMap<KeyVersion, VerifyingKey>,
-    /// The newest of them that has served. One that was revoked while staged has a certificate too.
+    /// The newest version that is known to have been active. A certificate does not show that: a version that was
+    /// revoked while staged has one too.
     newest: Option<KeyVersion>,
 }
 
 impl Trust {
-    /// Trust in the members of a genesis file, and in those to whom links led from there. `state` is a directory for what has to
-    /// outlive the process: the links, and the highest version of the membership that was seen.
+    /// Trusts the members of a genesis file, and those that verified links add. `state` is a directory for what
+    /// outlives the process: the links, and the highest membership version seen.
     #[must_use]
     pub fn new(genesis: Genesis, state: Option<&Path>) -> Self {
         let cluster = genesis.cluster_id();
         let memory = state.map(|directory| directory.join(cluster.to_string()));
         let read =
             |file: &str| memory.as_ref().and_then(|directory| read_lines(&directory.join(file), TICKET_BYTES).ok());
-        // Links prove themselves: a file that is damaged leads less far, never elsewhere.
+        // The links are verified again, so a damaged file can lose memberships but cannot introduce a false one.
         let kept = read(LINKS_FILE).and_then(|text| JoinTicket::parse_file(&text).ok());
         let kept = kept.and_then(|kept| kept.follow(&genesis).ok());
         let followed = kept.unwrap_or_else(|| Followed::genesis(&genesis));
@@ -115,27 +125,27 @@ impl Trust {
         Self { cluster, genesis, followed, membership, memory, proven, public_keys, demands_proofs, newest_proved }
     }
 
-    /// The cluster.
+    /// The cluster's id.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
-    /// The founding document.
+    /// The cluster's genesis file.
     #[must_use]
     pub fn genesis(&self) -> &Genesis {
         &self.genesis
     }
-    /// Who belongs to the cluster, as far as links led.
+    /// The newest verified membership.
     #[must_use]
     pub fn membership(&self) -> Arc<Membership> {
         Arc::clone(lock(&self.followed).newest())
     }
-    /// Every membership so far.
+    /// A copy of the verified chain of memberships.
     #[must_use]
     pub fn followed(&self) -> Followed {
         lock(&self.followed).clone()
     }
-    /// The same, as it is at any later time.
+    /// A shared reference to the verified chain of memberships, which also sees later changes.
     pub(crate) fn following(&self) -> Arc<Mutex<Followed>> {
         Arc::clone(&self.followed)
     }
@@ -150,7 +160,7 @@ impl Trust {
         lock(&self.followed).member(node).map(|member| member.key)
     }
 
-    /// The version of the membership that was seen on this machine, where links do not lead there yet.
+    /// The highest membership version that this machine has seen, if the verified chain has not reached it.
     pub(crate) fn behind(&self) -> Option<u64> {
         let seen = self.membership.load(Ordering::Relaxed);
         (seen > lock(&self.followed).version()).then_some(seen)
@@ -160,7 +170,8 @@ impl Trust {
         self.demands_proofs.load(Ordering::Relaxed)
     }
 
-    /// Remembers for good that a majority has confirmed [`PROVES_CHANGES`].
+    /// Records permanently that a majority has confirmed state version [`PROVES_CHANGES`], so that no node can later
+    /// omit the proof of a change by claiming an older one.
     pub(crate) fn demand_proofs(&self) {
         if !self.demands_proofs() && !self.demands_proofs.swap(true, Ordering::Relaxed) {
             self.write(PROOFS_FILE, "required\n");
@@ -179,10 +190,10 @@ impl Trust {
         }
     }
 
-    /// Follows links that a node showed; those that are known already are passed over. Gives how many were new.
+    /// Verifies and follows membership links from a node, skipping those already known. Returns how many were new.
     ///
     /// # Errors
-    /// `bad_certificate` when one does not hold; those before it count.
+    /// `bad_certificate` if a link does not verify. The links before it are still followed.
     pub fn follow(&self, links: Vec<SignedLink>) -> Result<usize, Refusal> {
         let (before, result, after) = {
             let mut followed = lock(&self.followed);
@@ -193,10 +204,11 @@ impl Trust {
         if after.version() > before {
             self.keep(&after);
         }
-        result.map_err(|error| bad(format!("shows a change of the members that does not hold: {error}")))
+        result.map_err(|error| bad(format!("shows a membership change that does not verify: {error}")))
     }
 
-    /// A machine without a place to remember is no less safe than one that starts for the first time: failures are passed over.
+    /// Saves the chain and its version. Failures are ignored: a machine that cannot save them is no less safe than one
+    /// that starts for the first time.
     fn keep(&self, followed: &Followed) {
         self.write(LINKS_FILE, &JoinTicket::of(followed).to_file());
         if self.membership.fetch_max(followed.version(), Ordering::Relaxed) < followed.version() {
@@ -210,14 +222,14 @@ impl Trust {
             .and_then(|()| Output::new(&directory.join(file))?.write(text.as_bytes()));
     }
 
-    /// The id of a key that a node showed, as far as it is certified that a key of this name has it. A node could otherwise
-    /// show the id of another key, and the client would sign a request about that one.
+    /// The id of a key, provided that a certificate binds it to the key's name. A node could otherwise report the id of
+    /// another key, and the client would sign a request about that one.
     ///
     /// # Errors
-    /// `wrong_state` when no version is certified yet.
+    /// `wrong_state` if no version is certified yet.
     pub fn certified_id(key: &VerifiedKey) -> Result<KeyId, Refusal> {
         if key.certified.is_empty() {
-            // A version that is pending although its generation has ended waits for its backup.
+            // A version that is still pending after its generation has ended is staged: it waits for its backup.
             let mut versions = key.view.versions.iter();
             if let Some(staged) = versions.find(|one| one.state == KeyState::Pending && one.running.is_none()) {
                 return Err(staged_refusal(&key.view.name, staged.number));
@@ -229,11 +241,11 @@ impl Trust {
         Ok(key.view.id)
     }
 
-    /// Checks every certificate of a key that a node showed. A certificate that lacks votes counts as none; one that is
-    /// false condemns the whole answer.
+    /// Verifies every certificate of a key that a node reported. A certificate that lacks votes is ignored, and an
+    /// invalid one rejects the whole answer.
     ///
     /// # Errors
-    /// `bad_certificate` with what does not verify.
+    /// `bad_certificate`, naming what does not verify.
     pub fn check_key(&self, view: KeyView, index: u64, time_ms: u64) -> Result<VerifiedKey, Refusal> {
         let numbers: BTreeSet<KeyVersion> = view.versions.iter().map(|version| version.number).collect();
         if numbers.len() != view.versions.len() || view.current.is_some_and(|current| !numbers.contains(&current)) {
@@ -246,7 +258,7 @@ impl Trust {
                 Ok(good) => drop(certified.insert(version.number, good)),
                 Err(Flaw::Incomplete) => {}
                 Err(Flaw::Newer(version)) => return Err(newer(version)),
-                Err(Flaw::False(refusal)) => return Err(refusal),
+                Err(Flaw::Invalid(refusal)) => return Err(refusal),
             }
         }
         Ok(VerifiedKey::new(view, index, time_ms, certified))
@@ -260,19 +272,19 @@ impl Trust {
     ) -> Result<AnyCertified, Flaw> {
         let core = &certificate.core;
         let what = format!("version {} of key `{}`", version.number, view.name);
-        // The certificate of the shares before may name another roster and threshold.
+        // The certificate of an earlier epoch may name another roster and threshold.
         let earlier = version.shares.as_ref().is_some_and(|shares| core.epoch < shares.epoch);
         let holders = earlier || (core.roster == version.roster && core.threshold == version.threshold);
         if !holders || core.suite != view.suite {
-            return Err(Flaw::False(bad(format!("shows {what} with other holders than its certificate names"))));
+            return Err(Flaw::Invalid(bad(format!("shows {what} with other holders than its certificate names"))));
         }
         self.check(certificate, &view.id, &view.name, version.number)
     }
 
-    /// [`Trust::check_any_certificate`] for an Ed25519 key.
+    /// Like [`Trust::check_any_certificate`], for an Ed25519 key.
     ///
     /// # Errors
-    /// Also `unsupported` for another suite.
+    /// `bad_certificate`, naming what does not verify; `unsupported` for another suite.
     pub fn check_certificate(
         &self,
         certificate: &KeyCertificate,
@@ -284,7 +296,7 @@ impl Trust {
         certified.ed25519().ok_or_else(|| not_ed25519(name, key.suite(), "check_any_certificate"))
     }
 
-    /// [`Trust::check_any_certificate`] for a version that may never have served.
+    /// Like [`Trust::check_any_certificate`], for the certificate's own version, which may never have been active.
     pub(crate) fn check_unserved_certificate(
         &self,
         certificate: &KeyCertificate,
@@ -294,10 +306,10 @@ impl Trust {
         self.check_or_refuse(certificate, key, name, certificate.core.version)
     }
 
-    /// Checks the certificate of one version of a key.
+    /// Verifies the certificate of one version of a key.
     ///
     /// # Errors
-    /// `bad_certificate` with what does not verify.
+    /// `bad_certificate`, naming what does not verify.
     pub fn check_any_certificate(
         &self,
         certificate: &KeyCertificate,
@@ -308,7 +320,7 @@ impl Trust {
         self.check_or_refuse(certificate, key, name, version).inspect(|_| self.note_served(key, version))
     }
 
-    /// [`Trust::check_any_certificate`], which does not note that the version has served.
+    /// Like [`Trust::check_any_certificate`], but does not record that the version has been active.
     pub(crate) fn check_or_refuse(
         &self,
         certificate: &KeyCertificate,
@@ -317,7 +329,7 @@ impl Trust {
         version: KeyVersion,
     ) -> Result<AnyCertified, Refusal> {
         self.check(certificate, key, name, version).map_err(|flaw| match flaw {
-            Flaw::False(refusal) => refusal,
+            Flaw::Invalid(refusal) => refusal,
             Flaw::Newer(version) => newer(version),
             Flaw::Incomplete => {
                 incomplete(format!("shows an incomplete certificate for version {version} of key `{name}`"))
@@ -334,42 +346,55 @@ impl Trust {
     ) -> Result<AnyCertified, Flaw> {
         let core = &certificate.core;
         let what = format!("version {version} of key `{name}`");
-        // A good certificate of another key is the easiest lie.
+        // The easiest attack is to return a valid certificate of another key.
         if core.name != *name || core.key != *key || core.version != version {
             let of = format!("version {} of key `{}` ({})", core.version, core.name, core.key);
-            return Err(Flaw::False(bad(format!("shows the certificate of {of} for {what} ({key})"))));
+            return Err(Flaw::Invalid(bad(format!("shows the certificate of {of} for {what} ({key})"))));
         }
-        let false_certificate = |why: &str| Flaw::False(bad(format!("shows a false certificate for {what}: {why}")));
+
         let digest = core.digest();
         // The digest binds everything that was voted for, so one set of votes proves every copy.
         if !lock(&self.proven).contains(&digest) {
-            let followed = self.followed();
-            let head = &certificate.activation.head;
-            let members = |version| followed.at(version).map(|membership| &membership.members);
-            if let Err(error) = certificate.verify_under(&self.cluster, members) {
-                if let CertificateError::Membership(version) = error {
-                    return Err(Flaw::Newer(version));
-                }
-                // Votes of READY are there from the beginning; the others arrive one by one.
-                let waits = matches!(error, CertificateError::Activated | CertificateError::Heads);
-                let voters = followed.at(head.membership).map_or(0, |membership| membership.voters().len());
-                let waits = waits && !certificate.is_complete(voters);
-                return Err(if waits { Flaw::Incomplete } else { false_certificate(&error.to_string()) });
-            }
-            if !followed.spans(head) {
-                return Err(false_certificate("its head lies outside of the membership that it names"));
-            }
+            self.verify_votes(certificate, &what)?;
             self.remember(digest);
         }
-        let public_key = core.verifying_key().ok_or_else(|| false_certificate("its public key is not valid"))?;
-        if !self.is_the_same(core, &public_key) {
-            return Err(false_certificate("another public key was certified for it before"));
+        let public_key =
+            core.verifying_key().ok_or_else(|| Flaw::false_certificate(&what, "its public key is not valid"))?;
+        if !self.matches_pinned_key(core, &public_key) {
+            return Err(Flaw::false_certificate(&what, "another public key was certified for it before"));
         }
         Ok(Certified { core: core.clone(), digest, public_key })
     }
 
-    /// Whether a proven certificate names the public key that was proved for its version before, if one was.
-    fn is_the_same(&self, core: &CertificateCore, public_key: &VerifyingKey) -> bool {
+    /// Verifies the votes and the signed head of a certificate. `what` names its version in errors.
+    fn verify_votes(&self, certificate: &KeyCertificate, what: &str) -> Result<(), Flaw> {
+        let followed = self.followed();
+        let head = &certificate.activation.head;
+        let verified = certificate
+            .verify_under(&self.cluster, |version| followed.at(version).map(|membership| &membership.members));
+        if let Err(error) = verified {
+            if let CertificateError::Membership(version) = error {
+                return Err(Flaw::Newer(version));
+            }
+            // A certificate has its READY votes from the start. ACTIVATED votes and signed heads arrive one by one.
+            let lacks_votes = matches!(error, CertificateError::Activated | CertificateError::Heads);
+            let voters = followed.at(head.membership).map_or(0, |membership| membership.voters().len());
+            let is_incomplete = lacks_votes && !certificate.is_complete(voters);
+            return Err(if is_incomplete {
+                Flaw::Incomplete
+            } else {
+                Flaw::false_certificate(what, &error.to_string())
+            });
+        }
+        if !followed.spans(head) {
+            return Err(Flaw::false_certificate(what, "its head lies outside of the membership that it names"));
+        }
+        Ok(())
+    }
+
+    /// Pins the public key of a verified certificate's version on first sight, and returns whether `public_key` is the
+    /// pinned one.
+    fn matches_pinned_key(&self, core: &CertificateCore, public_key: &VerifyingKey) -> bool {
         let mut public_keys = lock(&self.public_keys);
         if public_keys.len() >= PUBLIC_KEYS && !public_keys.contains_key(&core.key) {
             public_keys.clear();
@@ -404,7 +429,7 @@ impl Trust {
     }
 }
 
-/// A key in a reply, under the name that was asked for.
+/// Decodes and verifies the key in a reply, which must have the name that was asked for.
 pub(crate) fn check_reply(trust: &Trust, name: &Name, reply: v1::KeyReply) -> Result<VerifiedKey, Refusal> {
     let view: KeyView = read("key", &reply.key)?;
     if view.name != *name {

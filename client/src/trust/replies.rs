@@ -1,45 +1,46 @@
-//! Decoding a node's reply, and the refusals for one that is false, incomplete, or ahead of the known membership.
+//! Decoding a node's reply, and the refusals for one that is invalid, incomplete, or ahead of the known membership.
 
 use symbolon_protocol::error::{Detail, ErrorCode, Refusal};
 use symbolon_protocol::wire::{Wire, decode};
 
-/// Marks a refusal over something that names a membership which is not known here yet.
+/// The detail of a refusal that names a membership version which this client does not know yet.
 pub(super) const MEMBERSHIP: &str = "membership";
-/// Marks a refusal over a certificate that does not have all of its votes yet.
+/// The detail that marks a refusal of a certificate which does not have all its votes yet.
 const INCOMPLETE: &str = "incomplete";
 
-/// A certificate that does not have all of its votes yet, which passes by itself, or is kept back, which does not.
+/// The refusal of a certificate that lacks votes. They may still arrive, unless the node is withholding them.
 pub(super) fn incomplete(message: String) -> Refusal {
     Refusal::new(ErrorCode::BadCertificate, message).with(INCOMPLETE, Detail::Number(1))
 }
 
-/// Whether waiting may help against a refusal that was made here.
+/// Whether the client refused a reply for missing votes, so that waiting may help.
 pub(crate) fn is_incomplete(refusal: &Refusal) -> bool {
     refusal.code == ErrorCode::BadCertificate && refusal.details.contains_key(INCOMPLETE)
 }
 
-/// A reply that does not verify or does not even decode.
+/// The refusal of a reply that does not decode or verify. `message` is a predicate with the node as its subject.
 pub(crate) fn bad(message: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::BadCertificate, message)
 }
 
-/// Reads a canonical value in a reply.
+/// Decodes a canonical value in a reply. `what` names the value in the error.
 pub(crate) fn read<T: Wire>(what: &str, bytes: &[u8]) -> Result<T, Refusal> {
-    decode(bytes).map_err(|error| bad(format!("answers with something that is no {what}: {error}")))
+    decode(bytes).map_err(|error| bad(format!("answers with a malformed {what}: {error}")))
 }
 
-/// Something that was made under a membership that is not known here yet.
+/// The refusal of a reply that depends on a membership version which this client does not know yet.
 pub(crate) fn newer(version: u64) -> Refusal {
-    let message = format!("names membership {version}, to which no node led this client yet");
+    let message = format!("names membership version {version}, which this client has not verified yet");
     incomplete(message).with(MEMBERSHIP, Detail::Number(version))
 }
 
-/// Whether a refusal that was made here may go once the membership is followed.
+/// Whether the client refused a reply for an unknown membership, so that following the chain may help.
 pub(crate) fn is_newer(refusal: &Refusal) -> bool {
     refusal.code == ErrorCode::BadCertificate && refusal.details.contains_key(MEMBERSHIP)
 }
 
-/// Where the next page begins. A list that does not move forward would never end.
+/// Checks the cursor of the next page, which is `None` at the end. It must advance, or a node could make a list
+/// endless.
 pub(crate) fn page_end(after: &str, next: String) -> Result<Option<String>, Refusal> {
     match next {
         next if next.is_empty() => Ok(None),

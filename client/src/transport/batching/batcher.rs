@@ -1,7 +1,8 @@
-//! Concurrent calls with one key and context share a request, whose signature, proofs and log record cost more than a further item does.
+//! Concurrent calls with one key and context share a request, whose signature, proofs and log record cost more than a
+//! further item does.
 //!
-//! A call to an idle lane goes at once. Under load, calls go in two batches of equal size, so that one is prepared while the cluster
-//! works on the other. An operation can be [paced](Operation::PACE) instead.
+//! A call to an idle lane goes at once. Under load, calls go in two batches of equal size, so that one is prepared
+//! while the cluster works on the other. An operation can be [paced](Operation::PACE) instead.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,42 +23,44 @@ use crate::base::lock;
 use crate::base::request_ids::RequestIds;
 use crate::transport::client::Client;
 
-/// The longest that a call waits for others, unless its operation is paced. The batch before it may be stuck at a node that hangs.
+/// The longest that a call waits for others, unless its operation is paced. The batch before it may be stuck at a node
+/// that hangs.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// A key or login role, and what else the inputs of a request have in common.
+/// Identifies a lane: a key or login role, and the context that the inputs of one request must share.
 type LaneId<O> = (Name, <O as Operation>::Context);
-/// One for each input.
+/// The results of a batch, one for each input.
 pub type Results<O> = Vec<Result<<O as Operation>::Output, Error>>;
 
 /// A call that can share a request with others.
 pub trait Operation: Sized + 'static {
     /// What one call asks for.
     type Input: Send + Sync;
-    /// What it gets.
+    /// The result of one call.
     type Output: Send;
-    /// See [`Operation::context`].
+    /// What inputs must have in common to share a request. See [`Operation::context`].
     type Context: Clone + Eq + Hash + Send + Sync;
 
-    /// The most inputs of a request.
+    /// The maximum number of inputs in one request.
     const MAX_ITEMS: usize = MESSAGES_PER_REQUEST;
-    /// The most [bytes](Operation::bytes) of a request with several inputs.
+    /// The maximum total [size](Operation::bytes) of a request with several inputs.
     const MAX_BYTES: usize = MESSAGES_BYTES;
-    /// While calls overlap, one request goes in this time, unless a full one waits.
+    /// If set, the minimum interval between requests while calls overlap. A full batch is sent without waiting.
     const PACE: Option<Duration> = None;
 
-    /// What it adds to a request, if that can be much.
+    /// The bytes that an input adds to a request. Operations with small inputs keep the default of 0.
     fn bytes(_: &Self::Input) -> usize {
         0
     }
 
-    /// Only inputs with the same context share a request. The usage log has one context for each.
+    /// The context of an input. Only inputs with equal contexts share a request, because the usage log records one
+    /// context per request.
     fn context(input: &Self::Input) -> Self::Context;
 
-    /// Makes one request.
+    /// Sends one request for all of `inputs`.
     ///
     /// # Errors
-    /// If all inputs are refused together.
+    /// The error of the request, if it fails as a whole.
     fn run(
         client: &Client,
         key: &Name,
@@ -74,7 +77,7 @@ struct Call<O: Operation> {
 /// The calls that may share a request. Each has the size 1.
 struct Lane<O: Operation> {
     queue: Queue<Call<O>>,
-    /// The most calls that were recently queued or under way together.
+    /// The recent peak of calls that were queued or in flight at the same time.
     peak: usize,
 }
 
@@ -97,7 +100,7 @@ impl<O: Operation> Lane<O> {
     }
 }
 
-/// Counts a batch as under way, until its task ends or is dropped.
+/// Counts a batch as in flight until its task ends or is dropped.
 struct Sent<O: Operation> {
     batcher: Arc<Batcher<O>>,
     id: LaneId<O>,
@@ -118,9 +121,9 @@ impl<O: Operation> Drop for Sent<O> {
 /// Merges one client's concurrent calls.
 pub struct Batcher<O: Operation> {
     client: Client,
-    /// An approval of a batch would be of no use, because the same batch never forms again.
+    /// A handle that makes no proposals. Approving a batch would be useless, because the same batch never forms again.
     for_batches: Client,
-    /// Only those that are in use.
+    /// The lanes that have calls queued or in flight.
     lanes: Mutex<HashMap<LaneId<O>, Lane<O>>>,
 }
 
@@ -131,17 +134,17 @@ impl<O: Operation> fmt::Debug for Batcher<O> {
 }
 
 impl<O: Operation> Batcher<O> {
-    /// Its requests have the deadline and attributes of this handle.
+    /// Creates a batcher whose requests have the deadline and attributes of `client`.
     #[must_use]
     pub fn new(client: &Client) -> Arc<Self> {
         let client = client.twin();
         Arc::new(Self { for_batches: client.without_proposals(), client, lanes: Mutex::default() })
     }
 
-    /// Makes a call, together with those that are ready.
+    /// Makes a call, in one request with the other calls that are ready.
     ///
     /// # Errors
-    /// Those that it would have had alone.
+    /// The error that the call would have had if it were sent alone.
     pub async fn submit(self: &Arc<Self>, key: &Name, input: O::Input) -> Result<O::Output, Error> {
         let (reply, mut result) = oneshot::channel();
         let id = (key.clone(), O::context(&input));
@@ -151,7 +154,7 @@ impl<O: Operation> Batcher<O> {
         let mut waited = timeout(LINGER, &mut result).await;
         if waited.is_err() {
             self.dispatch(&id, |_| ());
-            // A little longer than a request, whose own error says more.
+            // Wait a little longer than the request's deadline, because the request's own error is more informative.
             waited = timeout(self.client.deadline().mul_f32(1.2), result).await;
         }
         let late = || Err(Error::new(ErrorCode::DeadlineExceeded, "the cluster did not answer in time"));
@@ -179,7 +182,7 @@ impl<O: Operation> Batcher<O> {
         let started = Instant::now();
         let id = sent.id.clone();
         let results = self.run(&id.0, &calls).await;
-        // Before the replies, so that a caller who waits for each is never slowed down.
+        // Check for overlap before replying, so that a caller that awaits each reply in turn is never paced.
         let overlaps = || sent.count > 1 || self.lanes().get(&id).is_some_and(|lane| lane.queue.waiting > 0);
         let pace = O::PACE.filter(|_| overlaps());
         for (call, result) in calls.into_iter().zip(results) {

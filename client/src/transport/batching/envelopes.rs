@@ -1,7 +1,8 @@
 //! Puts one identity's concurrent evaluations at one node into envelopes (`docs/spec/envelopes.md`).
 //!
-//! This sits below failover: each request keeps its own deadline, retries and choice of node. A request to an idle node goes at once.
-//! Under load about two envelopes of equal size are under way, so that the client works on one while the nodes work on the other.
+//! This sits below failover: each request keeps its own deadline, retries and choice of node. A request to an idle node
+//! goes at once. Under load about two envelopes of equal size are under way, so that the client works on one while the
+//! nodes work on the other.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,7 +31,7 @@ use crate::trust::{bad, read};
 
 /// The first state version with envelopes.
 const STATE_VERSION: u32 = 3;
-/// Agreeing on reply keys costs about as much as this many single requests, so a client makes that many first.
+/// How many requests a client sends singly before it agrees on reply keys, which costs about as much as they do.
 const SINGLE_REQUESTS: u32 = 3;
 
 impl Link {
@@ -66,7 +67,8 @@ impl Client {
         period.recipient.clone()
     }
 
-    /// The keys for a request that went alone, and turned out to need an envelope. Later requests go in envelopes at once.
+    /// Creates reply keys for a request that was sent singly but turned out to need an envelope. Later requests use
+    /// envelopes straight away.
     pub(crate) fn recipient_for(&self, session: &Session) -> Arc<Recipient> {
         lock(&self.outbox().period)
             .iter_mut()
@@ -74,7 +76,8 @@ impl Client {
         Arc::new(Recipient::for_session(session, self.credentials().0, &self.trust().cluster(), &mut OsRng))
     }
 
-    /// Sends a request with whichever others are ready, and again by itself if the node defers it.
+    /// Sends a request in an envelope with any others that are ready, and again in its own envelope if the node defers
+    /// it.
     pub(crate) async fn post(&self, link: &Link, letter: Letter, budget: Duration) -> Result<Delivered, Status> {
         let lane = {
             let mut lanes = lock(&self.outbox().lanes);
@@ -89,7 +92,7 @@ impl Client {
             return Ok(delivered);
         }
         let alone = self.exchange_envelope(&link.pipeline(), vec![letter], now + budget).await?.pop();
-        alone.transpose()?.flatten().ok_or_else(|| to_status(&bad("defers a request that came by itself")))
+        alone.transpose()?.flatten().ok_or_else(|| to_status(&bad("defers a request that was alone in its envelope")))
     }
 
     /// Changes a lane, and sends the envelopes that are then due.
@@ -117,7 +120,7 @@ impl Client {
         });
     }
 
-    /// In a task of its own, so that one caller who gives up does not cancel the others.
+    /// Sends an envelope in a separate task, so that a caller that gives up does not cancel the others.
     fn spawn_send(&self, lane: &Arc<Mutex<Lane<Waiting>>>, envelope: Vec<Waiting>, items: usize) {
         let client = self.twin();
         let lane = Arc::clone(lane);
@@ -140,7 +143,7 @@ impl Client {
         });
     }
 
-    /// One answer for each request. All of them have the same recipient.
+    /// Sends one envelope and returns an answer for each request. All `letters` must have the same recipient.
     async fn exchange_envelope(
         &self,
         pipeline: &Pipeline,
@@ -173,11 +176,13 @@ impl Client {
         let mut opened = recipient.open(&by_digest, &replies);
         let mut take = |request: &Digest, index: u16| {
             let (reply, opened) = replies.get(usize::from(index)).zip(opened.get_mut(usize::from(index)))?;
-            let invalid = |is_signed| Invalid { node: reply.node, is_signed };
+            let unsigned = Invalid { node: reply.node, is_signed: false };
             Some(match opened {
-                Opened::Proved(proved) => proved.remove(request).ok_or(invalid(false)),
-                Opened::Unreadable => Err(invalid(false)),
-                Opened::Disproved => Err(invalid(self.is_from_holder(recipient, reply))),
+                Opened::Proved(proved) => proved.remove(request).ok_or(unsigned),
+                Opened::Unreadable => Err(unsigned),
+                Opened::Disproved => {
+                    Err(Invalid { node: reply.node, is_signed: self.is_from_holder(recipient, reply) })
+                }
             })
         };
         let answers = outcomes.into_iter().zip(sessions).map(|(outcome, (request, _))| match outcome {

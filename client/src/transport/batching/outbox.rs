@@ -17,7 +17,8 @@ use crate::transport::link::pipeline::Pipeline;
 
 /// The longest that a request waits for others to join it.
 const LINGER: Duration = Duration::from_millis(5);
-/// The same while at least [`BUSY`] items are under way. They take longer than that, and larger envelopes cost less.
+/// Replaces [`LINGER`] while at least [`BUSY`] items are in flight. They take longer than this anyway, and larger
+/// envelopes cost less per item.
 const BUSY_LINGER: Duration = Duration::from_millis(15);
 const BUSY: usize = 24;
 
@@ -25,18 +26,18 @@ const BUSY: usize = 24;
 #[derive(Default)]
 pub(crate) struct Outbox {
     pub(super) period: Arc<Mutex<Option<Period>>>,
-    /// By the address of the node.
+    /// The lane of each node, by address.
     pub(super) lanes: Mutex<BTreeMap<String, Arc<Mutex<Lane<Waiting>>>>>,
 }
 
-/// The lifetime of one offer.
+/// The lifetime of one set of reply keys, and the number of requests made during it.
 pub(super) struct Period {
     pub(super) ends: Instant,
     pub(super) requests: u32,
     pub(super) recipient: Option<Arc<Recipient>>,
 }
 
-/// A request with what it takes to open its replies.
+/// A request, with the keys that are needed to open its replies.
 #[derive(Clone)]
 pub(crate) struct Letter {
     pub(crate) enclosed: Enclosed,
@@ -45,22 +46,22 @@ pub(crate) struct Letter {
     pub(crate) recipient: Arc<Recipient>,
 }
 
-/// What the holders gave for one request. It has yet to be checked against the key's certificate.
+/// The holders' contributions to one request, not yet checked against the key's certificate.
 pub(crate) struct Delivered {
     pub(crate) version: KeyVersion,
     pub(crate) certificate: Bytes,
     pub(crate) partials: Result<Vec<Proved>, Invalid>,
 }
 
-/// A holder in whose name something invalid came.
+/// An invalid contribution that was attributed to a holder.
 #[derive(Clone, Copy)]
 pub(crate) struct Invalid {
     pub(crate) node: NodeId,
-    /// Whether the holder vouched for it. Otherwise the coordinator may be at fault.
+    /// Whether the holder authenticated the reply. If not, the coordinator may have forged it.
     pub(crate) is_signed: bool,
 }
 
-/// None if the request was deferred.
+/// The answer to one request of an envelope; `None` if the node deferred the request.
 pub(super) type Answer = Result<Option<Delivered>, Status>;
 
 pub(super) struct Waiting {
@@ -82,12 +83,12 @@ impl<T> Lane<T> {
         Self { queue: Queue::new(), timer: None }
     }
 
-    /// When the oldest request goes at the latest.
+    /// The latest time at which the oldest request is sent.
     pub(super) fn due(&self) -> Option<Instant> {
         self.queue.due(if self.queue.under_way < BUSY { LINGER } else { BUSY_LINGER })
     }
 
-    /// When a new timer must fire, if none fires in time.
+    /// Returns the time for a new timer, if no existing timer fires early enough.
     pub(super) fn arm_timer(&mut self) -> Option<Instant> {
         let due = self.due().filter(|due| self.timer.is_none_or(|timer| *due < timer))?;
         self.timer = Some(due);

@@ -14,9 +14,9 @@ struct Entry<T> {
 /// Calls in the order of their arrival. Each has a size, and all counts are sums of sizes.
 pub(super) struct Queue<T> {
     entries: VecDeque<Entry<T>>,
-    /// What is queued.
+    /// The total size of the queued calls.
     pub(super) waiting: usize,
-    /// What was taken, and is not answered yet. The owner subtracts what is.
+    /// The total size of the calls that were taken and are not answered yet. The owner subtracts answered calls.
     pub(super) under_way: usize,
 }
 
@@ -46,8 +46,8 @@ impl<T> Queue<T> {
         self.entries.front().map(|oldest| oldest.arrived + linger)
     }
 
-    /// Takes the oldest call, and those after it while the batch stays within `limit` and `may_join` accepts each beside the
-    /// one before it. Returns the batch and its size.
+    /// Takes the oldest call, and those after it while the batch stays within `limit` and `may_join` accepts each
+    /// beside the one before it. Returns the batch and its size.
     pub(super) fn take(&mut self, limit: usize, mut may_join: impl FnMut(&T, &T) -> bool) -> Option<(Vec<T>, usize)> {
         let mut size = self.entries.front()?.size;
         let mut count = 1;

@@ -1,7 +1,8 @@
 //! Lets concurrent readers of secrets share one query (`docs/spec/secrets.md`).
 //!
-//! A node's answer names the log index that it was read at. A query that is sent after a reader arrives, and that is answered at the
-//! same index, shows that nothing has changed. The reader then uses the earlier answer. Answers hold ciphertexts, never plaintexts.
+//! A node's answer names the log index that it was read at. A query that is sent after a reader arrives, and that is
+//! answered at the same index, shows that nothing has changed. The reader then uses the earlier answer. Answers hold
+//! ciphertexts, never plaintexts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::base::error::Error;
 use crate::base::{Attributes, lock};
 
-/// How long an answer can be used again.
+/// How long an answer can be reused.
 const TTL: Duration = Duration::from_secs(1);
 /// The most bytes of questions and answers that are kept.
 const CAPACITY: usize = 1 << 20;
@@ -43,7 +44,7 @@ struct Answer {
 struct Answers {
     by_question: HashMap<Question, Answer>,
     bytes: usize,
-    /// The task that drops them all, so that an idle identity keeps nothing.
+    /// The task that clears the answers after [`TTL`], so that an idle identity keeps nothing.
     sweep: Option<JoinHandle<()>>,
 }
 
@@ -69,7 +70,7 @@ fn size((command, attributes): &Question, answer: &Answer) -> usize {
 
 /// A reader's part in a shared query.
 enum Role {
-    /// It sends its own query, and reports the index.
+    /// The reader sends its own query, and tells the listeners the index of the reply.
     Sender(watch::Sender<Option<u64>>),
     Listener(watch::Receiver<Option<u64>>),
 }
@@ -85,18 +86,19 @@ pub(crate) struct SharedQueries {
 }
 
 impl SharedQueries {
-    /// Answers a question with data at least as new as `query` would get. It waits at most `patience` for another reader's query.
+    /// Answers a question with data at least as new as `query` would get. Waits at most `wait_limit` for another
+    /// reader's query.
     pub(crate) async fn get(
         &self,
         question: &Question,
-        patience: Duration,
+        wait_limit: Duration,
         query: impl Future<Output = Result<QueryReply, Error>>,
     ) -> Result<Fetched, Error> {
         let query = self.remember(question, query);
         let Some((bytes, index)) = self.recent(question) else { return query.await.map(Fetched::New) };
         match self.join() {
             Role::Listener(mut shared) => {
-                let reported = timeout(patience, async { *shared.wait_for(Option::is_some).await.ok()? }).await;
+                let reported = timeout(wait_limit, async { *shared.wait_for(Option::is_some).await.ok()? }).await;
                 if reported == Ok(Some(index)) { Ok(Fetched::Reused(bytes)) } else { query.await.map(Fetched::New) }
             }
             Role::Sender(report) => {
@@ -110,7 +112,7 @@ impl SharedQueries {
         }
     }
 
-    /// Drops an answer that turned out to be of no use.
+    /// Drops a cached answer that turned out to be unusable.
     pub(crate) fn forget(&self, question: &Question) {
         lock(&self.answers).remove(question);
     }
@@ -123,7 +125,7 @@ impl SharedQueries {
 
     fn join(&self) -> Role {
         let mut next = lock(&self.next);
-        // The reader who was to send it may have given up.
+        // The reader that was to send the shared query may have given up.
         if let Some(shared) = next.clone().filter(|shared| shared.has_changed().is_ok()) {
             return Role::Listener(shared);
         }

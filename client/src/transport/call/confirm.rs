@@ -24,18 +24,18 @@ use crate::trust::{PROVES_CHANGES, bad, read};
 /// After this time without a majority, the remaining voters are asked too.
 const HEDGE: Duration = Duration::from_millis(200);
 
-/// What a node says: the essence of its reply, or its refusal.
+/// A node's vote: the part of its reply on which voters must agree (the *essence*), or its refusal.
 type Vote<K> = Result<K, Verdict>;
 /// The votes of one poll, each with its link and the whole answer.
 type Votes<K, Reply> = Tally<Vote<K>, (Arc<Link>, Result<Reply, Refusal>)>;
 
 /// # Confirmed reads
 impl Client {
-    /// The cluster's state version, according to a majority of the voters. Nodes of releases before 0.3.0 tell it only in their
-    /// status, so whether it is 1 or 2 is one node's word.
+    /// The cluster's state version, according to a majority of the voters. Nodes older than release 0.3.0 report it
+    /// only in their status, so a single node is trusted to tell version 1 from version 2.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn state_version(&self) -> Result<u32, Error> {
         let version = self.state_version_at_least_2().await?;
         if version > 2 {
@@ -51,13 +51,15 @@ impl Client {
         Ok(replies.first().map_or(2, version))
     }
 
-    /// The answer on which a majority agrees, to a command that goes over the `Query` call. `what` names it in errors.
+    /// Sends a command over the `Query` call, and returns the answer on which a majority agrees. `what` names the
+    /// answer in errors.
     pub(crate) async fn query_majority<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
         let answer = self.read_majority(what, Query::of, request, |reply| Ok(reply.answer.clone())).await?.answer;
         Ok(read(what, &answer)?)
     }
 
-    /// Like [`Client::query_majority`], for an answer in which honest nodes differ. They need only agree on its `essence`.
+    /// Like [`Client::query_majority`], for an answer in which honest nodes may differ. They need only agree on the
+    /// part that `essence` extracts.
     pub(crate) async fn query_majority_on<A: Wire, K: PartialEq + Send + Sync>(
         &self,
         what: &str,
@@ -68,7 +70,7 @@ impl Client {
         Ok(read(what, &self.read_majority(what, Query::of, request, essence).await?.answer)?)
     }
 
-    /// One of the replies on whose `essence` a majority agrees.
+    /// Polls the voters, and returns one of the replies on whose `essence` a majority agrees.
     pub(crate) async fn read_majority<R: Rpc + 'static, K: PartialEq + Send + Sync>(
         &self,
         what: &str,
@@ -77,13 +79,13 @@ impl Client {
         essence: impl Fn(&R::Reply) -> Result<K, Refusal> + Send + Sync,
     ) -> Result<R::Reply, Error> {
         let id = request.id;
-        // Boxed, or the future of everything that may read would have its size.
+        // Boxed, so that this large future is not inlined into the future of every caller.
         let replies = self.await_voters(Box::pin(self.confirm(what, method(self.current(request)), essence))).await;
         let best = replies.and_then(|replies| replies.into_iter().min_by_key(R::clock_error).ok_or_else(still_silent));
         best.map_err(|refusal| failed_read(refusal, id))
     }
 
-    /// A request as a call that only a node that has caught up answers.
+    /// Turns a request into a call that a node answers only after it has caught up with the leader.
     pub(crate) fn current(&self, request: Prepared) -> v1::Call {
         let named = |(proved_index, leaf): (u64, Digest)| v1::Current {
             proved_index,
@@ -103,7 +105,7 @@ impl Client {
         let rpc = Arc::new(rpc);
         let begin = || Attempts::new(Instant::now(), self.deadline(), self.members().members.len(), self.members());
         let mut attempts = begin();
-        // The nodes that the last round reached, if they agreed and the client may not fall back to them.
+        // The nodes that the last round reached, if they agreed but this handle may not fall back to a minority.
         let mut too_few = None;
         loop {
             let Some(budget) = attempts.budget(Instant::now()) else {
@@ -112,11 +114,11 @@ impl Client {
             let membership = self.members();
             let votes = self.poll(self.poll_order(), &rpc, &essence, (&mut attempts, budget)).await;
             if let Some(agreed) = votes.majority(&membership) {
-                let dissenters = self.settle(&votes, agreed);
+                let dissenters = self.sideline_dissenters(&votes, agreed);
                 // During an upgrade, a newer node knows a call that the majority does not.
                 let is_too_new = agreed.as_ref().is_err_and(|verdict| verdict.code() == ErrorCode::VersionUnknown);
                 if !dissenters.is_empty() && !is_too_new {
-                    self.name_dissenters(what, dissenters, (&rpc, &essence), agreed).await;
+                    self.report_dissenters(what, dissenters, (&rpc, &essence), agreed).await;
                 }
                 return answers(&votes, agreed);
             }
@@ -135,7 +137,7 @@ impl Client {
             if let Some(agreed) = lone.filter(|_| self.falls_back_to(labels.iter().map(String::as_str))) {
                 return answers(&votes, agreed);
             }
-            // If only the client's own connections fail, it does not wait for the deadline.
+            // If the only failures are the client's own connections, do not wait for the deadline.
             for label in labels.iter().filter(|_| lone.is_none()) {
                 let message = format!("no majority of the voters confirms its answer ({what})");
                 attempts.add_failure((label, Source::Unknown), Refusal::new(ErrorCode::NoQuorum, message));
@@ -148,7 +150,7 @@ impl Client {
         }
     }
 
-    /// Asks as many voters as a majority takes, and others as soon as one of those fails, dissents or is slow.
+    /// Asks just enough voters for a majority, and further ones as soon as one of them fails, dissents or is slow.
     async fn poll<R: Rpc + 'static, K: PartialEq + Send + Sync>(
         &self,
         links: Vec<Arc<Link>>,
@@ -169,7 +171,8 @@ impl Client {
             {
                 let is_awaited = !link.is_sidelined();
                 awaited += usize::from(is_awaited);
-                // Spawned, so that it ends even if the others decide: a connection that is dropped halfway fails its next call.
+                // Spawned, so that the attempt finishes even if the other voters decide the poll: a connection that is
+                // dropped halfway fails its next call.
                 let asking = tokio::spawn(self.twin().ask_voter(Arc::clone(&link), Arc::clone(rpc), budget));
                 pending.push(async move { (link, is_awaited, asking.await) });
             }
@@ -186,7 +189,7 @@ impl Client {
             let (source, answer) = ended.unwrap_or_else(|_| (Source::Unknown, Err(still_silent())));
             let vote = match &answer {
                 Ok(reply) => essence(reply).map(Ok),
-                // From `version_unknown`, callers conclude that the cluster has no such thing.
+                // `version_unknown` needs a majority too: callers conclude from it that the cluster lacks a feature.
                 Err(refusal) if is_decision(refusal) || refusal.code == ErrorCode::VersionUnknown => {
                     Ok(Err(Verdict::of(refusal)))
                 }
@@ -195,10 +198,11 @@ impl Client {
             match (source, vote) {
                 (Source::Member(node), Ok(vote)) => votes.add(node, vote, (link, answer)),
                 (_, vote) => {
-                    let changed = || Refusal::new(ErrorCode::NoQuorum, "another node has taken its place");
+                    let changed =
+                        || Refusal::new(ErrorCode::NoQuorum, "the node at this endpoint changed during the request");
                     let failure = vote.err().or(answer.err()).unwrap_or_else(changed);
                     if !link.sideline() && failure.code == ErrorCode::BadCertificate {
-                        self.report_lie(&link, &failure.message);
+                        self.report_misbehaviour(&link, &failure.message);
                     }
                     attempts.add_failure((&link.label(self.trust()), source), failure);
                 }
@@ -224,8 +228,9 @@ impl Client {
         (source_of(&self, (&link, before), answer.as_ref().err(), budget), answer)
     }
 
-    /// Learns from a poll with a majority whom to ask next time. Returns the links that have newly dissented.
-    fn settle<K: PartialEq, Reply>(&self, votes: &Votes<K, Reply>, agreed: &Vote<K>) -> Vec<Arc<Link>> {
+    /// After a poll with a majority, reinstates the nodes that agreed and sidelines the others. Returns the links that
+    /// were newly sidelined.
+    fn sideline_dissenters<K: PartialEq, Reply>(&self, votes: &Votes<K, Reply>, agreed: &Vote<K>) -> Vec<Arc<Link>> {
         let agreeing = || votes.votes().filter(|(vote, _)| *vote == agreed).map(|(_, (link, _))| link);
         agreeing().for_each(|link| link.reinstate());
         if agreeing().all(|link| link.state_version() >= PROVES_CHANGES) {
@@ -237,9 +242,9 @@ impl Client {
         dissenters
     }
 
-    /// A concurrent change makes honest nodes differ too. So a node is named only if it dissents again, while the majority
-    /// keeps to its answer.
-    async fn name_dissenters<R: Rpc + 'static, K: PartialEq + Send + Sync>(
+    /// Reports the nodes that contradict the majority. A concurrent change makes honest nodes differ too, so a node is
+    /// reported only if it dissents again while the majority repeats its answer.
+    async fn report_dissenters<R: Rpc + 'static, K: PartialEq + Send + Sync>(
         &self,
         what: &str,
         dissenters: Vec<Arc<Link>>,
@@ -266,13 +271,13 @@ impl Client {
             && self.poll(links, rpc, essence, (&mut unused, budget)).await.majority(&self.members()) == Some(agreed)
         {
             let message = format!("contradicts a majority of the voters on the {what}");
-            unconvinced.into_iter().for_each(|link| self.report_lie(link, &message));
+            unconvinced.into_iter().for_each(|link| self.report_misbehaviour(link, &message));
         }
     }
 
-    fn report_lie(&self, link: &Link, predicate: &str) {
-        let lie = bad(format!("node {} {predicate}", link.label(self.trust())));
-        self.report(&lie.with("node", Detail::Text(link.name(self.trust()))));
+    fn report_misbehaviour(&self, link: &Link, predicate: &str) {
+        let refusal = bad(format!("node {} {predicate}", link.label(self.trust())));
+        self.report(&refusal.with("node", Detail::Text(link.name(self.trust()))));
     }
 }
 
@@ -285,7 +290,7 @@ fn give_up(failure: Refusal, too_few: Option<Vec<String>>) -> Refusal {
     Refusal { code: ErrorCode::NoQuorum, message, ..failure }.with(UNCONFIRMED, Detail::List(labels))
 }
 
-/// The replies that cast a vote, or else their refusal.
+/// The replies of the nodes that cast the `agreed` vote, or their refusal if the vote is one.
 fn answers<K: PartialEq, Reply: Clone>(votes: &Votes<K, Reply>, agreed: &Vote<K>) -> Result<Vec<Reply>, Refusal> {
     votes.votes().filter(|(vote, _)| *vote == agreed).map(|(_, (_, answer))| answer.clone()).collect()
 }

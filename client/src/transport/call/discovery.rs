@@ -1,4 +1,5 @@
-//! Following the membership chain. Its links are signed, so any endpoint may supply them. The known version never goes back.
+//! Following the membership chain. Its links are signed, so any endpoint may supply them. The known version never goes
+//! back.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,7 +49,7 @@ impl Client {
         }
     }
 
-    /// Returns to the highest version that this machine has seen, if the saved chain was lost.
+    /// Catches up to the highest membership version that this machine has seen, if the saved chain was lost.
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
         for link in self.links().iter() {
             if self.trust().behind().is_none() {
@@ -57,7 +58,8 @@ impl Client {
             let _ = Box::pin(self.follow_at(link, PROBE_TIMEOUT)).await;
         }
         let Some(seen) = self.trust().behind() else { return Ok(()) };
-        let message = format!("this machine saw membership {seen} of the cluster, and no node shows how it came about");
+        let message =
+            format!("this machine has seen membership version {seen}, but no node supplies the changes up to it");
         Err(Refusal::new(ErrorCode::VersionUnknown, message).with("membership", Detail::Number(seen)))
     }
 
@@ -71,7 +73,8 @@ impl Client {
         self.members().version != known
     }
 
-    /// Asks for membership changes where that takes no wait: at the endpoints that answer, or that presented an unknown identity.
+    /// Asks for membership changes at the endpoints that are likely to reply quickly: those that are working, and those
+    /// that presented an unknown identity.
     pub(super) async fn find_new_members(&self) {
         let links = self.poll_order();
         let working = links.iter().filter(|link| link.is_working());
@@ -97,7 +100,7 @@ impl Client {
         }
     }
 
-    /// The members whom this client believes, and their version.
+    /// The newest membership that this client has verified.
     #[must_use]
     pub fn members(&self) -> Arc<Membership> {
         self.trust().membership()
@@ -113,29 +116,32 @@ impl Client {
         found.map(|(id, _)| *id).ok_or_else(|| no_member(node))
     }
 
-    /// The members, according to one node. The changes that it shows are verified and followed: see [`Client::members`].
+    /// Lists the members according to one node. The membership changes in its reply are verified and followed: see
+    /// [`Client::members`].
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn list_members(&self) -> Result<MembersView, Error> {
         loop {
             let known = self.trust().membership().version;
             let prepared = self.prepare(Action::ListMembers { after_version: known })?;
             let check = |reply: v1::ListMembersReply| self.take_members(&reply);
             let (view, taken) = self.read_one(ListMembers, prepared, check).await?.for_display();
-            // A page that is full has another one behind it.
+            // A full page means that more may follow.
             if taken < limits::LINKS {
                 return Ok(view);
             }
         }
     }
 
-    /// Like [`Client::list_members`], with a majority's word on who is and was a member. Their health is still one node's.
-    /// While a new voter has not started there may be no majority. The members and former members must then be
-    /// those that this client has verified.
+    /// Like [`Client::list_members`], but a majority of the voters confirms the current and former members. Their
+    /// health is still reported by one node.
+    ///
+    /// There may be no majority while a new voter has not started. The current and former members must then match the
+    /// chain that this client has verified.
     ///
     /// # Errors
-    /// What the table has for reads.
+    /// The [general errors](Client#the-error-table) of a read.
     pub async fn confirmed_members(&self) -> Result<MembersView, Error> {
         let first = self.list_members().await?;
         let prepared = self.prepare(Action::ListMembers { after_version: self.members().version })?;
@@ -160,7 +166,7 @@ impl Client {
         let _ = tokio::time::timeout(LIMIT, self.with_deadline(self.deadline().min(LIMIT)).list_members()).await;
     }
 
-    /// The names of the members after a refresh, for a question to all of them.
+    /// Refreshes the membership and returns the members' names, for a request that goes to all of them.
     pub(crate) async fn current_node_names(&self) -> Vec<Name> {
         self.refresh_members().await;
         self.members().members.values().map(|member| member.name.clone()).collect()
@@ -171,7 +177,7 @@ impl Client {
         if !self.members().members.contains_key(&id) {
             Box::pin(self.refresh_members()).await;
         }
-        let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is no member"));
+        let unknown = || Error::new(ErrorCode::InvalidArgument, format!("node {id} is not a member"));
         self.members().members.get(&id).cloned().ok_or_else(unknown)
     }
 }
@@ -179,14 +185,17 @@ impl Client {
 /// Whether a view has exactly the members and the former members of the verified chain.
 fn agrees_with_chain(view: &MembersView, chain: &Followed) -> bool {
     let newest = chain.newest();
-    let has_left = |DepartedView { id, name, version, .. }: &DepartedView| {
-        let member_at = |version: u64| chain.at(version)?.members.get(id);
-        let last = version.checked_sub(1).and_then(member_at);
-        last.is_some_and(|member| member.name == *name) && member_at(*version).is_none()
-    };
+
     view.members.iter().map(|one| (&one.id, &one.member)).eq(&newest.members)
         && view.departed.iter().map(|gone| &gone.id).eq(newest.departed.keys())
-        && view.departed.iter().all(has_left)
+        && view.departed.iter().all(|gone| has_left(gone, chain))
+}
+
+/// Whether the verified chain shows that a member of this name left at the reported version.
+fn has_left(DepartedView { id, name, version, .. }: &DepartedView, chain: &Followed) -> bool {
+    let before = version.checked_sub(1).and_then(|before| chain.at(before)?.members.get(id));
+    let after = chain.at(*version).and_then(|membership| membership.members.get(id));
+    before.is_some_and(|member| member.name == *name) && after.is_none()
 }
 
 /// The error for a name that no member has.

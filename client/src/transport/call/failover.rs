@@ -1,4 +1,5 @@
-//! Failover: sending one signed request to node after node until a reply verifies. [`crate::transport::call::retry`] decides when to stop.
+//! Failover: sending one signed request to node after node until a reply verifies. [`crate::transport::call::retry`]
+//! decides when to stop.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,11 +26,11 @@ impl Client {
         rpc: R,
         check: impl Fn(R::Reply) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, Refusal> {
-        // Boxed, or the future of everything that may make a call would have its size.
+        // Boxed, so that this large future is not inlined into the future of every caller.
         Box::pin(self.call_preferring(rpc, &[], check)).await
     }
 
-    /// [`Client::call`], trying some nodes first.
+    /// Like [`Client::call`], but tries `nodes` first.
     pub(crate) async fn call_preferring<R: Rpc, T>(
         &self,
         rpc: R,
@@ -60,7 +61,8 @@ impl Client {
         }
     }
 
-    /// Sends a call to one node, once. Marks a failure after which a change may take effect.
+    /// Sends a call to one node, once. A failure after which a change may still take effect is marked
+    /// [`Certainty::Unknown`].
     pub(super) async fn attempt<R: Rpc>(&self, link: &Link, rpc: &R, budget: Duration) -> Result<R::Reply, Refusal> {
         let open = link.begin();
         let responder = link.responder();
@@ -93,7 +95,7 @@ impl Client {
     }
 }
 
-/// Whose word the end of an attempt is. `before` is the link's responder from before the attempt.
+/// Attributes the result of an attempt to its source. `before` is the link's responder from before the attempt.
 pub(super) fn source_of(
     client: &Client,
     (link, before): (&Link, Responder),
@@ -101,7 +103,7 @@ pub(super) fn source_of(
     budget: Duration,
 ) -> Source {
     match failure.map(|refusal| refusal.code).filter(|_| !link.is_greeted()) {
-        // A node that answers late must not make the others look unreachable.
+        // A slow node may have used up the budget, which must not make the others look unreachable.
         Some(ErrorCode::DeadlineExceeded) if budget < SLOW => Source::Unknown,
         Some(ErrorCode::Unreachable | ErrorCode::DeadlineExceeded | ErrorCode::WrongCluster) => Source::Disconnected,
         _ => link.member_since(before, client.trust()).map_or(Source::Unknown, Source::Member),
@@ -123,7 +125,8 @@ pub(crate) struct Failover<'a> {
     client: &'a Client,
     /// Indexes of the client's links, in the order in which they are tried.
     pub(crate) order: Vec<usize>,
-    /// The voters that are not among the endpoints, once a refusal or a false reply has made them necessary.
+    /// Links to the voters that are not among the endpoints. Set once a refusal or an invalid reply makes it necessary
+    /// to ask them.
     other_voters: Option<Vec<Arc<Link>>>,
     attempts: Attempts,
     /// The timeout of one attempt, if it is shorter than the deadline allows.
@@ -146,12 +149,13 @@ impl<'a> Failover<'a> {
         self.attempts.restart(Instant::now(), self.order.len(), self.client.members());
     }
 
-    /// Keeps a node that hangs from using up a long deadline.
+    /// Limits the time of each attempt, so that a node that hangs cannot use up a long deadline.
     pub(crate) fn limit_attempts(&mut self, longest: Duration) {
         self.longest_attempt = longest;
     }
 
-    /// Tries `nodes` first, because the others could only forward the work. Handles that prefer another node spread over them.
+    /// Starts a failover that tries `nodes` first, because the others could only forward the work. Handles whose
+    /// preferred node is not among `nodes` are spread evenly over them.
     pub(crate) fn preferring(client: &'a Client, nodes: &[NodeId]) -> Self {
         let failover = Self::new(client);
         let links = client.links();
@@ -213,7 +217,7 @@ impl<'a> Failover<'a> {
         Box::pin(self.end_round()).await.map(Err)
     }
 
-    /// Takes the failure of an attempt that began at `asked`; gives a refusal back when it is final.
+    /// Records the failure of an attempt that began at `asked`. Returns the refusal if it is final.
     fn note(&mut self, link: &Link, source: Source, refusal: Refusal, asked: Instant) -> Option<Refusal> {
         let client = self.client;
         let refusal = annotate(client, link, refusal);
@@ -222,17 +226,18 @@ impl<'a> Failover<'a> {
             client.report(&refusal);
         }
         let label = link.label(client.trust());
-        let lies = refusal.code == ErrorCode::BadCertificate && !is_incomplete(&refusal);
+        let is_invalid = refusal.code == ErrorCode::BadCertificate && !is_incomplete(&refusal);
         let hangs = matches!(refusal.code, ErrorCode::Unreachable | ErrorCode::DeadlineExceeded)
             && asked.elapsed() >= SLOW
             && self.order.len() > 1;
-        if self.attempts.is_first_round() && (lies || hangs) {
-            // The message of a bad reply is a predicate, with the node as its subject.
+        if self.attempts.is_first_round() && (is_invalid || hangs) {
+            // The message of an invalid reply reads as a predicate ("shows ..."), so it follows the node's name
+            // directly.
             let colon = if hangs { ":" } else { "" };
             let message = format!("node {label}{colon} {}", refusal.message);
             client.report(&Refusal { message, ..refusal.clone() });
         }
-        let is_faulty = lies || refusal.code == ErrorCode::PeerMisbehaved;
+        let is_faulty = is_invalid || refusal.code == ErrorCode::PeerMisbehaved;
         let last = self.attempts.note(Instant::now(), (&label, source), refusal);
         let needs_voters = is_faulty || self.attempts.needs_majority();
         if last.is_none() && needs_voters && self.other_voters.is_none() {
@@ -245,8 +250,9 @@ impl<'a> Failover<'a> {
         last
     }
 
-    /// Names the nodes whose refusal was overruled, by a reply or by a refusal with this code. A rate limit passes by itself,
-    /// and a key that is in use is often resumed between two attempts.
+    /// Reports the nodes whose refusal was overruled, by a successful reply or by a refusal with the code `by`.
+    /// Refusals that may have been true at the time are left out: a rate limit expires, and a suspended key may be
+    /// resumed between two attempts.
     fn report_overruled(&self, by: Option<ErrorCode>) {
         for (label, Refusal { code, message, .. }) in self.attempts.decisions() {
             let may_pass = code.row().retryable || (*code == ErrorCode::WrongState && !self.attempts.changes_state);
@@ -256,7 +262,7 @@ impl<'a> Failover<'a> {
         }
     }
 
-    /// The refusal that ends the call; `None`, after a backoff, if another round is due.
+    /// Ends a round. Returns the refusal that ends the call, or `None`, after a backoff, if another round is due.
     async fn end_round(&mut self) -> Option<Refusal> {
         // The voters that would confirm a refusal may have been replaced.
         if self.attempts.is_first_round() && self.attempts.decisions().next().is_some() {
@@ -287,7 +293,8 @@ impl<'a> Failover<'a> {
         self.attempts.give_up()
     }
 
-    /// After one node's refusal the others had little time. The next call begins at another, which then has all of it.
+    /// If the first node refused, makes the next call start at another. The other nodes had little time after that
+    /// refusal, and the new first node gets the whole deadline.
     fn pass_over_lone_refuser(&self) {
         let links = self.client.links();
         let has_refused = |index: &&usize| {
@@ -298,7 +305,8 @@ impl<'a> Failover<'a> {
         }
     }
 
-    /// A reply that names a newer membership is checked again once the node has proved that membership.
+    /// Sends the call to one node and checks the reply. A reply that names a newer membership is checked again once the
+    /// node has proved that membership.
     async fn try_node<R: Rpc, T>(
         &self,
         link: &Link,
@@ -340,7 +348,7 @@ pub(super) fn annotate(client: &Client, link: &Link, refusal: Refusal) -> Refusa
     }
 }
 
-/// Says by how many seconds the clocks differ.
+/// Adds the difference between this machine's clock and the node's to a refusal.
 fn with_clocks(mut refusal: Refusal, label: &str, ahead_ms: i64) -> Refusal {
     let seconds = (ahead_ms.unsigned_abs() + 500) / 1000;
     let side = if ahead_ms < 0 { "behind" } else { "ahead of" };

@@ -1,4 +1,5 @@
-//! Links to particular members. On a pinned one only that member's replies count, so that no node can report for another.
+//! Links to particular members. A pinned link accepts only that member's replies, so that no node can answer for
+//! another.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::transport::link::Link;
 use crate::transport::link::load::Rank;
 
 impl Client {
-    /// The endpoints from the preferred one on, and then the other voters. Those that hang come last.
+    /// The links in the order in which a poll uses them: the endpoints from the preferred one on, then the other
+    /// voters. Links that hang come last.
     pub(super) fn poll_order(&self) -> Vec<Arc<Link>> {
         let links = self.links();
         let endpoints = self.link_order().into_iter().filter_map(|index| links.get(index).cloned());
@@ -25,7 +27,8 @@ impl Client {
         all
     }
 
-    /// Links to the own addresses of the voters that no endpoint is known to reach. They stay open between calls.
+    /// Links to the voters that no endpoint is known to reach, at their addresses in the membership. The links stay
+    /// open between calls.
     pub(super) fn other_voters(&self) -> Vec<Arc<Link>> {
         let links = self.links();
         let membership = self.members();
@@ -96,7 +99,7 @@ impl Client {
                 );
                 Error::new(ErrorCode::Unreachable, message)
             }
-            None => Error::new(ErrorCode::NotFound, format!("no endpoint is that of a node `{node}`")),
+            None => Error::new(ErrorCode::NotFound, format!("no endpoint belongs to node `{node}`")),
         };
         error.with_hint(format!("add its address, {}, to the endpoints", member.client_address))
     }

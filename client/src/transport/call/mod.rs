@@ -1,8 +1,9 @@
-//! The course of one call.
+//! The life of one call.
 //!
-//! `request` signs it, `failover` sends it to one node after another, and `retry` decides when to stop. A change goes through
-//! `order`. A read goes through `confirm`, which asks a majority, or through `unconfirmed`. `tally` counts what the voters say.
-//! `discovery` follows the membership, and `member_links` reaches particular members.
+//! `request` signs it, `failover` sends it to one node after another, and `retry` decides when to stop. A change is
+//! committed through `order`. A read goes through `confirm`, which asks a majority, or through `unconfirmed`, which
+//! asks one node. `tally` counts the voters' answers. `discovery` follows the membership, and `member_links` reaches
+//! particular members.
 
 pub(crate) mod confirm;
 pub(crate) mod discovery;

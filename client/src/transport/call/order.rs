@@ -1,4 +1,4 @@
-//! Sending a change through the log, and checking that a majority has applied it (`docs/spec/answers.md`).
+//! Committing a change through the Raft log, and verifying that a majority has applied it (`docs/spec/answers.md`).
 
 use std::time::{Duration, Instant};
 
@@ -18,23 +18,25 @@ use crate::transport::client::Client;
 use crate::transport::link::rpc::Order;
 use crate::trust::{PROVES_CHANGES, VerifiedKey, bad, check_reply, read};
 
-/// Pause before a request is sent again because a right is not gone yet.
+/// The pause before a request is sent again because its withdrawal is not enforced yet.
 const ENFORCE_AGAIN: Duration = Duration::from_secs(2);
 
-/// What became of an ordered request.
+/// The result of a committed request.
 pub(crate) struct Ordered {
     pub(crate) index: u64,
     pub(crate) outcome: Outcome,
     pub(crate) key: Option<VerifiedKey>,
-    /// For a request that takes a right away.
+    /// The result of the barrier, for a request that withdraws a permission.
     pub(crate) enforcement: Option<Enforcement>,
-    /// For a request that restricts. [`Client::order`] acts on it.
+    /// The result of the barrier, for a request that restricts access. [`Client::order`] turns it into an error or a
+    /// warning.
     pub(crate) restriction: Option<Enforcement>,
-    /// Whether a majority has proved it. Below state version 5 a node need not show that.
+    /// Whether a majority of the voters has proved the commit. Below state version 5, a node need not supply that
+    /// proof.
     pub(crate) is_proved: bool,
 }
 
-/// What a reply must show to be accepted.
+/// Whether a reply is accepted only with a proof of its commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Proof {
     Required,
@@ -44,13 +46,14 @@ enum Proof {
 
 /// # Justifying proposals
 impl Client {
-    /// Sends an ordered request. `key` is the one that it is about; `name` is given when it makes a version.
+    /// Commits a request through the Raft log. `key` is the key that it concerns, and `name` is given if it creates a
+    /// version.
     ///
-    /// What the cluster refused is asked for again at other nodes, which find the same outcome in the log: only a majority can
-    /// refuse. What takes a right away is sent again, as long as there is time, while the right is not gone yet.
+    /// A refused request is repeated at other nodes, which find the same outcome in the log, so only a majority can
+    /// refuse. A withdrawal is repeated until it is enforced or the deadline is near.
     ///
     /// # Errors
-    /// `approval_needed` when the cluster keeps the request until others have approved it: [`Error::proposal`].
+    /// `approval_needed` if the cluster holds the request until others have approved it: see [`Error::proposal`].
     pub(crate) async fn order(
         &self,
         prepared: Prepared,
@@ -58,10 +61,10 @@ impl Client {
         name: Option<&Name>,
     ) -> Result<Ordered, Error> {
         let proposed = prepared.proposal;
-        let ordering = Box::pin(self.order_until_enforced(prepared, key, name));
-        // Generating a version takes long with all voters too.
-        let ordered = if name.is_some() { ordering.await } else { self.await_voters(ordering).await };
-        if let Err(waits) = &ordered
+        let committing = Box::pin(self.commit_until_enforced(prepared, key, name));
+        // Generating a version is slow even if all voters answer, so that wait is not reported.
+        let committed = if name.is_some() { committing.await } else { self.await_voters(committing).await };
+        if let Err(waits) = &committed
             && let Some(Proposed::Itself(proposal)) = proposed
             && waits.proposal() == Some(proposal)
             && let Some(text) = self.justification()
@@ -70,20 +73,22 @@ impl Client {
             let message = format!("{}; its justification may be missing: {}", waits.message(), failure.message());
             return Err(waits.clone().with_message(message));
         }
-        ordered
+        committed
     }
 
-    /// Tells the approvers why this client has made a proposal. [`Client::with_justification`] does that unasked.
+    /// Tells the approvers why this client has made a proposal. A handle from [`Client::with_justification`] does this
+    /// automatically.
     ///
     /// # Errors
-    /// `permission_denied` when another client asked, `already_exists` if the proposal has a justification, `wrong_state` when it is
-    /// too late, `invalid_argument` below state version 5, and what the table has for ordered requests.
+    /// `permission_denied` if another client made the proposal, `already_exists` if it has a justification,
+    /// `wrong_state` if it is too late to add one, `invalid_argument` below state version 5, and the [general
+    /// errors](Client#the-error-table) of a change.
     pub async fn justify(&self, proposal: Digest, text: &str) -> Result<(), Error> {
         let prepared = self.prepare(ApprovalCommand::Justify { proposal, text: text.to_owned() })?;
-        self.await_voters(Box::pin(self.order_until_enforced(prepared, None, None))).await.map(drop)
+        self.await_voters(Box::pin(self.commit_until_enforced(prepared, None, None))).await.map(drop)
     }
 
-    async fn order_until_enforced(
+    async fn commit_until_enforced(
         &self,
         prepared: Prepared,
         key: Option<KeyId>,
@@ -91,50 +96,50 @@ impl Client {
     ) -> Result<Ordered, Error> {
         let started = Instant::now();
         let send = async |client: &Self, proof| {
-            let check = |reply| self.check_ordered(&prepared, (key, name), proof, reply);
+            let check = |reply| self.check_committed(&prepared, (key, name), proof, reply);
             client
                 .call(Order(prepared.call.clone()), check)
                 .await
                 .map_err(|refusal| Error::from(refusal).of_request(prepared.id))
         };
         let mut proof = if self.trust().demands_proofs() { Proof::Required } else { Proof::Optional };
-        let mut ordered = send(self, proof).await?;
-        if !ordered.is_proved {
+        let mut committed = send(self, proof).await?;
+        if !committed.is_proved {
             let in_doubt = |error: Error| error.of_repetition().of_request(prepared.id);
             if self.state_version_at_least_2().await.map_err(in_doubt)? >= PROVES_CHANGES {
                 proof = Proof::Required;
-                ordered = send(self, proof).await.map_err(in_doubt)?;
+                committed = send(self, proof).await.map_err(in_doubt)?;
             }
         }
-        if let Some(waits) = own_proposal(&ordered.outcome, prepared.proposal) {
+        if let Some(waits) = own_proposal(&committed.outcome, prepared.proposal) {
             return Err(Error::from(waits).of_request(prepared.id));
         }
         if !prepared.is_auxiliary {
             self.note_committed(prepared.id);
         }
-        // Each time at the next node, in case one only claims that.
+        // Repeat at a different node each time, in case one falsely claims that the withdrawal is not enforced.
         for next in self.link_order().into_iter().cycle().skip(1) {
             let left = self.deadline().saturating_sub(started.elapsed() + ENFORCE_AGAIN);
-            let barrier = ordered.enforcement.as_ref().or(ordered.restriction.as_ref());
+            let barrier = committed.enforcement.as_ref().or(committed.restriction.as_ref());
             if left < ENFORCE_AGAIN || !barrier.is_some_and(Enforcement::is_open) {
                 break;
             }
             tokio::time::sleep(ENFORCE_AGAIN).await;
             match send(&self.starting_at(next).with_deadline(left), proof).await {
-                Ok(again) if again.is_proved || !ordered.is_proved => ordered = again,
+                Ok(again) if again.is_proved || !committed.is_proved => committed = again,
                 Ok(_) => {}
                 // Reports the commit even if the later wait fails.
                 Err(_) => break,
             }
         }
-        if let Some(restriction) = &ordered.restriction {
-            self.judge_restriction(restriction).map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
+        if let Some(restriction) = &committed.restriction {
+            self.check_restriction(restriction).map_err(|refusal| Error::from(refusal).of_request(prepared.id))?;
         }
-        Ok(ordered)
+        Ok(committed)
     }
 
-    /// Fails if a restriction has not passed its barrier, and warns if one node could still hide it.
-    fn judge_restriction(&self, Enforcement { enforced, missing, .. }: &Enforcement) -> Result<(), Refusal> {
+    /// Fails if a restriction has not passed its barrier, and warns if one Byzantine node could still hide it.
+    fn check_restriction(&self, Enforcement { enforced, missing, .. }: &Enforcement) -> Result<(), Refusal> {
         let names = Vec::from_iter(missing.iter().map(|node| self.trust().node_name(*node)));
         let listed = names.join(", ");
         match enforced {
@@ -153,7 +158,7 @@ impl Client {
         Ok(())
     }
 
-    fn check_ordered(
+    fn check_committed(
         &self,
         prepared: &Prepared,
         (key, name): (Option<KeyId>, Option<&Name>),
@@ -162,7 +167,8 @@ impl Client {
     ) -> Result<Ordered, Refusal> {
         let change = prepared.change.as_ref().ok_or_else(|| bad("answers a read as if it were a change"))?;
         let outcome = check_outcome(read("outcome", &reply.outcome)?, key, prepared.proposal)?;
-        // Links that do not continue the known chain are no lie: the client then asks for the rest, as it does without any.
+        // Links that do not continue the known chain are no sign of misbehaviour. The client then fetches the missing
+        // ones, as it does for a reply without links.
         if !reply.links.is_empty()
             && self.trust().follow(read("list of links", &reply.links)?).is_ok_and(|taken| taken > 0)
         {
@@ -178,13 +184,13 @@ impl Client {
             _ if is_proved => {}
             Proof::Required if reply.barrier.is_empty() => return Err(bad("reports a change without its proof")),
             Proof::Required => return Err(unproved()),
-            // Unproved, it is a refusal like any other.
+            // Without a proof, "waiting for approval" is treated as a refusal, which a majority must confirm.
             Proof::Optional => own_proposal(&outcome, prepared.proposal).map_or(Ok(()), Err)?,
         }
         Ok(Ordered { index: reply.index, outcome, key, enforcement, restriction, is_proved })
     }
 
-    /// Orders a command that is about no key, and returns the digest of its request.
+    /// Commits a command that concerns no key, and returns the digest of its request.
     pub(crate) async fn order_command(&self, command: impl Into<Command>) -> Result<Digest, Error> {
         let prepared = self.prepare(command)?;
         let digest = prepared.digest();
@@ -202,7 +208,7 @@ pub(crate) fn own_proposal(outcome: &Outcome, proposed: Option<Proposed>) -> Opt
     }
 }
 
-/// An outcome that the request which was sent can have, and not a refusal.
+/// Returns the outcome if the request that was sent can have it. A refused outcome becomes the error.
 pub(crate) fn check_outcome(
     outcome: Outcome,
     key: Option<KeyId>,

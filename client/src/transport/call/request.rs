@@ -20,11 +20,11 @@ use crate::base::request_ids::RequestIds;
 use crate::transport::barrier::SignedChange;
 use crate::transport::client::Client;
 
-/// A request is valid this long before it is made: the node's clock may be behind.
+/// How far the start of a request's validity is backdated, because the node's clock may be behind.
 const BACKDATE_MS: u64 = 30_000;
-/// A request is valid at least this long; the node's clock may be ahead.
+/// The minimum validity of a request, because the node's clock may be ahead.
 const VALID_MS: u64 = 60_000;
-/// A request is valid this much longer than it is tried.
+/// How long a request stays valid after the deadline of its call.
 const AFTER_DEADLINE_MS: u64 = 30_000;
 
 /// Which proposal a reply may name as waiting for approval.
@@ -41,7 +41,7 @@ pub(crate) enum Proposed {
 pub(crate) struct Prepared {
     pub(crate) call: v1::Call,
     pub(crate) id: RequestId,
-    /// The name of its command.
+    /// The name of the request's command.
     pub(crate) name: &'static str,
     /// The id that the key gets when this is a create request.
     pub(crate) new_key: Option<KeyId>,
@@ -49,12 +49,12 @@ pub(crate) struct Prepared {
     pub(crate) proposal: Option<Proposed>,
     /// Verifies the report in the reply, if the request changes state.
     pub(crate) change: Option<SignedChange>,
-    /// Whether it only serves another request, so that its commit is not worth reporting.
+    /// Whether the request only supports another one, so that its commit is not worth reporting.
     pub(crate) is_auxiliary: bool,
 }
 
 impl Prepared {
-    /// The digest of its body.
+    /// The digest of the request's body.
     pub(crate) fn digest(&self) -> Digest {
         SignedRequest { body: self.call.body.to_vec().into(), signatures: Vec::new() }.digest()
     }
@@ -104,7 +104,7 @@ impl Client {
         let mut id = [0; 16];
         OsRng.fill_bytes(&mut id);
         let id = RequestId::from_bytes(id);
-        // Name and purpose of the key that signs the history belong together.
+        // The log key's name is accepted only together with the checkpoint purpose.
         let purpose = match action.as_action() {
             Some(Action::CreateKey { name, .. }) if name.as_str() == LOG_KEY => Purpose::Checkpoint,
             _ => Purpose::Sign,
@@ -113,8 +113,8 @@ impl Client {
         let deadline_ms = millis(self.deadline());
         let factor = second_factor.filter(|_| action.path() != Path::Read);
         let valid_ms = match factor {
-            // Nobody knows how long it takes.
-            Some(factor) if factor.takes_a_person() => limits::REQUEST_LIFETIME_MS,
+            // A person may take any amount of time to touch the security key.
+            Some(factor) if factor.is_interactive() => limits::REQUEST_LIFETIME_MS,
             _ => deadline_ms.saturating_add(AFTER_DEADLINE_MS).max(VALID_MS),
         };
         let body = RequestBody {
@@ -142,7 +142,7 @@ impl Client {
         Ok((body, signed))
     }
 
-    /// [`Client::sign_request`], with what is needed to send the request and to check its reply.
+    /// Like [`Client::sign_request`], and adds what is needed to send the request and to check its reply.
     pub(crate) fn prepare_as(
         &self,
         payload_type: &str,
@@ -165,7 +165,8 @@ impl Client {
                 is_auxiliary: false,
             });
         }
-        // What every node would refuse is refused here. Uses of keys are spared the work: their callers have checked the sizes.
+        // Refuse locally what every node would refuse. Uses of keys skip this work: their callers have checked the
+        // sizes.
         let verified = signed.verify_command(&body.cluster)?;
         let new_key = matches!(body.action.as_action(), Some(Action::CreateKey { .. })).then(|| verified.key_id());
         let change =
@@ -181,7 +182,8 @@ impl Client {
     }
 }
 
-/// The error of a read. Nodes record a read only if they deny it.
+/// Converts the refusal of a read into an error. Nodes log a read only if they deny it, so only then is its request id
+/// noted.
 pub(super) fn failed_read(refusal: Refusal, id: RequestId) -> Error {
     if refusal.code == ErrorCode::PermissionDenied {
         RequestIds::note(id);

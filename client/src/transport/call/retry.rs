@@ -1,15 +1,17 @@
-//! When to ask another node, when to wait and when to give up. Decides from what happened and the time; does nothing itself.
+//! The retry policy: when to ask another node, when to wait and when to give up. It decides from past failures and the
+//! time, without I/O.
 //!
-//! - A refusal is final once a majority of the voters gives the same one. Fewer count only if the client cannot connect to the
-//!   others.
-//! - That the cluster cannot serve a request now decides nothing, so other nodes get only a short time to do better.
-//! - What passes by itself (an election, a node that starts) is waited for until the deadline.
-//! - When nobody can be reached at all, or a certificate lacks votes, only for a short while.
-//! - Once an attempt of a change may have been committed, only its recorded outcome is final. Any other refusal concerns one
-//!   attempt, and ends in an error that says that the outcome is unknown.
+//! - A refusal is final once a majority of the voters gives the same one. Fewer count only if the client cannot connect
+//!   to the others.
+//! - A node's answer that the cluster cannot serve a request now is not a decision, but other nodes get only a short
+//!   time to do better.
+//! - A transient condition, such as an election or a node that is starting, is waited for until the deadline.
+//! - If no node can be reached, or a certificate lacks votes, the wait is short.
+//! - Once an attempt of a change may have been committed, only its recorded outcome is final. Any other refusal
+//!   concerns one attempt, and ends in an error that says that the outcome is unknown.
 //!
-//! Ordered requests and reads stay the same however often they are sent. A request for signatures goes to each node once, and
-//! the next round has another one: for one request holders give a node as many sessions as it may need to answer it once.
+//! Changes and reads are repeated unchanged. A signing request goes to each node once, and the next round uses a new
+//! request, because holders allow a coordinator only as many sessions per request as it may need to answer it once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,26 +27,28 @@ use crate::trust::is_incomplete;
 
 /// How long unreachable nodes, missing votes and voters that disagree are waited for.
 const SHORT_WAIT: Duration = Duration::from_secs(3);
-/// How long other nodes are asked after one could not serve a request. That error is to arrive within five seconds.
+/// How long other nodes are asked after one could not serve a request. The caller should get that error within five
+/// seconds.
 const SECOND_OPINION: Duration = Duration::from_millis(1_500);
-/// How long a change in doubt is repeated while nodes refuse to admit it. A node stops proposing a request sooner.
+/// How long a change in doubt is repeated while nodes refuse to admit it. This is longer than a node keeps proposing a
+/// request.
 const SETTLE: Duration = Duration::from_secs(6);
-/// Shortest time for one attempt, while there is any left.
+/// The minimum time for one attempt, as far as the deadline allows.
 const ATTEMPT: Duration = Duration::from_secs(1);
-/// Pause after a round over all nodes without an answer; doubles up to the longest.
+/// The first pause after a round in which no node answered. It doubles up to [`LONGEST_PAUSE`].
 const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 
-/// What a failure says about going on.
+/// How a failure affects retrying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
-    /// This node is of no use; others may be.
+    /// This node cannot serve the request, but others may.
     Elsewhere,
-    /// May pass within moments.
+    /// A condition that is waited for only briefly.
     Brief,
-    /// May pass until the deadline.
+    /// A condition that is waited for until the deadline.
     Wait,
-    /// An answer, which counts when a majority gives it.
+    /// A node's refusal, which is final once a majority gives it.
     Opinion,
 }
 
@@ -52,7 +56,8 @@ fn is_recorded(refusal: &Refusal) -> bool {
     Certainty::of(refusal) == Some(Certainty::Recorded)
 }
 
-/// Whether a change that was sent and failed like this may take effect. Release 0.1.0 sends no [`Certainty`].
+/// Whether a change that was sent and failed with this refusal may still take effect. Release 0.1.0 sends no
+/// [`Certainty`].
 pub(crate) fn leaves_outcome_open(refusal: &Refusal) -> bool {
     match Certainty::of(refusal) {
         Some(certainty) => certainty != Certainty::Recorded,
@@ -73,7 +78,7 @@ fn class(refusal: &Refusal) -> Class {
         _ if is_recorded(refusal) => Class::Opinion,
         ErrorCode::BadCertificate if is_incomplete(refusal) => Class::Brief,
         ErrorCode::Unreachable => Class::Brief,
-        // The cluster's answer to an upgrade, not a node's to this program.
+        // The cluster refuses an upgrade. This is not a version mismatch between one node and this program.
         ErrorCode::VersionUnknown if refusal.details.contains_key(LACKING) => Class::Opinion,
         ErrorCode::NoQuorum
         | ErrorCode::NotFresh
@@ -97,18 +102,18 @@ pub(super) fn is_decision(refusal: &Refusal) -> bool {
         && (refusal.code.row().fault == Fault::Caller || is_about_state || is_recorded(refusal))
 }
 
-/// Whose word a failure is.
+/// To whom a failure is attributed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A member that proved its identity.
     Member(NodeId),
-    /// Nobody's: the client could not connect.
+    /// No node: the client could not connect.
     Disconnected,
     /// The endpoint changed its identity meanwhile, or the client gave it too little time.
     Unknown,
 }
 
-/// Of several failures, the one that comes first here is reported.
+/// Error codes by precedence. Of several failures, the one whose code comes first is reported.
 const PRECEDENCE: [ErrorCode; 11] = [
     ErrorCode::BadCertificate,
     ErrorCode::NoQuorum,
@@ -139,7 +144,7 @@ pub(crate) enum Round {
     Again(Duration),
     /// Every node that the client can connect to gives this refusal, and they are no majority.
     Unconfirmed(Refusal),
-    /// Give up.
+    /// Give up with this refusal.
     Over(Refusal),
 }
 
@@ -149,12 +154,12 @@ pub(crate) struct Attempts {
     started: Instant,
     deadline: Duration,
     nodes: usize,
-    /// Whose votes count.
+    /// The membership whose voters' votes count.
     pub(crate) membership: Arc<Membership>,
     rounds: u32,
-    /// Failures of this round, or of the last one when this one has none yet.
+    /// The failures of this round, or of the previous one if this round has none yet.
     failures: Vec<(String, Refusal)>,
-    /// The most telling one of the rounds before: an answer that did not come in time says less.
+    /// The most relevant failure of earlier rounds. It is reported if the last round has only timeouts, which say less.
     before: Option<(String, Refusal)>,
     stale: bool,
     /// Whether a failure of this round had another cause than the client's own connection.
@@ -163,9 +168,9 @@ pub(crate) struct Attempts {
     /// When the first opinion arrived.
     refused_at: Option<Instant>,
     pub(crate) changes_state: bool,
-    /// An attempt may have been committed.
+    /// Whether an attempt may have been committed.
     in_doubt: bool,
-    /// When to stop repeating a change in doubt that nodes refuse to admit, since the start.
+    /// When to stop repeating a change in doubt that nodes refuse to admit, measured from the start of the call.
     settle_by: Option<Duration>,
 }
 
@@ -189,7 +194,7 @@ impl Attempts {
         }
     }
 
-    /// Starts over with other nodes. What earlier attempts may have done is not forgotten.
+    /// Starts over with other nodes, but remembers whether an earlier attempt may have been committed.
     pub(crate) fn restart(&mut self, now: Instant, nodes: usize, membership: Arc<Membership>) {
         let Self { changes_state, in_doubt, deadline, .. } = *self;
         *self = Self { changes_state, in_doubt, ..Self::new(now, deadline, nodes, membership) };
@@ -226,7 +231,7 @@ impl Attempts {
         self.opinions.answers().any(|(_, refusal)| self.changes_state || is_decision(refusal))
     }
 
-    /// Time for the next attempt; none when it is over.
+    /// The timeout of the next attempt; `None` if no time is left.
     pub(crate) fn budget(&self, now: Instant) -> Option<Duration> {
         let passed = now.saturating_duration_since(self.started);
         let left = self.deadline.checked_sub(passed).filter(|left| !left.is_zero())?;
@@ -235,12 +240,12 @@ impl Attempts {
         let Some(refused_at) = self.refused_at.filter(|_| self.decisions().next().is_none()) else {
             return Some(share);
         };
-        let patience = (refused_at + SECOND_OPINION).checked_duration_since(now).filter(|left| !left.is_zero())?;
+        let opinion_left = (refused_at + SECOND_OPINION).checked_duration_since(now).filter(|left| !left.is_zero())?;
         // Cutting off a change that the next node may yet commit would put its outcome in doubt.
-        Some(if self.changes_state { share } else { share.min(patience) })
+        Some(if self.changes_state { share } else { share.min(opinion_left) })
     }
 
-    /// Takes a failure; gives a refusal back when it is final.
+    /// Records a failure. Returns the refusal if it is final.
     pub(crate) fn note(&mut self, now: Instant, (label, source): (&str, Source), refusal: Refusal) -> Option<Refusal> {
         if self.changes_state && Certainty::of(&refusal) == Some(Certainty::Unknown) {
             self.in_doubt = true;
@@ -266,7 +271,7 @@ impl Attempts {
         self.opinions.votes().find(|(vote, _)| *vote == verdict).map(|(_, (_, refusal))| refusal.clone())
     }
 
-    /// Takes a failure that is no vote.
+    /// Records a failure that does not count as a vote.
     pub(crate) fn add_failure(&mut self, (label, source): (&str, Source), refusal: Refusal) {
         if std::mem::take(&mut self.stale) {
             let earlier = self.failures.drain(..).chain(self.before.take()).filter(|failure| !is_late(failure));
@@ -276,12 +281,12 @@ impl Attempts {
         self.failures.push((label.to_owned(), refusal));
     }
 
-    /// Whether every failure of this round is one of the client's own connections.
+    /// Whether every failure of this round is a failure of the client to connect.
     pub(crate) fn only_connections_failed(&self) -> bool {
         !self.has_connected_failure
     }
 
-    /// All nodes were asked.
+    /// Decides what to do after every node has been asked once more.
     pub(crate) fn round_over(&mut self, now: Instant) -> Round {
         let passed = now.saturating_duration_since(self.started);
         let mut timeout = match self.failures.iter().map(|(_, refusal)| class(refusal)).max() {
@@ -310,7 +315,7 @@ impl Attempts {
         Round::Again(pause)
     }
 
-    /// What is told when nothing more can be tried.
+    /// Builds the refusal to report when nothing more can be tried.
     pub(crate) fn give_up(&mut self) -> Refusal {
         let has_decision = self.decisions().next().is_some();
         if let Some((_, opinion)) = self.opinions.answers().next().filter(|_| !has_decision) {
@@ -321,13 +326,13 @@ impl Attempts {
         {
             self.failures.insert(0, before);
         }
-        // What the nodes that answered have said is more likely the cause.
+        // Sort unreachable nodes last: the nodes that answered are more likely to name the cause.
         self.failures.sort_by_key(|(_, refusal)| refusal.code == ErrorCode::Unreachable);
-        let told = most_relevant(&self.failures);
+        let relevant = most_relevant(&self.failures);
         let all = self.opinions.answers().chain(&self.failures);
         let all: Vec<String> = all.map(|(label, refusal)| format!("{label}: {}", refusal.message)).collect();
         let text = all.join("; ");
-        let refusal = match told.or(self.failures.first()) {
+        let refusal = match relevant.or(self.failures.first()) {
             _ if has_decision => {
                 Refusal::new(ErrorCode::NoQuorum, format!("no majority of the voters gives the same answer: {text}"))
             }
@@ -335,14 +340,14 @@ impl Attempts {
             _ if self.failures.iter().any(|(_, refusal)| class(refusal) == Class::Opinion) => {
                 Refusal::new(ErrorCode::DeadlineExceeded, text)
             }
-            None => Refusal::new(ErrorCode::DeadlineExceeded, "the time was over before any node was asked"),
+            None => Refusal::new(ErrorCode::DeadlineExceeded, "the deadline passed before any node was asked"),
             Some((_, first)) if first.code == ErrorCode::Unreachable => {
                 Refusal::new(ErrorCode::Unreachable, format!("no node can be reached: {text}"))
             }
             Some((_, first)) => Refusal { message: text, ..first.clone() },
         };
         let refusal = refusal.with("nodes", Detail::List(all));
-        // A node that refuses alone may have committed the change all the same.
+        // A node whose refusal no majority confirms may have committed the change anyway.
         if !(self.in_doubt || (self.changes_state && has_decision)) {
             return refusal;
         }

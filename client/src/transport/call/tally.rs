@@ -1,4 +1,4 @@
-//! Counts what the nodes say, by the identities that they proved in TLS.
+//! Counts the nodes' answers, by the identities that they proved in TLS.
 
 use symbolon_protocol::certainty::OUTCOME;
 use symbolon_protocol::error::{Detail, ErrorCode, NEEDS_APPROVALS, Refusal};
@@ -28,9 +28,13 @@ impl Verdict {
     }
 }
 
-/// How many voters are a majority.
+/// The number of voters that form a majority.
 pub(super) fn needed(membership: &Membership) -> usize {
     majority(membership.members.values().filter(|member| member.role == MemberRole::Voter).count())
+}
+
+fn is_voter(node: NodeId, membership: &Membership) -> bool {
+    membership.members.get(&node).is_some_and(|member| member.role == MemberRole::Voter)
 }
 
 /// One vote for each node, with the answer that it stands for.
@@ -52,9 +56,12 @@ impl<V: PartialEq, A> Tally<V, A> {
 
     /// The vote that the most voters cast, and their number. Learners do not count.
     fn leading(&self, membership: &Membership) -> Option<(&V, usize)> {
-        let is_voter = |node| membership.members.get(node).is_some_and(|member| member.role == MemberRole::Voter);
-        let support = |vote: &V| self.0.iter().filter(|(node, other, _)| other == vote && is_voter(node)).count();
-        self.0.iter().map(|(_, vote, _)| (vote, support(vote))).max_by_key(|(_, support)| *support)
+        self.0.iter().map(|(_, vote, _)| (vote, self.support(vote, membership))).max_by_key(|(_, support)| *support)
+    }
+
+    /// How many voters cast this vote.
+    fn support(&self, vote: &V, membership: &Membership) -> usize {
+        self.0.iter().filter(|(node, other, _)| other == vote && is_voter(*node, membership)).count()
     }
 
     /// How many more voters must join the leading vote for a majority.
@@ -82,7 +89,7 @@ impl<V: PartialEq, A> Tally<V, A> {
         self.0.iter().map(|(_, _, answer)| answer)
     }
 
-    /// Takes out the answers that match.
+    /// Removes and returns the answers that match.
     pub(super) fn remove_if(&mut self, matches: impl Fn(&A) -> bool) -> Vec<A> {
         self.0.extract_if(.., |(_, _, answer)| matches(answer)).map(|(_, _, answer)| answer).collect()
     }

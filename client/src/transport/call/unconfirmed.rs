@@ -1,4 +1,5 @@
-//! Reads that one node answers. Their results have a type of their own, and a command that is not listed here cannot have one.
+//! Reads that one node answers. Their results are wrapped in [`Unconfirmed`], and only the commands listed here may be
+//! read this way.
 
 use std::time::Duration;
 
@@ -17,13 +18,14 @@ use crate::trust::read;
 /// Which nodes may answer a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Freshness {
-    /// Only one that has caught up with the leader.
+    /// Only a node that has caught up with the leader.
     Current,
-    /// Also one that is cut off.
+    /// Any node, even one that is cut off.
     Any,
 }
 
-/// The commands that may be asked of one node, by name. `docs/threat-model.md` has the same table, with what a liar gains.
+/// The commands that may be asked of one node, by name. `docs/threat-model.md` has the same table, with what a
+/// Byzantine node can gain from each.
 const UNCONFIRMED: &[(Freshness, &[&str])] = &[
     // Lists that change too often for a majority to agree on a page.
     (
@@ -40,10 +42,10 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
     ),
     // Labels and dates in the reply to a write.
     (Freshness::Current, &["show written secret"]),
-    // What the holders check when it is used.
+    // Data that the holders verify when it is used.
     (Freshness::Current, &["fetch secret", "prepare secret"]),
     (Freshness::Any, &["show key"]),
-    // What the client checks, by signatures or digests.
+    // Data that the client verifies, by signatures or digests.
     (Freshness::Any, &["list members", "show blame", "show access change", "attest key", "show ceremony"]),
     (Freshness::Any, &["read import key", "deliver imported share", "read restore key", "stage restored shares"]),
     (
@@ -79,7 +81,7 @@ const UNCONFIRMED: &[(Freshness, &[&str])] = &[
 
 fn freshness(request: &Prepared) -> Result<Freshness, Refusal> {
     let listed = UNCONFIRMED.iter().find(|(_, names)| names.contains(&request.name));
-    let unlisted = || Refusal::new(ErrorCode::Internal, format!("`{}` takes a majority of the voters", request.name));
+    let unlisted = || Refusal::new(ErrorCode::Internal, format!("`{}` needs a majority of the voters", request.name));
     listed.map(|(freshness, _)| *freshness).ok_or_else(unlisted)
 }
 
@@ -100,7 +102,7 @@ impl<T> Unconfirmed<T> {
 }
 
 impl Client {
-    /// Asks one node after another, until `check` accepts a reply. A refusal still takes a majority.
+    /// Asks one node after another, until `check` accepts a reply. A refusal still needs a majority.
     pub(crate) async fn read_one<R: Rpc, T>(
         &self,
         method: fn(v1::Call) -> R,
@@ -120,7 +122,8 @@ impl Client {
         self.read_one(Query::of, request, |reply| read(what, &reply.answer)).await
     }
 
-    /// A page of a list: from one node, unless this handle [confirms lists](Client::with_confirmed_lists).
+    /// Reads a page of a list from one node, or from a majority if this handle [confirms
+    /// lists](Client::with_confirmed_lists).
     pub(crate) async fn query_list<A: Wire>(&self, what: &str, request: Prepared) -> Result<A, Error> {
         if self.confirms_lists() {
             return self.query_majority(what, request).await;

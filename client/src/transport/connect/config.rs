@@ -16,34 +16,37 @@ use crate::base::error::Error;
 use crate::base::keyfile;
 use crate::transport::connect::factor::SecondFactor;
 
-/// Deadline of a call, unless another is set.
+/// The default deadline of a call.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Called for each node whose answer does not verify or is overruled, and when the client takes an answer without a majority.
+/// A callback for each node whose answer does not verify or is overruled, and for each fallback to an answer without a
+/// majority.
 pub type Report = Arc<dyn Fn(&Refusal) + Send + Sync>;
 
-/// What a client is made from.
+/// The configuration of a client.
 pub struct Config {
-    /// The founding document of the cluster: who its members are.
+    /// The cluster's genesis file, which lists its first members.
     pub genesis: Genesis,
-    /// Who asks.
+    /// The identity that signs requests.
     pub identity: Identity,
-    /// What signs every change and every request for signatures beside the identity.
+    /// A second credential that co-signs every change and every signing request.
     pub second_factor: Option<SecondFactor>,
-    /// Endpoints (`host:port`) in the order in which they are asked; empty for those in genesis, from a random one on.
+    /// The endpoints (`host:port`), in the order in which they are tried. If empty, the members' addresses are used,
+    /// starting at a random one.
     pub endpoints: Vec<String>,
-    /// Deadline of one call.
+    /// The deadline of each call.
     pub deadline: Duration,
-    /// Directory for what outlives the process: how the members changed, and the highest version of that which was seen.
+    /// A directory for state that outlives the process: the chain of membership changes, and the highest version seen.
     pub state: Option<PathBuf>,
-    /// Attributes of every request, which policies may go by. To encrypt and decrypt, the encryption context takes their place.
+    /// The attributes of every request, which policies can test. Encryption and decryption use the encryption context
+    /// instead.
     pub context: BTreeMap<String, String>,
-    /// Who is told of nodes that lie or hang, and of answers that no majority has confirmed.
+    /// The callback that is told of nodes that misbehave or hang, and of answers that no majority has confirmed.
     pub report: Option<Report>,
 }
 
 impl Config {
-    /// A configuration with defaults for the rest.
+    /// A configuration for this cluster and identity, with defaults for everything else.
     #[must_use]
     pub fn new(genesis: Genesis, identity: Identity) -> Self {
         let endpoints = Vec::new();

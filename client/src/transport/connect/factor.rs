@@ -1,5 +1,5 @@
-//! The second credential of a client, which signs its requests beside its identity: a key file that lies elsewhere, or an
-//! OpenSSH security key that somebody touches.
+//! A client's second credential, which co-signs its requests: a key file that is kept apart from the identity, or an
+//! OpenSSH security key that a person touches.
 
 use std::fmt;
 use std::io::Write as _;
@@ -24,15 +24,15 @@ use crate::format::{SecurityKey, parse_public};
 
 const TOOL: &str = "ssh-keygen";
 
-/// What signs requests beside the identity.
+/// A second credential that co-signs a client's requests.
 pub enum SecondFactor {
-    /// A key file like that of an identity.
+    /// A key file in the same format as an identity.
     File(Identity),
-    /// A security key, by way of `ssh-keygen`.
+    /// A security key, used through `ssh-keygen`.
     SecurityKey {
-        /// Its public half.
+        /// The security key's public key.
         key: SecurityKey,
-        /// The file that `ssh-keygen` takes: the private one, or the public one where an agent has the key.
+        /// The file to pass to `ssh-keygen`: the private key file, or the public one if an SSH agent holds the key.
         path: PathBuf,
     },
 }
@@ -47,7 +47,8 @@ impl fmt::Debug for SecondFactor {
 }
 
 impl SecondFactor {
-    /// Reads a key file as [`keyfile::load`] does, or the file of an OpenSSH security key: `id_ed25519_sk`, or `id_ed25519_sk.pub` where an agent has it.
+    /// Reads a key file as [`keyfile::load`] does, or the file of an OpenSSH security key: `id_ed25519_sk`, or
+    /// `id_ed25519_sk.pub` if an SSH agent holds the key.
     ///
     /// # Errors
     /// `local_file` when the file cannot be read or holds something else.
@@ -75,12 +76,12 @@ impl SecondFactor {
         Ok(Self::SecurityKey { key, path })
     }
 
-    /// Whether somebody has to do something for every signature, which takes time.
-    pub(crate) fn takes_a_person(&self) -> bool {
+    /// Whether each signature needs an action by a person, and may therefore be slow.
+    pub(crate) fn is_interactive(&self) -> bool {
         matches!(self, Self::SecurityKey { .. })
     }
 
-    /// Signs a request. Waits for whoever has to touch the key.
+    /// Signs a request. With a security key, this blocks until the key is touched.
     pub(crate) fn sign(&self, cluster: &ClusterId, request: &SignedRequest) -> Result<RequestSignature, Error> {
         match self {
             Self::File(identity) => Ok(RequestSignature::confirm(identity, cluster, &request.body.0)),
@@ -89,7 +90,7 @@ impl SecondFactor {
                 signature_of(key, &armored).map_err(|why| {
                     Error::new(
                         ErrorCode::LocalFile,
-                        format!("{TOOL} with {} gave no signature to use: {why}", path.display()),
+                        format!("{TOOL} with {} gave no usable signature: {why}", path.display()),
                     )
                 })
             }
@@ -97,16 +98,18 @@ impl SecondFactor {
     }
 }
 
-/// Has `ssh-keygen` sign a text with a security key. It asks for the touch itself.
+/// Runs `ssh-keygen` to sign a text with a security key. `ssh-keygen` prompts for the touch.
 fn touch(path: &Path, text: &str) -> Result<Vec<u8>, Error> {
     let failed = |why: String| {
-        let hint = "see that OpenSSH is installed, the security key is there and `ssh-keygen -Y sign` works with it";
-        Error::new(ErrorCode::LocalFile, format!("no second factor by {}: {why}", path.display())).with_hint(hint)
+        let hint =
+            "check that OpenSSH is installed, the security key is plugged in and `ssh-keygen -Y sign` works with it";
+        Error::new(ErrorCode::LocalFile, format!("cannot sign with the second factor {}: {why}", path.display()))
+            .with_hint(hint)
     };
     let mut command = Command::new(TOOL);
     command.args(["-q", "-Y", "sign", "-n", NAMESPACE, "-f"]).arg(path).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().map_err(|error| failed(format!("{TOOL} does not start: {error}")))?;
-    // Where it ended before it read anything, its exit status says why.
+    // If the tool exited before reading its input, its exit status says why.
     let _ = child.stdin.take().map(|mut pipe| pipe.write_all(text.as_bytes()));
     let output = child.wait_with_output().map_err(|error| failed(error.to_string()))?;
     if output.status.success() {
@@ -116,11 +119,11 @@ fn touch(path: &Path, text: &str) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// What of a signature file goes with the request.
+/// Converts an armoured SSH signature by `key` into a request signature.
 fn signature_of(key: &SecurityKey, armored: &[u8]) -> Result<RequestSignature, String> {
     let touched = Touched::decode(armored).map_err(|error| error.to_string())?;
     if touched.key != *key || touched.namespace != NAMESPACE || touched.hash_algorithm != HashAlgorithm::Sha512 {
-        return Err("it is by another key or for something else".to_owned());
+        return Err("it has the wrong key, namespace or hash algorithm".to_owned());
     }
     let signer = PublicKey::from_bytes(&key.public).map_err(|error| error.to_string())?;
     let flags = touched.flags;
@@ -136,10 +139,10 @@ fn read_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, Error> {
     })
 }
 
-/// Reads what is to be registered as a second credential: any public key, or the line of a security key.
+/// Parses a second credential for registration: any public key, or the `.pub` line of a security key.
 ///
 /// # Errors
-/// `invalid_argument` when it is neither.
+/// `invalid_argument` if the text is neither.
 pub fn parse_credential(text: &[u8]) -> Result<(PublicKey, CredentialKind), Error> {
     let wrong = |why: String| {
         let hint = "give 64 hexadecimal digits, or the path of a public key: for a security key its .pub file";

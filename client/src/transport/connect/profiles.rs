@@ -22,12 +22,12 @@ use crate::transport::connect::connection::Connection;
 pub struct Profiles {
     /// The profile to use when none is named.
     pub default: Option<String>,
-    /// By name, with paths as the file has them.
+    /// The profiles by name. Their paths are as written in the file, and not resolved.
     pub profiles: BTreeMap<String, Connection>,
 }
 
 impl Profiles {
-    /// Where they are kept.
+    /// The path of the profiles file.
     ///
     /// # Errors
     /// `local_file` without a home directory.
@@ -35,7 +35,7 @@ impl Profiles {
         config_file("profiles.toml")
     }
 
-    /// Reads them; without a file there are none.
+    /// Reads the profiles file. If there is no file, there are no profiles.
     ///
     /// # Errors
     /// `local_file` when the file cannot be read or parsed.
@@ -46,10 +46,10 @@ impl Profiles {
         }
     }
 
-    /// Changes the file under a lock, and returns the result.
+    /// Changes the profiles file under a lock, and returns the new profiles.
     ///
     /// # Errors
-    /// Those of `change`, and `local_file` when the file cannot be read or written. It is unchanged then.
+    /// The error of `change`, or `local_file` if the file cannot be read or written. The file is then unchanged.
     pub fn update(change: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<Self, Error> {
         let path = Self::path()?;
         let failed = |error: io::Error| Error::file("write", &path, &error);
@@ -63,7 +63,8 @@ impl Profiles {
         Ok(profiles)
     }
 
-    /// A profile, or the default one, or else an empty connection. Paths are relative to the file, or to `~/`.
+    /// The connection of the named profile, or of the default profile, or else an empty one. Relative paths are
+    /// resolved against the profiles file, and `~/` against the home directory.
     ///
     /// # Errors
     /// `invalid_argument` when there is no such profile.

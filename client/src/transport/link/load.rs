@@ -26,7 +26,7 @@ pub(crate) struct Load {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     Ready,
-    /// It has this many open calls, and a further one would only queue.
+    /// The endpoint has this many open calls, and a further one would only queue.
     Full(usize),
     Hangs,
 }
@@ -56,7 +56,7 @@ impl Load {
         OpenAttempt { load: self, started: Instant::now(), outcome: Outcome::Cancelled }
     }
 
-    /// Finds out in the background whether the node answers again, so that no call has to wait for that.
+    /// Checks in the background whether the node answers again, so that no call has to wait to find out.
     pub(crate) fn probe(self: &Arc<Self>, answers: impl Future<Output = bool> + Send + 'static) {
         if self.probing.swap(true, Ordering::Relaxed) {
             return;
@@ -72,7 +72,7 @@ impl Load {
     }
 }
 
-/// Judges the node when it is dropped, which covers callers that cancel.
+/// An attempt in flight. Its outcome is recorded on drop, which also covers callers that cancel.
 pub(crate) struct OpenAttempt<'a> {
     load: &'a Load,
     started: Instant,
@@ -91,7 +91,7 @@ impl OpenAttempt<'_> {
         self.outcome = Outcome::Answered;
     }
 
-    /// The endpoint was unreachable, or the attempt timed out.
+    /// Records that the endpoint was unreachable, or that the attempt timed out.
     pub(crate) fn failed(mut self) {
         self.outcome = Outcome::Failed;
     }

@@ -1,7 +1,7 @@
 //! One endpoint: its connection, the identity behind it, and the version handshake.
 //!
-//! `rpc` has the methods that can be sent over it, `stub` the gRPC client, `pipeline` the stream for signatures, and `load` how busy
-//! it is.
+//! `rpc` has the methods that can be sent over it, `stub` the gRPC client, `pipeline` the stream for signatures, and
+//! `load` how busy it is.
 
 pub(crate) mod load;
 pub(crate) mod pipeline;
@@ -27,11 +27,11 @@ use crate::transport::link::pipeline::Pipeline;
 use crate::transport::link::stub::{Stub, catch_panic};
 use crate::trust::Trust;
 
-/// For TCP and TLS: two round trips, and time for a lost packet. Resolving the name has its own timeout.
+/// The timeout for TCP and TLS: two round trips, and time for a lost packet. Name resolution has its own timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a search for a member skips an endpoint that hung.
 const HUNG_BACKOFF: Duration = Duration::from_secs(10);
-/// Longest reply, bytes: a page of keys with many versions, each with its certificate.
+/// The maximum size of a reply. The largest is a page of keys with many versions, each with its certificate.
 const REPLY_BYTES: usize = 32 << 20;
 pub(crate) const HELLO: HelloRequest =
     HelloRequest { oldest: PROTOCOL_VERSION_OLDEST, newest: PROTOCOL_VERSION_NEWEST };
@@ -44,12 +44,12 @@ pub(crate) struct Link {
     pinned: Option<PublicKey>,
 }
 
-/// Who has proved its identity at an endpoint. A reconnect may reach another member.
+/// The identity that has been proved at an endpoint. A reconnect may reach another member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Responder {
     /// The identity in the last TLS handshake.
     key: Option<PublicKey>,
-    /// How often one identity has followed another.
+    /// How often the identity at the endpoint has changed.
     changes: u64,
 }
 
@@ -74,19 +74,20 @@ struct Connection {
     responder: Arc<Mutex<Responder>>,
     /// When the endpoint presented its last certificate, if that was rejected for its identity.
     rejected_at: Arc<Mutex<Option<Instant>>>,
-    /// How far this machine's clock is ahead of the node's, milliseconds. None until the handshake is done.
+    /// How far this machine's clock is ahead of the node's, in milliseconds. `None` until the version handshake is
+    /// done.
     ahead_ms: Mutex<Option<i64>>,
     /// The state version that the node reported in the handshake; 0 if none.
     state_version: AtomicU32,
     /// Lets concurrent calls share one handshake.
     greeting: tokio::sync::Mutex<()>,
     load: Arc<Load>,
-    /// Whether it failed or dissented in its last poll, so that the next one does not count on it.
+    /// Whether the node failed or dissented in its last poll, so that the next poll does not count on it.
     is_sidelined: AtomicBool,
 }
 
 impl Link {
-    /// A link that connects when it is first used. Only members of the cluster may answer: those of today, in every handshake.
+    /// A link that connects on first use. Every TLS handshake accepts only the current members of the cluster.
     pub(crate) fn new(address: String, trust: &Trust) -> Result<Self, Error> {
         let followed = trust.following();
         let is_member = move |key: &PublicKey| {
@@ -96,7 +97,7 @@ impl Link {
         Self::to(address, is_member)
     }
 
-    /// A link on which anybody may answer; for what proves itself, whoever shows it.
+    /// A link that accepts any identity. Use it only for data that is verified independently of its sender.
     pub(crate) fn to_anybody(address: String) -> Result<Self, Error> {
         Self::to(address, |_| true)
     }
@@ -146,12 +147,12 @@ impl Link {
         Ok(Self { connection: Arc::new(connection), pinned: None })
     }
 
-    /// Where it leads.
+    /// The endpoint's address.
     pub(crate) fn address(&self) -> &str {
         &self.connection.address
     }
 
-    /// A handle for one call.
+    /// A gRPC client for one call.
     pub(crate) fn stub(&self) -> Stub {
         self.connection.stub.clone()
     }
@@ -182,7 +183,7 @@ impl Link {
         self.failed_at().is_some_and(|at| at.elapsed() < HUNG_BACKOFF) && self.rank() == Rank::Hangs
     }
 
-    /// Whether connecting has just timed out.
+    /// Whether the last attempt to connect has just timed out.
     pub(crate) fn is_silent(&self) -> bool {
         !self.is_greeted() && self.hung_recently()
     }
@@ -211,7 +212,7 @@ impl Link {
         self.connection.load.probe(async move { catch_panic(stub.hello(HELLO)).await.is_ok() });
     }
 
-    /// Who has answered so far, for [`Link::check_responder`].
+    /// The identity proved so far, to pass to [`Link::check_responder`] after an attempt.
     pub(crate) fn responder(&self) -> Responder {
         *lock(&self.connection.responder)
     }
@@ -257,12 +258,12 @@ impl Link {
         trust.membership().members.iter().find(|(_, member)| is_here(member)).map(|(node, _)| *node)
     }
 
-    /// Its name, or its address while nobody has answered there.
+    /// The member's name, or the endpoint's address if the member is not known.
     pub(crate) fn name(&self, trust: &Trust) -> String {
         self.member(trust).map_or_else(|| self.connection.address.clone(), |member| member.name.to_string())
     }
 
-    /// How people are told about it.
+    /// The member's name and the endpoint's address, for messages.
     pub(crate) fn label(&self, trust: &Trust) -> String {
         match self.member(trust) {
             Some(member) => format!("{} ({})", member.name, self.connection.address),
@@ -270,7 +271,8 @@ impl Link {
         }
     }
 
-    /// Exchanges versions before the first use. Again after the connection broke: the node may be another release by then.
+    /// Exchanges versions before the first use, and again after the connection broke, since the node may have been
+    /// upgraded.
     pub(crate) async fn handshake(&self, cluster: &ClusterId) -> Result<(), Refusal> {
         if lock(&self.connection.ahead_ms).is_some() {
             return Ok(());
@@ -335,7 +337,7 @@ impl Link {
         self.has_connected() && self.failed_at().is_none()
     }
 
-    /// The node's unverified word on the state version, or 0.
+    /// The state version that the node claims, which is not verified; 0 if it has reported none.
     pub(crate) fn state_version(&self) -> u32 {
         self.connection.state_version.load(Ordering::Relaxed)
     }
@@ -349,12 +351,12 @@ impl Link {
         *lock(&self.connection.ahead_ms) = None;
     }
 
-    /// See [`Load::failed_at`].
+    /// When an attempt last failed or hung, unless the endpoint has answered since.
     pub(crate) fn failed_at(&self) -> Option<Instant> {
         self.connection.load.failed_at()
     }
 
-    /// By how much this machine's clock is ahead of the node's, milliseconds.
+    /// How far this machine's clock is ahead of the node's, in milliseconds.
     pub(crate) fn ahead_ms(&self) -> Option<i64> {
         *lock(&self.connection.ahead_ms)
     }

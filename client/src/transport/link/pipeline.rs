@@ -1,4 +1,4 @@
-//! All requests for signatures to one node travel in one stream, and those that are ready at the same time in one packet.
+//! Pipelining: all signing requests to one node share one stream, and requests that are ready together share a packet.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,12 +21,13 @@ type Waiter = (oneshot::Sender<Result<SignReply, Status>>, OwnedSemaphorePermit)
 /// Pending requests by number, or why the stream ended.
 type Waiting = Mutex<Result<BTreeMap<u64, Waiter>, Status>>;
 
-/// A stream. It ends when this is dropped.
+/// A stream of signing requests to one node. Dropping it ends the stream.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
     calls: mpsc::Sender<NumberedCall>,
     next: AtomicU64,
-    /// Limits requests in flight to what the node accepts. The rest wait here, where cancelling them costs the node nothing.
+    /// Limits requests in flight to what the node accepts. The rest wait here, where cancelling them costs the node
+    /// nothing.
     permits: Arc<Semaphore>,
     waiting: Arc<Waiting>,
     reader: AbortHandle,
@@ -37,10 +38,10 @@ impl Pipeline {
     pub(crate) fn open(stub: Stub) -> Self {
         let (calls, queue) = mpsc::channel(STREAMED);
         let waiting = Arc::new(Mutex::new(Ok(BTreeMap::new())));
-        let told = Arc::clone(&waiting);
+        let shared = Arc::clone(&waiting);
         let reader = tokio::spawn(async move {
-            let Err(why) = catch_panic(read_replies(stub, queue, &told)).await;
-            *lock(&told) = Err(why);
+            let Err(why) = catch_panic(read_replies(stub, queue, &shared)).await;
+            *lock(&shared) = Err(why);
         });
         Self {
             calls,
@@ -61,12 +62,12 @@ impl Pipeline {
         let begun = Instant::now();
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| ended())?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let (tell, told) = oneshot::channel();
-        lock(&self.waiting).as_mut().map_err(|why| why.clone())?.insert(number, (tell, permit));
+        let (sender, receiver) = oneshot::channel();
+        lock(&self.waiting).as_mut().map_err(|why| why.clone())?.insert(number, (sender, permit));
         let timeout_ms = budget.saturating_sub(begun.elapsed()).as_millis().try_into().unwrap_or(u32::MAX).max(1);
-        // The queue has room for every permit. Where the stream has ended, the reader knows why.
+        // The queue has room for every permit. If the stream has ended, the reader reports why.
         let _ = self.calls.try_send(NumberedCall { number, call: Some(call), timeout_ms });
-        told.await.unwrap_or_else(|_| Err(self.broken().unwrap_or_else(ended)))
+        receiver.await.unwrap_or_else(|_| Err(self.broken().unwrap_or_else(ended)))
     }
 }
 
@@ -88,14 +89,15 @@ async fn read_replies(
     let mut replies = stub.sign_stream(in_bursts(queue)).await?.into_inner();
     loop {
         let reply = replies.message().await?.ok_or_else(ended)?;
-        if let Some((tell, _)) = lock(waiting).as_mut().ok().and_then(|waiting| waiting.remove(&reply.number)) {
+        if let Some((sender, _)) = lock(waiting).as_mut().ok().and_then(|waiting| waiting.remove(&reply.number)) {
             // The caller may have given up.
-            let _ = tell.send(reply.result());
+            let _ = sender.send(reply.result());
         }
     }
 }
 
-/// Callers that are ready to run add their requests before the first one leaves.
+/// Groups calls into bursts. It yields once, so that callers that are ready to run add their requests before the first
+/// is sent.
 fn in_bursts(queue: mpsc::Receiver<NumberedCall>) -> impl Stream<Item = NumberedCall> + Send {
     let bursts = stream::unfold(queue, |mut queue| async {
         let mut burst = vec![queue.recv().await?];

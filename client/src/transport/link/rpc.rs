@@ -13,17 +13,17 @@ use crate::transport::link::{HELLO, Link};
 /// A call of the client service with its message.
 pub(crate) trait Rpc: Send + Sync {
     type Reply: Clone + Send + Sync;
-    /// Whether an attempt that gets no answer may have an effect all the same.
+    /// Whether an attempt that gets no answer may still have taken effect.
     const CHANGES_STATE: bool = false;
     fn send(&self, link: &Link, budget: Duration) -> impl Future<Output = Result<Self::Reply, Status>> + Send;
 
-    /// How far a reply's time is from this machine's, in milliseconds. Of replies that agree, the nearest one is taken.
+    /// How far a reply's time is from this machine's, in milliseconds. Of replies that agree, the nearest one is used.
     fn clock_error(_: &Self::Reply) -> u64 {
         0
     }
 }
 
-/// The node stops working for a client that has stopped waiting.
+/// Wraps a message with a gRPC timeout, so that the node stops working once the client has stopped waiting.
 fn timed<T>(message: T, budget: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(budget);
@@ -48,37 +48,37 @@ macro_rules! rpcs {
     )*};
 }
 rpcs! {
-    /// Something that changes state.
+    /// Commits a change through the Raft log.
     Order(Call) => order -> OrderReply, changes_state = true;
-    /// Threshold signatures, in a call of their own.
+    /// Requests threshold signatures in a unary call, outside the stream.
     SignAlone(SignCall) => sign -> SignReply;
-    /// One key.
+    /// Reads one key.
     ShowKey(Call) => show_key -> KeyReply, time = time_ms;
-    /// A page of keys.
+    /// Reads a page of keys.
     ListKeys(Call) => list_keys -> ListKeysReply, time = time_ms;
-    /// A page of clients.
+    /// Reads a page of clients.
     ListClients(Call) => list_clients -> ListClientsReply;
-    /// A page of share operations.
+    /// Reads a page of share operations.
     ListOperations(Call) => list_operations -> ListOperationsReply;
-    /// The members.
+    /// Lists the members.
     ListMembers(Call) => list_members -> ListMembersReply;
-    /// The cluster.
+    /// Reads the cluster's status.
     ShowStatus(Call) => status -> StatusReply;
-    /// The usage log of the asked node.
+    /// Reads the usage log of the node that is asked.
     Explain(Call) => explain -> ExplainReply;
-    /// What the asked node finds when it examines itself.
+    /// Runs the self-diagnosis of the node that is asked.
     Doctor(Call) => doctor -> DoctorReply;
-    /// Policies, groups, and what would be decided.
+    /// Reads policies and groups, or what the policies would decide.
     ReadPolicies(Call) => read_policies -> PoliciesReply;
-    /// The audit log.
+    /// Reads the audit log.
     Audit(Call) => audit -> AuditReply;
-    /// What the asked node can prove against another.
+    /// Reads the evidence that a node has against another.
     ShowBlame(Call) => show_blame -> BlameReply;
-    /// Events.
+    /// Reads events.
     ReadEvents(Call) => read_events -> EventsReply;
 }
 
-/// The versions that the node has now.
+/// Asks a node for its current protocol and state versions.
 pub(crate) struct Hello;
 
 impl Rpc for Hello {
@@ -97,7 +97,8 @@ impl Rpc for Query {
     type Reply = v1::QueryReply;
     async fn send(&self, link: &Link, budget: Duration) -> Result<v1::QueryReply, Status> {
         let reply = catch_panic(link.stub().query(timed(self.0.clone(), budget))).await.map(Response::into_inner);
-        // Releases 0.3.0 and 0.4.0 answer even if they could not catch up, but say so. Earlier ones do not say.
+        // Releases 0.3.0 and 0.4.0 answer even if they could not catch up, but mark the reply. Earlier ones do not mark
+        // it.
         let is_stale = || match &reply {
             Ok(reply) => reply.index.is_none() && link.state_version() > 0,
             Err(status) => {
@@ -116,7 +117,7 @@ impl Rpc for Query {
 }
 
 impl Query {
-    /// Without an attachment.
+    /// A query without an attachment.
     pub(crate) fn of(call: v1::Call) -> Self {
         Self(v1::QueryCall { call: Some(call), attachment: Default::default() })
     }

@@ -184,7 +184,7 @@ fn the_library_accepts_no_changed_answer_to_an_envelope() {
             ),
             (|answer| answer.replies.truncate(1), "do not make up the key"),
             (|answer| drop(answer.outcomes.pop()), "does not fit the envelope"),
-            (|answer| answer.outcomes.fill(Outcome::Deferred), "defers a request that came by itself"),
+            (|answer| answer.outcomes.fill(Outcome::Deferred), "defers a request that was alone in its envelope"),
         ];
         for (lie, report) in lies {
             change_answers(&liar, lie);

@@ -1,7 +1,7 @@
 //! A machine's first contact with a cluster, from a node's address and the cluster id.
 //!
-//! [`Bootstrap::fetch`] gets the genesis file, `save` stores it beside an identity, and a [`Registration`] is what an administrator
-//! needs to add that identity.
+//! [`Bootstrap::fetch`] gets the genesis file, `save` stores it beside an identity, and a [`Registration`] is what an
+//! administrator needs to add that identity.
 
 mod registration;
 mod save;
@@ -27,7 +27,7 @@ use crate::base::error::Error;
 use crate::transport::link::stub::catch_panic;
 use crate::transport::link::{HELLO, Link};
 
-/// The port at which nodes usually listen for clients.
+/// The default port on which nodes listen for clients.
 const CLIENT_PORT: u16 = 7401;
 
 /// Reads a node's address, whose port may be left out.
@@ -52,16 +52,17 @@ pub fn parse_cluster_id(text: &str) -> Result<ClusterId, &'static str> {
 #[derive(Debug, Clone)]
 pub struct Bootstrap {
     genesis: Genesis,
-    /// Empty if the addresses in the genesis file will do.
+    /// The endpoints to save; empty if the addresses in the genesis file suffice.
     endpoints: Vec<String>,
 }
 
 impl Bootstrap {
-    /// Asks the node at `host` for the genesis file of a cluster. Nothing authenticates that node: only the hash counts.
+    /// Asks the node at `host` for the genesis file of a cluster. The node is not authenticated: the file is verified
+    /// by its hash, which is the cluster id.
     ///
     /// # Errors
     /// `wrong_cluster` if the node belongs to another cluster, `verification_failed` if it sends something else,
-    /// `version_unknown` if its release is too old, and those of a connection.
+    /// `version_unknown` if its release is too old, and any connection error.
     pub async fn fetch(host: &str, cluster: ClusterId, deadline: Duration) -> Result<Self, Error> {
         let link = Link::to_anybody(host.to_owned())?;
         let fetched = tokio::time::timeout(deadline, Self::ask(&link, cluster)).await.unwrap_or_else(|_| {
@@ -81,9 +82,10 @@ impl Bootstrap {
 
     async fn ask(link: &Link, cluster: ClusterId) -> Result<Self, Error> {
         let mut stub = link.stub().max_decoding_message_size(limits::GENESIS_BYTES);
-        // Opens the connection, whose handshake shows the identity that the proof is for.
+        // Open the connection first: the proof is bound to the identity that the node shows in the TLS handshake.
         let hello = catch_panic(stub.hello(HELLO)).await.map_err(|status| from_status(&status))?.into_inner();
-        let node = link.proved_identity().ok_or_else(|| Error::new(ErrorCode::Unreachable, "it proved no identity"))?;
+        let node =
+            link.proved_identity().ok_or_else(|| Error::new(ErrorCode::Unreachable, "the node proved no identity"))?;
         let request = GenesisRequest { proof: genesis_proof(&cluster, &node).as_bytes().to_vec().into() };
         let reply = match catch_panic(stub.show_genesis(request)).await {
             Ok(reply) => reply.into_inner(),
@@ -103,26 +105,28 @@ impl Bootstrap {
         Ok(Self { endpoints: endpoints(&genesis, link.address(), node), genesis })
     }
 
-    /// The cluster's founding document.
+    /// The cluster's genesis file.
     #[must_use]
     pub const fn genesis(&self) -> &Genesis {
         &self.genesis
     }
 }
 
-/// The endpoints of a client that has reached `node` at `host`. Saved endpoints outlive their nodes, so there are as few as possible.
+/// The endpoints of a client that has reached `node` at `host`. Saved endpoints outlive their nodes, so there are as
+/// few as possible.
 fn endpoints(genesis: &Genesis, host: &str, node: PublicKey) -> Vec<String> {
     let founders = || genesis.members.values();
     let mut endpoints = vec![host.to_owned()];
     match founders().find(|member| member.key == node) {
         Some(member) if member.client_address == host => endpoints.clear(),
-        // Another name for a founder. While the membership is unchanged, a client tries only its endpoints.
+        // `host` is another address of a founding member. While the membership is unchanged a client tries only its
+        // endpoints, so add the other founders.
         Some(_) => endpoints.extend(
             founders()
                 .filter(|member| member.key != node && member.client_address != host)
                 .map(|member| member.client_address.clone()),
         ),
-        // It joined later, and the founders may be gone. At its first call, the client learns today's members from it.
+        // The node joined later, and the founders may be gone. The client learns the current members at its first call.
         None => {}
     }
     endpoints

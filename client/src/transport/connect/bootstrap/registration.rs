@@ -9,14 +9,14 @@ use symbolon_protocol::id::Name;
 use symbolon_protocol::identity::PublicKey;
 use symbolon_protocol::request::{DataGrant, DataRole, Grant, Role};
 
-/// The roles of `client add` that stand for something other than one grant.
+/// The roles of `client add` that do not correspond to a single grant.
 const COMPOSITE_ROLES: [&str; 2] = ["backup", "broker"];
 
-/// A role as the cluster's configuration file has it: `operator`, or `signer=release/*`.
+/// A role in the notation of the cluster's configuration file: `operator`, or `signer=release/*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestedRole {
     name: String,
-    /// None for a role on the whole cluster.
+    /// The pattern of names that the role covers; `None` for a role on the whole cluster.
     pattern: Option<String>,
 }
 
@@ -27,13 +27,13 @@ impl RequestedRole {
         &self.name
     }
 
-    /// The keys or secrets that it covers.
+    /// The pattern of the keys or secrets that the role covers.
     #[must_use]
     pub fn pattern(&self) -> &str {
         self.pattern.as_deref().unwrap_or("*")
     }
 
-    /// The option of `client add` for its pattern, after a blank.
+    /// The option of `client add` for the role's pattern, with a leading space; empty if there is no pattern.
     fn pattern_option(&self) -> String {
         let flag = if self.name.parse().is_ok_and(DataRole::is_for_secrets) { "--secret" } else { "--key" };
         self.pattern.as_ref().map(|pattern| format!(" {flag} {}", shell(pattern))).unwrap_or_default()
@@ -74,7 +74,7 @@ impl fmt::Display for RequestedRole {
     }
 }
 
-/// A client that asks to be registered. It grants nothing.
+/// A new client's request to be registered. It grants nothing by itself.
 #[derive(Debug, Clone)]
 pub struct Registration {
     name: Name,
@@ -83,13 +83,13 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Without roles, the administrator fills them in.
+    /// Creates a registration. If `roles` is empty, the administrator chooses them.
     #[must_use]
     pub const fn new(name: Name, public_key: PublicKey, roles: Vec<RequestedRole>) -> Self {
         Self { name, public_key, roles }
     }
 
-    /// The roles, as the configuration file has them.
+    /// The roles, in the notation of the cluster's configuration file.
     #[must_use]
     pub fn roles(&self) -> Vec<String> {
         self.roles.iter().map(ToString::to_string).collect()
@@ -104,7 +104,8 @@ impl Registration {
         format!("[clients.{key}]\npublic_key = \"{}\"\nroles = {}", self.public_key, toml::Value::from(self.roles()))
     }
 
-    /// The commands that have the same effect: one for each pattern, because `client add` gives every role on every pattern.
+    /// The `symbolon client add` commands that register the client. There is one for each pattern, because the command
+    /// grants every role on every pattern.
     #[must_use]
     pub fn commands(&self) -> Vec<String> {
         let mut by_pattern = BTreeMap::<String, Vec<&str>>::new();

@@ -1,7 +1,7 @@
 //! Stores a genesis file beside an identity, as a profile or in a service's directory.
 //!
-//! Conflicts are found before the first write, each file appears whole, and those that exist are kept. So repeating a call
-//! completes an interrupted one.
+//! Conflicts are found before the first write, each file appears whole, and those that exist are kept. So repeating a
+//! call completes an interrupted one.
 
 use std::fs::DirBuilder;
 use std::io::ErrorKind;
@@ -24,7 +24,7 @@ use crate::transport::connect::config::load_genesis;
 use crate::transport::connect::connection::Connection;
 use crate::transport::connect::profiles::Profiles;
 
-/// In a service's directory: the connection as variables, for systemd or a shell.
+/// The file in a service's directory that holds the connection as environment variables, for systemd or a shell.
 pub const ENVIRONMENT_FILE: &str = "connection.env";
 
 const ENVIRONMENT_BYTES: usize = 64 << 10;
@@ -38,7 +38,7 @@ pub struct Saved {
     pub genesis: PathBuf,
     /// The identity's file.
     pub identity: PathBuf,
-    /// The identity.
+    /// The identity's public key.
     pub public_key: PublicKey,
     /// Whether this call created the identity.
     pub is_new: bool,
@@ -59,8 +59,8 @@ pub fn unused_by_service(given: &Connection) -> Option<String> {
 }
 
 impl Bootstrap {
-    /// Saves a profile with the identity, second factor and `require_majority` of `given`. Without such an identity it has the
-    /// default one, which is created if it is missing.
+    /// Saves a profile with the identity, second factor and `require_majority` of `given`. If `given` names no
+    /// identity, the profile uses the default one, which is created if it is missing.
     ///
     /// # Errors
     /// `already_exists` if the profile has another cluster or identity, and `local_file`.
@@ -105,7 +105,8 @@ impl Bootstrap {
         self.save_service(directory, &Connection::default())
     }
 
-    /// [`Bootstrap::save_in`], with `require_majority` of `given`. Otherwise the file keeps what it says about that.
+    /// Like [`Bootstrap::save_in`], and also saves `require_majority` if `given` sets it. Otherwise the environment
+    /// file keeps its existing setting.
     ///
     /// # Errors
     /// As [`Bootstrap::save_in`].

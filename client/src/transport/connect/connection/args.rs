@@ -17,7 +17,7 @@ pub struct ConnectionArgs {
     /// Saved connection to use; with this flag, the other SYMBOLON_* connection variables are ignored
     #[arg(long, global = true, env = "SYMBOLON_PROFILE", hide_env_values = true, value_name = "NAME")]
     profile: Option<String>,
-    /// What flags and variables say, without the profile.
+    /// The connection as given by flags and variables, without the profile.
     #[command(flatten)]
     pub given: Connection,
 }
@@ -25,8 +25,8 @@ pub struct ConnectionArgs {
 impl ConnectionArgs {
     /// Combines flags, variables and the profile, in that order. `matches` tells flags from variables.
     ///
-    /// So that two clusters' settings never mix, `--profile` ignores the variables, and naming a genesis file ignores the
-    /// default profile.
+    /// So that two clusters' settings never mix, `--profile` ignores the variables, and naming a genesis file ignores
+    /// the default profile.
     ///
     /// # Errors
     /// As [`Profiles::load`] and [`Profiles::connection`].

@@ -91,7 +91,7 @@ impl Connection {
         self.identity.clone().map_or_else(|| config_file("identity"), Ok)
     }
 
-    /// Reads the files.
+    /// Reads the connection's files into a [`Config`].
     ///
     /// # Errors
     /// `local_file` for a file that cannot be used, `invalid_argument` for an endpoint that is not `host:port`.
@@ -105,7 +105,8 @@ impl Connection {
         Ok(config)
     }
 
-    /// Makes a client from what [`Connection::load`] returned, and applies `require_majority`, for which a [`Config`] has no field.
+    /// Makes a client from what [`Connection::load`] returned, and applies `require_majority`, for which a [`Config`]
+    /// has no field.
     ///
     /// # Errors
     /// As [`Client::connect`].
