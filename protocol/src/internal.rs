@@ -35,7 +35,7 @@ pub mod duration {
     pub use crate::base::duration::{UNITS, format_age, format_as_go, format_duration, format_rounded};
 }
 
-/// Whose access a command widens.
+/// Analysis of whose access a command widens.
 pub mod widening {
     pub use crate::command::request::config::ClientAccess;
     pub use crate::state::access::policy::widening::{
@@ -69,7 +69,7 @@ pub mod earlier {
     pub use crate::state::keys::earlier::{covered, is_maintained, of};
 }
 
-/// Evaluations that travel together.
+/// Envelopes, in which a client's concurrent evaluations travel together.
 pub mod envelope {
     pub use crate::schemes::evaluate::envelope::*;
 }
@@ -122,7 +122,7 @@ pub mod import {
     pub use crate::state::shares::turns::pending_imports;
 }
 
-/// The further keys and the stored certificates of PKI mounts.
+/// The additional keys and the stored certificates of PKI mounts.
 pub mod pki {
     pub use crate::command::request::pki::{IssuedCertificate, PkiCommand, PkiOperation};
 }

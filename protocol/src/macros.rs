@@ -16,7 +16,7 @@ macro_rules! impl_fmt {
 macro_rules! impl_name {
     ($name:ident { $($variant:ident => $text:literal),+ $(,)? }) => {
         impl $name {
-            /// Its name on the command line, in policies, in JSON and in logs.
+            /// The value's name on the command line, in policies, in JSON and in logs.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $text,)+ }

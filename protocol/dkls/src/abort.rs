@@ -6,14 +6,15 @@ use dkls23_core::protocols::{AbortKind, AbortReason, PartyIndex};
 
 use crate::Node;
 
-/// The end of a set-up or a signing session.
+/// The reason why a set-up or a signing session was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Abort {
-    /// A check failed that reveals nothing about a set-up. The node is named if the message of one node failed it.
+    /// A check failed that reveals nothing about a set-up. The node is named if the failure can be attributed to its
+    /// message.
     Rejected(Option<Node>, Check),
-    /// This node's message failed a check that may have leaked a bit of the pair's set-up, which is now burnt.
+    /// The named node's message failed a check that may have leaked a bit of the pair's set-up, which is now burnt.
     Cheated(Node, Check),
-    /// The set-up with this node was burnt by another session.
+    /// The set-up with the named node was burnt by another session.
     Burnt(Node),
     /// This node's own inputs are unusable.
     Local(&'static str),
@@ -47,7 +48,7 @@ pub enum Check {
 }
 
 impl Abort {
-    /// `node` maps a signer's position to its node.
+    /// Converts an abort of `dkls23-core`. `node` maps a signer's position to its node.
     pub(crate) fn of(abort: &dkls23_core::protocols::Abort, node: impl Fn(PartyIndex) -> Option<Node>) -> Self {
         let (culprit, check) = match abort.reason {
             AbortReason::SessionBindingMismatch { counterparty } => (Some(counterparty), Check::Binding),
@@ -55,7 +56,7 @@ impl Abort {
                 (Some(counterparty), Check::Commitment)
             }
             AbortReason::GammaUInconsistency { .. } => (None, Check::NonceInput),
-            // The crate's name for the second point check.
+            // This is what `dkls23-core` calls the second point check.
             AbortReason::OtConsistencyCheckFailed { .. } => (None, Check::ShareInput),
             AbortReason::PolynomialInconsistency => (None, Check::PublicKey),
             AbortReason::SignatureVerificationFailed | AbortReason::ZeroDenominator => (None, Check::Signature),

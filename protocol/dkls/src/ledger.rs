@@ -1,7 +1,7 @@
 //! Bounds the checks that concurrent sessions run on one set-up.
 //!
-//! A cheater can make a check pass or fail depending on a secret bit of the set-up. The first wrong guess burns it, but
-//! the checks that are running by then still give their answers away, if only by their timing.
+//! A cheater can make a check pass or fail depending on a secret bit of the set-up. The first wrong guess burns the
+//! set-up, but the checks that are already running still leak their results, if only by their timing.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,8 @@ impl Ledger {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a turn; none if the set-up is burnt. Callers take several tickets in the order of the peers' numbers.
+    /// Waits until a check may run; `None` if the set-up is burnt. To avoid deadlock, callers take several tickets in
+    /// the order of the peers' numbers.
     pub(crate) fn begin(&self) -> Option<Ticket<'_>> {
         let is_full = |state: &mut State| state.running >= CONCURRENT_CHECKS;
         let mut state = self.changed.wait_while(self.state(), is_full).unwrap_or_else(PoisonError::into_inner);

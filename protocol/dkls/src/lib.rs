@@ -43,7 +43,8 @@ trait Arithmetic: DklsCurve<Scalar: Serialize + DeserializeOwned, AffinePoint: S
 impl Arithmetic for p256::NistP256 {}
 impl Arithmetic for k256::Secp256k1 {}
 
-/// Called before each phase, so that a cloned virtual machine does not repeat the thread generator's stream.
+/// Reseeds the thread's generator. It is called before each phase, so that a cloned virtual machine does not repeat the
+/// random stream.
 fn reseed() -> Result<(), Abort> {
     rand::rng().reseed().map_err(|_| Abort::Local("the operating system gave no randomness"))
 }

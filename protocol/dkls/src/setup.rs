@@ -16,7 +16,7 @@ use crate::{Abort, Arithmetic, Check, Curve, Node, decode, encode, reseed};
 /// burnt set-up never comes back. It is wiped when dropped.
 pub struct Setup {
     id: [u8; 32],
-    /// [`Halves`] of its curve.
+    /// The [`Halves`] for the set-up's curve, with their type erased.
     pub(crate) halves: Box<dyn Any + Send + Sync>,
     pub(crate) zero_seed: Zeroizing<[u8; 32]>,
     pub(crate) ledger: Ledger,
@@ -34,13 +34,14 @@ impl Setup {
         self.id
     }
 
-    /// Whether it is unusable for good.
+    /// Whether the set-up is permanently unusable.
     #[must_use]
     pub fn is_burnt(&self) -> bool {
         self.ledger.is_burnt()
     }
 
-    /// Ends every session that uses it. A failed check does this by itself.
+    /// Makes the set-up permanently unusable, which ends every session that uses it. A failed check does this
+    /// automatically.
     pub fn burn(&self) {
         self.ledger.burn();
     }
@@ -58,10 +59,10 @@ impl Setup {
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(crate) struct OfferMessage<C: Arithmetic> {
-    // As the sender of multiplications.
+    // For this node's role as the sender of multiplications.
     transfer_seed: Seed,
     choices: Vec<EncProof<C>>,
-    // As their receiver.
+    // For this node's role as the receiver of multiplications.
     transfer_key: DLogProof<C>,
     gadget_nonce: C::Scalar,
 
@@ -72,11 +73,11 @@ pub(crate) struct OfferMessage<C: Arithmetic> {
 pub struct Offer(pub(crate) Box<dyn Pending>);
 
 impl Offer {
-    /// Makes an offer, and its message for `peer`. `execution` must bind the cluster and fresh randomness of both nodes.
-    /// On P-256 this takes about a second, and so does [`Offer::complete`].
+    /// Makes an offer, and its message for `peer`. `execution` must bind the cluster and fresh randomness of both
+    /// nodes. On P-256 this takes about a second, and so does [`Offer::complete`].
     ///
     /// # Errors
-    /// There is no randomness.
+    /// The operating system supplies no randomness.
     pub fn new(curve: Curve, execution: &[u8; 32], me: Node, peer: Node) -> Result<(Self, Vec<u8>), Abort> {
         reseed()?;
         match curve {
@@ -85,10 +86,10 @@ impl Offer {
         }
     }
 
-    /// Verifies the peer's offer.
+    /// Verifies the peer's offer, and derives the set-up.
     ///
     /// # Errors
-    /// It is malformed, or a proof fails.
+    /// The offer is malformed, or one of its proofs fails.
     pub fn complete(self, message: &[u8]) -> Result<Setup, Abort> {
         self.0.complete(message)
     }
@@ -174,7 +175,7 @@ impl<C: Arithmetic> Pending for Secrets<C> {
 }
 
 impl<C: Arithmetic> Drop for Secrets<C> {
-    /// The crate does not wipe its `OTSender`.
+    /// Wipes the secret of the `OTSender`, which `dkls23-core` does not.
     fn drop(&mut self) {
         self.transferrer.s.zeroize();
     }

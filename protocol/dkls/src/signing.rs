@@ -25,11 +25,11 @@ const UNUSABLE: Abort = Abort::Local("this node's share, public key or set-ups d
 pub struct Share<'a> {
     /// The key's curve.
     pub curve: Curve,
-    /// Its compressed public key.
+    /// The key's compressed public key.
     pub public_key: &'a [u8],
     /// Identifies the key, its version and the epoch of the shares.
     pub label: &'a [u8],
-    /// The node.
+    /// The node that holds the share.
     pub holder: Node,
     /// The share, big-endian.
     pub secret: &'a [u8; 32],
@@ -40,11 +40,11 @@ pub struct Signing(Box<NextRound>);
 
 type NextRound = dyn FnOnce(&Messages) -> Result<Progress, Abort> + Send;
 
-/// What follows a round.
+/// The result of a round of signing.
 pub enum Progress {
     /// The messages of round 2 or 3, which depend on the share.
     Round(Signing, Messages),
-    /// r and a low s for each digest, verified.
+    /// The verified signature of each digest: r, then a low s.
     Signed(Vec<[u8; 64]>),
 }
 
@@ -68,7 +68,8 @@ impl Signing {
         }
     }
 
-    /// Checks a round's messages, and computes the next. It may briefly wait for other threads that use the same set-ups.
+    /// Checks a round's messages, and computes the next. It may briefly wait for other threads that use the same
+    /// set-ups.
     ///
     /// # Errors
     /// The first check that fails.
@@ -77,7 +78,8 @@ impl Signing {
     }
 }
 
-/// A part of round 3. The crate's own has no r, so signers would not notice that they sign with different nonces.
+/// One digest's part of a round 3 message. It adds r to the message of `dkls23-core`, without which signers would not
+/// notice that they sign with different nonces.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(crate) struct SignatureShare<C: Arithmetic> {
@@ -88,17 +90,18 @@ pub(crate) struct SignatureShare<C: Arithmetic> {
 type AfterRound1<C> = (UniqueKeep1to2<C>, BTreeMap<PartyIndex, KeepPhase1to2<C>>);
 type AfterRound2<C> = (UniqueKeep2to3<C>, BTreeMap<PartyIndex, KeepPhase2to3<C>>);
 
-/// Not `Debug`: `Party` would print the share.
+/// One signer's state in a session. It is not `Debug`, because `Party` would print the share.
 pub(crate) struct Signer<C: Arithmetic> {
     party: Party<C>,
     /// The other signers, with their positions among all signers.
     others: BTreeMap<Node, (PartyIndex, Arc<Setup>)>,
-    /// One for each digest.
+    /// The signing job of each digest.
     jobs: Vec<SignData>,
 }
 
 impl<C: Arithmetic> Signer<C> {
-    /// The crate numbers parties with one byte, so it gets the signers' positions, and a share that is rescaled to those.
+    /// Creates a signer. `dkls23-core` numbers parties with one byte, so it is given the signers' positions, and a
+    /// share that is rescaled to them.
     pub(crate) fn new(
         share: &Share<'_>,
         setups: BTreeMap<Node, Arc<Setup>>,
@@ -196,7 +199,7 @@ impl<C: Arithmetic> Signer<C> {
         let received = self.read(received, |_: &SignatureShare<C>| None)?;
         let combine = |((job, own), theirs): ((_, &SignatureShare<C>), Vec<SignatureShare<C>>)| {
             if theirs.iter().any(|theirs| theirs.r != own.r) {
-                // A third signer may have shown the two different nonce points.
+                // Nobody is blamed: a third signer may have shown these two signers different nonce points.
                 return Err(Abort::Rejected(None, Check::SameNonce));
             }
             let shares = Vec::from_iter(theirs.iter().chain([own]).map(|one| one.share.clone()));
@@ -209,7 +212,8 @@ impl<C: Arithmetic> Signer<C> {
         self.jobs.iter().zip(own).zip(received).map(combine).collect::<Result<_, _>>().map(Progress::Signed)
     }
 
-    /// Runs a phase for each digest under the [ledgers](crate::ledger) of the set-ups, and burns that of a cheater.
+    /// Runs a phase for each digest under the [ledgers](crate::ledger) of the set-ups, and burns the set-up with a
+    /// signer that cheats.
     pub(crate) fn guarded<T>(
         &self,
         phases: impl Iterator<Item = Result<T, dkls23_core::protocols::Abort>>,
@@ -237,7 +241,8 @@ impl<C: Arithmetic> Signer<C> {
         self.others.iter().map(|(node, (to, _))| Ok((*node, message(*to)?))).collect()
     }
 
-    /// The inverse of [`Signer::address`]. A part's sender is only a claim: unchecked, it could get another node banned.
+    /// The inverse of [`Signer::address`]. A part's sender is only a claim: unchecked, it could get another node
+    /// banned.
     fn read<T: DeserializeOwned>(
         &self,
         received: &Messages,

@@ -5,7 +5,7 @@ use super::error::{Detail, Refusal};
 /// The detail of a refusal that holds its [`Certainty`].
 pub const OUTCOME: &str = "outcome";
 
-/// How an error relates to the outcome of a change. An error without one concerns only the attempt that got it.
+/// How an error relates to the outcome of a change. An error without a certainty concerns only the attempt that got it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Certainty {

@@ -1,7 +1,7 @@
 //! Collecting into ordered maps with less machine code.
 //!
-//! `collect` sorts the entries first, and so compiles a sort for each place that calls it. Insertion is compiled once for each type of
-//! map, and is as fast for the few entries that most maps have.
+//! `collect` sorts the entries first, and so compiles a sort for each place that calls it. Insertion is compiled once
+//! for each type of map, and is as fast for the few entries that most maps have.
 
 use std::collections::BTreeMap;
 

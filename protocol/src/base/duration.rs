@@ -28,7 +28,8 @@ pub fn format_as_go(ms: u64) -> String {
     join(parts(ms, [hours, minutes, seconds]).skip_while(|(count, _)| *count == 0))
 }
 
-/// The exact duration in the longest unit that divides it: `36h`. Nodes must word events and approval rules alike, so this never changes.
+/// The exact duration in the longest unit that divides it: `36h`. All nodes must produce the same text for events and
+/// approval rules, so this format never changes.
 pub(crate) fn format_in_one_unit(ms: u64) -> String {
     let unit = UNITS.into_iter().find(|(_, unit_ms)| ms.is_multiple_of(*unit_ms));
     join(parts(ms, unit))

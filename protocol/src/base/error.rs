@@ -5,7 +5,8 @@ use std::fmt;
 
 use super::wire::{Reader, Wire, WireError, Writer};
 
-/// The detail of a refused read which says that the node could not catch up first. It may lack a grant.
+/// The detail of a refused read which says that the node could not catch up first, so its state may lack a recent
+/// grant.
 pub const STALE: &str = "stale";
 /// The detail of a refused authorisation which says that the action is permitted with approvals.
 pub const NEEDS_APPROVALS: &str = "needs_approvals";
@@ -23,12 +24,12 @@ pub enum Fault {
     Bug,
 }
 
-/// One row of the table.
+/// One row of the table of error codes.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
     /// The code.
     pub code: ErrorCode,
-    /// Its name on the wire and in JSON.
+    /// The code's name on the wire and in JSON.
     pub name: &'static str,
     /// The default message.
     pub words: &'static str,
@@ -86,81 +87,81 @@ macro_rules! error_table {
 error_table! {
     /// The request or one of its arguments is invalid.
     InvalidArgument = 1, "invalid_argument", Caller, 3, 2, false, "correct the argument that the message names";
-    /// The request asks for something that this release does not do.
+    /// The request needs a feature that this release does not support.
     Unsupported = 2, "unsupported", Caller, 12, 2, false, "use a feature that this release supports, or upgrade the cluster";
-    /// The request or a message is larger than the limit.
+    /// The request or a message exceeds its size limit.
     TooLarge = 3, "too_large", Caller, 3, 2, false, "sign a large file with --format sshsig, which hashes it first";
     /// The request was made for another cluster.
     WrongCluster = 4, "wrong_cluster", Caller, 7, 3, false, "use the genesis file of this cluster (SYMBOLON_GENESIS)";
-    /// Nobody registered this client identity.
+    /// The client's identity is not registered with the cluster.
     UnknownClient = 5, "unknown_client", Caller, 16, 3, false, "ask an administrator to run `symbolon client add NAME --public-key KEY --role ROLE`, unless this identity was replaced";
-    /// The signature over the request does not verify.
+    /// The signature on the request does not verify.
     BadSignature = 6, "bad_signature", Caller, 16, 3, false, "sign the request with the identity that it names";
-    /// The client may not do this.
+    /// The client is not permitted to do this.
     PermissionDenied = 7, "permission_denied", Caller, 7, 3, false, "ask an administrator about the role, group or policy that the message names";
-    /// The request is past its expiry.
+    /// The request has expired.
     RequestExpired = 8, "request_expired", Caller, 7, 3, false, "send a new request; check that the clocks of client and nodes agree";
     /// The request is not valid yet.
     RequestNotYetValid = 9, "request_not_yet_valid", Caller, 7, 3, false, "check that the clocks of client and nodes agree";
-    /// The request id was used before, with another body.
+    /// The request id was already used for a different request.
     RequestReplayed = 10, "request_replayed", Caller, 7, 3, false, "choose a new random request id for every request";
-    /// There is no such key, version or client.
+    /// The key, version, client or other item does not exist.
     NotFound = 11, "not_found", Caller, 5, 5, false, "check what the message names; most kinds have a `list` command, such as `symbolon key list`";
-    /// It already exists.
+    /// The item to be created already exists.
     AlreadyExists = 12, "already_exists", Caller, 6, 5, false, "there is nothing to do if this is what you wanted; otherwise choose a value that is not in use";
-    /// The state of the key does not allow this.
+    /// The current state of the key or other item does not allow this.
     WrongState = 13, "wrong_state", Caller, 9, 5, false, "look at the state of what the message names: `symbolon key show KEY` for a key, `symbolon approval list --all` for a proposal";
-    /// No administrator who can change policies would be left.
+    /// The change would leave no administrator who can change policies.
     LastAdministrator = 14, "last_administrator", Caller, 9, 5, false, "keep one administrator who can change policies: register another, narrow the rule, or add clients to the approving group";
-    /// Another share operation of this key is not finished.
+    /// Another operation on this key's shares is still running.
     OperationRunning = 15, "operation_running", Environment, 9, 5, true, "wait until the operation ends; `symbolon key show KEY` shows its phase";
-    /// The key's generation ended without a key.
+    /// Key generation failed, and no key was created.
     GenerationFailed = 16, "generation_failed", Environment, 9, 4, false, "repeat the command once the nodes named in the message are healthy";
-    /// Fewer than the threshold of signers can be reached.
+    /// Fewer holders can be reached than the key's threshold requires.
     BelowThreshold = 17, "below_threshold", Environment, 14, 4, true, "bring back enough holders; if they are lost for good, see `symbolon restore --help`";
-    /// Nodes of the roster cannot be reached.
+    /// Some nodes of the key's roster cannot be reached.
     RosterUnreachable = 18, "roster_unreachable", Environment, 14, 4, true, "bring the named nodes back, or name another roster";
-    /// No majority of the voters answers.
+    /// A majority of the voters cannot be reached, or has not confirmed the result.
     NoQuorum = 19, "no_quorum", Environment, 14, 4, true, "bring back a majority of the voters; if they are lost for good, see `symbolon restore --help`";
-    /// This node cannot prove that its state is current.
+    /// The node cannot confirm that its state is up to date.
     NotFresh = 20, "not_fresh", Environment, 14, 4, true, "ask another node; this one is cut off from the majority or still catching up";
-    /// The node has more work than it can take.
+    /// The node or the client is overloaded.
     Overloaded = 21, "overloaded", Environment, 8, 4, true, "try again a little later";
-    /// No answer within the deadline.
+    /// No answer arrived before the deadline.
     DeadlineExceeded = 22, "deadline_exceeded", Environment, 4, 4, true, "try again; `symbolon status` shows which nodes are reachable";
     /// No node could be reached at all.
     Unreachable = 23, "unreachable", Environment, 14, 4, true, "check the endpoints (SYMBOLON_ENDPOINTS or the profile) and that the nodes are running";
-    /// A node answered with something that does not verify.
+    /// A node's answer failed verification.
     BadCertificate = 24, "bad_certificate", Peer, 15, 6, true, "a node returned a key that the cluster did not certify: take the node out of service and investigate";
-    /// The signature does not verify.
+    /// The signature, ciphertext or proof does not verify.
     VerificationFailed = 25, "verification_failed", Caller, 3, 6, false, "check that the file, the signature and the key belong together";
-    /// The nodes of this cluster do not know this version.
+    /// A node or this program does not support the required version.
     VersionUnknown = 26, "version_unknown", Environment, 9, 4, false, "upgrade the program to the release that the message names";
-    /// The node cannot use its store.
+    /// The node cannot read or write its storage.
     StorageFailed = 27, "storage_failed", Environment, 14, 4, false, "check the disk and the usage log of the node named in the message";
-    /// The node is quarantined.
+    /// The node is quarantined, because its store was rolled back, replaced or cloned.
     Quarantined = 28, "quarantined", Environment, 9, 4, false, "the node's store is older than what its peers saw: re-enrol it under a new identity";
     /// An internal error occurred.
     Internal = 29, "internal", Bug, 13, 1, false, "this is a bug: please report it with the request id and the nodes' logs";
-    /// A peer broke the protocol.
+    /// A node violated the protocol.
     PeerMisbehaved = 30, "peer_misbehaved", Peer, 13, 4, true, "investigate the node named in the message";
-    /// A local file cannot be read or written, or holds something else.
+    /// A local file cannot be read or written, or has the wrong content.
     LocalFile = 31, "local_file", Caller, 9, 1, false, "check the file's path, permissions and content";
-    /// A holder has, or waits for, the shares of another epoch than the coordinator means.
+    /// The key's shares have just changed, and the nodes are not yet on the same epoch.
     EpochChanged = 32, "epoch_changed", Environment, 14, 4, true, "try again: the key's shares have just changed and some nodes are still catching up";
-    /// Keys need the shares of a node that is to leave.
+    /// The node cannot leave, because keys still need its shares.
     StillNeeded = 33, "still_needed", Caller, 9, 5, false, "reshare its keys first with `symbolon member remove NODE --drain`, or give up its shares with --lost";
     /// The key's payload rule does not allow this payload.
     PayloadRefused = 34, "payload_refused", Caller, 7, 3, false, "`symbolon key show KEY` shows the allowed payloads";
-    /// The change waits until enough clients have approved it.
+    /// The request needs approvals before it can take effect.
     ApprovalNeeded = 35, "approval_needed", Caller, 9, 5, false, "`symbolon approval list` shows pending changes and the approvals they need";
-    /// The client has asked for as many signatures as the key gives it in a minute.
+    /// The client has reached the key's limit of uses per minute.
     RateLimited = 36, "rate_limited", Caller, 8, 4, true, "try again after the delay given in the error; `symbolon key show KEY` shows the rate limit";
-    /// The version has made as many signatures as it may.
+    /// The key version has reached its usage limit.
     UsesSpent = 37, "uses_spent", Caller, 9, 5, false, "create the next version with `symbolon key rotate KEY`, or raise the limit with `symbolon key policy KEY --uses`";
-    /// A holder does not take the serials of a signature.
+    /// A holder refused the serial numbers that count uses towards the key's usage limit.
     SerialsRefused = 38, "serials_refused", Environment, 14, 4, true, "try again: the coordinator will obtain new serial numbers";
-    /// A policy asks for a second credential of the client beside the request.
+    /// A policy requires the client's second factor for this request.
     SecondFactorNeeded = 44, "second_factor_needed", Caller, 7, 3, false, "pass a second credential with --second-factor; an administrator registers one with `symbolon client credential add`";
     /// The check value does not match the key that the cluster certified.
     WrongCheckValue = 45, "wrong_check_value", Caller, 9, 6, false, "read the value from the node again; if it still differs, the node is Byzantine or the connection is being intercepted";
@@ -267,7 +268,7 @@ mod tests {
         let bare = Refusal::new(ErrorCode::VersionUnknown, "")
             .with("lacking", Detail::List(vec!["a".to_owned(), "b".to_owned()]))
             .with("to", Detail::Number(2));
-        let said = "The nodes of this cluster do not know this version; lacking: a, b; to: 2";
+        let said = "A node or this program does not support the required version; lacking: a, b; to: 2";
         assert_eq!(bare.in_words().message, said);
         assert_eq!(Refusal::new(ErrorCode::NotFound, "no key").in_words().message, "no key");
         for row in TABLE {

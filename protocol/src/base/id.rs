@@ -19,7 +19,7 @@ macro_rules! id_bytes {
             pub const fn from_bytes(bytes: [u8; $size]) -> Self {
                 Self(bytes)
             }
-            /// Its bytes.
+            /// The id's bytes.
             #[must_use]
             pub const fn as_bytes(&self) -> &[u8; $size] {
                 &self.0
@@ -41,11 +41,11 @@ macro_rules! id_bytes {
 }
 
 id_bytes!(
-    /// SHA-256 of the canonical genesis file; mixed into every signature and transcript.
+    /// A cluster's id: the SHA-256 hash of its canonical genesis file. It is mixed into every signature and transcript.
     ClusterId, 32
 );
 id_bytes!(
-    /// SHA-256 of the signed request that created the key.
+    /// A key's id, derived from the SHA-256 hash of the signed request that created the key.
     KeyId, 32
 );
 id_bytes!(
@@ -53,11 +53,11 @@ id_bytes!(
     OperationId, 32
 );
 id_bytes!(
-    /// Chosen at random by the client, once per request.
+    /// A request's id, which the client chooses at random.
     RequestId, 16
 );
 id_bytes!(
-    /// Chosen at random by the agent that opens a credential lease.
+    /// A credential lease's id, which the agent that opens the lease chooses at random.
     LeaseId, 16
 );
 id_bytes!(
@@ -65,7 +65,7 @@ id_bytes!(
     StoreId, 16
 );
 id_bytes!(
-    /// Chosen at random by the coordinator, once per attempt to sign.
+    /// A signing session's id, which the coordinator chooses at random for each attempt to sign.
     SigningSession, 16
 );
 id_bytes!(
@@ -100,7 +100,7 @@ impl NodeId {
     /// The lowest id.
     pub const MIN: Self = Self(NonZeroU16::MIN);
 
-    /// From a number between 1 and 65,535.
+    /// Creates an id from a number between 1 and 65,535; `None` for zero.
     #[must_use]
     pub const fn new(number: u16) -> Option<Self> {
         match NonZeroU16::new(number) {
@@ -136,7 +136,7 @@ macro_rules! id_number {
         impl $name {
             /// The first number, 1.
             pub const FIRST: Self = Self(1);
-            /// Returns `None` for zero.
+            /// Wraps a number; `None` for zero.
             #[must_use]
             pub const fn new(number: u32) -> Option<Self> {
                 if number == 0 { None } else { Some(Self(number)) }
@@ -171,17 +171,17 @@ id_number!(
     Epoch
 );
 
-/// How many holders must take part: at least 2.
+/// The number of holders required to use a key, which is at least 2.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Threshold(u8);
 
 impl Threshold {
-    /// A threshold for a roster of `n`: 2 <= t <= n.
+    /// Creates the threshold `t` for a roster of `n` nodes; `None` unless 2 <= t <= n.
     #[must_use]
     pub fn new(t: usize, n: usize) -> Option<Self> {
         (2..=n).contains(&t).then(|| u8::try_from(t).ok().map(Self)).flatten()
     }
-    /// The default for a roster of `n`: floor(n/2) + 1.
+    /// The default threshold for a roster of `n` nodes: floor(n/2) + 1.
     #[must_use]
     pub fn default_for(n: usize) -> Option<Self> {
         Self::new(n / 2 + 1, n)
@@ -218,7 +218,7 @@ impl Name {
     pub(crate) fn constant(text: &'static str) -> Self {
         Self(text.to_owned())
     }
-    /// A name that resembles any text: it is cut to length, and other characters become hyphens.
+    /// Turns any text into a valid name: it is truncated, and characters that are not allowed become hyphens.
     pub(crate) fn sanitised(text: &str) -> Self {
         let keep = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '/') { c } else { '-' };
         let name: String = text.chars().take(limits::NAME_BYTES).map(keep).collect();

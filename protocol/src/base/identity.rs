@@ -32,7 +32,7 @@ pub enum Domain {
     Head,
     /// Nonce commitments of a signing round.
     Commitment,
-    /// A batch of nonce commitments that a coordinator gets ahead of requests.
+    /// A nonce batch's commitments, which a coordinator gets ahead of requests.
     Lot,
     /// Signature shares, with the digest of their signing package.
     Package,
@@ -128,7 +128,7 @@ impl Signature {
     pub const fn from_bytes(bytes: [u8; 64]) -> Self {
         Self(bytes)
     }
-    /// Its bytes.
+    /// The signature's bytes.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 64] {
         &self.0
@@ -166,7 +166,7 @@ impl PublicKey {
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, WireError> {
         decoded(bytes).map(|_| Self(*bytes)).ok_or(WireError::Invalid("an Ed25519 public key"))
     }
-    /// Its bytes.
+    /// The key's bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
@@ -185,7 +185,7 @@ impl PublicKey {
     pub fn verifies_anew(&self, domain: Domain, cluster: &ClusterId, payload: &[u8], signature: &Signature) -> bool {
         self.verifies_raw(&preimage(domain, cluster, payload), signature)
     }
-    /// Verifies [`Identity::sign_tagged`].
+    /// Verifies a signature made by [`Identity::sign_tagged`].
     pub(crate) fn verifies_tagged(
         &self,
         tag: &str,
@@ -220,7 +220,7 @@ pub fn verify_batch<'a, M: AsRef<[u8]>>(
 ) -> Vec<bool> {
     enum Verdict<'a> {
         Known(bool),
-        /// Valid if its R equals the next compressed point.
+        /// The signature is valid if its R equals the next compressed point.
         Pending(&'a Signature),
     }
     let mut points = Vec::new();
@@ -264,7 +264,7 @@ impl Identity {
     pub fn generate(rng: &mut (impl RngCore + CryptoRng)) -> Self {
         Self(SigningKey::generate(rng))
     }
-    /// From the 32-byte seed of RFC 8032.
+    /// Creates an identity from the 32-byte seed of RFC 8032.
     #[must_use]
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(SigningKey::from_bytes(seed))

@@ -24,9 +24,10 @@ pub const SECRET_SHARES_OF_CLIENT: usize = 1_024;
 pub const SECRET_GRANT_MS: u64 = 366 * 24 * 3_600_000;
 /// Labels of one catalog entry.
 pub const LABELS: usize = 128;
-/// Their names and values together, bytes.
+/// The names and values of one catalog entry's labels together, bytes.
 pub const LABELS_BYTES: usize = 24 * 1024;
-/// The names and values of a secret's labels together, from state version 5 on, bytes. Before, it is [`LABELS_BYTES`].
+/// The names and values of a secret's labels together, bytes, from state version 5 on. Earlier versions use
+/// [`LABELS_BYTES`].
 #[doc(hidden)]
 pub const SECRET_LABELS_BYTES: usize = 40 * 1024;
 /// The stored size of the catalog, bytes.
@@ -126,23 +127,23 @@ pub const PENDING_IMPORTS: usize = 256;
 pub const REDISTRIBUTE_ATTEMPTS: u32 = 4;
 /// Timeout of one Redistribute attempt in state time, milliseconds.
 pub const REDISTRIBUTE_ATTEMPT_MS: u64 = 6_000;
-/// The same for an RSA key, whose arithmetic is far slower.
+/// Timeout of one Redistribute attempt for an RSA key, whose arithmetic is far slower, milliseconds.
 pub const RSA_REDISTRIBUTE_ATTEMPT_MS: u64 = 45_000;
 /// Concurrent redistributions. Further ones are queued.
 pub const REDISTRIBUTIONS_AT_ONCE: usize = 32;
-/// How many of those may be of RSA keys. A node computes them one at a time.
+/// Concurrent redistributions of RSA keys, within [`REDISTRIBUTIONS_AT_ONCE`]. A node computes them one at a time.
 pub const RSA_REDISTRIBUTIONS_AT_ONCE: usize = 4;
 /// A scheduled refresh starts only while there are fewer redistributions than this. The remaining capacity is reserved
 /// for requests.
 pub const SCHEDULED_AT_ONCE: usize = REDISTRIBUTIONS_AT_ONCE / 2;
 /// Minimum interval between a node's requests to be healed for one key, milliseconds.
 pub const HEAL_MS: u64 = 3_600_000;
-/// The age from which a member may have the shares of an ECDSA key refreshed, milliseconds.
+/// The minimum age of an ECDSA key's shares before a member may ask for their refresh, milliseconds.
 pub const EARLY_REFRESH_MS: u64 = 300_000;
 /// Delay from the start of a failed scheduled refresh or rotation to its retry, milliseconds. It doubles with each
 /// further failure since the last commit.
 pub const REFRESH_RETRY_MS: u64 = 60_000;
-/// Upper bound of that backoff, milliseconds.
+/// Upper bound of the backoff that starts at [`REFRESH_RETRY_MS`], milliseconds.
 pub const REFRESH_RETRY_MAX_MS: u64 = 4 * 3_600_000;
 /// Retry delay of a scheduled refresh that could not start, milliseconds.
 pub const REFRESH_REFUSED_MS: u64 = 600_000;
@@ -162,13 +163,13 @@ pub const RATE: u32 = 1_000_000;
 pub const SCHEDULES: usize = 16;
 /// How far ahead an action can be scheduled, milliseconds.
 pub const SCHEDULE_AHEAD_MS: u64 = 10 * 365 * 24 * 3_600_000;
-/// How long a query about a key may wait for its share operation to finish, milliseconds.
+/// Timeout of a query that waits for a key's share operation to finish, milliseconds.
 pub const KEY_PATIENCE_MS: u32 = 1_000;
 /// Retry delay of a scheduled action that cannot start yet, milliseconds.
 pub const SCHEDULE_RETRY_MS: u64 = 60_000;
-/// How long after its due time a scheduled action is retried, milliseconds.
+/// Timeout for retrying a scheduled action, counted from its due time, milliseconds.
 pub const SCHEDULE_PATIENCE_MS: u64 = 24 * 3_600_000;
-/// A coordinator is granted a version's remaining uses divided by this, as serial numbers, at a time.
+/// The divisor that sizes a grant of serial numbers: a coordinator gets a version's remaining uses divided by this.
 pub const SERIALS_PART: u64 = 64;
 /// Most serial numbers in one grant to a coordinator.
 pub const SERIALS: u64 = 1_024;
@@ -195,11 +196,12 @@ pub const DESTROY_WAIT_MS: u64 = 365 * 24 * 3600 * 1000;
 pub const PAGE_ITEMS: u32 = 500;
 /// The edits in one request of an atomic change of access, bytes.
 pub const ACCESS_PIECE_BYTES: usize = 20 * 1024;
-/// Pieces that are uploaded for one such change.
+/// Pieces that are uploaded for one atomic change of access.
 pub const ACCESS_PIECES: usize = 100;
-/// Pieces that a cluster stores, at most half of them from one client.
+/// Pieces of atomic changes that a cluster stores, at most half of them from one client.
 pub const STORED_ACCESS_PIECES: usize = 4 * ACCESS_PIECES;
-/// How long a piece is kept at least, milliseconds. One that a waiting proposal needs is kept longer.
+/// The minimum time for which a piece of an atomic change is kept, milliseconds. A piece that a pending proposal needs
+/// is kept longer.
 pub const ACCESS_PIECE_MS: u64 = 3_600_000;
 /// Tenants in a cluster.
 pub const TENANTS: usize = 1024;
@@ -213,25 +215,25 @@ pub const MOUNTS_OF_TENANT: usize = 128;
 pub const MOUNT_PATH_BYTES: usize = 56;
 /// The labels of a mount, bytes in all.
 pub const MOUNT_LABEL_BYTES: usize = 1024;
-/// The further keys of a PKI mount.
+/// Additional keys of one PKI mount.
 pub const KEYS_OF_MOUNT: usize = 32;
 /// The stored size of the certificates of all PKI mounts, bytes.
 pub const CERTIFICATES_BYTES: u64 = 1 << 30;
-/// That of the mounts whose paths have the same first segment, bytes.
+/// The stored size of the certificates of all PKI mounts whose paths have the same first segment, bytes.
 pub const CERTIFICATES_BYTES_OF_TENANT: u64 = 128 << 20;
 /// Certificates that one request stores.
 pub const CERTIFICATES_PER_REQUEST: usize = 64;
-/// Those that one request removes.
+/// Certificates that one request removes.
 pub const CERTIFICATES_PER_REMOVAL: usize = 512;
-/// Those that one page lists.
+/// Certificates that one page lists.
 pub const CERTIFICATES_PER_PAGE: usize = 1024;
 /// The serial number of a certificate, bytes.
 pub const SERIAL_NUMBER_BYTES: usize = 21;
 /// Credential leases in a cluster, including ended ones that are not closed yet.
 pub const CREDENTIAL_LEASES: u64 = 100_000;
-/// Those of one mount.
+/// Credential leases of one mount.
 pub const CREDENTIAL_LEASES_OF_MOUNT: u64 = 25_000;
-/// Those that one request names, or one page lists.
+/// Credential leases that one request names, or one page lists.
 pub const CREDENTIAL_LEASES_PER_REQUEST: usize = 128;
 /// Login roles in a cluster.
 pub const LOGIN_ROLES: usize = 1024;
@@ -247,11 +249,11 @@ pub const SUBJECTS_OF_CLIENT: usize = 16;
 pub const SESSION_MS: u64 = 32 * 24 * 3_600_000;
 /// Sessions that have not expired. Revoked ones count until their room is needed.
 pub const SESSIONS: u64 = 50_000;
-/// Those of one login role.
+/// Unexpired sessions of one login role.
 pub const SESSIONS_OF_ROLE: u64 = 25_000;
-/// Those of one subject of a login role.
+/// Unexpired sessions of one subject of a login role.
 pub const SESSIONS_OF_SUBJECT: u64 = 12_000;
-/// Those that one client has opened for itself.
+/// Unexpired sessions that one client has opened for itself.
 pub const SESSIONS_OF_CLIENT: u64 = 1_000;
 /// Logins in one request.
 pub const LOGINS_PER_REQUEST: usize = 16;
@@ -259,13 +261,13 @@ pub const LOGINS_PER_REQUEST: usize = 16;
 pub const SESSION_DEPTH: usize = 4;
 /// Ended sessions whose subject is still shown in records.
 pub const ENDED_SESSIONS: u64 = 50_000;
-/// How long that lasts at most, milliseconds.
+/// The longest time for which an ended session's subject is still shown in records, milliseconds.
 pub const ENDED_SESSION_MS: u64 = 30 * 24 * 3_600_000;
-/// The size of one ACL policy, auth mount, auth role or secret id.
+/// One ACL policy, auth mount, auth role or secret id, bytes.
 pub const DELEGATION_RECORD_BYTES: usize = 24 * 1024;
-/// The size of all of those that one owner has.
+/// All ACL policies, auth mounts, auth roles and secret ids of one owner, bytes.
 pub const DELEGATION_BYTES_OF_OWNER: u64 = 8 << 20;
-/// The same in a cluster.
+/// All ACL policies, auth mounts, auth roles and secret ids in a cluster, bytes.
 pub const DELEGATION_BYTES: u64 = 16 << 20;
 /// The auth mounts of one owner.
 pub const AUTH_MOUNTS_OF_OWNER: usize = 256;
@@ -282,7 +284,8 @@ pub const EXTERNAL_GROUPS_OF_OWNER: usize = 1024;
 /// The subjects that are remembered as the authors of one auth mount, auth role or secret id.
 #[doc(hidden)]
 pub const AUTHORS: usize = 64;
-/// How long an agent uses an owner's records, from when it asked for them. A change returns this long after its barrier.
+/// How long an agent uses an owner's records, from when it asked for them. A change returns this long after its
+/// barrier.
 pub const DELEGATION_CACHE_MS: u64 = 1_000;
 /// Expired request ids pruned per applied entry.
 pub const FORGET_PER_ENTRY: usize = 4;
@@ -334,7 +337,7 @@ pub const STATE_AHEAD_MS: u64 = 30_000;
 pub const CLOCK_STEP_MS: u64 = 600_000;
 /// The longest jump that a node follows unconfirmed, because its machine may have been paused, milliseconds.
 pub const CLOCK_PAUSE_MS: u64 = 24 * 3_600_000;
-/// How long such a jump must persist before the node follows it, milliseconds.
+/// How long a clock jump must persist before the node follows it unconfirmed, milliseconds.
 pub const CLOCK_SETTLE_MS: u64 = 300_000;
 /// Warning threshold for the total of unconfirmed gaps in state time, milliseconds.
 pub const UNCONFIRMED_WARN_MS: u64 = 24 * 3_600_000;
@@ -344,11 +347,11 @@ pub const ALARM_MS: u64 = 60_000;
 pub const WITHDRAWALS: usize = 4096;
 /// How long a barrier waits for the voters that it needs, milliseconds.
 pub const BARRIER_MS: u64 = 3_000;
-/// The shorter wait when too few voters are reachable for the `byzantine` level, milliseconds.
+/// The shorter wait of a barrier when too few voters are reachable for the `byzantine` level, milliseconds.
 pub const BARRIER_HOPELESS_MS: u64 = 500;
 /// Longest time that a barrier delays a reply, milliseconds.
 pub const BARRIER_LONGEST_MS: u64 = 12_000;
-/// Barriers that a node remembers, and likewise the log positions of their requests.
+/// Barriers that a node remembers, and also log positions of their requests.
 pub const BARRIERS_KEPT: usize = 256;
 /// Default distance between checkpoints, entries; fixed per cluster by genesis.
 pub const CHECKPOINT_ENTRIES: u64 = 4096;
@@ -373,13 +376,13 @@ pub const SNAPSHOT_BYTES: u64 = 8 << 30;
 pub const OPEN_NONCES: usize = 65_536;
 /// Lifetime of an unused nonce, milliseconds.
 pub const NONCE_MS: u64 = 5_000;
-/// Nonce pairs in one batch.
+/// Nonce pairs in one nonce batch.
 pub const LOT_PAIRS: usize = 256;
 /// Batched nonce pairs that one holder keeps for one coordinator.
 pub const LOT_PAIRS_OPEN: usize = 4_096;
 /// Lifetime of a nonce batch, milliseconds.
 pub const LOT_MS: u64 = 10_000;
-/// How long a coordinator waits for a holder in a signing round before it also asks others, milliseconds.
+/// Timeout after which a coordinator that waits for a holder in a signing round also asks others, milliseconds.
 pub const SIGN_PATIENCE_MS: u64 = 300;
 /// Responses that are cached for an identical repeat of a signing package.
 pub const CACHED_ANSWERS: usize = 4096;
@@ -400,11 +403,11 @@ pub const SESSIONS_PER_REQUEST: u8 = 32;
 
 // The limits and thresholds of `doctor`. It fails a clock that is off by more than `ENTRY_AHEAD_MS`, since that node's
 // entries are refused.
-/// Checks of one node.
+/// Checks in one node's `doctor` report.
 pub const DOCTOR_CHECKS: usize = 64;
-/// One text of a check, bytes.
+/// One text of a `doctor` check, bytes.
 pub const CHECK_TEXT_BYTES: usize = 1024;
-/// Shares that a node unseals as a test.
+/// Shares that a node unseals as a test for `doctor`.
 pub const DOCTOR_SHARES: usize = 1_000;
 /// Keys that a status examines for a client that may not see all: those with the lowest margins.
 pub const MARGIN_KEYS: usize = 10_000;

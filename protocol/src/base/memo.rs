@@ -8,7 +8,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Inserts into a cache of at most `capacity` entries. Its keys must be hashes, so that evicting the next one is random eviction.
+/// Inserts into a cache of at most `capacity` entries. Its keys must be hashes, so that evicting the next one is random
+/// eviction.
 pub(crate) fn insert_evicting<K: Ord + Copy, V>(cache: &mut BTreeMap<K, V>, capacity: usize, key: K, value: V) {
     if cache.len() >= capacity {
         let next = cache.range(key..).next().or_else(|| cache.first_key_value()).map(|(next, _)| *next);

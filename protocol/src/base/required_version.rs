@@ -1,4 +1,4 @@
-//! The mark of a refusal that a later state version would not give.
+//! The detail that marks a refusal which a later state version would not give.
 
 use super::error::{Detail, Refusal};
 
@@ -25,7 +25,7 @@ impl RequiredVersion {
         refusal.with(DETAIL, Detail::Number(self.0.into()))
     }
 
-    /// Takes the mark off a refusal.
+    /// Removes the required version from a refusal.
     pub(crate) fn unmark(mut refusal: Refusal) -> Refusal {
         refusal.details.remove(DETAIL);
         refusal

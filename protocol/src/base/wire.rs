@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
         if ranges.any(|range| range.contains(&tag)) { Ok(tag) } else { Err(WireError::Invalid("a tag")) }
     }
 
-    /// Whether this byte comes next.
+    /// Whether `byte` is the next byte of the input.
     #[must_use]
     pub fn starts_with(&self, byte: u8) -> bool {
         self.rest.first() == Some(&byte)
@@ -290,10 +290,12 @@ impl<T: Wire> Wire for Arc<T> {
     }
 }
 
-/// Refuses a long list before it decodes an element, which may cost far more than its encoding.
+/// Reads a list of at most `most` elements. A longer one is refused before any element is decoded, which may cost far
+/// more than its encoding suggests.
 pub(crate) fn take_list<T: Wire>(r: &mut Reader<'_>, most: usize, what: &'static str) -> Result<Vec<T>, WireError> {
     let count = usize::try_from(u32::take(r)?).ok().filter(|count| *count <= most).ok_or(WireError::Invalid(what))?;
-    // The count is untrusted. Collecting results preallocates nothing, so memory use is bounded by the size of the input.
+    // The count is untrusted. Collecting results preallocates nothing, so memory use is bounded by the size of the
+    // input.
     (0..count).map(|_| T::take(r)).collect()
 }
 

@@ -12,15 +12,15 @@ pub struct Leaf {
     pub index: u64,
     /// Hash of the entry.
     pub entry: Digest,
-    /// Digest of its outcome.
+    /// The digest of the entry's outcome.
     pub outcome: Digest,
-    /// Hash of its writes in key order, excluding those to the history itself.
+    /// The hash of the entry's writes in key order, excluding those to the history itself.
     pub writes: Digest,
 }
 crate::wire_struct!(Leaf { index, entry, outcome, writes });
 
 impl Leaf {
-    /// `SHA-256(0x00 || encoding)`; the encoding has 105 bytes.
+    /// The leaf's hash, `SHA-256(0x00 || encoding)`. The encoding has 105 bytes.
     #[must_use]
     pub fn hash(&self) -> Digest {
         leaf_hash(&encode(self))

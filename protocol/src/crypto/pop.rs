@@ -12,11 +12,11 @@ use super::group::{Ed25519, Group, commit, scalar};
 use crate::base::memo::Memo;
 use crate::base::wire::{Wire as _, joined};
 
-/// Recently verified proofs, by a hash of all their inputs: a vote is verified both before it is ordered and when it is
-/// applied.
+/// Recently verified proofs, by a hash of all their inputs: a vote is verified both before it is proposed and when it
+/// is applied.
 static VERIFIED: Memo<(), 1_024> = Memo::new();
 
-/// A proof: a point and a scalar.
+/// A Schnorr proof of possession of a share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pop {
     /// R: a compressed point, or its x coordinate.
@@ -48,7 +48,7 @@ impl Pop {
         self.verifies_in::<Ed25519>(verifying_share, context)
     }
 
-    /// Proves knowledge of `secret`. None when it is not a canonical scalar.
+    /// Proves knowledge of `secret`. Returns `None` if it is not a canonical scalar.
     #[must_use]
     pub fn prove_in<G: Group>(secret: &[u8; 32], context: &[u8], rng: &mut (impl RngCore + CryptoRng)) -> Option<Self> {
         let s = Zeroizing::new(scalar::<G>(secret)?);

@@ -14,7 +14,7 @@ use crate::base::id::{NodeId, Threshold};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PrfCommitment(pub(crate) [u8; 24]);
 
-/// A 256-bit key. Wiped when dropped, and boxed so that a move leaves no copy.
+/// The 256-bit PRF key of a post-quantum version. It is wiped when dropped, and boxed so that a move leaves no copy.
 pub(crate) struct PrfKey(Box<Zeroizing<[u8; 32]>>);
 
 impl PrfKey {
@@ -30,17 +30,17 @@ impl PrfKey {
 
     pub(crate) fn commitment(&self) -> PrfCommitment {
         let [prefix @ .., _, _, _, _, _, _, _, _] = *hash32("symbolon/prf/commitment/v1", &[self.expose()]);
-        // Certificates publish it.
+        // The commitment is public: certificates contain it.
         PrfCommitment(declassify(prefix))
     }
 
-    /// The value for an encoded point.
+    /// Evaluates the PRF at an encoded point.
     pub(crate) fn evaluate(&self, point: &[u8; 32]) -> Zeroizing<[u8; 32]> {
         hash32("symbolon/prf/value/v1", &[self.expose(), point])
     }
 
-    /// One Shamir share over GF(256) for each recipient. There are no Feldman commitments, which a quantum computer
-    /// could open. None if the recipients are too few, or a number exceeds 255.
+    /// Splits the key into one Shamir share over GF(256) for each recipient. There are no Feldman commitments, which a
+    /// quantum computer could open. Returns `None` if the recipients are too few, or a node number exceeds 255.
     pub(crate) fn split(
         &self,
         threshold: Threshold,
@@ -53,7 +53,7 @@ impl PrfKey {
         let split = Gf256::split_bytes_with_participant_ids_iter(threshold.get(), limit, self.expose(), rng, ids);
         let split = Zeroizing::new(split.ok()?);
         let mut shares = Zeroizing::new(Vec::with_capacity(limit));
-        // Each begins with its recipient's number.
+        // Strip the recipient's number, with which each share begins.
         shares.extend(split.iter().filter_map(|share| share.last_chunk::<32>()));
         Some(shares)
     }

@@ -1,7 +1,7 @@
 //! Where a value that was computed from a secret becomes public (`docs/spec/constant-time.md`).
 //!
-//! Under valgrind, the tests named `constant_time` mark secrets as undefined memory. It then reports every branch and address that
-//! depends on one, unless the value has passed [`declassify`].
+//! Under valgrind, the tests named `constant_time` mark secrets as undefined memory. It then reports every branch and
+//! address that depends on one, unless the value has passed [`declassify`].
 
 #[cfg(test)]
 pub(crate) mod testing;

@@ -23,26 +23,26 @@ pub struct Permit {
     content: Arc<ContentRule>,
     two_rounds: bool,
     limits: UseLimits,
-    /// The requester's session, if it is one.
+    /// The term of the requester's login session, if the requester is a session.
     term: Option<SessionTerm>,
 }
 
 impl Permit {
-    /// Whose rate limits a use counts against: all sessions of one principal share them.
+    /// The identity whose rate limits a use counts against. All sessions of one principal share their limits.
     pub(crate) fn payer(&self, requester: PublicKey) -> PublicKey {
         self.term.map_or(requester, |term| term.payer)
     }
-    /// The key.
+    /// The key that may be used.
     #[must_use]
     pub fn key(&self) -> KeyId {
         self.core.key
     }
-    /// The version.
+    /// The key version that may be used.
     #[must_use]
     pub fn version(&self) -> KeyVersion {
         self.core.version
     }
-    /// The epoch.
+    /// The epoch of the share that may be used.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.core.epoch
@@ -75,7 +75,7 @@ impl Permit {
         if !self.two_rounds {
             return Ok(());
         }
-        let message = format!("nonces for key `{}` are made for each request", self.core.name);
+        let message = format!("key `{}` signs in two rounds, and accepts no batched nonces", self.core.name);
         Err(Refusal::new(ErrorCode::DeadlineExceeded, message))
     }
     /// Checks that work begun under an earlier permit for the same request may continue under this one. It may not if
@@ -99,10 +99,11 @@ impl Permit {
         if *checked_by == *self.content {
             return Ok(());
         }
-        let message = format!("what key `{}` signs was changed", self.core.name);
+        let message = format!("the payload rule of key `{}` was changed", self.core.name);
         Err(Refusal::new(ErrorCode::EpochChanged, message))
     }
-    /// The last steps of a decision to evaluate, as in [`Standing::may_contribute`].
+    /// Completes the decision to permit an evaluation: checks the share and the lease, as [`Standing::may_contribute`]
+    /// does.
     pub(crate) fn for_evaluation(
         node: NodeId,
         request: Digest,
@@ -175,7 +176,7 @@ fn check_holder(
     fresh().map(drop)
 }
 
-/// Looks up the [`Standing`] in the tables, then calls [`Standing::may_contribute`].
+/// Looks up the authorisation context ([`Standing`]) in the tables, then calls [`Standing::may_contribute`].
 ///
 /// # Errors
 /// The inner error is the refusal, naming the first rule that is broken. The outer is a [`StoreFault`] when the state

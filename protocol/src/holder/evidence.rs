@@ -8,9 +8,9 @@ use crate::format::v1::signing::{BlameKind, Commitments, DrawnPackage, Round2, S
 /// A signing package, as it was sent to a signer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SignedPackage {
-    /// In two rounds.
+    /// The package of two-round signing.
     Committed(Round2),
-    /// In one round.
+    /// The package of one-round signing, with commitments from nonce batches.
     Drawn(DrawnPackage),
 }
 crate::wire_enum!(SignedPackage { 1 => Committed(package), 2 => Drawn(package) });
@@ -35,9 +35,9 @@ pub enum Evidence {
     SplitView {
         /// Digest of the request.
         request: Digest,
-        /// One of them.
+        /// The first set of commitments.
         first: Commitments,
-        /// The other.
+        /// The conflicting set of commitments.
         second: Commitments,
     },
     /// Signed commitments that contain an invalid point.
@@ -54,7 +54,7 @@ crate::wire_enum!(Evidence {
     3 => BadCommitment { request, commitments },
 });
 
-/// An accused node and the evidence against it. At most 1 MiB plus 64 KiB.
+/// An accused node and the evidence against it. Its encoding takes at most 1 MiB plus 64 KiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blame {
     /// The accused node.

@@ -53,8 +53,18 @@ struct Block {
     /// The index of the entry that granted the block.
     index: u64,
     seen: Vec<bool>,
-    /// The request that used each serial, until it expires. Further sessions of that request reuse the serials.
+    /// The request that used each serial, until that request expires. Further sessions of the request reuse its
+    /// serials.
     requests: BTreeMap<u64, (Digest, u64)>,
+}
+
+impl Block {
+    /// Whether a serial has been used, other than by an unexpired earlier session of `request`.
+    fn is_used_by_another(&self, serial: u64, request: &Digest) -> bool {
+        let at = usize::try_from(serial.saturating_sub(self.first)).unwrap_or(usize::MAX);
+        let is_own = self.requests.get(&serial).is_some_and(|(user, _)| user == request);
+        self.seen.get(at) == Some(&true) && !is_own
+    }
 }
 
 /// The serials that a signing package claims: one per message, consecutive from `first`.
@@ -70,12 +80,19 @@ pub struct Numbered {
     pub coordinator: NodeId,
     /// The first serial.
     pub first: u64,
-    /// How many messages.
+    /// The number of messages.
     pub count: usize,
-    /// The request.
+    /// The digest of the request.
     pub request: Digest,
     /// When the request expires, in milliseconds since 1970.
     pub expires_ms: u64,
+}
+
+impl Numbered {
+    fn refuse(&self, why: &str) -> Result<(), Refusal> {
+        let message = format!("serial {} of node {}: {why}", self.first, self.coordinator);
+        Err(Refusal::new(ErrorCode::SerialsRefused, message))
+    }
 }
 
 impl Meter {
@@ -118,7 +135,10 @@ impl Meter {
         if !self.rates.contains_key(&(client, key)) && self.rates.len() >= limits::METERED {
             self.rates.retain(|_, bucket| !bucket.is_full(now_ms));
             if self.rates.len() >= limits::METERED {
-                return Err(Refusal::new(ErrorCode::Overloaded, "this node counts for as many clients as it can"));
+                return Err(Refusal::new(
+                    ErrorCode::Overloaded,
+                    "this node cannot track the rate limits of any more clients",
+                ));
             }
         }
         let bucket = self.rates.entry((client, key)).or_insert(full);
@@ -133,34 +153,27 @@ impl Meter {
     /// # Errors
     /// `serials_refused`.
     pub fn takes(&self, used: &Numbered, given: Option<&Serials>, since: u64) -> Result<(), Refusal> {
-        let refuse = |why: &str| {
-            let message = format!("serial {} of node {}: {why}", used.first, used.coordinator);
-            Err(Refusal::new(ErrorCode::SerialsRefused, message))
-        };
         let end = used.first.saturating_add(u64::try_from(used.count).unwrap_or(u64::MAX));
         let Some(given) = given.filter(|given| given.epoch == used.epoch && given.first <= used.first) else {
-            return refuse("it was not given");
+            return used.refuse("it was not granted to that node");
         };
         if end > given.end() {
-            return refuse("it was not given");
+            return used.refuse("it was not granted to that node");
         }
         if given.index <= since {
-            return refuse("it was given before this holder started, which does not know what was used then");
+            return used.refuse("it was granted before this holder started, so it may have been used already");
         }
         let block = self.blocks.get(&(used.key, used.version, used.coordinator));
-        // Another thread may have seen a later block since `given` was read. Going back would forget what was used of
-        // both.
+        // Another thread may have seen a later block since `given` was read. Going back to the older block would forget
+        // which serials of both were used.
         if block.is_some_and(|block| block.index > given.index) {
-            return refuse("a later block has replaced its own");
+            return used.refuse("its block of serials was replaced by a later one");
         }
-        let is_same = |block: &&Block| block.first == given.first;
-        let Some(block) = block.filter(is_same) else { return Ok(()) };
-        let is_other = |serial: u64| {
-            let at = usize::try_from(serial.saturating_sub(block.first)).unwrap_or(usize::MAX);
-            let same = block.requests.get(&serial).is_some_and(|(request, _)| *request == used.request);
-            block.seen.get(at) == Some(&true) && !same
-        };
-        if (used.first..end).any(is_other) { refuse("it was used for another request") } else { Ok(()) }
+        let Some(block) = block.filter(|block| block.first == given.first) else { return Ok(()) };
+        if (used.first..end).any(|serial| block.is_used_by_another(serial, &used.request)) {
+            return used.refuse("it was used for another request");
+        }
+        Ok(())
     }
 
     /// Marks serials as used.

@@ -102,19 +102,32 @@ impl SignedPackage {
         keys: &BTreeMap<NodeId, PublicKey>,
         request: &Digest,
     ) -> bool {
-        let is_theirs = |signer: &Commitments| {
-            let Commitments { session, key, version, epoch, node, .. } = signer;
-            *session == self.session()
-                && (*key, *version, *epoch) == (core.key, core.version, core.epoch)
-                && core.holders.contains(node)
-                && keys.get(node).is_some_and(|key| signer.verifies(key, &core.cluster, request))
-        };
         let nodes: Vec<NodeId> = match self {
-            Self::Committed(package) if !package.signers.iter().all(is_theirs) => return false,
+            Self::Committed(package)
+                if !package.signers.iter().all(|signer| self.is_authentic(signer, core, keys, request)) =>
+            {
+                return false;
+            }
             Self::Committed(package) => package.signers.iter().map(|signer| signer.node).collect(),
             Self::Drawn(package) => package.signers.iter().map(|signer| signer.node).collect(),
         };
         nodes.contains(&accused) && nodes.iter().zip(nodes.iter().skip(1)).all(|(a, b)| a < b)
+    }
+
+    /// Whether a holder signed these commitments for this package's session, and for the key version and epoch of
+    /// `core`.
+    fn is_authentic(
+        &self,
+        signer: &Commitments,
+        core: &CertificateCore,
+        keys: &BTreeMap<NodeId, PublicKey>,
+        request: &Digest,
+    ) -> bool {
+        let Commitments { session, key, version, epoch, node, .. } = signer;
+        *session == self.session()
+            && (*key, *version, *epoch) == (core.key, core.version, core.epoch)
+            && core.holders.contains(node)
+            && keys.get(node).is_some_and(|key| signer.verifies(key, &core.cluster, request))
     }
 
     fn is_wrong_share(
@@ -135,33 +148,37 @@ impl SignedPackage {
 /// A blame as stored by the node that detected it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlameRecord {
-    /// When it was found, by the node's clock, milliseconds since 1970.
+    /// When the violation was detected, by the node's clock, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The certified core that it verifies with; later epochs have other verifying shares.
+    /// The certified core against which the blame verifies. Later epochs have other verifying shares.
     pub core: CertificateCore,
     /// The blame.
     pub blame: Blame,
-    /// The accused's READY vote for that core, which covers its verifying share.
+    /// The accused's READY vote for `core`, which covers its verifying share.
     pub ready: Option<Ready>,
 }
 crate::wire_struct!(BlameRecord { time_ms, core, blame, ready });
 
 impl BlameRecord {
-    /// Whether it proves the blame to a verifier who knows only the identity keys of current and former members.
+    /// Whether the record proves the blame to a verifier who knows only the identity keys of current and former
+    /// members.
     #[must_use]
     pub fn proves(&self, cluster: &ClusterId, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> bool {
         let accused = self.blame.accused;
         let nodes = self.core.roster.iter().copied().chain([accused]);
         let keys: BTreeMap<NodeId, PublicKey> = nodes.filter_map(|node| Some((node, key_of(node)?))).collect_map();
-        // The accused must also have signed the verifying share that its signature share is checked against.
-        let vouched = || {
-            self.ready
-                .as_ref()
-                .zip(keys.get(&accused))
-                .is_some_and(|(ready, key)| ready.verifies(&self.core, accused, key))
-        };
+
         let is_share = self.blame.kind() == BlameKind::BadShare;
-        self.core.cluster == *cluster && (!is_share || vouched()) && self.blame.verifies(&self.core, &keys)
+        self.core.cluster == *cluster
+            && (!is_share || self.has_accused_vote(&keys))
+            && self.blame.verifies(&self.core, &keys)
+    }
+
+    /// Whether the accused signed the core, and with it the verifying share that its signature share is checked
+    /// against.
+    fn has_accused_vote(&self, keys: &BTreeMap<NodeId, PublicKey>) -> bool {
+        let accused = self.blame.accused;
+        self.ready.as_ref().zip(keys.get(&accused)).is_some_and(|(ready, key)| ready.verifies(&self.core, accused, key))
     }
 }
 
@@ -170,17 +187,17 @@ impl BlameRecord {
 pub struct Proofs {
     /// The accused node.
     pub accused: NodeId,
-    /// How often it was blamed for breaking the signing protocol; the newest blames are kept.
+    /// How often the accused was blamed for violating the signing protocol. Only the newest blames are kept.
     pub count: u64,
-    /// One of them, with its number.
+    /// One of the stored blames, with its number.
     pub blame: Option<(u64, BlameRecord)>,
-    /// Proof that it signed two histories.
+    /// Proof that the accused equivocated, by signing two different histories.
     pub equivocation: Option<Equivocation>,
 }
 crate::wire_struct!(Proofs { accused, count, blame, equivocation });
 
 impl Proofs {
-    /// Whether it contains at least one proof, and all that it contains are valid.
+    /// Whether there is at least one proof, and every proof is valid.
     #[must_use]
     pub fn hold(&self, cluster: &ClusterId, key_of: impl Fn(NodeId) -> Option<PublicKey>) -> bool {
         let blame = self

@@ -22,7 +22,7 @@ use crate::model::suite::{KeySuite, VerifyingKey, in_group};
 
 const TRANSCRIPT: &str = "symbolon/import/transcript/v1";
 
-/// A private key, whole. It is wiped when dropped.
+/// A whole private key that is to be imported. It is wiped when dropped.
 #[derive(Debug)]
 pub struct WholeKey {
     secret: ShareSecret,
@@ -30,8 +30,8 @@ pub struct WholeKey {
 }
 
 impl WholeKey {
-    /// From a scalar in the byte order of the suite's group. None if it is 0 or not below the group order, or if the suite
-    /// is RSA or has holder keys.
+    /// Creates a key from a scalar in the byte order of the suite's group. Returns `None` if the scalar is 0 or not
+    /// below the group order, or if the suite is RSA or has holder keys.
     #[must_use]
     pub fn new(suite: KeySuite, scalar: &[u8; 32]) -> Option<Self> {
         let scalar = ShareSecret::new(scalar);
@@ -42,11 +42,11 @@ impl WholeKey {
         Some(Self { secret: scalar, public_key })
     }
 
-    /// From an RSA public key and its private exponent, big-endian.
+    /// Creates a key from an RSA public key and its private exponent, big-endian.
     ///
     /// # Errors
-    /// [`RsaError::NotAnRsaKey`]. [`RsaError::IntegerLength`] or [`RsaError::ExponentTooLong`] if the exponent is longer than
-    /// the modulus, and [`RsaError::WrongPrivateExponent`] if it is another key's.
+    /// [`RsaError::NotAnRsaKey`]. [`RsaError::IntegerLength`] or [`RsaError::ExponentTooLong`] if the exponent is
+    /// longer than the modulus, and [`RsaError::WrongPrivateExponent`] if it is another key's.
     pub fn rsa(public_key: VerifyingKey, exponent: &[u8]) -> Result<Self, RsaError> {
         if public_key.suite() != KeySuite::Rsa {
             return Err(RsaError::NotAnRsaKey);
@@ -56,13 +56,13 @@ impl WholeKey {
         Ok(Self { secret: exponent.into(), public_key })
     }
 
-    /// Its public key.
+    /// The corresponding public key.
     #[must_use]
     pub const fn public_key(&self) -> &VerifyingKey {
         &self.public_key
     }
 
-    /// The same key for another suite. None unless both have the same group.
+    /// This private key for another suite; `None` unless both suites have the same group.
     #[must_use]
     pub fn for_suite(&self, suite: KeySuite) -> Option<Self> {
         let same = match self.secret.integer() {
@@ -72,8 +72,8 @@ impl WholeKey {
         same.filter(|_| suite.spec().group == self.public_key.suite().spec().group)
     }
 
-    /// Splits it, and seals a share to each of these holders. The polynomial depends only on the key and the attempt, so
-    /// an importer that is interrupted deals the same shares again.
+    /// Splits the key, and seals a share to each of these holders. The polynomial depends only on the key and the
+    /// attempt, so an importer that is interrupted deals the same shares again.
     pub fn deal(
         &self,
         ceremony: &Ceremony,
@@ -108,7 +108,7 @@ pub struct Delivery {
 crate::wire_struct!(Delivery { commitments, share });
 
 impl Delivery {
-    /// The sharing that the commitments describe. None unless there are exactly t valid ones.
+    /// The sharing that the commitments describe; `None` unless there are exactly t valid ones.
     pub(crate) fn core(&self, ceremony: &Ceremony) -> Option<CertificateCore> {
         in_group!(ceremony.key.suite(),
             G => self.core_in::<G>(ceremony),
@@ -128,7 +128,7 @@ impl Delivery {
         Some(ceremony.conclude(TRANSCRIPT, &self.commitments, &public))
     }
 
-    /// A holder's share of `core`. None unless it opens and matches the holder's verifying share.
+    /// Decrypts a holder's share of `core`; `None` unless it opens and matches the holder's verifying share.
     pub(crate) fn open(
         &self,
         ceremony: &Ceremony,
@@ -146,7 +146,7 @@ fn binding(ceremony: &Ceremony, holder: NodeId, commitments: &[Word]) -> Digest 
 }
 
 impl Ceremony {
-    /// Whether a client deals the shares.
+    /// Whether the attempt is an import, in which a client deals the shares.
     pub(crate) fn is_import(&self) -> bool {
         self.base.is_none() && self.key.origin_of(self.version) == KeyOrigin::Imported
     }

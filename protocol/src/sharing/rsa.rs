@@ -30,7 +30,8 @@ use crate::model::public_shares::{RsaDealing, RsaSharing};
 /// How many bits longer than the modulus a coefficient is: 128 for Δ³ and interpolation, and 128 to hide the key.
 const MASK_BITS: u32 = 256;
 
-/// The position j of `node`, which is the x coordinate of its share: its rank among the node numbers of `roster`, from 1.
+/// The position j of `node`, which is the x coordinate of its share: its rank among the node numbers of `roster`, from
+/// 1.
 ///
 /// # Errors
 /// [`RsaError::RosterTooLarge`] or [`RsaError::NotInRoster`].
@@ -57,7 +58,8 @@ const fn bit_length(value: u128) -> u32 {
     u128::BITS - value.leading_zeros()
 }
 
-/// The bound, in bits, on the values at the positions of `roster` of an honest polynomial with `threshold` coefficients.
+/// The bound, in bits, on the values at the positions of `roster` of an honest polynomial with `threshold`
+/// coefficients.
 fn value_bits(modulus: &Modulus, roster: &[NodeId], threshold: Threshold) -> u32 {
     let last = roster.len() as u128;
     let sum_of_powers = (0..threshold.get()).fold(0, |sum: u128, _| sum.saturating_mul(last).saturating_add(1));
@@ -84,7 +86,7 @@ impl Polynomial {
         std::iter::once(&self.constant).chain(&self.higher)
     }
 
-    /// Its value for each of the `receivers`, at that node's position in `roster`.
+    /// The polynomial's value for each of the `receivers`, at that node's position in `roster`.
     ///
     /// # Errors
     /// As [`position`].
@@ -172,7 +174,8 @@ pub(super) fn split(
 /// - `sharing` is what the importer claims to have got from [`split`].
 ///
 /// # Errors
-/// [`RsaError::WrongShareBound`] unless its bound on shares is that of an honest importer. Otherwise as [`Sharing::of`].
+/// [`RsaError::WrongShareBound`] unless its bound on shares is that of an honest importer. Otherwise as
+/// [`Sharing::of`].
 pub(super) fn imported(ceremony: &Ceremony, tag: &str, sharing: &[Word]) -> Result<CertificateCore, RsaError> {
     let sharing: RsaSharing = from_words(sharing)?;
     if sharing.share_bits != value_bits(&Modulus::new(&sharing.modulus.0)?, &ceremony.roster, ceremony.threshold) {
@@ -208,21 +211,21 @@ pub(super) fn coefficients(dealing: &[Word]) -> Result<usize, RsaError> {
 
 /// The decoded sharing of a certificate core.
 ///
-/// In resharing it is the old sharing, whose holders deal. The parameters `roster` and `threshold` of its methods are those
-/// of the new one, and a `dealing` is the public part of what [`Sharing::deal`] returns.
+/// In resharing it is the old sharing, whose holders deal. The parameters `roster` and `threshold` of its methods are
+/// those of the new one, and a `dealing` is the public part of what [`Sharing::deal`] returns.
 pub(crate) struct Sharing<'a> {
     core: &'a CertificateCore,
     modulus: Modulus,
     share_bits: u32,
-    /// `C_k`, the constant term first.
+    /// The commitments `C_k`, the constant term first.
     commitments: Vec<Element>,
 }
 
 /// The decoded dealing of a dealer i.
 struct Dealt {
-    /// `p_i = s_i - Δ·g_i(0)`.
+    /// The offset `p_i = s_i - Δ·g_i(0)`.
     offset: Integer,
-    /// `C_ik`, the constant term first.
+    /// The commitments `C_ik`, the constant term first.
     commitments: Vec<Element>,
 }
 
@@ -313,10 +316,12 @@ impl<'a> Sharing<'a> {
         Ok(Dealt { offset, commitments: decode_all(&self.modulus, &commitments)? })
     }
 
-    /// Step 3, in public: every commitment is a unit, and the dealing splits the share of `dealer`: `v^p_i · C_i0^Δ = Y_i`.
+    /// Step 3, in public: every commitment is a unit, and the dealing splits the share of `dealer`: `v^p_i · C_i0^Δ =
+    /// Y_i`.
     ///
     /// # Errors
-    /// [`RsaError::NotAUnit`] or [`RsaError::NotDealersShare`]. As [`Sharing::check_shape`], and as [`position`] for the dealer.
+    /// [`RsaError::NotAUnit`] or [`RsaError::NotDealersShare`]. As [`Sharing::check_shape`], and as [`position`] for
+    /// the dealer.
     pub(super) fn check_dealing(&self, dealing: &[Word], threshold: Threshold, dealer: NodeId) -> Result<(), RsaError> {
         let Dealt { offset, commitments } = self.decode(dealing, threshold)?;
         // Step 4 divides by the commitments of every dealer whose weight is negative.
@@ -329,7 +334,8 @@ impl<'a> Sharing<'a> {
         Ok(())
     }
 
-    /// Step 3, in private: the `subshare` of the new holder `node` matches a dealing, and is no longer than an honest one.
+    /// Step 3, in private: the `subshare` of the new holder `node` matches a dealing, and is no longer than an honest
+    /// one.
     ///
     /// # Errors
     /// [`RsaError::NotAnRsaShare`], or as [`Sharing::check_shape`], [`position`] and [`check_value`].

@@ -1,6 +1,7 @@
 //! Verifiable resharing for every suite: Feldman VSS in a group of prime order, or over the integers for RSA.
 //!
-//! The protocols answer every failed check alike, whatever its suite and cause. So RSA's errors end here.
+//! The protocols treat every failed check alike, whatever its suite and cause, so RSA's detailed errors are discarded
+//! here.
 
 use rand_core::{CryptoRng, RngCore};
 
@@ -95,7 +96,8 @@ pub(super) fn is_sound(base: &CertificateCore, dealer: NodeId, commitments: &[Wo
     )
 }
 
-/// What [`result`] leaves to the holders of an RSA key, because it is too slow for the log.
+/// Whether a dealing set preserves an RSA key's secret; always true for other suites. [`result`] leaves this check to
+/// the holders, because it is too slow for the log.
 pub(super) fn keeps_secret(base: &CertificateCore, dealt: &Commitments, t: Threshold) -> bool {
     base.key.suite() != KeySuite::Rsa || Sharing::of(base).and_then(|base| base.check_secret_kept(dealt, t)).is_ok()
 }

@@ -48,11 +48,11 @@ pub trait Group: 'static {
     /// The canonical encoding of a point.
     fn encode(point: &Self::Point) -> Self::Encoding;
 
-    /// Any point of the curve that the bytes describe. Untrusted input normally needs [`Group::decode`].
+    /// Decompresses any point of the curve, without further checks. Untrusted input normally needs [`Group::decode`].
     fn decompress(bytes: &Self::Encoding) -> Option<Self::Point>;
 
-    /// A valid commitment or public key: canonically encoded, of prime order and not the identity. A curve with a
-    /// cofactor or with non-canonical encodings must override this.
+    /// Decodes a valid commitment or public key: canonically encoded, of prime order and not the identity. A curve with
+    /// a cofactor or with non-canonical encodings must override this.
     fn decode(bytes: &Self::Encoding) -> Option<Self::Point> {
         Self::decompress(bytes).filter(|point| *point != Self::Point::identity())
     }
@@ -88,7 +88,7 @@ pub trait DkgGroup: Group {
 /// The scalar with this canonical encoding.
 pub(crate) fn scalar<G: Group>(bytes: &[u8; 32]) -> Option<G::Scalar> {
     let scalar = G::Scalar::from_repr((*bytes).into());
-    // Every honest secret is canonical.
+    // Whether the encoding is canonical reveals nothing, since every honest secret is.
     declassify(bool::from(scalar.is_some())).then(|| scalar.unwrap_or(G::Scalar::ZERO))
 }
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Why an operation of threshold RSA fails, in the notation of `docs/spec/rsa.md`. No variant carries a value, so none can
-/// carry a secret.
+/// Why an operation of threshold RSA fails, in the notation of `docs/spec/rsa.md`. No variant carries a value, so none
+/// can carry a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RsaError {
@@ -38,7 +38,7 @@ pub enum RsaError {
     // Sharings and dealings.
     /// The words are not the padded encoding of a sharing or a dealing.
     MalformedWords,
-    /// The sharing is of another modulus than its certificate core names.
+    /// The sharing's modulus is not the one that its certificate core names.
     WrongModulus,
     /// `share bits` exceeds B + 768.
     ShareBoundTooLarge,
@@ -92,7 +92,7 @@ impl fmt::Display for RsaError {
             Self::NotDivisible => "a division is not exact",
             Self::ExponentTooLong => "an exponent exceeds its bound",
             Self::MalformedWords => "a sharing or dealing is malformed",
-            Self::WrongModulus => "the sharing is of another key than its certificate",
+            Self::WrongModulus => "the sharing and its certificate name different keys",
             Self::ShareBoundTooLarge => "the bound on shares is too large",
             Self::WrongShareBound => "the bound on shares is not that of an import",
             Self::CommitmentCount => "the number of commitments does not match the threshold",
@@ -103,7 +103,7 @@ impl fmt::Display for RsaError {
             Self::OffsetTooLong => "the offset of a dealing exceeds its bound",
             Self::NotDealersShare => "a dealing does not split its dealer's share",
             Self::DealerCount => "the number of dealers does not match the threshold",
-            Self::SecretChanged => "the dealings share another secret",
+            Self::SecretChanged => "the dealings do not preserve the shared secret",
             Self::DigestLength => "a digest has the wrong length",
             Self::PaddingTooLong => "the padded digest is longer than the modulus",
             Self::MalformedContribution => "a contribution is malformed",

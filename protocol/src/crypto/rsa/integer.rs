@@ -14,29 +14,29 @@ use crate::crypto::secrecy::declassify;
 pub(crate) struct Integer(Zeroizing<BoxedUint>);
 
 impl Integer {
-    /// The width: that of the largest modulus, and room for masks and weights.
+    /// The width of every value: that of the largest modulus, plus room for masks and weights.
     pub(crate) const BITS: u32 = 5_120;
-    /// The length of its encoding.
+    /// The length of an integer's encoding.
     pub(crate) const BYTES: usize = Self::BITS as usize / 8;
 
     fn new(value: BoxedUint) -> Self {
         Self(Zeroizing::new(value))
     }
 
-    /// From big-endian bytes. Input that is shorter than [`Integer::BYTES`] is not negative.
+    /// Decodes big-endian bytes. Input that is shorter than [`Integer::BYTES`] is not negative.
     ///
     /// # Errors
-    /// [`RsaError::IntegerLength`] if it is longer.
+    /// [`RsaError::IntegerLength`] if the input is longer.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, RsaError> {
         BoxedUint::from_be_slice(bytes, Self::BITS).map(Self::new).map_err(|_| RsaError::IntegerLength)
     }
 
-    /// Exactly [`Integer::BYTES`] bytes, big-endian.
+    /// The big-endian encoding, of exactly [`Integer::BYTES`] bytes.
     pub(crate) fn to_bytes(&self) -> Zeroizing<Box<[u8]>> {
         Zeroizing::new(self.0.to_be_bytes())
     }
 
-    /// Uniform in `0..2^bits`.
+    /// A uniformly random integer in `0..2^bits`.
     pub(crate) fn random(bits: u32, rng: &mut impl RngCore) -> Self {
         let mut bytes = Zeroizing::new([0; Self::BYTES]);
         rng.fill_bytes(bytes.as_mut_slice());
@@ -70,12 +70,12 @@ impl Integer {
         Ok(Self::new(quotient).negated_if(is_negative))
     }
 
-    /// Whether its magnitude is below `2^bits`. That is public, because every honest value is within its bound.
+    /// Whether the magnitude is below `2^bits`. The result is public, because every honest value is within its bound.
     pub(crate) fn is_below(&self, bits: u32) -> bool {
         declassify(self.bits() <= bits)
     }
 
-    /// The length of its magnitude. The result is as secret as the value.
+    /// The bit length of the magnitude. The result is as secret as the value.
     pub(crate) fn bits(&self) -> u32 {
         self.sign_and_magnitude().1.bit_width()
     }

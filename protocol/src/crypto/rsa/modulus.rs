@@ -8,7 +8,7 @@ use super::{EXPONENT, Integer, MODULUS_BITS, RsaError, SCALE};
 use crate::crypto::hash::hash32;
 use crate::crypto::secrecy::declassify;
 
-/// A residue modulo a [`Modulus`]. Those of different moduli must not meet.
+/// A residue modulo a [`Modulus`]. Residues of different moduli must never be combined.
 pub(crate) type Element = BoxedMontyForm;
 
 /// The modulus N of a public key.
@@ -38,7 +38,7 @@ impl Modulus {
         Ok(bits)
     }
 
-    /// From big-endian bytes.
+    /// Decodes a modulus from big-endian bytes.
     ///
     /// # Errors
     /// As [`Modulus::bits_of`].
@@ -56,7 +56,7 @@ impl Modulus {
         self.params.modulus().bit_width_vartime()
     }
 
-    /// A number below the modulus, from as many big-endian bytes as that has.
+    /// Decodes a number below the modulus, from big-endian bytes of the same length as the modulus.
     ///
     /// # Errors
     /// [`RsaError::ElementLength`] or [`RsaError::ElementNotReduced`].
@@ -87,7 +87,7 @@ impl Modulus {
         self.reduce(&Vec::from_iter(blocks.take(self.bytes.len() - 1)))
     }
 
-    /// The base of all commitments, v = w^e. So everybody knows v^d.
+    /// The base of all commitments, v = w^e. Its e-th root v^d = w is therefore public.
     pub(crate) fn generator(&self) -> Element {
         Self::power(&self.test_signature(), EXPONENT.into())
     }
@@ -120,7 +120,8 @@ impl Modulus {
         Ok(chosen.pow_bounded_exp(&magnitude, bits))
     }
 
-    /// Whether `commitment` is `v^value`, for a secret `value` of at most `bits`. A holder tells the others if it is not.
+    /// Whether `commitment` is `v^value`, for a secret `value` of at most `bits`. The result is public, because a
+    /// holder complains about a mismatch.
     ///
     /// # Errors
     /// As [`Modulus::secret_power`].
@@ -147,7 +148,8 @@ impl Modulus {
         Ok(numerator * inverse(&denominator)?)
     }
 
-    /// Checks that public numbers are all units. That takes one inversion, since a product is a unit only if each factor is.
+    /// Checks that public numbers are all units. That takes one inversion, since a product is a unit only if each
+    /// factor is.
     ///
     /// # Errors
     /// [`RsaError::NotAUnit`].

@@ -34,7 +34,7 @@ impl Hash {
         if digest.len() == usize::from(self.bytes()) { Ok(()) } else { Err(RsaError::DigestLength) }
     }
 
-    /// Its `AlgorithmIdentifier` in DER, with NULL parameters.
+    /// The hash function's `AlgorithmIdentifier` in DER, with NULL parameters.
     pub(crate) const fn identifier(self) -> [u8; 15] {
         let last_arc = self.bytes() / 16 - 1;
         [0x30, 13, 6, 9, 0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2, last_arc, 5, 0]
@@ -68,7 +68,8 @@ pub(crate) fn pkcs1(hash: Hash, digest: &[u8], modulus_bits: u32) -> Result<Vec<
     Ok([[0, 1].as_slice(), &filler, &[0], &info].concat())
 }
 
-/// EMSA-PSS of a `digest` that `hash` made, as long as a modulus of `modulus_bits`. The `salt` may have any length that fits.
+/// EMSA-PSS of a `digest` that `hash` made, as long as a modulus of `modulus_bits`. The `salt` may have any length that
+/// fits.
 ///
 /// # Errors
 /// [`RsaError::DigestLength`] or [`RsaError::PaddingTooLong`].

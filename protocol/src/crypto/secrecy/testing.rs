@@ -20,7 +20,7 @@ fn mark<T: ?Sized>(value: &T, state: MemState) {
     }
 }
 
-/// Makes a value secret where it lies. It must hold no pointer or length.
+/// Marks a value as secret in place. It must hold no pointer or length.
 pub(crate) fn classify<T: ?Sized>(value: &T) {
     mark(value, MemState::Undefined);
 }

@@ -21,7 +21,7 @@ use crate::state::records::OperationRecord;
 
 /// How often the log and the phase timeout are checked without a notification, in milliseconds.
 const POLL_MS: u64 = 300;
-/// The first pause before everything is sent again, in milliseconds. It doubles up to [`LONGEST_RESEND_MS`].
+/// The first pause before all messages are resent, in milliseconds. It doubles up to [`LONGEST_RESEND_MS`].
 const RESEND_MS: u64 = 300;
 const LONGEST_RESEND_MS: u64 = 1_200;
 
@@ -76,7 +76,7 @@ enum State {
 }
 
 impl Attempt {
-    /// The part of node `me` in an attempt; none if it is neither a holder nor a dealer.
+    /// Creates node `me`'s part in an attempt; `None` if it is neither a holder nor a dealer.
     #[must_use]
     pub fn join(ceremony: Ceremony, me: NodeId) -> Option<Self> {
         let takes_part = ceremony.holders.contains(&me) || deals(&ceremony, me);
@@ -85,13 +85,13 @@ impl Attempt {
         takes_part.then_some(Self { ceremony, state, started_ms: None, poll_ms: 0, resend_ms: u64::MAX, pause_ms })
     }
 
-    /// The attempt as replicated.
+    /// The attempt's replicated description ([`Ceremony`]).
     #[must_use]
     pub const fn ceremony(&self) -> &Ceremony {
         &self.ceremony
     }
 
-    /// When [`Input::Tick`] is due, on the monotonic clock of [`Attempt::handle`]; none once the attempt is over.
+    /// When [`Input::Tick`] is due, on the monotonic clock of [`Attempt::handle`]; `None` once the attempt is over.
     #[must_use]
     pub fn next_tick_ms(&self) -> Option<u64> {
         (!matches!(self.state, State::Over)).then_some(self.poll_ms.min(self.resend_ms))
@@ -114,8 +114,8 @@ impl Attempt {
         if let State::Generating(machine) = &self.state { Some(machine.waiting_for()) } else { None }
     }
 
-    /// Takes an input. Every input but a peer's message first checks that the attempt still runs in the host's own
-    /// state.
+    /// Handles an input. For every input but a peer's message, it first checks in the host's replicated state that the
+    /// attempt still runs.
     ///
     /// # Errors
     /// [`StoreFault`] when the host's stores cannot be read.
@@ -135,7 +135,8 @@ impl Attempt {
         let record: Option<OperationRecord> = read(&host.state(), &replicated::operation(&self.ceremony.operation))?;
         let Some(record) = record.filter(|record| record.ceremony == self.ceremony) else {
             self.state = State::Over;
-            // The reconciler finds the leftovers of key generations; it may be past those of this resharing.
+            // The reconciler finds the leftovers of key generations, but it may already have run this resharing's
+            // erasure.
             let is_late = matches!(input, Input::Staged(_)) && self.ceremony.base.is_some();
             let erase = is_late && reconcile::is_abandoned(&host.state(), host.me(), self.share())?;
             return Ok(Step::default().effects(erase.then_some(Effect::Erase(self.share()))));
@@ -198,7 +199,7 @@ impl Attempt {
             Err(generate::StartRefused::Own(VoteRefused::Begun)) if host.private().get(&id.record_key())?.is_some() => {
                 self.resume(own, record, host, rng)
             }
-            // The polynomial is gone, and a second one would be equivocation.
+            // The restart lost the polynomial, and dealing a second one would be equivocation.
             Err(generate::StartRefused::Own(VoteRefused::Begun)) => {
                 let vote = Vote::fault(&self.ceremony, me, FaultReport::new(FaultKind::Restarted, []), host.identity());
                 Step::default().effects([Effect::Vote(vote), report(Event::Restarted)])

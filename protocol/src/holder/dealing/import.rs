@@ -26,7 +26,7 @@ const OFFER: &str = "symbolon/import/offer/v1";
 /// A holder's signed statement of the import that it takes part in, and of the key to seal its share to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// The attempt.
+    /// The attempt that imports the key.
     pub ceremony: Ceremony,
     /// Who imports which key.
     pub record: ImportRecord,
@@ -37,7 +37,7 @@ pub struct Offer {
 crate::wire_struct!(Offer { ceremony, record, key, signature });
 
 impl Offer {
-    /// Whether a holder with this identity signed it.
+    /// Whether the holder with this identity signed the offer.
     #[must_use]
     pub fn is_signed_by(&self, holder: &PublicKey) -> bool {
         let Self { ceremony, record, key, signature } = self;
@@ -50,31 +50,32 @@ impl Offer {
 pub struct Asked {
     /// The key.
     pub key: KeyId,
-    /// The version that is imported.
+    /// The version that is being imported.
     pub version: KeyVersion,
     /// The client's identity.
     pub client: PublicKey,
 }
 
-/// A share that was verified.
+/// An imported share that the holder has verified.
 #[derive(Debug)]
 pub struct Received {
     ceremony: Ceremony,
-    /// What it is a share of.
+    /// The certificate core to which the share belongs.
     pub core: CertificateCore,
-    /// The share, unless the host has stored it already. A stored share is never replaced, because it may have a vote.
+    /// The share, unless the host has stored it already. A stored share is never replaced, because the node may have
+    /// voted for it.
     pub share: Option<ShareSecret>,
 }
 
-/// A holder's one-time keys. They exist only in memory: after a restart the importer asks for another.
+/// A holder's one-time keys for imports. They exist only in memory: after a restart the importer asks for a new one.
 #[derive(Debug, Default)]
 pub struct OneTimeKeys(BTreeMap<(KeyId, KeyVersion), OpeningKey>);
 
 impl OneTimeKeys {
-    /// The offer for a pending import.
+    /// Returns this node's offer for a pending import, creating its one-time key if needed.
     ///
     /// # Errors
-    /// Inner: the refusal. Outer: [`StoreFault`] when the store cannot be read.
+    /// The inner error is the refusal. The outer is a [`StoreFault`] when the store cannot be read.
     pub fn offer(
         &mut self,
         host: &impl Host,
@@ -95,7 +96,8 @@ impl OneTimeKeys {
         }))
     }
 
-    /// Opens and verifies a share, and wipes the one-time key. The host stages the share, and then [votes](Received::vote).
+    /// Opens and verifies a share, and wipes the one-time key. The host stages the share, and then
+    /// [votes](Received::vote).
     ///
     /// # Errors
     /// As [`OneTimeKeys::offer`].
@@ -151,7 +153,7 @@ fn not_voted(why: VoteRefused) -> Refusal {
     Refusal::new(ErrorCode::WrongState, why.to_string())
 }
 
-/// The import, if it is pending, this node is among its holders, and the client began it.
+/// Returns the import, provided that it is pending, this node is in its roster, and the asking client began it.
 fn admit(host: &impl Host, asked: Asked) -> Result<(Ceremony, ImportRecord), Stop> {
     let Asked { key, version, client } = asked;
     let state = host.state();

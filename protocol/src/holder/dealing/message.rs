@@ -1,4 +1,4 @@
-//! Peer messages of both protocols, and the buffer for those that arrive before their attempt.
+//! Peer messages of key generation and resharing, and the buffer for messages that arrive before their attempt.
 
 use std::mem::discriminant;
 
@@ -19,7 +19,7 @@ pub(super) const SUBSHARE_CALL: u8 = 20;
 /// Early messages kept for each peer and protocol.
 pub(super) const EARLY_PER_PEER: usize = 64;
 
-/// A message from the peer that it names as its sender.
+/// A peer's message, whose named sender matches the authenticated channel.
 #[derive(Debug)]
 pub struct Message {
     pub(super) from: NodeId,
@@ -33,25 +33,25 @@ pub(super) enum Body {
 }
 
 impl Message {
-    /// A key generation message that came over the channel of `from`; none if it names another sender.
+    /// Wraps a key generation message that came over the channel of `from`; `None` if it names another sender.
     #[must_use]
     pub fn generate(from: NodeId, message: SignedMessage) -> Option<Self> {
         (message.from == from).then_some(Self { from, body: Body::Generate(message) })
     }
 
-    /// A subshare that came over the channel of `from`; none if it names another sender.
+    /// Wraps a subshare that came over the channel of `from`; `None` if it names another sender.
     #[must_use]
     pub fn subshare(from: NodeId, message: SubshareMessage) -> Option<Self> {
         (message.from == from).then_some(Self { from, body: Body::Subshare(message) })
     }
 
-    /// The peer that sent it.
+    /// The peer that sent the message.
     #[must_use]
     pub const fn sender(&self) -> NodeId {
         self.from
     }
 
-    /// The digest of the attempt that it is for.
+    /// The digest of the attempt to which the message belongs.
     #[must_use]
     pub const fn attempt(&self) -> Digest {
         match &self.body {
@@ -61,7 +61,8 @@ impl Message {
     }
 }
 
-/// Encodes the call by hand: a `WorkCall` would own the message, and secret messages cannot be cloned.
+/// Builds the effect that sends a message. The call is encoded by hand: a `WorkCall` would own the message, and secret
+/// messages cannot be cloned.
 pub(super) fn send(to: NodeId, tag: u8, message: &impl Wire) -> Effect {
     let mut call = Writer::default();
     call.raw(&[FORMAT_VERSION, tag]);
@@ -93,8 +94,7 @@ impl EarlyMessages {
         self.0.extract_if(.., |(_, message)| message.attempt() == attempt).map(|(_, message)| message).collect()
     }
 
-    /// Wipes messages older than an attempt can be. With others of its polynomial, a subshare would reveal an old
-    /// share.
+    /// Wipes the messages whose attempt must have ended. Enough subshares of one polynomial would reveal an old share.
     pub fn expire(&mut self, now_ms: u64) {
         self.0.retain(|(expiry_ms, _)| *expiry_ms >= now_ms);
     }

@@ -31,13 +31,13 @@ use crate::sharing::redistribute::DealingVote;
 pub trait Host {
     /// The node's number.
     fn me(&self) -> NodeId;
-    /// Its signing identity.
+    /// The node's signing identity.
     fn identity(&self) -> &Identity;
-    /// The replicated state that it has applied.
+    /// The replicated state as applied on the node.
     fn state(&self) -> impl Tables;
-    /// Its private store.
+    /// The node's private store.
     fn private(&self) -> impl Tables;
-    /// Unseals its share of `core`.
+    /// Unseals the node's share of `core`.
     ///
     /// # Errors
     /// The share is missing, cannot be unsealed, or was stored for another core.
@@ -56,7 +56,7 @@ pub enum Effect {
     },
     /// Seal and store a share durably, read it back, and pass what was read to the attempt as [`Input::Staged`].
     Stage {
-        /// What the share belongs to.
+        /// The certificate core to which the share belongs.
         core: CertificateCore,
         /// The share.
         secret: ShareSecret,
@@ -65,7 +65,7 @@ pub enum Effect {
     Erase(ShareId),
     /// Submit a READY vote or a fault report to the log, without waiting for it. The attempt repeats it if need be.
     Vote(Vote),
-    /// Submit a dealing or an acknowledgement likewise.
+    /// Submit a dealing or an acknowledgement to the log, without waiting for it. The attempt repeats it if need be.
     Deal(DealingVote),
     /// Submit a decision of [`reconcile`] to the log.
     Propose(Payload),
@@ -73,19 +73,19 @@ pub enum Effect {
     Report(ShareId, Event),
 }
 
-/// What happened while working on a share. It contains no secret.
+/// An event in a node's work on a share, for logs and metrics. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
     /// The node began its part in an attempt of the named protocol.
     Started(&'static str),
-    /// It restarted after staging its share, and repeats its READY vote.
+    /// The node restarted after staging its share, and repeats its READY vote.
     Resumed,
-    /// It lost the secrets of a key generation in a restart, and reports that.
+    /// The node lost the secrets of a key generation in a restart, and reports that as a fault.
     Restarted,
     /// An input had no effect, for this reason.
     Ignored(String),
-    /// A task failed, for a reason.
+    /// The named task failed, for the given reason.
     Failed(&'static str, String),
 }
 
@@ -94,7 +94,7 @@ pub enum Event {
 pub struct ShareId {
     /// The key.
     pub key: KeyId,
-    /// Its version.
+    /// The key version.
     pub version: KeyVersion,
     /// The epoch of the attempt that made the share.
     pub epoch: Epoch,
@@ -107,16 +107,16 @@ impl ShareId {
         Self { key: core.key, version: core.version, epoch: core.epoch }
     }
 
-    /// Where the sealed share lies in the private store.
+    /// The key of the sealed share's record in the private store.
     #[must_use]
     pub fn record_key(&self) -> Vec<u8> {
         private::share(&self.key, self.version, self.epoch)
     }
 
-    /// The inverse of [`ShareId::record_key`].
+    /// Parses the key of a share's record, as made by [`ShareId::record_key`].
     ///
     /// # Errors
-    /// The key is damaged.
+    /// [`WireError`] if the key is damaged.
     pub fn from_record_key(record_key: &[u8]) -> Result<Self, WireError> {
         let fields = record_key.strip_prefix(private::SHARES).unwrap_or_default();
         let (key, (version, epoch)) = Wire::take(&mut Reader::new(fields))?;

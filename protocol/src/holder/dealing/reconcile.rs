@@ -65,7 +65,7 @@ pub fn witness(host: &impl Host, key: KeyId, version: KeyVersion) -> Result<Step
 }
 
 /// Up to `limit` erasures that are due: of epochs whose successor every holder has activated, and of versions whose
-/// time of destruction has come on both the replicated clock and the node's own.
+/// destruction time has passed by both state time and the node's clock.
 pub fn due_erasures(host: &impl Host, now_ms: u64, limit: usize) -> Result<Vec<OwedErasure>, StoreFault> {
     let state = host.state();
     owed_erasures(&state, host.me(), records::cluster(&state)?.time_ms.min(now_ms), limit)
@@ -97,13 +97,15 @@ pub fn orphans(host: &impl Host, now_ms: u64, cursor: &mut Vec<u8>, limit: usize
     Ok(orphans)
 }
 
-/// An abort alone is not enough: this node may have been shown another history than its peers, in which the share is
-/// needed. So a majority of the voters must have signed another epoch, or the version must have failed long ago.
+/// Whether a staged share can safely be erased. An abort alone is not enough: this node may have been shown a different
+/// history from its peers', in which the share is needed. So a majority of the voters must have signed another epoch,
+/// or the version must have failed long ago.
 fn is_orphan(host: &impl Host, share: ShareId, now_ms: u64) -> Result<bool, StoreFault> {
     // A lagging node keeps what its state does not explain yet.
     let Some(record) = version_record(host, &share.key, share.version)? else { return Ok(false) };
-    // These are shares of a key that is still in use elsewhere. Only a client's signed request ends an import without an
-    // attempt record, so no node can bring this about by forking the history.
+    // A cancelled import's shares belong to a key that is still in use elsewhere, so they are erased at once. Only a
+    // client's signed request ends an import without an attempt record, so no node can cause this by forking the
+    // history.
     let is_cancelled_import = share.key.origin_of(share.version) == KeyOrigin::Imported && record.attempts.is_empty();
     if record.state == KeyState::Failed
         && (is_cancelled_import || now_ms >= record.created_ms.saturating_add(FAILED_SHARE_MS))
@@ -131,12 +133,12 @@ pub(super) fn is_abandoned(state: &impl Tables, me: NodeId, share: ShareId) -> R
         Some(destruction) => destruction.at_ms <= records::cluster(state)?.time_ms,
         None => false,
     };
-    let counts = |set: &ShareSet| set.epoch == share.epoch && !set.erased.contains(&me);
-    Ok(is_destroyed || below.is_some_and(|below| share.epoch < below) || !record.shares.iter().any(counts))
+    let is_counted = record.shares.iter().any(|set: &ShareSet| set.epoch == share.epoch && !set.erased.contains(&me));
+    Ok(is_destroyed || below.is_some_and(|below| share.epoch < below) || !is_counted)
 }
 
-/// The epoch of which this node lacks a usable share, although it is awaited, or in the roster of a version that is
-/// maintained.
+/// The current epoch of a version, if this node should have a usable share of it and does not. A node should have one
+/// if it is awaited, or in the roster of a version that is maintained.
 pub fn missing_share(host: &impl Host, record: &VersionRecord) -> Option<Epoch> {
     let key = record.core()?.key;
     let state = match record.state {

@@ -64,9 +64,9 @@ impl Barrier {
     }
 
     /// Discards the positions of nodes that equivocated.
-    pub fn leave_out(&mut self, now_ms: u64, liars: &BTreeSet<NodeId>) {
+    pub fn leave_out(&mut self, now_ms: u64, equivocators: &BTreeSet<NodeId>) {
         let before = self.positions.len();
-        self.positions.retain(|node, _| !liars.contains(node));
+        self.positions.retain(|node, _| !equivocators.contains(node));
         if self.positions.len() < before {
             self.update_quorum_times(now_ms);
         }

@@ -44,21 +44,21 @@ struct Round {
 /// The status of one voter's answer in one round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Answer {
-    /// This node has not applied up to that index yet.
+    /// This node has not applied up to the voter's index yet.
     Pending { applied: u64, head: Digest },
-    /// This node has the same history root at that index.
+    /// This node has the same history root at the voter's index.
     Counts { applied: u64 },
-    /// This node has a different root at that index, or no longer stores it.
+    /// This node has a different root at the voter's index, or no longer stores that root.
     Rejected,
 }
 
 /// What this node knows about a voter.
 #[derive(Debug, Default)]
 struct VoterState {
-    /// Its recent positions, one per index, in order of arrival.
+    /// The voter's recent positions, one per index, in order of arrival.
     positions: VecDeque<SignedPosition>,
     alarmed_ms: Option<u64>,
-    /// The lowest index at which it signed, for any node, a root that differs from this node's.
+    /// The lowest index at which the voter signed, for any node, a root that differs from this node's.
     diverged_at: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Evidence {
     pub(crate) const fn for_test(asked_ms: u64) -> Self {
         Self { asked_ms }
     }
-    /// Its age, or `None` if the clock went backwards.
+    /// The age of the evidence, or `None` if the clock went backwards.
     #[must_use]
     pub const fn age_ms(&self, now_ms: u64) -> Option<u64> {
         now_ms.checked_sub(self.asked_ms)
@@ -89,13 +89,14 @@ impl Evidence {
 /// A voter's behaviour that operators should be alerted to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The voter signed two histories. The caller must store the proof. None of the voter's answers count any more.
+    /// The voter equivocated: it signed two different histories for one index. The caller must store the proof. None of
+    /// the voter's answers count any more.
     Equivocates(Box<Equivocation>),
     /// The voter's history differs from this node's.
     Differs {
         /// The voter.
         node: NodeId,
-        /// The index at which they differ.
+        /// The index at which the histories differ.
         index: u64,
         /// The root that the voter signed.
         theirs: Digest,
@@ -138,9 +139,9 @@ pub struct LeaseView {
     pub staleness_ms: Option<u64>,
     /// Voters whose answers count within that time.
     pub counted: BTreeSet<NodeId>,
-    /// How many are needed.
+    /// The number of voters that a lease needs.
     pub needed: u32,
-    /// Voters that signed two histories, each with the proof.
+    /// The proofs against voters that equivocated.
     pub equivocations: Vec<Equivocation>,
 }
 crate::wire_struct!(LeaseView { age_ms, fresh, staleness_ms, counted, needed, equivocations });
@@ -412,7 +413,7 @@ impl Lease {
         Quorums::of(self.voters.len()).lease
     }
 
-    /// Voters that signed another history than this node's, each with the lowest index at which that was seen.
+    /// Voters that signed a history which differs from this node's, each with the lowest index at which that was seen.
     #[must_use]
     pub fn parted(&self) -> BTreeMap<NodeId, u64> {
         self.heard.iter().filter_map(|(node, heard)| Some((*node, heard.diverged_at?))).collect_map()

@@ -1,11 +1,12 @@
-//! Freshness: a node may contribute to a signature only while its state is current, and a withdrawn permission is
-//! enforced once no node can be current without knowing of the withdrawal (`docs/spec/fresh.md`).
+//! Freshness: a node may contribute to a signature only while its state is current, and a withdrawal is enforced once
+//! no node can be current without knowing of it (`docs/spec/fresh.md`).
 //!
 //! - [`Lease`]: polls the voters, and holds the evidence that a majority is not ahead of this node. It yields
 //!   [`Fresh`], without which [`crate::contribute`] permits nothing.
 //! - [`Barrier`]: the wait after a permission is withdrawn. The client verifies the resulting [`Report`].
 //! - [`Electorate`]: a voter set that could have granted a lease, including one from before a membership change.
-//! - [`SignedPosition`], [`Equivocation`]: what voters sign, and the proof against one that signs two histories.
+//! - [`SignedPosition`], [`Equivocation`]: what voters sign, and the proof against one that signs conflicting
+//!   histories.
 //! - [`Withdrawals`]: requests that withdraw a permission and have not been applied yet.
 
 mod barrier;

@@ -9,15 +9,15 @@ use crate::base::wire::encode;
 pub struct Position {
     /// The node.
     pub node: NodeId,
-    /// Its boot.
+    /// The boot in which the node answered.
     pub boot: BootId,
     /// The nonce of the question.
     pub nonce: [u8; 16],
-    /// The index up to which it has applied the log, durably.
+    /// The index up to which the node has durably applied the log.
     pub applied: u64,
-    /// The history root right after that entry.
+    /// The history root right after entry `applied`.
     pub head: Digest,
-    /// Version of the membership right after that entry.
+    /// The membership version right after entry `applied`.
     pub membership: u64,
 }
 crate::wire_struct!(Position { node, boot, nonce, applied, head, membership });
@@ -29,7 +29,7 @@ impl Position {
         let signature = identity.sign(Domain::Position, cluster, &encode(&self));
         SignedPosition { position: self, signature }
     }
-    /// Whether the two conflict: same node and index, but a different root or membership version.
+    /// Whether two positions conflict: same node and index, but a different root or membership version.
     #[must_use]
     pub fn contradicts(&self, other: &Self) -> bool {
         let place = |position: &Self| (position.node, position.applied);
@@ -43,13 +43,13 @@ impl Position {
 pub struct SignedPosition {
     /// The position.
     pub position: Position,
-    /// By the node, for [`Domain::Position`].
+    /// The node's signature, in [`Domain::Position`].
     pub signature: Signature,
 }
 crate::wire_struct!(SignedPosition { position, signature });
 
 impl SignedPosition {
-    /// Whether a node with this key signed it.
+    /// Whether the node with this key signed the position.
     #[must_use]
     pub fn verifies(&self, key: &PublicKey, cluster: &ClusterId) -> bool {
         key.verifies(Domain::Position, cluster, &encode(&self.position), &self.signature)
@@ -59,7 +59,7 @@ impl SignedPosition {
 /// A request for a node's position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
-    /// New and random for each round of questions.
+    /// A nonce that is new and random in each round of questions.
     pub nonce: [u8; 16],
     /// An index that the receiver may briefly wait to apply before it answers; 0 for none.
     pub at_least: u64,
@@ -68,23 +68,23 @@ pub struct Question {
 }
 crate::wire_struct!(Question { nonce, at_least, seen });
 
-/// Proof that a node signed two histories. 308 bytes.
+/// Proof that a node equivocated: it signed two different histories for one index. 308 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Equivocation {
-    /// One of them.
+    /// The first signed position.
     pub first: SignedPosition,
-    /// The other.
+    /// The signed position that contradicts `first`.
     pub second: SignedPosition,
 }
 crate::wire_struct!(Equivocation { first, second });
 
 impl Equivocation {
-    /// The node.
+    /// The node that equivocated.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.first.position.node
     }
-    /// The index for which it signed two heads.
+    /// The index for which the node signed two heads.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.first.position.applied

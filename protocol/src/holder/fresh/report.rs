@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::position::SignedPosition;
 use crate::base::collect::CollectMap as _;
-use crate::base::id::{ClusterId, Digest, NodeId};
+use crate::base::id::{ClusterId, Digest, KeyId, KeyVersion, NodeId};
 use crate::base::table::{OrderedWrites, StoreFault, Tables, read};
 use crate::base::wire::{Bytes, decode, encode};
 use crate::command::entry::{Entry, LogEntry, Payload};
@@ -36,7 +36,8 @@ pub struct Report {
     pub staleness_ms: u64,
     /// Proves that the entry is in the history of every node in `positions`. `None` if there are no positions.
     pub place: Option<Place>,
-    /// For a rotation, where a later entry withdrew the permission: the same proof for the request's own entry.
+    /// For a rotation, whose activation entry withdrew the permission: the inclusion proofs of the request's own,
+    /// earlier entry.
     pub began: Option<Place>,
     /// Signed heads of membership links, for former voter sets of which too few are in `positions`.
     pub endorsements: Vec<Endorsement>,
@@ -48,12 +49,21 @@ crate::wire_struct!(Report { index, enforced, positions, holders, staleness_ms, 
 pub struct Place {
     /// Time of the entry; 0 for the activation of a version, whose certificate has the rest.
     pub time_ms: u64,
-    /// Hash of its ordered writes.
+    /// The hash of the entry's writes, in key order.
     pub writes: Digest,
     /// For each applied index among the positions, the inclusion path (leaf first) in the tree that ends at that index.
     pub paths: BTreeMap<u64, Vec<Digest>>,
 }
 crate::wire_struct!(Place { time_ms, writes, paths });
+
+impl Place {
+    /// Whether the history of a position has this leaf at `index`.
+    fn proves(&self, leaf: &Digest, index: u64, signed: &SignedPosition) -> bool {
+        let applied = signed.position.applied;
+        let path = self.paths.get(&applied).zip(applied.checked_add(1));
+        path.is_some_and(|(path, size)| history::includes(leaf, index, size, path, &signed.position.head))
+    }
+}
 
 /// The data of an applied entry that is needed to build its [`Place`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +74,7 @@ pub struct Placed {
     pub index: u64,
     /// Time of the entry.
     pub time_ms: u64,
-    /// Hash of its ordered writes.
+    /// The hash of the entry's writes, in key order.
     pub writes: Digest,
 }
 
@@ -149,35 +159,21 @@ fn is_still_withdrawn(tables: &impl Tables, action: Option<&Action>, outcome: &O
     match outcome {
         Outcome::PolicyChanged { key } => {
             let key: Option<KeyRecord> = read(tables, &schema::key_record(key))?;
-            let same = |key: KeyRecord| matches!(action, Some(Action::SetKeyPolicy { policy }) if policy.content == key.policy.content);
-            Ok(key.is_some_and(same))
-        }
-        // A suspension covers the whole key, and a revoked version may have been reopened.
-        Outcome::KeyChanged { key, versions } if key.purpose().protects_data() => {
-            let mut records = records::versions(tables, key)?.into_iter();
-            let is_affected = |record: &VersionRecord| {
-                matches!(action, Some(Action::SuspendKey))
-                    || versions.iter().any(|(number, _)| *number == record.number)
-            };
-            let controls = Controls::of(tables, key)?;
-            Ok(!records.any(|record| is_affected(&record) && controls.opens(&record)))
+            Ok(key.is_some_and(
+                |key| matches!(action, Some(Action::SetKeyPolicy { policy }) if policy.content == key.policy.content),
+            ))
         }
         Outcome::KeyChanged { key, versions } => {
-            for (version, _) in versions {
-                let record: Option<VersionRecord> = read(tables, &schema::version(key, *version))?;
-                if record.is_none_or(|record| decide(record.state, Event::Sign) != Verdict::No) {
-                    return Ok(false);
-                }
+            let changed = Vec::from_iter(versions.iter().map(|(number, _)| *number));
+            if key.purpose().protects_data() {
+                is_still_closed(tables, action, key, &changed)
+            } else {
+                is_still_unable_to_sign(tables, key, &changed)
             }
-            let is_back = |record: &VersionRecord| {
-                record.state == KeyState::Rotated && versions.iter().any(|(number, _)| *number == record.number)
-            };
-            Ok(!earlier::covered(tables, key)?.iter().any(is_back))
         }
         Outcome::ClientChanged { name } => {
             let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
-            let lacks = |client: ClientRecord| matches!(action, Some(Action::RemoveCredential { key, .. }) if !client.credentials.contains_key(key));
-            Ok(client.is_none_or(lacks))
+            Ok(client.is_none_or(|client| lacks_removed_credential(&client, action)))
         }
         // Any later policy may have restored it.
         Outcome::AccessChanged { .. } => Ok(false),
@@ -185,7 +181,39 @@ fn is_still_withdrawn(tables: &impl Tables, action: Option<&Action>, outcome: &O
     }
 }
 
-/// The hash of an entry's ordered writes, as in its leaf: without the writes to the history itself.
+/// Whether none of the affected versions of a key that protects data opens ciphertexts again.
+fn is_still_closed(
+    tables: &impl Tables,
+    action: Option<&Action>,
+    key: &KeyId,
+    changed: &[KeyVersion],
+) -> Result<bool, StoreFault> {
+    let records = records::versions(tables, key)?;
+    let controls = Controls::of(tables, key)?;
+    // A suspension covers the whole key, and a revoked version may have been reopened.
+    let is_suspension = matches!(action, Some(Action::SuspendKey));
+    let mut affected = records.iter().filter(|record| is_suspension || changed.contains(&record.number));
+    Ok(!affected.any(|record| controls.opens(record)))
+}
+
+/// Whether none of the changed versions of a signing key signs again, by its state or as an earlier version.
+fn is_still_unable_to_sign(tables: &impl Tables, key: &KeyId, changed: &[KeyVersion]) -> Result<bool, StoreFault> {
+    for version in changed {
+        let record: Option<VersionRecord> = read(tables, &schema::version(key, *version))?;
+        if record.is_none_or(|record| decide(record.state, Event::Sign) != Verdict::No) {
+            return Ok(false);
+        }
+    }
+    let covered = earlier::covered(tables, key)?;
+    Ok(!covered.iter().any(|record| record.state == KeyState::Rotated && changed.contains(&record.number)))
+}
+
+/// Whether the action removed a credential that the client has not been given again.
+fn lacks_removed_credential(client: &ClientRecord, action: Option<&Action>) -> bool {
+    matches!(action, Some(Action::RemoveCredential { key, .. }) if !client.credentials.contains_key(key))
+}
+
+/// The hash of an entry's writes as its leaf has it: in key order, and without the writes to the history itself.
 fn hash_of(writes: &OrderedWrites) -> Digest {
     use sha2::{Digest as _, Sha256};
     let of_history = |key: &[u8]| [schema::TREE, schema::ROOTS, schema::PLACES].iter().any(|p| key.starts_with(p));
@@ -197,7 +225,8 @@ fn hash_of(writes: &OrderedWrites) -> Digest {
     Digest::from_bytes(Sha256::digest(encode(&list)).into())
 }
 
-/// The same hash for a membership change. Its link record stores it, and is completed only after the leaf.
+/// The hash of a membership change's writes, read from its link record. It cannot be recomputed from `writes`, because
+/// that record is completed only after the leaf.
 fn hash_of_change(writes: &OrderedWrites, version: u64) -> Option<Digest> {
     let link: LinkRecord = decode(writes.get(&schema::link(version))?.as_ref()?).ok()?;
     link.place.map(|place| place.writes)
@@ -213,7 +242,7 @@ pub enum Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// The leaf that the history must hold for it. Not part of the public API.
+    /// The leaf that the history must hold for the claimed entry. Not part of the public API.
     #[doc(hidden)]
     #[must_use]
     pub fn leaf(&self, place: &Place) -> Leaf {
@@ -240,7 +269,7 @@ impl Claim<'_> {
 pub struct Expected<'a> {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its membership, as far as the links have been followed.
+    /// The cluster's chain of memberships, as far as it has been verified.
     pub followed: &'a Followed,
     /// The entry that withdrew the permission.
     pub claim: Claim<'a>,
@@ -280,14 +309,38 @@ impl Report {
     /// A description of the failure, phrased to follow "a report of a barrier".
     pub fn check(&self, expected: &Expected<'_>) -> Result<Checked, String> {
         if self.index != expected.claim.index() {
-            return Err(format!("for index {} where {} is meant", self.index, expected.claim.index()));
+            return Err(format!("for index {} instead of {}", self.index, expected.claim.index()));
         }
+        let confirmed = self.check_positions(expected)?;
+        if !self.positions.is_empty() {
+            self.check_leaf(&expected.claim, self.place.as_ref())?;
+        }
+        let electorates = self.electorates(expected);
+        let has_confirmed = |node: NodeId| confirmed.contains(&node);
+        if self.enforced > electorate::level(&electorates, has_confirmed) {
+            let missing = electorate::missing(&electorates, has_confirmed).len();
+            return Err(format!("that says `{}` where {missing} voters are missing", self.enforced.name()));
+        }
+        let mut missing: BTreeSet<NodeId> = self.holders.iter().copied().filter(|node| !has_confirmed(*node)).collect();
+        if let Some((newest, former)) = electorates.split_last() {
+            missing.extend(newest.missing(has_confirmed));
+            for short in former.iter().filter(|electorate| electorate.level(has_confirmed) < Enforced::Byzantine) {
+                missing.extend(short.missing(has_confirmed).chain(short.lessees_missing(has_confirmed)));
+            }
+        }
+        Ok(Checked { enforced: self.enforced, missing, index: self.index })
+    }
+
+    /// Checks that every position is signed by a distinct member that has applied the entry. Returns those members.
+    fn check_positions(&self, expected: &Expected<'_>) -> Result<BTreeSet<NodeId>, String> {
         let mut confirmed = BTreeSet::new();
         for signed in &self.positions {
             let node = signed.position.node;
             // Former members count too, for the voter sets that they belonged to.
-            let member =
-                expected.followed.member(node).ok_or_else(|| format!("with a position of {node}, no member"))?;
+            let member = expected
+                .followed
+                .member(node)
+                .ok_or_else(|| format!("with a position of node {node}, which is not a member"))?;
             if !signed.verifies(&member.key, &expected.cluster) {
                 return Err(format!("with a position that {} did not sign", member.name));
             }
@@ -295,23 +348,7 @@ impl Report {
                 return Err(format!("with a position of {} that confirms nothing", member.name));
             }
         }
-        if !self.positions.is_empty() {
-            self.check_leaf(&expected.claim, self.place.as_ref())?;
-        }
-        let electorates = self.electorates(expected);
-        let has = |node: NodeId| confirmed.contains(&node);
-        if self.enforced > electorate::level(&electorates, has) {
-            let missing = electorate::missing(&electorates, has).len();
-            return Err(format!("that says `{}` where {missing} voters are missing", self.enforced.name()));
-        }
-        let mut missing: BTreeSet<NodeId> = self.holders.iter().copied().filter(|node| !has(*node)).collect();
-        if let Some((newest, former)) = electorates.split_last() {
-            missing.extend(newest.missing(has));
-            for short in former.iter().filter(|electorate| electorate.level(has) < Enforced::Byzantine) {
-                missing.extend(short.missing(has).chain(short.lessees_missing(has)));
-            }
-        }
-        Ok(Checked { enforced: self.enforced, missing, index: self.index })
+        Ok(confirmed)
     }
 
     /// The voter sets that could grant a lease on state without the entry: those of every membership version that began
@@ -353,15 +390,9 @@ impl Report {
 
     /// Checks that the entry is in the history of every signer. A position in another history confirms nothing.
     fn check_leaf(&self, claim: &Claim<'_>, place: Option<&Place>) -> Result<(), String> {
-        let place = place.ok_or("without a place in the history")?;
+        let place = place.ok_or("without an inclusion proof")?;
         let leaf = claim.leaf(place).hash();
-        let holds = |signed: &SignedPosition| {
-            let applied = signed.position.applied;
-            let head = &signed.position.head;
-            let path = place.paths.get(&applied).zip(applied.checked_add(1));
-            path.is_some_and(|(path, size)| history::includes(&leaf, claim.index(), size, path, head))
-        };
-        if self.positions.iter().all(holds) {
+        if self.positions.iter().all(|signed| place.proves(&leaf, claim.index(), signed)) {
             return Ok(());
         }
         Err("whose voters do not have this change, with this outcome, in their history".to_owned())

@@ -32,7 +32,7 @@ pub fn holders_of_change(
     known: impl Fn(NodeId) -> u64,
 ) -> Result<Holders, StoreFault> {
     match outcome {
-        // Its controls and limits apply to every version.
+        // The controls and limits of a key that protects data apply to every version.
         Outcome::KeyChanged { key, .. } | Outcome::PolicyChanged { key } if key.purpose().protects_data() => {
             holders_of_versions(tables, key, |_| true, known)
         }

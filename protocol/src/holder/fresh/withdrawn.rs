@@ -98,6 +98,14 @@ struct Withdrawal {
     expires_ms: u64,
 }
 
+impl Withdrawal {
+    /// Whether the tables have the outcome of this very request, and not of another with its id.
+    fn is_applied(&self, tables: &impl Tables, client: &PublicKey, id: &RequestId) -> Result<bool, StoreFault> {
+        let record: Option<RequestRecord> = read(tables, &schema::request(client, id))?;
+        Ok(record.is_some_and(|record| record.digest == self.request))
+    }
+}
+
 /// The withdrawals that a node knows of but has not applied yet.
 #[derive(Debug, Default)]
 pub struct Withdrawals {
@@ -105,7 +113,7 @@ pub struct Withdrawals {
 }
 
 impl Withdrawals {
-    /// Whether there are none.
+    /// Whether no withdrawal is pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
@@ -141,11 +149,7 @@ impl Withdrawals {
     ) -> Result<bool, StoreFault> {
         let mut done = Vec::new();
         for ((client, id), one) in &self.list {
-            let settled = || -> Result<bool, StoreFault> {
-                let record: Option<RequestRecord> = read(tables, &schema::request(client, id))?;
-                Ok(record.is_some_and(|record| record.digest == one.request))
-            };
-            if now_ms >= one.expires_ms || (may_be_there(client, id) && settled()?) {
+            if now_ms >= one.expires_ms || (may_be_there(client, id) && one.is_applied(tables, client, id)?) {
                 done.push((*client, *id));
             }
         }

@@ -72,8 +72,8 @@ impl Limits {
     }
 }
 
-/// The bucket and rate that apply. Replaying a request cannot drain its sender's bucket: a client's request counts only
-/// once, and a member's is accepted only from that member.
+/// The bucket and rate that apply to a call. Replaying a request cannot drain its sender's bucket: a client's request
+/// counts only once, and a member's is accepted only from that member.
 fn rate(
     context: &Context<'_, impl UseRequest>,
     is_repeat: impl FnOnce() -> bool,
@@ -84,7 +84,10 @@ fn rate(
         return Ok(permit.limits().rate.filter(|_| !is_repeat()).map(|rate| (permit.key(), rate)));
     }
     if host.member_key(*coordinator) != Some(body.client) {
-        return Err(Refusal::new(ErrorCode::PermissionDenied, "a member coordinates its statements itself"));
+        return Err(Refusal::new(
+            ErrorCode::PermissionDenied,
+            "only the member that requests a statement may coordinate its signing",
+        ));
     }
     let is_event = matches!(Statement::from_context(&body.context)?, Statement::Event { .. });
     Ok(Some((if is_event { EVENTS } else { permit.key() }, limits::STATEMENTS)))

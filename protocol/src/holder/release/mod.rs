@@ -68,12 +68,12 @@ impl Gate {
         Self { me, permissions, replays: Mutex::new(replays), sessions: Mutex::default(), limits }
     }
 
-    /// Looks up the authorisation context for the client and key of a request.
+    /// Looks up the authorisation context ([`Standing`]) for the client and key of a request.
     ///
     /// # Errors
     /// As [`Standing::of`].
     pub fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
-        self.permissions.standing(host, request)
+        self.permissions.signing(host, request)
     }
 
     /// Like [`Gate::standing`], for an evaluation request.
@@ -95,21 +95,21 @@ impl Gate {
 
     /// Authorises a request by this node's own state, provided that a lease shows it to be current.
     fn permit(&self, host: &dyn Host, request: &impl UseRequest) -> Result<Permit, Refusal> {
-        // Both come first, so that the state read below is at least as new: a pending withdrawal is dropped once it is
-        // applied.
+        // Read the evidence and the veto first, so that the state read below is at least as new: a pending withdrawal
+        // is dropped once it is applied.
         let evidence = host.evidence();
         let veto = host.veto(request.use_body());
-        let standing = request.standing(self, host)?;
+        let authorisation = request.standing(self, host)?;
         let clocks = self.clocks(host)?;
         veto?;
         host.check_statement(request.use_body())?;
-        request.permit(&standing, (self.me, clocks), |staleness_ms| {
+        request.permit(&authorisation, (self.me, clocks), |staleness_ms| {
             let fresh = evidence.and_then(|evidence| evidence.fresh(host.boot_ms(), staleness_ms));
             fresh.ok_or_else(|| host.not_fresh(staleness_ms))
         })
     }
 
-    /// The checks that open every round.
+    /// Runs the checks that open every round: replay protection, then authorisation.
     fn admit<'a, R: UseRequest>(
         &self,
         host: &'a dyn Host,
@@ -155,7 +155,7 @@ impl Gate {
         inspected.or_else(|refusal| log_refusal(host, caller, request, &refusal).and(Err(refusal)))
     }
 
-    /// Counts a session against what its request allows its coordinator.
+    /// Counts a session against the number that one request allows its coordinator.
     pub(crate) fn count_session(&self, context: &Context<'_, impl UseRequest>) -> Result<(), Refusal> {
         let request = context.caller.request.verified();
         let clocks = self.clocks(context.host)?;
@@ -259,14 +259,14 @@ fn append_refusal(
 pub struct Unsynced(Ticket);
 
 impl Unsynced {
-    /// To be called only once a sync that began after [`Gate::begin`] has completed.
+    /// Issues the receipt. Call this only after a sync that began after [`Gate::begin`] has completed.
     #[must_use]
     pub fn durable(self) -> Receipt {
         self.0.receipt()
     }
 }
 
-/// A use that passed every check once.
+/// A use that has passed every check once. It is authorised again before its release.
 struct Grant<S: Scheme> {
     caller: Caller<S::Request>,
     permit: Permit,
@@ -313,7 +313,7 @@ impl<S: Scheme> Withheld<S> {
         if let Err(refusal) = gate.permit(host, &*caller.request).and_then(|now| now.covers(&permit)) {
             return append_refusal(host, &caller, S::subject(&job).0, &refusal).and(Err(refusal));
         }
-        // Not earlier: a retry must not obtain what was withheld or refused.
+        // Remember the reply only now: a retry must not obtain a contribution that was withheld or refused.
         scheme.remember(&caller, &reply);
         Ok(reply)
     }

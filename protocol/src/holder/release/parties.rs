@@ -39,14 +39,15 @@ pub trait Host {
     /// Compares what a permitted request asks the log key to sign with this node's own history.
     ///
     /// # Errors
-    /// They differ.
+    /// The statement does not match this node's history.
     fn check_statement(&self, _body: Body<'_>) -> Result<(), Refusal> {
         Ok(())
     }
-    /// All usage records with a request id, for as long as the [`ReplayWindow`](super::ReplayWindow) is incomplete.
+    /// All usage records with a request id. The gate asks for them while the [`ReplayWindow`](super::ReplayWindow) is
+    /// incomplete.
     ///
     /// # Errors
-    /// They cannot be read, or are too many.
+    /// The records cannot be read, or there are too many.
     fn records_of(&self, request: &RequestId) -> Result<Vec<UsageRecord>, Refusal>;
     /// This node's identity.
     fn identity(&self) -> &Identity;
@@ -78,27 +79,27 @@ pub trait Host {
 /// The body of a request that uses a key.
 #[derive(Debug, Clone, Copy)]
 pub enum Body<'a> {
-    /// For signatures.
+    /// The body of a signing request.
     Sign(&'a RequestBody),
-    /// For an evaluation.
+    /// The body of an evaluation request.
     Evaluate(&'a RequestBody<Command>),
 }
 
 /// A verified request to use a key, and how a holder decides on it.
 pub trait UseRequest: Clone {
-    /// What its body holds.
+    /// The type of command in the request's body.
     type Action: AsCommand;
-    /// The authorisation context for its client and key.
+    /// The authorisation context for the request's client and key.
     type Standing;
 
-    /// The request.
+    /// The verified request.
     fn verified(&self) -> &VerifiedRequest<Self::Action>;
-    /// Its body.
+    /// The request's body.
     fn use_body(&self) -> Body<'_>;
-    /// Looks up its standing, through the gate's cache.
+    /// Looks up the request's authorisation context, through the gate's cache.
     ///
     /// # Errors
-    /// The refusal, if no circumstances could permit it.
+    /// The refusal, if the request could not be permitted at any time or node.
     fn standing(&self, gate: &Gate, host: &dyn Host) -> Result<Arc<Self::Standing>, Refusal>;
     /// Decides whether a node's share may be used now. `fresh` is asked last, with the key's staleness bound.
     ///
@@ -106,7 +107,7 @@ pub trait UseRequest: Clone {
     /// The refusal, naming the first rule that is broken.
     fn permit(
         &self,
-        standing: &Self::Standing,
+        authorisation: &Self::Standing,
         at: (NodeId, Clocks),
         fresh: impl FnOnce(u64) -> Result<Fresh, Refusal>,
     ) -> Result<Permit, Refusal>;
@@ -127,11 +128,11 @@ impl UseRequest for VerifiedRequest {
     }
     fn permit(
         &self,
-        standing: &Standing,
+        authorisation: &Standing,
         (node, clocks): (NodeId, Clocks),
         fresh: impl FnOnce(u64) -> Result<Fresh, Refusal>,
     ) -> Result<Permit, Refusal> {
-        standing.may_contribute(node, clocks, self, || fresh(standing.staleness_ms()))
+        authorisation.may_contribute(node, clocks, self, || fresh(authorisation.staleness_ms()))
     }
 }
 
@@ -153,16 +154,21 @@ impl UseRequest for evaluation::Request {
 
     fn permit(
         &self,
-        standing: &Self::Standing,
+        authorisation: &Self::Standing,
         (node, clocks): (NodeId, Clocks),
         fresh: impl FnOnce(u64) -> Result<Fresh, Refusal>,
     ) -> Result<Permit, Refusal> {
         clocks.check_behind()?;
-        let core = standing.allows(clocks, self)?;
-        let staleness_ms = standing.staleness_ms();
-        Permit::for_evaluation(node, self.digest(), core, standing.limits(self.operation()), standing.term, || {
-            fresh(staleness_ms)
-        })
+        let core = authorisation.allows(clocks, self)?;
+        let staleness_ms = authorisation.staleness_ms();
+        Permit::for_evaluation(
+            node,
+            self.digest(),
+            core,
+            authorisation.limits(self.operation()),
+            authorisation.term,
+            || fresh(staleness_ms),
+        )
     }
 }
 
@@ -178,9 +184,9 @@ pub struct Caller<R = VerifiedRequest> {
 /// An authorised call, as a scheme sees it. Only the [`Gate`] creates one.
 #[non_exhaustive]
 pub struct Context<'a, R = VerifiedRequest> {
-    /// The node.
+    /// The node on which the holder runs.
     pub host: &'a dyn Host,
-    /// Who asks.
+    /// The coordinator and the client's request.
     pub caller: &'a Caller<R>,
     /// The key version and epoch that may be used.
     pub permit: Permit,
@@ -197,9 +203,9 @@ pub enum Validated<S: Scheme> {
 /// A threshold operation, from the holder's side. The gate calls `validate`, `take_nonces`, `compute` and `remember` in
 /// that order.
 pub trait Scheme: Sized {
-    /// What the client asks for.
+    /// The client's request.
     type Request: UseRequest;
-    /// What the coordinator sends.
+    /// The coordinator's message to the holder.
     type Input;
     /// A validated input.
     type Job;
@@ -207,7 +213,7 @@ pub trait Scheme: Sized {
     type Nonces;
     /// The contribution.
     type Reply;
-    /// Whether its session was counted against the request when it was authorised.
+    /// Whether the scheme has already counted the session against its request, in an earlier round.
     const IS_COUNTED_EARLIER: bool = false;
 
     /// The signed request, if it arrives with this input and not in an earlier round. Only then is a refused input
@@ -218,12 +224,12 @@ pub trait Scheme: Sized {
     /// Checks an input against the request and the permit. It consumes nothing.
     ///
     /// # Errors
-    /// Why the input is refused.
+    /// The reason why the input is refused.
     fn validate(&self, context: &Context<'_, Self::Request>, input: &Self::Input) -> Result<Validated<Self>, Refusal>;
     /// Removes the job's nonces from the pool for good, whatever happens next.
     ///
     /// # Errors
-    /// They have been used or have expired.
+    /// The nonces have been used or have expired.
     fn take_nonces(&self, context: &Context<'_, Self::Request>, job: &Self::Job) -> Result<Self::Nonces, Refusal>;
     /// Computes the contribution.
     ///

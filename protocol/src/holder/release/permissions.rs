@@ -22,12 +22,12 @@ use crate::state::access::signing::{Standing, additional_action};
 use crate::state::keys::import::version_to_prove;
 use crate::state::records;
 
-/// The cache is emptied when it reaches this size.
+/// The number of entries at which a cache of authorisation contexts evicts.
 const CAPACITY: usize = 65_536;
 
-/// The same for reads of secrets.
+/// The number of entries at which the cache for reads of secrets is emptied.
 const SECRET_READS: usize = 2_048;
-/// Keys whose ids begin with the same byte share a counter; there are this many.
+/// The number of coarse counters for keys. Keys whose ids begin with the same byte share one.
 const KEYS: usize = 256;
 /// Index of the counter for clients, members, groups, policies and settings.
 const RIGHTS: usize = KEYS;
@@ -43,22 +43,46 @@ fn neighbours([first, second]: [u8; 2]) -> usize {
     NEIGHBOURS + usize::from(u16::from_be_bytes([first, second]) >> 4)
 }
 
-/// Client, key, version number if the request names one, action, further action, and whether it is for the proof of an
-/// import.
-type Subject = ([u8; 32], Option<KeyId>, Option<KeyVersion>, &'static str, Option<&'static str>, bool);
+/// The cache key: the parts of a request on which its authorisation context depends.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    client: [u8; 32],
+    key: Option<KeyId>,
+    /// The version number, if the request names one.
+    version: Option<KeyVersion>,
+    action: &'static str,
+    additional_action: Option<&'static str>,
+    /// Whether the request is for the proof of an import.
+    proves_import: bool,
+}
 
 fn subject(body: &RequestBody<impl AsCommand>) -> Subject {
     let version = if let VersionSelector::Number(number) = body.version { Some(number) } else { None };
     let proves_import = version_to_prove(body).is_some();
-    (*body.client.as_bytes(), body.key, version, body.properties().name, additional_action(body), proves_import)
+    Subject {
+        client: *body.client.as_bytes(),
+        key: body.key,
+        version,
+        action: body.properties().name,
+        additional_action: additional_action(body),
+        proves_import,
+    }
 }
 
-/// A lookup in the tables.
+/// A cached authorisation context, with the revisions at which it was looked up.
 struct Known<S> {
     revision: u64,
-    /// For a session: the revision of revoked sessions, and when it ends unless it was renewed.
+    /// For a session: the revision of revoked sessions, and when the session ends unless it is renewed.
     session: Option<(u64, u64)>,
-    standing: Arc<S>,
+    authorisation: Arc<S>,
+}
+
+impl<S> Known<S> {
+    /// Whether nothing on which the lookup depends has been written since, and its session, if any, has not ended.
+    fn is_current(&self, key: Option<KeyId>, revisions: &Revisions, host: &dyn Host) -> bool {
+        self.revision == revisions.of(key)
+            && self.session.is_none_or(|(at, ends_ms)| at == revisions.of_sessions() && host.now_ms() < ends_ms)
+    }
 }
 
 struct Cache<S>(Mutex<BTreeMap<Subject, Known<S>>>);
@@ -73,40 +97,43 @@ impl<S> Cache<S> {
         term: impl FnOnce(&S) -> Option<SessionTerm>,
     ) -> Result<Arc<S>, Refusal> {
         let subject = subject(body);
-        let is_current = |known: &&Known<S>| {
-            known.revision == revisions.of(body.key)
-                && known.session.is_none_or(|(at, ends_ms)| at == revisions.of_sessions() && host.now_ms() < ends_ms)
-        };
-        if let Some(known) = lock(&self.0).get(&subject).filter(is_current) {
-            return Ok(Arc::clone(&known.standing));
+
+        if let Some(known) = lock(&self.0).get(&subject).filter(|known| known.is_current(body.key, revisions, host)) {
+            return Ok(Arc::clone(&known.authorisation));
         }
-        let (revision, revoked, standing) =
+        let (revision, revoked, authorisation) =
             revisions.read(|| (revisions.of(body.key), revisions.of_sessions(), look_up()));
-        let standing = Arc::new(standing?);
-        let session = term(&standing).map(|term| (revoked, term.ends_ms));
-        let mut standings = lock(&self.0);
-        if standings.len() >= CAPACITY {
-            // Sessions come and go, and must not push clients out.
-            standings.retain(|_, known| known.session.is_none());
-            if standings.len() >= CAPACITY / 2 {
-                standings.clear();
+        let authorisation = Arc::new(authorisation?);
+        let session = term(&authorisation).map(|term| (revoked, term.ends_ms));
+        let mut authorisations = lock(&self.0);
+        if authorisations.len() >= CAPACITY {
+            // Evict sessions first: they come and go, and must not push clients out.
+            authorisations.retain(|_, known| known.session.is_none());
+            if authorisations.len() >= CAPACITY / 2 {
+                authorisations.clear();
             }
         }
-        standings.insert(subject, Known { revision, session, standing: Arc::clone(&standing) });
-        Ok(standing)
+        authorisations.insert(subject, Known { revision, session, authorisation: Arc::clone(&authorisation) });
+        Ok(authorisation)
     }
 }
 
-/// The version of a secret that is read, and whether as the current one.
-type SecretRead = (Subject, SecretId, bool);
+/// The cache key for the read of a secret.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SecretRead {
+    subject: Subject,
+    secret: SecretId,
+    /// Whether the version is read as the secret's current one.
+    as_current: bool,
+}
 
 /// Lookups for reads of secrets. They depend on many tables, so any write drops them all.
 #[derive(Default)]
 struct SecretReads {
     /// The value of the counter [`ANY`] at the lookups.
     revision: u64,
-    /// Each with the times for which it holds.
-    standings: BTreeMap<SecretRead, (Range<u64>, Arc<evaluation::Standing>)>,
+    /// The cached authorisation contexts, each with the times for which it is valid.
+    authorisations: BTreeMap<SecretRead, (Range<u64>, Arc<evaluation::Standing>)>,
 }
 
 pub(super) struct Permissions {
@@ -128,9 +155,9 @@ impl Permissions {
         }
     }
 
-    pub(super) fn standing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
+    pub(super) fn signing(&self, host: &dyn Host, request: &VerifiedRequest) -> Result<Arc<Standing>, Refusal> {
         let look_up = || Standing::of(&host.tables(), request).map_err(|e| host.fail(&e))?;
-        self.signing.get_or_look_up(request.body(), &self.revisions, host, look_up, |standing| standing.term)
+        self.signing.get_or_look_up(request.body(), &self.revisions, host, look_up, |authorisation| authorisation.term)
     }
 
     pub(super) fn evaluation(
@@ -144,10 +171,13 @@ impl Permissions {
             || request.look_up(&host.tables(), self.state_ms(host)?.max(time_ms)).map_err(|e| host.fail(&e))?;
         match request.operation() {
             Operation::ReadSecret { secret, as_current } => {
-                self.secret_read((subject(body), secret.clone(), *as_current), time_ms, look_up)
+                let read = SecretRead { subject: subject(body), secret: secret.clone(), as_current: *as_current };
+                self.secret_read(read, time_ms, look_up)
             }
             operation if operation.secret().is_some() => self.revisions.read(look_up).map(Arc::new),
-            _ => self.evaluation.get_or_look_up(body, &self.revisions, host, look_up, |standing| standing.term),
+            _ => {
+                self.evaluation.get_or_look_up(body, &self.revisions, host, look_up, |authorisation| authorisation.term)
+            }
         }
     }
 
@@ -159,20 +189,20 @@ impl Permissions {
     ) -> Result<Arc<evaluation::Standing>, Refusal> {
         if let known = lock(&self.secret_reads)
             && known.revision == self.revisions.get(ANY)
-            && let Some((times, standing)) = known.standings.get(&read)
+            && let Some((times, authorisation)) = known.authorisations.get(&read)
             && times.contains(&time_ms)
         {
-            return Ok(Arc::clone(standing));
+            return Ok(Arc::clone(authorisation));
         }
-        let (revision, standing) = self.revisions.read(|| (self.revisions.get(ANY), look_up()));
-        let standing = Arc::new(standing?);
-        let ends = standing.outdated_ms.into_iter().chain(standing.term.map(|term| term.ends_ms));
+        let (revision, authorisation) = self.revisions.read(|| (self.revisions.get(ANY), look_up()));
+        let authorisation = Arc::new(authorisation?);
+        let ends = authorisation.outdated_ms.into_iter().chain(authorisation.term.map(|term| term.ends_ms));
         let mut known = lock(&self.secret_reads);
-        if known.revision != revision || known.standings.len() >= SECRET_READS {
-            *known = SecretReads { revision, standings: BTreeMap::new() };
+        if known.revision != revision || known.authorisations.len() >= SECRET_READS {
+            *known = SecretReads { revision, authorisations: BTreeMap::new() };
         }
-        known.standings.insert(read, (time_ms..ends.min().unwrap_or(u64::MAX), Arc::clone(&standing)));
-        Ok(standing)
+        known.authorisations.insert(read, (time_ms..ends.min().unwrap_or(u64::MAX), Arc::clone(&authorisation)));
+        Ok(authorisation)
     }
 
     /// State time, read once for each write to the tables.
@@ -219,7 +249,7 @@ impl Revisions {
         self.get(first.into())
     }
 
-    /// The revision of a key, which it shares with one in 4,096 others.
+    /// The revision of a key. About one in 4,096 other keys has the same counter.
     #[must_use]
     pub fn of_key(&self, key: &KeyId) -> u64 {
         let [first, second, ..] = *key.as_bytes();
@@ -270,7 +300,7 @@ impl Revisions {
 pub struct Touched(BTreeSet<usize>);
 
 impl Touched {
-    /// Everything that a permission can depend on.
+    /// All counters on which a permission can depend.
     fn all() -> Self {
         Self((0..=SESSIONS).chain(NEIGHBOURS..COUNTERS).collect())
     }
@@ -282,41 +312,56 @@ impl Touched {
         if matches!(outcome, Outcome::Upgraded { .. }) {
             return Self::all();
         }
-        let of_key = [
-            schema::KEYS,
-            schema::VERSIONS,
-            schema::CONSENTS,
-            schema::KEY_CONTROLS,
-            schema::EARLIER_SIGNING,
-            // A node's summary of keys uses these counters too.
-            schema::INCLUSIONS,
-            schema::EXCLUSIONS,
-            schema::DEALINGS,
-        ];
-        let of_rights = [
-            schema::CLIENTS,
-            schema::CLIENT_NAMES,
-            schema::FORMER_IDENTITIES,
-            schema::MEMBERS,
-            schema::GROUPS,
-            schema::POLICIES,
-            schema::DATA_GRANTS,
-            schema::SETTINGS,
-            schema::SUSPENSIONS,
-            // For the same summary.
-            schema::MOUNTS,
-        ];
-        let is_one = |row: &[u8], prefixes: &[&[u8]]| prefixes.iter().any(|prefix| row.starts_with(prefix));
-        let changed = |row: &Vec<u8>| match row.get(1) {
-            Some(first) if is_one(row, &of_key) => Some(usize::from(*first)),
-            _ if is_one(row, &[schema::SESSION_REVOCATION, schema::LOGIN_ROLES]) => Some(SESSIONS),
-            _ => is_one(row, &of_rights).then_some(RIGHTS),
-        };
-        let finer = |row: &Vec<u8>| match **row {
-            [_, first, second, ..] if is_one(row, &of_key) => Some(neighbours([first, second])),
-            _ => None,
-        };
-        Self(writes.keys().flat_map(|row| [changed(row), finer(row)]).flatten().collect())
+        Self(writes.keys().flat_map(|row| [coarse_counter(row), fine_counter(row)]).flatten().collect())
+    }
+}
+
+/// The tables whose rows belong to one key, whose id follows the prefix.
+const KEY_TABLES: &[&[u8]] = &[
+    schema::KEYS,
+    schema::VERSIONS,
+    schema::CONSENTS,
+    schema::KEY_CONTROLS,
+    schema::EARLIER_SIGNING,
+    // For a node's summary of keys, which uses the same counters.
+    schema::INCLUSIONS,
+    schema::EXCLUSIONS,
+    schema::DEALINGS,
+];
+
+/// The tables whose rows raise the counter [`RIGHTS`].
+const RIGHTS_TABLES: &[&[u8]] = &[
+    schema::CLIENTS,
+    schema::CLIENT_NAMES,
+    schema::FORMER_IDENTITIES,
+    schema::MEMBERS,
+    schema::GROUPS,
+    schema::POLICIES,
+    schema::DATA_GRANTS,
+    schema::SETTINGS,
+    schema::SUSPENSIONS,
+    // For a node's summary of keys, which uses the same counter.
+    schema::MOUNTS,
+];
+
+fn is_in(row: &[u8], tables: &[&[u8]]) -> bool {
+    tables.iter().any(|prefix| row.starts_with(prefix))
+}
+
+/// The counter that a write to this row raises, if a permission can depend on the row.
+fn coarse_counter(row: &[u8]) -> Option<usize> {
+    match row.get(1) {
+        Some(first) if is_in(row, KEY_TABLES) => Some(usize::from(*first)),
+        _ if is_in(row, &[schema::SESSION_REVOCATION, schema::LOGIN_ROLES]) => Some(SESSIONS),
+        _ => is_in(row, RIGHTS_TABLES).then_some(RIGHTS),
+    }
+}
+
+/// The finer counter that a write to this row also raises, if the row belongs to a key.
+fn fine_counter(row: &[u8]) -> Option<usize> {
+    match *row {
+        [_, first, second, ..] if is_in(row, KEY_TABLES) => Some(neighbours([first, second])),
+        _ => None,
     }
 }
 

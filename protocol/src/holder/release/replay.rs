@@ -13,7 +13,8 @@ use crate::command::request::{AsCommand, Command, RequestBody, VerifiedRequest};
 use crate::command::usage::UsageRecord;
 use crate::state::access::signing::Clocks;
 
-/// Half of a hash of client and request id. That keeps a large window small, and still resists second preimages.
+/// Half of a hash of client and request id. The truncation keeps a large window small, and still resists second
+/// preimages.
 type Name = [u64; 2];
 
 /// A use of a request id.
@@ -48,8 +49,8 @@ impl ReplayWindow {
     /// Rebuilds the window from the usage log, as of its last grant. It reads at most `most` grants, so that a busy
     /// node restarts as fast as an idle one. The gate looks up the others by request id until they have expired.
     ///
-    /// Only grants date the log. A holder grants only while its clock is near state time, which never admits a request
-    /// again once it has expired, whereas a refusal may have been logged under any clock.
+    /// Only the timestamps of grants are trusted. A holder grants only while its clock is near state time, which never
+    /// admits an expired request again, whereas a refusal may have been logged under any clock.
     ///
     /// # Errors
     /// The first fault among the records read.
@@ -101,13 +102,14 @@ impl ReplayWindow {
     }
 
     fn insert_unexpired(&mut self, body: &RequestBody<Command>, record: &UsageRecord, past_ms: u64) {
-        // Grants from before state time was set back would stay until their date.
+        // Skip grants that expire far in the future. They date from before state time was set back, and would stay for
+        // long.
         if body.expires_ms > past_ms && body.expires_ms - past_ms <= 3 * REQUEST_LIFETIME_MS {
             self.insert(Use::new(body, record.request.digest()), body.expires_ms);
         }
     }
 
-    /// How many requests it holds.
+    /// The number of granted requests in the window.
     #[must_use]
     pub fn granted(&self) -> usize {
         self.bodies.len()

@@ -1,5 +1,5 @@
-//! Bounds the work that one request buys. Repeats of a request do not count against its client's rate, so without this
-//! a coordinator could use one until it expires.
+//! Bounds the work that one request can cause. Repeats of a request do not count against its client's rate, so without
+//! this bound a coordinator could repeat one until it expires.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -7,13 +7,13 @@ use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, NodeId};
 use crate::base::limits::{SEEN_REQUESTS, SESSIONS_PER_REQUEST};
 
-/// How many sessions each coordinator has had for each request, by the request's expiry. Coordinators are counted apart,
-/// so that a faulty one cannot use up what the client needs at another.
+/// How many sessions each coordinator has had for each request, by the request's expiry. Coordinators are counted
+/// apart, so that a faulty one cannot use up what the client needs at another.
 #[derive(Default)]
 pub(super) struct SessionCounts(BTreeMap<NodeId, BTreeMap<(u64, Digest), u8>>);
 
 impl SessionCounts {
-    /// Counts a session, unless it is one too many. Requests that expire by `past_ms` are forgotten.
+    /// Counts a session, or refuses it if the limit is reached. Requests that expire by `past_ms` are forgotten.
     pub(super) fn count(
         &mut self,
         request: Digest,
@@ -28,11 +28,14 @@ impl SessionCounts {
         }
         let room = SEEN_REQUESTS.saturating_sub(self.0.values().map(BTreeMap::len).sum());
         let counts = self.0.entry(coordinator).or_default();
-        // A coordinator leaves as much room as it takes.
+        // A coordinator may hold no more entries than remain free, so that it cannot fill the table alone.
         let is_full = counts.len() >= room;
         let count = match counts.entry((expires_ms, request)) {
             Entry::Vacant(_) if is_full => {
-                return Err(Refusal::new(ErrorCode::Overloaded, "this node remembers as many requests as it can"));
+                return Err(Refusal::new(
+                    ErrorCode::Overloaded,
+                    "this node cannot track the sessions of any more requests",
+                ));
             }
             entry => entry.or_default(),
         };

@@ -35,7 +35,7 @@ impl Ciphertext {
 fn altered() -> Refusal {
     Refusal::new(
         ErrorCode::VerificationFailed,
-        "decryption failed: the ciphertext was altered, or its context is another",
+        "decryption failed: the ciphertext was altered, or its context does not match",
     )
 }
 
@@ -56,7 +56,7 @@ impl Seed {
         Self(seed)
     }
 
-    /// Its key encrypts one body only, so the nonce is constant.
+    /// The cipher for the body. Its key encrypts one body only, so the nonce can be constant.
     fn cipher(&self) -> Aes256Gcm {
         Aes256Gcm::new((&*hash32("symbolon/encrypt/body-key/v1", &[self.0.as_slice()])).into())
     }
@@ -106,7 +106,7 @@ impl Unwrapped {
     /// Decrypts the body.
     ///
     /// # Errors
-    /// `verification_failed` if its maker committed to a body that is invalid.
+    /// `verification_failed` if the ciphertext's creator committed to an invalid body.
     pub fn plaintext(&self) -> Result<Zeroizing<Vec<u8>>, Refusal> {
         self.seed.cipher().decrypt(&[0; 12].into(), self.body.0.as_slice()).map(Zeroizing::new).map_err(|_| altered())
     }

@@ -13,11 +13,11 @@ use crate::schemes::sign::coordinator::Shortfall;
 /// What the driver does next.
 #[derive(Debug)]
 pub enum Progress<C = Contribution> {
-    /// Calls these holders, if any, and waits for the next answer.
+    /// Call these holders, if any, and wait for the next answer.
     Ask(Vec<NodeId>),
-    /// Replies with a threshold of contributions.
+    /// Reply with these contributions, which reach the threshold.
     Done(Vec<C>),
-    /// Replies with this refusal.
+    /// Reply with this refusal.
     Failed(Refusal),
 }
 
@@ -26,7 +26,7 @@ pub enum Progress<C = Contribution> {
 pub struct Collector(Tally<Contribution>);
 
 impl Collector {
-    /// Begins with holders in order of preference, without those that the client has excluded.
+    /// Creates a collector that asks holders in order of preference, except those that the client has excluded.
     #[must_use]
     pub fn new(core: Arc<CertificateCore>, preference: Vec<NodeId>, excluded: BTreeSet<NodeId>) -> Self {
         Self(Tally::new(core, preference, excluded))
@@ -41,7 +41,7 @@ impl Collector {
         });
     }
 
-    /// Asks one more holder for each that was asked so far, because those are slow.
+    /// Asks one more holder for each that was asked so far. Call it when those are slow.
     pub const fn hedge(&mut self) {
         self.0.hedge();
     }
@@ -70,7 +70,7 @@ pub struct Tally<C> {
 }
 
 impl<C: Clone> Tally<C> {
-    /// As [`Collector::new`].
+    /// Creates a tally that asks holders in order of preference, except those that the client has excluded.
     #[must_use]
     pub fn new(core: Arc<CertificateCore>, mut preference: Vec<NodeId>, mut excluded: BTreeSet<NodeId>) -> Self {
         excluded.retain(|node| core.holders.contains(node));
@@ -79,12 +79,13 @@ impl<C: Clone> Tally<C> {
         Self { core, preference, excluded, asked: 0, hedges: 0, asks_everyone: false, received, failed }
     }
 
-    /// Collects the contributions of all holders that answer, for a client that has to outvote a liar.
+    /// Collects the contributions of all holders that answer, for a client that has to outvote a Byzantine holder.
     pub const fn ask_everyone(&mut self) {
         self.asks_everyone = true;
     }
 
-    /// As [`Collector::answered`]. `fits` says whether a contribution is for the share that was asked for.
+    /// Records a holder's answer; `None` if it did not answer. `fits` says whether a contribution is for the share that
+    /// was asked for.
     pub fn answered(
         &mut self,
         from: NodeId,
@@ -104,12 +105,12 @@ impl<C: Clone> Tally<C> {
         self.failed.insert(from, refusal);
     }
 
-    /// As [`Collector::hedge`].
+    /// Asks one more holder for each that was asked so far. Call it when those are slow.
     pub const fn hedge(&mut self) {
         self.hedges = self.asked;
     }
 
-    /// As [`Collector::progress`].
+    /// The next step, given the answers so far.
     pub fn progress(&mut self) -> Progress<C> {
         let needed = self.core.threshold.get();
         let awaited = if self.asks_everyone { self.preference.len().saturating_sub(self.failed.len()) } else { needed };

@@ -22,7 +22,7 @@ use crate::crypto::rng::Rng;
 const INFO: &[u8] = b"symbolon/evaluate/reply/v1";
 const SIGNED: &str = "symbolon/evaluate/contribution/v1";
 
-/// The private half. Wiped when dropped.
+/// The private half of a reply key. It is wiped when dropped.
 pub(super) struct ReplySecret(pub(super) <X25519 as Kem>::PrivateKey);
 
 /// The X25519 key that a request names for its replies, with its private half.
@@ -58,8 +58,8 @@ impl ReplySecret {
 }
 
 impl ReplyKey {
-    /// None for a key of small order. The ephemeral key is derived from the proof, which only the share's holder can
-    /// compute.
+    /// Encrypts a proof to this key; `None` for a key of small order. The ephemeral key is derived from the proof,
+    /// which only the share's holder can compute.
     pub(super) fn seal(&self, binding: &[u8], proof: &[u8]) -> Option<Bytes> {
         let recipient = <X25519 as Kem>::PublicKey::from_bytes(&self.0).ok()?;
         let mut rng = ChaCha20Rng::from_seed(*hash32("symbolon/evaluate/ephemeral/v1", &[&self.0, binding, proof]));
@@ -81,15 +81,15 @@ impl ReplyKey {
 pub struct Contribution {
     /// The holder.
     pub node: NodeId,
-    /// The version that it used.
+    /// The key version that the holder used.
     pub version: KeyVersion,
-    /// The epoch of its share.
+    /// The epoch of the holder's share.
     pub epoch: Epoch,
-    /// What its proof is checked against.
+    /// The holder's verifying share, against which the proof is checked.
     pub verifying_share: [u8; 32],
     /// The encapsulated key, then the encrypted proof and partials.
     pub sealed: Bytes,
-    /// By the holder's identity, over all of this and the request's digest.
+    /// The holder's signature over the other fields and the request's digest.
     pub signature: Signature,
 }
 crate::wire_struct!(Contribution { node, version, epoch, verifying_share, sealed, signature });
@@ -98,7 +98,7 @@ impl Contribution {
     /// The longest sealed part: encapsulated key, proof, partials and tag.
     pub(super) const SEALED_BYTES: usize = 32 * (3 + limits::MESSAGES_PER_REQUEST) + 16;
 
-    /// What the proof, the seal and the signature are all bound to.
+    /// The bytes to which the proof, the encryption and the signature are all bound.
     pub(super) fn binding(&self, request: &Digest) -> Vec<u8> {
         joined!(request, self.node, self.version, self.epoch, self.verifying_share)
     }
@@ -113,7 +113,7 @@ impl Contribution {
         Self { signature: holder.sign_tagged(SIGNED, cluster, &self.payload(request)), ..self }
     }
 
-    /// Whether its holder signed it. Then a flaw in it is the holder's, and not the coordinator's.
+    /// Whether the holder signed the contribution. If so, a flaw in it is the holder's fault and not the coordinator's.
     #[must_use]
     pub fn is_signed_by(&self, holder: &PublicKey, cluster: &ClusterId, request: &Digest) -> bool {
         holder.verifies_tagged(SIGNED, cluster, &self.payload(request), &self.signature)

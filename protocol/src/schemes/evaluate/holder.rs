@@ -21,18 +21,18 @@ use crate::schemes::sign::HolderShare;
 use crate::schemes::sign::keyring::{Keyring, LoadedKey};
 use crate::state::access::evaluation::Request;
 
-/// What a coordinator sends to a holder.
+/// A coordinator's request to a holder for one evaluation.
 #[derive(Debug, Clone)]
 pub struct Call {
     /// The client's request.
     pub request: SignedRequest,
-    /// Its encoded items.
+    /// The request's encoded items.
     pub items: Vec<Bytes>,
     /// The version that all holders are to use.
     pub version: KeyVersion,
-    /// The epoch of their shares.
+    /// The epoch of the shares to use.
     pub epoch: Epoch,
-    /// Carries the first serial, if the key has a use limit.
+    /// The session id, which carries the first serial if the key has a usage limit.
     pub session: SigningSession,
 }
 crate::wire_struct!(Call { request, items, version, epoch, session });
@@ -59,7 +59,8 @@ impl Evaluator {
             let message = format!("key `{}` is at version {} epoch {} here", core.name, core.version, core.epoch);
             return Err(Refusal::new(ErrorCode::EpochChanged, message));
         }
-        // The permit may come from a cache. Whatever that holds, a key serves only its own purpose.
+        // The permit may come from a cache. Check again, so that a key serves only its own purpose whatever the cache
+        // holds.
         request.operation().check_key(&core.key, &core.name)?;
         let key = self.0.load(context.host, core)?;
         key.share()?;

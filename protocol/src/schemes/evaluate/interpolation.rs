@@ -20,7 +20,7 @@ pub(super) enum Interpolation {
 }
 
 impl Interpolation {
-    /// The nodes must be distinct.
+    /// Computes the coefficients of these nodes, which must be distinct.
     pub(super) fn of(nodes: &[NodeId]) -> Self {
         let Some((numerators, denominator)) = fractions(nodes) else {
             return Self::Scalars(lagrange::<Ed25519>(nodes, Scalar::ZERO));
@@ -30,7 +30,7 @@ impl Interpolation {
         Self::Fractions(numerators, denominator.and_then(invert))
     }
 
-    /// The value at zero, given one for each node. The running time depends only on the nodes.
+    /// Interpolates the value at zero from one value for each node. The running time depends only on the nodes.
     pub(super) fn apply<G: Group<Scalar = Scalar>>(&self, values: impl Iterator<Item = G::Point>) -> G::Point {
         let times = |factor: &Scalar, point: &G::Point| G::vartime_double_mul(factor, point, &Scalar::ZERO);
         match self {

@@ -33,16 +33,17 @@ impl Target for Ed25519 {
 /// The 128-bit weight of a point in a random linear combination.
 pub(super) fn weight(seed: &[u8; 64], index: u32) -> Scalar {
     let hash = hash64("symbolon/evaluate/weight/v1", &[seed, &index.to_be_bytes()]);
-    // Sums run in a time that depends on their weights. A hash of partials, which cannot be guessed, says nothing about them.
+    // The running time of a sum depends on its weights. They can be public: a hash of unguessable partials reveals
+    // nothing about them.
     Scalar::from(declassify(hash.iter().take(16).fold(0_u128, |sum, byte| sum << 8 | u128::from(*byte))))
 }
 
-/// What a proof is about.
+/// The statement that a Chaum-Pedersen proof proves.
 pub(super) struct Statement<'a, G: Target> {
     /// Binds the request, the holder, and its verifying share.
     pub(super) context: &'a [u8],
     pub(super) points: &'a [G::Point],
-    /// Their encodings.
+    /// The encodings of `points`.
     pub(super) encoded: &'a [[u8; 32]],
 }
 
@@ -72,7 +73,8 @@ impl<G: Target> Statement<'_, G> {
         }
     }
 
-    /// `c`, `z`, then each partial. The nonce is derived from the share and everything that the challenge covers.
+    /// Encodes the proof: `c`, `z`, then each partial. The nonce is derived from the share and everything that the
+    /// challenge covers.
     pub(super) fn prove(&self, share: &Scalar) -> Zeroizing<Vec<u8>> {
         let seed =
             hash64("symbolon/evaluate/proof-nonce/v1", &[share.as_bytes(), self.context, self.encoded.as_flattened()]);
@@ -85,7 +87,7 @@ impl<G: Target> Statement<'_, G> {
         Zeroizing::new([c.as_bytes(), z.as_bytes(), partials.as_flattened()].concat())
     }
 
-    /// The partials in a proof, if it holds.
+    /// Verifies a proof and returns its partials; `None` if it is invalid.
     pub(super) fn verify(&self, verifying_share: &EdwardsPoint, proof: &[u8]) -> Option<Vec<G::Point>> {
         let ([c, z, encoded @ ..], []) = proof.as_chunks() else { return None };
         let c = scalar::<G>(c)?;

@@ -23,7 +23,7 @@ use crate::format::v1::certificate::CertificateCore;
 #[derive(Clone)]
 pub struct Output {
     pub(super) value: Zeroizing<[u8; 32]>,
-    /// The nonce that a new ciphertext got.
+    /// The nonce for a new ciphertext's header.
     pub(super) nonce: [u8; 32],
 }
 
@@ -37,13 +37,14 @@ impl Output {
 
 impl_fmt!(Debug for Output, |_| "Output(not shown)");
 
-/// Why contributions give no result.
+/// Why a set of contributions gives no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Flaw {
-    /// They do not come from enough holders of this version. An honest coordinator never returns such a set.
+    /// The contributions do not come from enough holders of this version. An honest coordinator never returns such a
+    /// set.
     Mismatched,
-    /// This holder's contribution cannot be decrypted, or its proof fails.
+    /// The named holder's contribution cannot be decrypted, or its proof fails.
     Invalid(NodeId),
     /// Holders of a post-quantum version gave different PRF values, and too few of them agree.
     Disputed,
@@ -94,7 +95,7 @@ impl Session {
         &self.items
     }
 
-    /// What the request asks for.
+    /// The command to put in the signed request.
     #[must_use]
     pub fn command(&self) -> EvaluateCommand {
         EvaluateCommand::Run { operation: self.operation.clone(), reply_key: self.reply_keys.public }
@@ -189,6 +190,7 @@ pub(super) struct Holders {
 }
 
 impl Holders {
+    /// Checks that distinct holders' verifying shares are certified, or else interpolate to the certified public key.
     /// Each holder comes with the version and the verifying share that it claims.
     pub(super) fn check(certified: &CertificateCore, shares: &[(NodeId, KeyVersion, [u8; 32])]) -> Option<Self> {
         let nodes: Vec<NodeId> = shares.iter().map(|(node, ..)| *node).collect();

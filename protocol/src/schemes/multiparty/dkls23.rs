@@ -14,17 +14,17 @@ use crate::model::payload;
 use crate::model::suite::VerifyingKey;
 use crate::model::suite::spec::EcdsaCurve;
 
-/// Each costs 82 kB of the 512 KiB that a signer may send to another.
+/// The most messages in one DKLs23 request. Each costs 82 kB of the 512 KiB that a signer may send to another.
 pub const MESSAGES_PER_REQUEST: usize = 6;
-/// The number of signatures of one holder after which a P-256 key version should be rotated. The masks that hide a share
-/// from a co-signer are biased by 2^-32, which by a rough estimate reveals some bits of the key after 2^30 signatures. A
-/// co-signer can pool what it sees of up to 14 other holders, and across refreshes.
+/// The number of signatures of one holder after which a P-256 key version should be rotated. The masks that hide a
+/// share from a co-signer are biased by 2^-32, which by a rough estimate reveals some bits of the key after 2^30
+/// signatures. A co-signer can pool what it sees of up to 14 other holders, and across refreshes.
 pub const P256_SIGNATURES_PER_VERSION: u64 = 1 << 26;
 
-/// Begins the set-up of a session with two parties: they exchange offers, and then confirm that they saw the same.
+/// Begins the pairwise set-up of two nodes: they exchange offers, and then confirm that they derived the same set-up.
 ///
 /// # Errors
-/// There are not two parties, or there is no randomness.
+/// There are not exactly two parties, or the operating system supplies no randomness.
 pub fn set_up_pair(seat: Seat, curve: EcdsaCurve) -> Result<Step<PairSetup>, Refusal> {
     let [peer] = *Vec::from_iter(seat.others()) else { return Err(aborted("a set-up is for two nodes")) };
     let (offer, message) =

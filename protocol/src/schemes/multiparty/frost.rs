@@ -58,7 +58,7 @@ pub(super) fn start<C: Ciphersuite>(
 }
 
 impl<C: Ciphersuite> Signing<C> {
-    /// Round 2.
+    /// Round 2: computes a signature share for each message, and withholds the shares for the release path.
     fn sign(
         self,
         nonces: Vec<SigningNonces<C>>,
@@ -100,7 +100,7 @@ impl<C: Ciphersuite> Signing<C> {
     }
 }
 
-/// A commitment or a signature share, which the other signers get.
+/// Marks a commitment or a signature share as public, since the other signers receive it.
 fn published(bytes: Vec<u8>) -> Bytes {
     Bytes(bytes.into_iter().map(declassify).collect())
 }

@@ -24,28 +24,38 @@ pub fn authorise(
     caller: &Caller,
     call: &Call,
 ) -> Result<Arc<CertificateCore>, Refusal> {
-    let step = |context: &Context<'_>| {
-        let core = context.permit.core();
-        check(context, call)?;
-        if let Task::SetUp(signers) | Task::Sign(signers, _) | Task::SignPaired(signers, ..) = &call.task {
-            let are_holders =
-                signers.is_sorted_by(|a, b| a < b) && signers.iter().all(|node| core.holders.contains(node));
-            if !are_holders || !signers.contains(&me) || signers.len() != core.threshold.get() {
-                return Err(Refusal::new(ErrorCode::InvalidArgument, "the signers are not a threshold of the holders"));
-            }
-        }
-        check_quorum(host, core)?;
-        Ok(Arc::clone(core))
-    };
     match call.task {
         Task::Sign(..) | Task::SignPaired(..) => gate.prepare(host, caller, (&call.request, call.session), |context| {
-            // Counted here, because a session costs work even if it never comes to a contribution.
-            step(context).and_then(|core| gate.count_session(context).map(|()| core))
+            let core = admit(me, context, call)?;
+            // Counted here, because a session costs work even if it never produces a contribution.
+            gate.count_session(context)?;
+            Ok(core)
         }),
-        Task::Probe | Task::SetUp(_) => gate.inspect(host, caller, &call.request, step),
+        Task::Probe | Task::SetUp(_) => gate.inspect(host, caller, &call.request, |context| admit(me, context, call)),
     }
 }
 
+/// Checks that node `me` can take part in a permitted call, and returns the certificate core of its shares.
+fn admit(me: NodeId, context: &Context<'_>, call: &Call) -> Result<Arc<CertificateCore>, Refusal> {
+    let core = context.permit.core();
+    check(context, call)?;
+    if let Task::SetUp(signers) | Task::Sign(signers, _) | Task::SignPaired(signers, ..) = &call.task {
+        check_signers(me, core, signers)?;
+    }
+    check_quorum(context.host, core)?;
+    Ok(Arc::clone(core))
+}
+
+/// Checks that the signers are exactly t distinct holders in ascending order, and include node `me`.
+fn check_signers(me: NodeId, core: &CertificateCore, signers: &[NodeId]) -> Result<(), Refusal> {
+    let are_holders = signers.is_sorted_by(|a, b| a < b) && signers.iter().all(|node| core.holders.contains(node));
+    if !are_holders || !signers.contains(&me) || signers.len() != core.threshold.get() {
+        return Err(Refusal::new(ErrorCode::InvalidArgument, "the signers are not a threshold of the holders"));
+    }
+    Ok(())
+}
+
+/// Checks a call against its permit: the protocol in force, the version and epoch, and the messages.
 fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
     let permit: &Permit = &context.permit;
     let request = &context.caller.request;
@@ -64,7 +74,7 @@ fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
         }
     };
     if (permit.version(), permit.epoch()) != (call.version, call.epoch) {
-        return Err(Refusal::new(ErrorCode::EpochChanged, "this node holds other shares of the key"));
+        return Err(Refusal::new(ErrorCode::EpochChanged, "this node holds another version or epoch of the key"));
     }
     let Some((_, messages)) = call.task.signing() else { return Ok(()) };
     request.check_messages(messages)?;
@@ -72,7 +82,8 @@ fn check(context: &Context<'_>, call: &Call) -> Result<(), Refusal> {
     permit.content().admit(permit.core(), context.host.now_ms(), messages)
 }
 
-/// A node that joined a hybrid key after its generation has an Ed25519 share only.
+/// Checks that this node can sign for a hybrid key. A node that joined after the key's generation has only an Ed25519
+/// share.
 fn check_quorum(host: &dyn Host, core: &CertificateCore) -> Result<(), Refusal> {
     let is_listed = |key| quorum::HolderKey::of(host.identity(), &core.key, core.version).is_part_of(&key);
     if !core.key.suite().spec().has_holder_keys || core.verifying_key().is_some_and(is_listed) {

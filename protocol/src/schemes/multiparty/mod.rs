@@ -1,7 +1,7 @@
 //! Signing for every suite but plain Ed25519: t holders run a protocol among themselves (`docs/spec/suites.md`).
 //!
-//! The coordinator probes the holders, [chooses](Selection) t signers and asks each to sign. Except for RSA, they
-//! talk to each other directly, in rounds. A message that depends on the share is a [`Contribution`], which leaves through
+//! The coordinator probes the holders, [chooses](Selection) t signers and asks each to sign. Except for RSA, they talk
+//! to each other directly, in rounds. A message that depends on the share is a [`Contribution`], which leaves through
 //! [`crate::release`] like any other.
 //!
 //! The protocols are state machines without I/O, and a [`Session`] drives them over a blocking [`Channel`]. Only
@@ -50,13 +50,13 @@ pub type Signers = Vec<NodeId>;
 /// What a coordinator asks of a holder.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// The client's request. Every task needs its authority.
+    /// The client's request, which must authorise every task.
     pub request: SignedRequest,
     /// The version that is to sign.
     pub version: KeyVersion,
-    /// The epoch of its shares.
+    /// The epoch of the shares to use.
     pub epoch: Epoch,
-    /// Random, except that it carries the first serial if the key has a usage limit.
+    /// The session id. It is random, except that it carries the first serial if the key has a usage limit.
     pub session: SigningSession,
     /// What to do.
     pub task: Task,
@@ -73,7 +73,7 @@ pub enum Task {
     SetUp(Signers),
     /// Sign these messages with these signers.
     Sign(Signers, Vec<Bytes>),
-    /// The same with DKLs23, and the ids of the pairwise set-ups to use.
+    /// Sign these messages with these signers in DKLs23, using the pairwise set-ups with these ids.
     SignPaired(Signers, Vec<Bytes>, Vec<Digest>),
 }
 crate::wire_enum!(Task {
@@ -84,7 +84,7 @@ crate::wire_enum!(Task {
 });
 
 impl Task {
-    /// The signers and messages, if it asks for signatures.
+    /// The signers and messages, if the task asks for signatures.
     #[must_use]
     pub fn signing(&self) -> Option<(&Signers, &[Bytes])> {
         match self {
@@ -95,7 +95,7 @@ impl Task {
 }
 
 impl Multiparty {
-    /// The protocol by which a suite signs under the rules in force; none for plain Ed25519.
+    /// The protocol by which a suite signs under the rules in force; `None` for plain Ed25519.
     ///
     /// # Errors
     /// The tables cannot be read.
@@ -133,8 +133,8 @@ impl Multiparty {
 }
 
 impl Call {
-    /// The id of the session that it starts. A set-up has the same id whoever asks for it, so concurrent requests share
-    /// it.
+    /// The id of the session that this call starts. A set-up has the same id whoever asks for it, so concurrent
+    /// requests share it.
     #[must_use]
     pub fn session_id(&self, coordinator: NodeId) -> Digest {
         match &self.task {
@@ -151,12 +151,12 @@ impl Call {
     }
 }
 
-/// From one signer to another. An empty body aborts the session.
+/// A protocol message from one signer to another. An empty body aborts the session.
 #[derive(Debug, Clone)]
 pub struct Message {
-    /// See [`Call::session_id`].
+    /// The session's id: see [`Call::session_id`].
     pub session: Digest,
-    /// Opaque to the transport.
+    /// The content, which is opaque to the transport.
     pub body: Bytes,
 }
 crate::wire_struct!(Message { session, body });
@@ -167,7 +167,7 @@ crate::wire_struct!(Message { session, body });
 pub enum Answer {
     /// The message is delivered, or the set-up is running.
     Taken,
-    /// Encoded like [`crate::peer::WorkAnswer::Refused`].
+    /// The call was refused. Encoded like [`crate::peer::WorkAnswer::Refused`].
     Refused(Refusal),
     /// The answer to a probe.
     Status(Status),
@@ -187,12 +187,12 @@ crate::wire_enum!(Answer {
     59 => Partials(partials),
 });
 
-/// How ready a holder is.
+/// A holder's readiness to sign, in answer to a probe.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
-    /// How many of its [`paillier::PRIMES`] it has.
+    /// How many of its [`paillier::PRIMES`] primes the holder has found.
     pub primes: u8,
-    /// What it knows of signer sets that it belongs to.
+    /// The holder's status in each signer set that it belongs to.
     pub sets: BTreeMap<Signers, SetStatus>,
 }
 crate::wire_struct!(Status { primes, sets });
@@ -202,9 +202,9 @@ crate::wire_struct!(Status { primes, sets });
 pub struct SetStatus {
     /// The digest of the set's Paillier set-up, if the holder has one.
     pub setup: Option<Digest>,
-    /// Whether a set-up is running, or ended so recently that other members may still be at it.
+    /// Whether a set-up is running, or ended so recently that other members may still be finishing it.
     pub is_setting_up: bool,
-    /// Whether the set's last session, a short while ago, failed.
+    /// Whether the set's last session failed a short while ago.
     pub has_failed: bool,
 }
 crate::wire_struct!(SetStatus { setup, is_setting_up, has_failed });

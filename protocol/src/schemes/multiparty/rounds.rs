@@ -30,15 +30,16 @@ pub enum Step<T> {
 pub enum Outgoing {
     /// Messages that do not depend on a share.
     Open(Messages),
-    /// Messages that do. The release path opens them, and [`Outgoing::released`] reads what it returns.
+    /// Messages that depend on a share. The release path opens them, and [`Outgoing::released`] decodes what it
+    /// returns.
     Withheld(Contribution),
 }
 
 impl Outgoing {
-    /// The messages in a contribution that has been released.
+    /// Decodes the messages in a contribution that has been released.
     ///
     /// # Errors
-    /// These are other bytes.
+    /// `invalid_argument` if the bytes are not such a contribution.
     pub fn released(contribution: &[u8]) -> Result<Messages, Refusal> {
         Ok(decode(contribution)?)
     }
@@ -46,11 +47,12 @@ impl Outgoing {
 
 type Finish<T> = dyn FnOnce(Messages, &mut dyn CryptoRngCore) -> Result<Step<T>, Refusal> + Send;
 
-/// The rest of a protocol. It owns the party's single-use secrets, so no round can run twice.
+/// The continuation of a protocol. It owns the party's single-use secrets, so no round can run twice.
 pub struct Round<T>(Box<Finish<T>>);
 
 impl<T> Round<T> {
-    /// Takes one message from each other party. This computes for milliseconds, or for seconds in a set-up.
+    /// Finishes the round with one message from each other party. This computes for milliseconds, or for seconds in a
+    /// set-up.
     ///
     /// # Errors
     /// `peer_misbehaved` when a check fails.
@@ -80,7 +82,7 @@ impl<T> Step<T> {
 pub struct Seat {
     pub(super) me: NodeId,
     pub(super) signers: Signers,
-    /// Unique if this party's randomness is, even when a coordinator repeats a call.
+    /// The id of this execution. It is unique if this party's randomness is, even when a coordinator repeats a call.
     pub(super) execution: Digest,
 }
 
@@ -101,7 +103,7 @@ impl Seat {
         self.signers.iter().copied().filter(|node| *node != self.me)
     }
 
-    /// The same message for every other party.
+    /// Addresses one message to every other party.
     pub(super) fn to_all(&self, message: &impl Wire) -> Messages {
         let message = Bytes(encode(message));
         self.others().map(|node| (node, message.clone())).collect_map()
@@ -125,7 +127,7 @@ impl Inbox {
         Self(signers.iter().filter(|node| **node != me).map(|node| (*node, VecDeque::new())).collect_map())
     }
 
-    /// Keeps a message, unless its sender is no party.
+    /// Queues a message, unless its sender is not a party.
     pub fn push(&mut self, from: NodeId, message: Bytes) {
         if let Some(queue) = self.0.get_mut(&from) {
             queue.push_back(message);
@@ -151,7 +153,7 @@ impl Inbox {
     }
 }
 
-/// The refusal of a session that failed through another signer. It does not prove which.
+/// The refusal of a session that failed because of another signer. It does not prove which signer.
 pub fn aborted(why: impl Display) -> Refusal {
     Refusal::new(ErrorCode::PeerMisbehaved, format!("the signing session was aborted: {why}"))
 }

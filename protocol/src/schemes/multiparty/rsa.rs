@@ -51,8 +51,8 @@ impl RsaJob {
             .map_err(|_| Refusal::new(ErrorCode::InvalidArgument, format!("this cannot be signed with {scheme}")))
     }
 
-    /// Step 2 of signing: the encoding x of each message. The salts of PSS follow from the request, so all signers agree on
-    /// them.
+    /// Step 2 of signing: the encoding x of each message. The salts of PSS follow from the request, so all signers
+    /// agree on them.
     ///
     /// # Errors
     /// As [`CertificateCore::rsa_sharing`] and [`RsaScheme::encode`].

@@ -18,7 +18,8 @@ use crate::schemes::sign::coordinator::Shortfall;
 
 /// How many signer sets one request tries.
 const ATTEMPTS: usize = 8;
-/// The same for RSA, whose attempts are cheap. That is enough to ask every holder of any roster.
+/// How many signer sets one RSA request tries. Its attempts are cheap, and this is enough to ask every holder of any
+/// roster.
 const RSA_ATTEMPTS: usize = limits::ROSTER_NODES;
 
 /// What the coordinator does next.
@@ -35,16 +36,16 @@ pub enum Choice {
     Fail(Refusal),
     /// Tell the client to wait for the set-ups of these pairs.
     AwaitPairs(Vec<[NodeId; 2]>),
-    /// Give up, because the only sets left have one of these pairs, whose first node has banned the second.
+    /// Give up, because every remaining set contains one of these pairs, whose first node has banned the second.
     Banned(Vec<[NodeId; 2]>),
 }
 
-/// With which other nodes a holder can sign in DKLs23, on one curve.
+/// The other nodes with which a holder can sign in DKLs23, on one curve.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pairs {
-    /// The id of its set-up with each.
+    /// The id of the holder's set-up with each node.
     pub setups: BTreeMap<NodeId, Digest>,
-    /// The nodes that it has banned.
+    /// The nodes that the holder has banned.
     pub banned: BTreeSet<NodeId>,
 }
 crate::wire_struct!(Pairs { setups, banned });
@@ -62,7 +63,7 @@ pub struct Selection {
     core: Arc<CertificateCore>,
     preparation: Preparation,
     most_attempts: usize,
-    /// Among equally good sets, those with the earlier of these holders are chosen.
+    /// The holders in order of preference, which decides among equally good sets.
     preference: Vec<NodeId>,
     available: BTreeMap<NodeId, Status>,
     pairs: BTreeMap<NodeId, Pairs>,
@@ -108,7 +109,7 @@ impl Selection {
         Self { preparation, preference, ..self }
     }
 
-    /// A holder answered the probe for DKLs23. Not part of the public API.
+    /// Records a holder's answer to the probe for DKLs23. Not part of the public API.
     #[doc(hidden)]
     pub fn probed_pairs(&mut self, node: NodeId, status: Status, pairs: Pairs) {
         if self.preparation != Preparation::Pairwise {
@@ -132,25 +133,26 @@ impl Selection {
         }
     }
 
-    /// A holder answered the probe.
+    /// Records a holder's answer to the probe.
     pub fn probed(&mut self, node: NodeId, mut status: Status) {
         status.sets.retain(|set, _| set.contains(&node));
         self.available.insert(node, status);
     }
 
-    /// A holder refused, or did not answer.
+    /// Excludes a holder that refused, or did not answer.
     pub fn exclude(&mut self, node: NodeId, refusal: Option<Refusal>) {
         self.available.remove(&node);
         self.failed.insert(node, refusal);
     }
 
-    /// A signer was silent when its session failed, or is suspected of cheating. Another one may be at fault, so it stays a
-    /// candidate.
+    /// Demotes a signer that was silent when its session failed, or is suspected of cheating. Another signer may be at
+    /// fault, so it stays a candidate.
     pub fn demote(&mut self, node: NodeId) {
         self.demoted.insert(node);
     }
 
-    /// A holder gave its RSA partial signatures. Every later set has a holder that has not. Not part of the public API.
+    /// Records that a holder gave its RSA partial signatures. Every later set includes a holder that has not. Not part
+    /// of the public API.
     #[doc(hidden)]
     pub fn contributed(&mut self, node: NodeId) {
         self.contributors.insert(node);
@@ -193,7 +195,8 @@ impl Selection {
     }
 
     fn best<'a>(&self, sets: &'a [Signers]) -> Option<&'a Signers> {
-        // An unrelated failure would clear a cheater, so RSA goes by this request's own sets once it has any.
+        // An unrelated earlier failure could clear a cheater of suspicion, so RSA uses only this request's own sets
+        // once it has any.
         let is_own_enough = self.core.key.suite() == KeySuite::Rsa && !self.tried.is_empty();
         let is_evidence = |set: &&Signers| if is_own_enough { self.tried.contains(*set) } else { self.has_failed(set) };
         let failed: Vec<&Signers> = sets.iter().filter(is_evidence).collect();
@@ -201,7 +204,7 @@ impl Selection {
         let suspects = Vec::from_iter(self.available.keys().copied().filter(is_suspect));
         let rank = |set: &&Signers| {
             let is_ready = self.is_ready(set);
-            // Pairwise set-ups do not wait for a request, so one that is missing may stay so.
+            // Pairwise set-ups run without waiting for a request, so one that is missing may stay missing.
             let is_stuck = !is_ready && self.preparation == Preparation::Pairwise;
             let suspects = set.iter().filter(|node| suspects.contains(node)).count();
             let is_running = self.reports(set).all(|report| report.is_setting_up);
@@ -209,7 +212,7 @@ impl Selection {
             let was_set_up = self.reports(set).any(|report| report.setup.is_some());
             let places: usize = set.iter().filter_map(|node| self.preference.iter().position(|at| at == node)).sum();
             let demoted = set.iter().filter(|node| self.demoted.contains(node)).count();
-            // A Paillier set-up takes far longer than a timeout.
+            // A Paillier set-up takes far longer than a timeout, so ignore demotions rather than cause one.
             let demoted = if self.preparation == Preparation::Paillier { 0 } else { demoted };
             let contributors = set.iter().filter(|node| self.contributors.contains(node)).count();
             (

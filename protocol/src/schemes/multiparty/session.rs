@@ -15,14 +15,14 @@ pub trait Channel {
     /// Sends a message, which is never empty.
     ///
     /// # Errors
-    /// The session is over.
+    /// The session has ended.
     fn send(&mut self, to: NodeId, message: Vec<u8>) -> Result<(), Refusal>;
     /// Waits for a message from any other signer.
     ///
     /// # Errors
     /// A timeout, or another signer's abort.
     fn receive(&mut self) -> Result<(NodeId, Vec<u8>), Refusal>;
-    /// Takes a contribution through the release path: the first with [`super::Release`] as the scheme, later ones
+    /// Passes a contribution through the release path: the first with [`super::Release`] as the scheme, later ones
     /// through [`super::release_again`].
     ///
     /// # Errors
@@ -38,10 +38,10 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Exchanges random bytes with the other signers.
+    /// Opens a session by exchanging random bytes with the other signers.
     ///
     /// # Errors
-    /// One of them is absent.
+    /// The channel's error if a signer does not answer, or `peer_misbehaved` for a malformed message.
     pub fn open(
         id: Digest,
         (me, signers): (NodeId, &'a [NodeId]),

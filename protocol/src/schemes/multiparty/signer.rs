@@ -23,7 +23,7 @@ use crate::model::suite::spec::{Multiparty, Protocol};
 use crate::model::suite::{TaprootTweak, VerifyingKey, quorum};
 use crate::sharing::generate::ShareSecret;
 
-/// What a signer brings to a session.
+/// A signer's secrets and set-ups for one session.
 pub struct Signer {
     pub(super) core: Arc<CertificateCore>,
     pub(super) share: ShareSecret,

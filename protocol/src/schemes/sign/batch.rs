@@ -21,7 +21,7 @@ pub(super) struct DecodedPairs(pub(super) Vec<Commitment>);
 /// # Errors
 /// `peer_misbehaved`, naming the node.
 pub(super) fn decode_pairs(node: NodeId, pairs: &[CommitmentPair]) -> Result<DecodedPairs, Refusal> {
-    let what = "committed to a nonce with something that is no point of prime order";
+    let what = "sent a nonce commitment that is not a point of prime order";
     let decode = |pair| Commitment::decode(pair).ok_or_else(|| misbehaved(node, what));
     pairs.iter().map(decode).collect::<Result<_, _>>().map(DecodedPairs)
 }
@@ -36,12 +36,12 @@ pub(super) struct Packages {
 }
 
 impl Packages {
-    /// Every signer must have a commitment for each message.
+    /// Prepares the packages. Every signer must have a commitment for each message.
     pub(super) fn new(group: &Arc<KeyGroup>, signers: Vec<(NodeId, DecodedPairs)>, round1: &Arc<Round1>) -> Self {
         Self { group: Arc::clone(group), signers, round1: Arc::clone(round1), computed: OnceLock::new() }
     }
 
-    /// `None` if a group commitment is the identity, which no signer can force.
+    /// The packages, computed on first use; `None` if a group commitment is the identity, which no signer can force.
     fn list(&self) -> Option<&[Box<dyn Package>]> {
         self.computed.get_or_init(|| self.compute()).as_deref()
     }

@@ -45,7 +45,7 @@ enum Stage {
     Forming(BTreeMap<NodeId, (Commitments, DecodedPairs)>),
     /// Round 2.
     Signing(Signing),
-    /// It cannot be completed.
+    /// The session cannot be completed.
     Over,
 }
 
@@ -97,7 +97,7 @@ impl Coordinator {
         (coordinator, effects)
     }
 
-    /// Whether it has finished and will return no more effects.
+    /// Whether the coordinator has finished and will return no more effects.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.ended
@@ -332,7 +332,7 @@ impl Coordinator {
                     self.aggregate(at, effects);
                 }
             }
-            // Its session waits for it no longer.
+            // Excluding the holder also ends this session's wait for it.
             Err(violation) => self.exclude(from, violation, effects),
         }
     }
@@ -396,7 +396,7 @@ impl Coordinator {
         };
         let violations: Vec<_> = replies.into_iter().filter_map(violation).collect();
         if violations.is_empty() {
-            let refusal = Refusal::new(ErrorCode::Internal, "good signature shares add up to a bad signature");
+            let refusal = Refusal::new(ErrorCode::Internal, "valid signature shares add up to an invalid signature");
             return self.fail(refusal, effects);
         }
         self.abort_session(at, violations, effects);

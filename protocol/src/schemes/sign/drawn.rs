@@ -14,7 +14,7 @@ use crate::base::wire::{Bytes, Wire as _, joined};
 use crate::format::v1::certificate::CertificateCore;
 pub use crate::format::v1::signing::{DrawnPackage, DrawnPair, DrawnSigner};
 
-/// Both rounds in one message.
+/// The message of a one-round session: the request and the signing package together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OneRound {
     /// The session, the request and its messages.
@@ -54,29 +54,35 @@ impl OneRound {
         own: DecodedPairs,
         request: Digest,
     ) -> Result<CheckedSigners, Refusal> {
-        let refuse = |what: String| Err(misbehaved(coordinator, &what));
         let core = share.group().core();
         let signers = &self.signers;
         if signers.len() < core.threshold.get() || signers.len() > core.holders.len() {
-            return refuse(format!("named {} signers; the key needs {}", signers.len(), core.threshold));
+            let what = format!("named {} signers; the key needs {}", signers.len(), core.threshold);
+            return Err(misbehaved(coordinator, &what));
         }
         if !signers.iter().zip(signers.iter().skip(1)).all(|(a, b)| a.node < b.node) {
-            return refuse("named signers out of order or twice".to_owned());
+            return Err(misbehaved(coordinator, "named signers out of order or twice"));
         }
         let mut own = Some(own);
         let mut decoded = Vec::with_capacity(signers.len());
         for signer in signers.iter() {
             if !core.holders.contains(&signer.node) || signer.pairs.len() != self.round1.messages.len() {
-                return refuse(format!("named node {} as a signer that it cannot be", signer.node));
+                let what = format!(
+                    "named node {} as a signer without a share, or without one commitment per message",
+                    signer.node
+                );
+                return Err(misbehaved(coordinator, &what));
             }
             let pairs = match own.take_if(|_| signer.node == share.node()) {
                 Some(own) => own,
-                None => signer.decode().ok_or_else(|| misbehaved(coordinator, "passed on what commits to nothing"))?,
+                None => {
+                    signer.decode().ok_or_else(|| misbehaved(coordinator, "passed on an invalid nonce commitment"))?
+                }
             };
             decoded.push((signer.node, pairs));
         }
         if own.is_some() {
-            return refuse("sent a package that this node is no signer of".to_owned());
+            return Err(misbehaved(coordinator, "sent a package in which this node is not a signer"));
         }
         let round1 = Arc::clone(&self.round1);
         let signers = Signers::Drawn(self.clone());

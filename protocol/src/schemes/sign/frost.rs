@@ -42,9 +42,9 @@ impl LoadedKey {
 /// A signing package of either one or two rounds.
 #[derive(Debug, Clone)]
 pub enum Package {
-    /// From a peer.
+    /// A package from a peer, which is not validated yet.
     Received(Signers),
-    /// From this node's own coordinator, which has checked it.
+    /// A package from this node's own coordinator, which has validated it.
     Checked(Arc<CheckedSigners>),
 }
 
@@ -68,7 +68,7 @@ pub struct Frost {
 }
 
 impl Frost {
-    /// Starts with no nonces and no keys.
+    /// Creates the signing state, with no nonces and no keys.
     #[must_use]
     pub fn new(me: NodeId, boot: BootId, backend: Backend) -> Self {
         Self { me, backend, holder: Mutex::new(Holder::new(boot)), keys: Arc::new(Keyring::new(me, backend)) }
@@ -145,7 +145,8 @@ impl Frost {
         request.ok_or_else(|| Refusal::new(ErrorCode::DeadlineExceeded, "the nonces of this session are gone"))
     }
 
-    /// To be called before a new share is stored. See [`Holder::share_stored`].
+    /// Bars all earlier nonce batches from signing with a new share. Call it before the share is stored. See
+    /// [`Holder::share_stored`].
     pub fn share_stored(&self, share: (KeyId, KeyVersion, Epoch)) {
         lock(&self.holder).share_stored(share);
     }
@@ -172,12 +173,12 @@ impl Frost {
         making.go_on((self.backend, identity), some, rng)
     }
 
-    /// Keeps the nonces of a filled batch, and returns the signed commitments.
+    /// Stores the nonces of a filled batch, and returns its signed commitments ([`Lot`]).
     #[must_use]
     pub fn finish_batch(&self, host: &dyn Host, making: Making, label: Label, cluster: &ClusterId) -> Lot {
-        let lot = making.lot(label, host.identity(), cluster);
+        let batch = making.lot(label, host.identity(), cluster);
         lock(&self.holder).keep_lot(making, host.now_ms());
-        lot
+        batch
     }
 
     /// How many nonce pairs are batched for a coordinator.

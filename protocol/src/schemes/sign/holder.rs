@@ -73,7 +73,7 @@ impl Context<'_> {
             permit.version(),
             permit.epoch(),
         );
-        // One of the two nodes lags behind, which is temporary.
+        // If only the coordinator differs, one of the two nodes lags behind, which is temporary.
         let changed = held == allowed && core.key == round1.key;
         Err(Refusal::new(if changed { ErrorCode::EpochChanged } else { ErrorCode::NotFresh }, message))
     }
@@ -134,21 +134,20 @@ impl Pending {
         members: &BTreeMap<NodeId, PublicKey>,
         message: &Arc<Round2>,
     ) -> Result<CheckedSigners, Refusal> {
-        let refuse = |what: &str| Err(misbehaved(self.coordinator, what));
         let core = share.group().core();
         let signers = &message.signers;
         if message.session != self.round1.session {
-            return refuse("mixed up two sessions");
+            return self.refuse("mixed up two sessions");
         }
         if signers.len() < core.threshold.get() || signers.len() > core.holders.len() {
-            return refuse(&format!("named {} signers; the key needs {}", signers.len(), core.threshold));
+            return self.refuse(&format!("named {} signers; the key needs {}", signers.len(), core.threshold));
         }
         if !signers.iter().zip(signers.iter().skip(1)).all(|(a, b)| a.node < b.node) {
-            return refuse("named signers out of order or twice");
+            return self.refuse("named signers out of order or twice");
         }
         match signers.iter().find(|signer| signer.node == share.node()) {
-            None => return refuse("sent a package that this node is no signer of"),
-            Some(own) if *own != *self.commitments => return refuse("changed the commitments of this node"),
+            None => return self.refuse("sent a package in which this node is not a signer"),
+            Some(own) if *own != *self.commitments => return self.refuse("changed the commitments of this node"),
             Some(_) => {}
         }
         let mut decoded = Vec::with_capacity(signers.len());
@@ -168,20 +167,25 @@ impl Pending {
         members: &BTreeMap<NodeId, PublicKey>,
         signer: &Commitments,
     ) -> Result<DecodedPairs, Refusal> {
-        let refuse = |what: &str| {
-            let what = format!("passed on commitments of node {} that {what}", signer.node);
-            Err(misbehaved(self.coordinator, &what))
-        };
         let Some(key) = members.get(&signer.node).filter(|_| core.holders.contains(&signer.node)) else {
-            return refuse("holds no share of the key");
+            return Err(self.bad_commitments(signer, "holds no share of the key"));
         };
         if let Some(what) = mismatch(signer, &self.round1, self.coordinator) {
-            return refuse(what);
+            return Err(self.bad_commitments(signer, what));
         }
         if !signer.verifies(key, &core.cluster, &self.request) {
-            return refuse("are not signed by it for this request");
+            return Err(self.bad_commitments(signer, "are not signed by it for this request"));
         }
         batch::decode_pairs(signer.node, &signer.pairs)
+    }
+
+    /// Refuses the package, and names the coordinator as the node at fault.
+    fn refuse<T>(&self, what: &str) -> Result<T, Refusal> {
+        Err(misbehaved(self.coordinator, what))
+    }
+
+    fn bad_commitments(&self, signer: &Commitments, flaw: &str) -> Refusal {
+        misbehaved(self.coordinator, &format!("passed on commitments of node {} that {flaw}", signer.node))
     }
 }
 
@@ -327,8 +331,8 @@ impl Holder {
         Ok(commitments)
     }
 
-    /// Answers a Round2 of another node. `members` are the identity keys of the roster. The same package again gets the
-    /// same bytes.
+    /// Answers a [`Round2`] of another node. `members` are the identity keys of the roster. A repeat of the same
+    /// package gets the same answer.
     ///
     /// # Errors
     /// [`SignRefusal`]: as [`Holder::lookup`], [`Pending::check`], [`Holder::take`] and [`Taken::sign`].
@@ -347,7 +351,7 @@ impl Holder {
         }
     }
 
-    /// Answers the Round2 of this node's own coordinator, which checked everything already.
+    /// Answers the [`Round2`] of this node's own coordinator, which has validated the package already.
     ///
     /// # Errors
     /// [`SignRefusal`]: as [`Holder::lookup`], [`Holder::take`] and [`Taken::sign`].
@@ -413,7 +417,9 @@ impl Holder {
         context.permit.covers_content(&answer.content)?;
         match &answer.shares {
             Some(shares) => Ok(shares.clone()),
-            None => Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package is not there yet").into()),
+            None => {
+                Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package is still being computed").into())
+            }
         }
     }
 
@@ -427,7 +433,9 @@ impl Holder {
         let slot = (context.coordinator, signers.round1.session);
         let Some(open) = self.pool.get(&slot, context.now_ms) else {
             self.repeat(context, &slot, &signers.signers)?;
-            return Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package was given meanwhile").into());
+            return Err(
+                Refusal::new(ErrorCode::Overloaded, "a concurrent call has already answered this package").into()
+            );
         };
         context.check(&open.round1, &open.request.digest())?;
         context.permit.covers_content(&open.content)?;
@@ -454,7 +462,7 @@ impl Holder {
 }
 
 fn no_round2() -> Refusal {
-    Refusal::new(ErrorCode::Internal, "a package of one round is no answer to commitments")
+    Refusal::new(ErrorCode::Internal, "a one-round package was given for a two-round session")
 }
 
 /// Blames the signers whose commitments differ between two packages of one session. A one-round package proves nothing,
@@ -475,10 +483,13 @@ fn split_views(request: Digest, first: Option<&Round2>, second: &Signers) -> Vec
 fn check_request(message: &Round1, verified: &VerifiedRequest, core: &CertificateCore) -> Result<(), Refusal> {
     let body = verified.body();
     if message.request.body.0 != encode(body) || body.cluster != core.cluster {
-        return Err(Refusal::new(ErrorCode::Internal, "another request was verified than the one that came"));
+        return Err(Refusal::new(ErrorCode::Internal, "the verified request is not the one that arrived"));
     }
     if body.key != Some(message.key) || !matches!(body.action, Action::Sign) {
-        return Err(Refusal::new(ErrorCode::BadSignature, "the client asked for something else than this signature"));
+        return Err(Refusal::new(
+            ErrorCode::BadSignature,
+            "the client's request does not ask for a signature with this key",
+        ));
     }
     verified.check_messages(&message.messages)
 }

@@ -49,7 +49,8 @@ impl KeyGroup {
             return Err(refuse("roster, threshold and verifying shares do not fit together"));
         }
         let public = decode_point(&core.public_key).zip(PublicKey::from_bytes(&core.public_key).ok());
-        let (public_point, public_key) = public.ok_or_else(|| refuse("its public key is no point of prime order"))?;
+        let (public_point, public_key) =
+            public.ok_or_else(|| refuse("its public key is not a point of prime order"))?;
         let verifying = OnceLock::new();
         let lagrange = LagrangeCache::default();
         Ok(Self { core: core.clone(), backend, public_key, public_point, verifying, lagrange })
@@ -111,7 +112,7 @@ impl HolderShare {
         let core = group.core();
         let place = || format!("key `{}` version {} epoch {}", core.name, core.version, core.epoch);
         let Some(expected) = core.verifying_share(node) else {
-            return Err(Refusal::new(ErrorCode::Internal, format!("node {node} is no holder of {}", place())));
+            return Err(Refusal::new(ErrorCode::Internal, format!("node {node} is not a holder of {}", place())));
         };
         let broken = || {
             let message = format!("the stored share of node {node} for {} is not the one that was certified", place());

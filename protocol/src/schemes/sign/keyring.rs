@@ -20,7 +20,7 @@ const LOADED: usize = 16_384;
 /// One epoch of a key version, decoded.
 #[non_exhaustive]
 pub struct LoadedKey {
-    /// The public side.
+    /// The version's public data.
     pub group: Arc<KeyGroup>,
     /// Identity keys of the roster.
     pub members: Arc<BTreeMap<NodeId, PublicKey>>,
@@ -43,8 +43,8 @@ impl LoadedKey {
         self.group.core()
     }
 
-    /// By this node's clock, a time from which nonces are younger than the holders' shares. `committed_ms` is the state
-    /// time at which the epoch was committed; the time of loading corrects for a leader whose clock is ahead.
+    /// The time, by this node's clock, from which new nonces are younger than the holders' shares. `committed_ms` is
+    /// the state time at which the epoch was committed. The time of loading corrects for a leader whose clock is ahead.
     #[must_use]
     pub fn nonces_since_ms(&self, committed_ms: u64) -> u64 {
         self.loaded_ms.min(committed_ms)
@@ -53,7 +53,7 @@ impl LoadedKey {
     /// This node's share.
     ///
     /// # Errors
-    /// `epoch_changed` if it is no holder, `storage_failed` if the share is lost.
+    /// `epoch_changed` if the node is not a holder, `storage_failed` if the share is lost.
     pub fn share(&self) -> Result<&HolderShare, Refusal> {
         self.share.as_ref().map_err(Clone::clone)
     }

@@ -1,10 +1,10 @@
 //! Nonce batches ([`Lot`]): nonces that a holder makes for a coordinator ahead of any request, so that a signature
 //! takes one round.
 //!
-//! The holder keeps the nonces (`Lots`). The coordinator keeps their commitments ([`super::stock`]) and names them in a
-//! package ([`super::drawn`]). A nonce lives in memory for seconds, belongs to one boot and one coordinator, and is
-//! removed before anything is computed with it. It can sign with any key whose share is older than it, so all keys
-//! share the same batches.
+//! The holder keeps the nonces (`Batches`). The coordinator keeps their commitments in its commitment pool
+//! ([`super::stock`]) and names them in a package ([`super::drawn`]). A nonce lives in memory for seconds, belongs to
+//! one boot and one coordinator, and is removed before anything is computed with it. It can sign with any key whose
+//! share is older than it, so all keys share the same batches.
 
 use std::collections::BTreeMap;
 
@@ -33,26 +33,27 @@ pub type Label = (KeyId, KeyVersion, Epoch);
 /// unknown.
 pub const ANY_KEY: Label = (KeyId::from_bytes([0; 32]), KeyVersion::FIRST, Epoch::FIRST);
 
-/// Commitments to nonce pairs with consecutive numbers; 144 bytes and 64 for each pair.
+/// A nonce batch as its coordinator receives it: signed commitments to consecutively numbered nonce pairs. Its encoding
+/// takes 144 bytes, plus 64 for each pair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lot {
-    /// The coordinator that they were generated for.
+    /// The coordinator for which the nonces were generated.
     pub coordinator: NodeId,
     /// The holder.
     pub node: NodeId,
     /// The holder's boot, outside of which the nonces do not exist.
     pub boot: BootId,
-    /// Of the [`Label`].
+    /// The key id of the batch's [`Label`].
     pub key: KeyId,
-    /// Of the [`Label`].
+    /// The key version of the batch's [`Label`].
     pub version: KeyVersion,
-    /// Of the [`Label`].
+    /// The epoch of the batch's [`Label`].
     pub epoch: Epoch,
-    /// The sequence number of the first pair within that boot.
+    /// The sequence number of the first pair within the holder's boot.
     pub first_sequence: u64,
     /// The commitments, each point divided by eight. At most [`limits::LOT_PAIRS`].
     pub pairs: Vec<SentPair>,
-    /// By the holder's identity, over everything above.
+    /// The holder's signature over all other fields.
     pub signature: Signature,
 }
 crate::wire_struct!(Lot { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature });
@@ -78,20 +79,20 @@ impl Lot {
         let given = (self.coordinator, self.node, (self.key, self.version, self.epoch));
         let numbers = u64::try_from(self.pairs.len()).ok().and_then(|count| self.first_sequence.checked_add(count));
         if asked != given || self.pairs.len() > limits::LOT_PAIRS || numbers.is_none() {
-            return Err(misbehaved(from, "gave a lot of nonces that nobody asked for"));
+            return Err(misbehaved(from, "sent a nonce batch that does not match the request for it"));
         }
         if !key.verifies(Domain::Lot, cluster, &self.payload(), &self.signature) {
-            return Err(misbehaved(from, "did not sign the lot of nonces that it gave"));
+            return Err(misbehaved(from, "did not sign the nonce batch that it sent"));
         }
         Ok(())
     }
 
-    /// Decodes some of its pairs.
+    /// Decodes some of the batch's commitment pairs.
     ///
     /// # Errors
     /// `peer_misbehaved`, naming the holder, if a pair is not a valid commitment.
     pub fn decode(&self, pairs: &[SentPair]) -> Result<Vec<Commitment>, Refusal> {
-        let what = "committed to a nonce with something that is no point of prime order";
+        let what = "sent a nonce commitment that is not a point of prime order";
         Commitment::decode_sent(pairs.iter().copied()).ok_or_else(|| misbehaved(self.node, what))
     }
 }
@@ -144,14 +145,15 @@ impl Making {
         Zeroizing::new(Scalar::from_bytes_mod_order_wide(&wide))
     }
 
-    /// The signed commitments.
+    /// The batch's signed commitments, to send to its coordinator.
     #[must_use]
     pub fn lot(&self, (key, version, epoch): Label, identity: &Identity, cluster: &ClusterId) -> Lot {
         let Self { coordinator, node, boot, first_sequence, .. } = *self;
         let pairs = self.nonces.iter().map(Nonces::sent).collect();
-        let mut lot = Lot { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: UNSIGNED };
-        lot.signature = identity.sign(Domain::Lot, cluster, &lot.payload());
-        lot
+        let mut batch =
+            Lot { coordinator, node, boot, key, version, epoch, first_sequence, pairs, signature: UNSIGNED };
+        batch.signature = identity.sign(Domain::Lot, cluster, &batch.payload());
+        batch
     }
 
     /// The commitments as points, for the coordinator on the same node, which need not validate them.
@@ -195,7 +197,7 @@ impl UnusedPair {
 
 /// All of a holder's batched nonces, by sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Lots {
+pub(super) struct Batches {
     waiting: BTreeMap<u64, UnusedPair>,
     /// The number of unused pairs for each coordinator.
     of: BTreeMap<NodeId, usize>,
@@ -203,7 +205,7 @@ pub(super) struct Lots {
     making: BTreeMap<u64, (NodeId, usize, u64)>,
     /// The sequence numbers of used nonces, kept for one batch lifetime to detect attempted reuse.
     used: BTreeMap<u64, Used>,
-    /// For each recently stored share: the number of the first nonce that is younger.
+    /// For each recently stored share: the sequence number of the first nonce that is younger than it.
     floors: BTreeMap<(KeyId, KeyVersion, Epoch), u64>,
 }
 
@@ -214,7 +216,14 @@ struct Used {
     at_ms: u64,
 }
 
-impl Lots {
+impl Used {
+    /// Whether the coordinator of `slot` used the pair in a different session.
+    fn is_in_other_session(&self, (coordinator, session): &Slot) -> bool {
+        self.by.0 == *coordinator && self.by.1 != *session
+    }
+}
+
+impl Batches {
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -232,7 +241,7 @@ impl Lots {
         if count <= limits::LOT_PAIRS && self.pairs_for(coordinator).saturating_add(count) <= limits::LOT_PAIRS_OPEN {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::Overloaded, "this node keeps as many nonces for this coordinator as it may"))
+        Err(Refusal::new(ErrorCode::Overloaded, "this node has reached its limit of nonces for this coordinator"))
     }
 
     /// Reserves room for a batch while it is being generated.
@@ -264,12 +273,12 @@ impl Lots {
         pairs: &[DrawnPair],
         now_ms: u64,
     ) -> Result<DecodedPairs, SignRefusal> {
-        let (coordinator, session) = *slot;
+        let (coordinator, _) = *slot;
         if !pairs.iter().zip(pairs.iter().skip(1)).all(|(a, b)| a.sequence < b.sequence) {
             return Err(misbehaved(coordinator, "named a nonce twice, or out of order").into());
         }
-        let again = |used: &Used| used.by.0 == coordinator && used.by.1 != session;
-        if pairs.iter().any(|pair| self.used.get(&pair.sequence).is_some_and(again)) {
+
+        if pairs.iter().any(|pair| self.used.get(&pair.sequence).is_some_and(|used| used.is_in_other_session(slot))) {
             let refusal = misbehaved(coordinator, "attempted nonce reuse: it named a nonce in two sessions");
             return Err(SignRefusal { refusal, alarm: true, blames: Vec::new() });
         }
@@ -314,8 +323,8 @@ impl Lots {
         }
     }
 
-    /// Bars nonces numbered below `floor` from signing with a share. Whoever read one from memory before that share
-    /// existed would otherwise learn the share from a signature.
+    /// Bars nonces numbered below `floor` from signing with a share. Otherwise an attacker who read one from memory
+    /// before that share existed would learn the share from a signature.
     pub(super) fn bar_older(&mut self, share: (KeyId, KeyVersion, Epoch), floor: u64) {
         let oldest = [self.waiting.keys().next(), self.making.keys().next()].into_iter().flatten().min().copied();
         self.floors.insert(share, floor);

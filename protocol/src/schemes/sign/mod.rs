@@ -143,7 +143,7 @@ pub struct CheckedSigners {
 }
 
 impl CheckedSigners {
-    /// The caller must have validated the package. `decoded` holds the signers' points.
+    /// Assembles a package that the caller has validated. `decoded` holds the signers' points.
     fn assemble(
         group: &Arc<KeyGroup>,
         round1: Arc<Round1>,

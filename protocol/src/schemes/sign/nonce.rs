@@ -11,7 +11,7 @@ use rand_core::{CryptoRng, RngCore};
 use super::arithmetic::Nonces;
 use super::batch::{self, DecodedPairs, Packages};
 use super::key::HolderShare;
-use super::lot::Lots;
+use super::lot::Batches;
 use super::{CheckedSigners, Round1, Signers};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{Digest, NodeId, SigningSession};
@@ -64,11 +64,11 @@ pub(super) struct Open {
     pub(super) round1: Arc<Round1>,
     /// The request.
     pub(super) request: Arc<VerifiedRequest>,
-    /// The payload rule that its messages were checked against.
+    /// The payload rule against which the session's messages were checked.
     pub(super) content: Arc<ContentRule>,
     /// The commitments that were returned.
     pub(super) commitments: Arc<Commitments>,
-    /// The secret part.
+    /// The secret nonces.
     pub(super) nonces: OneShotNonces,
 }
 
@@ -76,8 +76,8 @@ impl Open {
     fn message_bytes(&self) -> usize {
         bytes_of(&self.round1)
     }
-    /// A creation time far in the future also counts. Otherwise a clock that went backwards would block the expiry of
-    /// this session and all later ones.
+    /// Whether the nonces have expired. A creation time far in the future also counts: otherwise a clock that went
+    /// backwards would block the expiry of this session and all later ones.
     fn is_old(&self, now_ms: u64) -> bool {
         now_ms.abs_diff(self.created_ms) > limits::NONCE_MS
     }
@@ -90,16 +90,16 @@ fn bytes_of(round1: &Round1) -> usize {
 /// A session whose nonces are used.
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Digest of the package that used them.
+    /// The digest of the package that used the nonces.
     pub(super) package: Digest,
     /// The two-round package, kept to prove equivocation. A one-round package is not kept: it proves nothing, and would
     /// hold the messages in memory.
     pub(super) committed: Option<Arc<Round2>>,
     /// The request.
     pub(super) request: Arc<VerifiedRequest>,
-    /// The payload rule that its messages were checked against.
+    /// The payload rule against which the session's messages were checked.
     pub(super) content: Arc<ContentRule>,
-    /// The answer; none while it is being computed, or when that failed.
+    /// The signature shares; `None` while they are being computed, or if that failed.
     pub(super) shares: Option<Shares>,
 }
 
@@ -118,7 +118,7 @@ pub struct NoncePool {
     pairs: usize,
     message_bytes: usize,
     /// Batched nonces that no session has used yet.
-    pub(super) lots: Lots,
+    pub(super) batches: Batches,
     pub(super) next_sequence: u64,
     answers: BTreeMap<Slot, Box<Answer>>,
     answer_pairs: usize,
@@ -127,15 +127,15 @@ pub struct NoncePool {
 }
 
 impl NoncePool {
-    /// Nonce pairs that are open.
+    /// The number of unused nonce pairs, in open sessions and in batches.
     #[must_use]
     pub fn open_pairs(&self) -> usize {
-        self.pairs.saturating_add(self.lots.len())
+        self.pairs.saturating_add(self.batches.len())
     }
 
     /// Wipes expired nonces.
     pub(super) fn expire(&mut self, now_ms: u64) {
-        self.lots.expire(now_ms);
+        self.batches.expire(now_ms);
         while let Some((_, slot)) = self.ages.first_key_value() {
             let slot = *slot;
             if self.open.get(&slot).is_some_and(|open| !open.is_old(now_ms)) {
@@ -157,7 +157,7 @@ impl NoncePool {
         if pairs <= limits::OPEN_NONCES && bytes <= OPEN_MESSAGE_BYTES {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::Overloaded, "this node keeps as many nonces open as it can"))
+        Err(Refusal::new(ErrorCode::Overloaded, "this node has reached its limit of open signing sessions"))
     }
 
     /// Reserves `count` sequence numbers that are unique within this boot, and returns the first.

@@ -50,13 +50,19 @@ impl Served {
     ) -> Result<(), Refusal> {
         let (coordinator, session) = *slot;
         if request.body().expires_ms <= self.forgotten_ms {
-            return Err(Refusal::new(ErrorCode::RequestExpired, "requests of this time have expired here"));
+            return Err(Refusal::new(
+                ErrorCode::RequestExpired,
+                "the request has expired by an earlier reading of this node's clock",
+            ));
         }
         let Some(served) = self.requests.get(&(request.digest(), coordinator)) else {
             if self.requests.len() < limits::SEEN_REQUESTS {
                 return Ok(());
             }
-            return Err(Refusal::new(ErrorCode::Overloaded, "this node remembers as many requests as it can"));
+            return Err(Refusal::new(
+                ErrorCode::Overloaded,
+                "this node cannot track the sessions of any more requests",
+            ));
         };
         if served.sessions.iter().any(|(known, _)| *known == session) {
             return Err(misbehaved(coordinator, "used a session again"));
@@ -97,6 +103,6 @@ impl Served {
 }
 
 fn too_often(coordinator: NodeId, allowed: usize) -> Refusal {
-    let what = format!("asked for one request more often than the {allowed} times that can be needed");
+    let what = format!("asked for more than the {allowed} sessions that one request can need");
     misbehaved(coordinator, &what)
 }

@@ -20,15 +20,15 @@ const FIRST_PAIRS: usize = 8;
 const QUICK_MS: u64 = 1_000;
 /// A commitment is drawn only if its nonces will live at least this much longer, milliseconds.
 const MARGIN_MS: u64 = 2_000;
-/// Batches in flight from one holder.
-const LOTS_AT_ONCE: usize = 4;
+/// The most nonce batches in flight from one holder.
+const BATCHES_AT_ONCE: usize = 4;
 
 /// What a request needs from each of its signers.
 #[derive(Debug, Clone, Copy)]
 pub struct Demand {
-    /// One pair for each message.
+    /// The number of commitment pairs needed: one for each message.
     pub pairs: usize,
-    /// Holders refuse nonces that are older than their shares, so only batches requested from this time on will do.
+    /// The earliest time at which a usable batch was requested. Holders refuse nonces that are older than their shares.
     pub since_ms: u64,
     /// The node's clock, milliseconds since 1970.
     pub now_ms: u64,
@@ -39,13 +39,13 @@ struct PooledPair {
     boot: BootId,
     pair: DrawnPair,
     commitment: Commitment,
-    /// When its batch was requested.
+    /// When the pair's batch was requested.
     asked_ms: u64,
 }
 
 /// The commitments of one holder.
 struct HolderPool {
-    /// The oldest first.
+    /// The pooled commitment pairs, oldest first.
     pooled: VecDeque<PooledPair>,
     /// Pairs in the next batch.
     next: usize,
@@ -83,7 +83,7 @@ impl HolderPool {
         self.reserve /= 2;
     }
 
-    /// How many pairs are recent enough for a demand. They are the last ones.
+    /// How many pairs are recent enough for a demand. They are at the end of the queue.
     fn usable(&self, demand: Demand) -> usize {
         self.pooled.len() - self.pooled.partition_point(|pooled| pooled.asked_ms < demand.since_ms)
     }
@@ -106,10 +106,10 @@ impl HolderPool {
         self.asked.retain(|(at, _)| now_ms.abs_diff(*at) < QUICK_MS);
         let in_flight: usize = self.asked.iter().map(|(_, pairs)| pairs).sum();
         if in_flight > 0 && self.pooled.len() < count {
-            self.reserve = self.reserve.saturating_add(count).min(LOTS_AT_ONCE * limits::LOT_PAIRS);
+            self.reserve = self.reserve.saturating_add(count).min(BATCHES_AT_ONCE * limits::LOT_PAIRS);
         }
         let is_enough = self.usable(demand) + in_flight > (self.next / 2).max(count) + self.reserve;
-        if !has_recent_demand || is_enough || self.asked.len() >= LOTS_AT_ONCE {
+        if !has_recent_demand || is_enough || self.asked.len() >= BATCHES_AT_ONCE {
             return None;
         }
         if now_ms.abs_diff(self.received_ms) < QUICK_MS {
@@ -121,13 +121,13 @@ impl HolderPool {
     }
 }
 
-/// Commitments by holder.
+/// A coordinator's commitment pool: the unused nonce commitments of each holder.
 #[derive(Default)]
 pub struct Stock(BTreeMap<NodeId, HolderPool>);
 
 impl Stock {
-    /// Draws commitments of the first `needed` of these holders that have enough, or of nobody. Also returns the
-    /// batches to request.
+    /// Draws commitments from the first `needed` of these holders that have enough, or from none if too few do. Also
+    /// returns the batches to request, each as a holder and a size.
     pub fn draw(
         &mut self,
         holders: &[NodeId],
@@ -150,28 +150,28 @@ impl Stock {
     }
 
     /// Adds a batch that was checked ([`Lot::check`]) and decoded ([`Lot::decode`]).
-    pub fn put(&mut self, lot: &Lot, commitments: Vec<Commitment>, now_ms: u64) {
-        let Some(pool) = self.0.get_mut(&lot.node) else { return };
+    pub fn put(&mut self, batch: &Lot, commitments: Vec<Commitment>, now_ms: u64) {
+        let Some(pool) = self.0.get_mut(&batch.node) else { return };
         let Some((asked_ms, _)) = pool.asked.pop_front() else { return };
         pool.received_ms = now_ms;
-        if pool.pooled.front().is_some_and(|pooled| pooled.boot != lot.boot) {
+        if pool.pooled.front().is_some_and(|pooled| pooled.boot != batch.boot) {
             pool.pooled.clear();
         }
-        for ((sequence, sent), commitment) in (lot.first_sequence..).zip(&lot.pairs).zip(commitments) {
+        for ((sequence, sent), commitment) in (batch.first_sequence..).zip(&batch.pairs).zip(commitments) {
             let pair = DrawnPair { sequence, sent: *sent };
-            pool.pooled.push_back(PooledPair { boot: lot.boot, pair, commitment, asked_ms });
+            pool.pooled.push_back(PooledPair { boot: batch.boot, pair, commitment, asked_ms });
         }
     }
 
-    /// A batch will not come, perhaps because its holder keeps as many nonces as it may.
+    /// Records that a requested batch will not come, perhaps because its holder has reached its limit of nonces.
     pub fn refused(&mut self, node: NodeId) {
         let Some(pool) = self.0.get_mut(&node) else { return };
         pool.shrink();
-        // It still counts as in flight, which limits the rate of requests.
+        // The request still counts as in flight, which limits the rate of requests.
         pool.asked.iter_mut().filter(|(_, pairs)| *pairs > 0).take(1).for_each(|(_, pairs)| *pairs = 0);
     }
 
-    /// Drops the commitments of holders that were not needed for as long as a batch lives. To be called periodically.
+    /// Drops the commitments of holders that have not been needed for the lifetime of a batch. Call it periodically.
     pub fn expire(&mut self, now_ms: u64) {
         self.0.retain(|_, pool| pool.wanted_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::LOT_MS));
     }

@@ -15,9 +15,9 @@ use crate::format::v2::backup::{DELAYS_MS, RECEIPT, Receipt};
 pub struct Custodian {
     /// The name that the custodian chose.
     pub name: Name,
-    /// Verifies receipts and handovers.
+    /// The key that verifies the custodian's receipts and handovers.
     pub identity: PublicKey,
-    /// Subshares are sealed to it.
+    /// The key to which the custodian's subshares are encrypted.
     pub sealing: SealingKey,
 }
 crate::wire_struct!(Custodian { name, identity, sealing });
@@ -41,7 +41,7 @@ impl Custodian {
 pub struct Custody {
     /// The number of custodians needed to restore.
     pub threshold: Threshold,
-    /// Their names and fingerprints.
+    /// The custodians' names and fingerprints.
     pub custodians: Vec<(Name, Digest)>,
     /// How long including a key, or replacing these custodians, can be cancelled, in milliseconds.
     pub delay_ms: u64,
@@ -70,7 +70,7 @@ impl Custody {
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     }
 
-    /// Its hash.
+    /// The hash of the threshold, the custodians and the delay.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/custody/v1", &encode(self))

@@ -25,7 +25,7 @@ use crate::sharing::vss::{self, Vss};
 pub struct Recipients {
     /// The id of the backup or restore. Subshares are bound to it.
     pub context: Digest,
-    /// Their public keys, by number.
+    /// The recipients' public keys, by number.
     pub keys: BTreeMap<NodeId, SealingKey>,
 }
 
@@ -47,7 +47,7 @@ crate::wire_struct!(Dealing { commitments, subshares });
 
 impl Dealing {
     /// Splits a share with a fresh polynomial. The PRF key of a post-quantum version is split too, as custodians need
-    /// it. None if it is not the dealer's share of `base`, or recipients are too few.
+    /// it. Returns `None` if `share` is not the dealer's share of `base`, or the recipients are too few.
     pub fn new(
         base: &CertificateCore,
         (dealer, share): (NodeId, &ShareSecret),
@@ -75,7 +75,7 @@ impl Dealing {
         has_prf.then(|| Self::with_prf(base, dealer, share, recipients, threshold, |_| share.prf(), rng))?
     }
 
-    /// `prf` gives what the recipient at a position gets of the PRF key.
+    /// Splits a share and seals the subshares. `prf` gives the part of the PRF key for the recipient at each position.
     pub(crate) fn with_prf<'a>(
         base: &CertificateCore,
         dealer: NodeId,
@@ -131,7 +131,8 @@ impl Dealing {
     }
 }
 
-/// A node's vote that its share of a restored sharing is durable. None if it is not that node's share.
+/// Signs a node's vote that its share of a restored sharing is durable. Returns `None` if `share` is not that node's
+/// share.
 pub fn ready_vote(
     core: &CertificateCore,
     (me, identity): (NodeId, &Identity),
@@ -151,7 +152,7 @@ pub struct Target {
     pub context: Digest,
     /// The cluster that the new sharing belongs to.
     pub cluster: ClusterId,
-    /// The version of its membership.
+    /// The membership version of the new sharing's cluster.
     pub membership: u64,
     /// The epoch of the new shares.
     pub epoch: Epoch,
@@ -164,7 +165,7 @@ pub struct Target {
 pub struct Resharing {
     /// The sharing that was dealt.
     pub base: CertificateCore,
-    /// By dealer.
+    /// The dealings, by dealer.
     pub dealings: BTreeMap<NodeId, Dealing>,
 }
 crate::wire_struct!(Resharing { base, dealings });
@@ -208,8 +209,8 @@ impl Resharing {
         core.filter(|_| vss::keeps_secret(base, &commitments, threshold)).ok_or_else(Vec::new)
     }
 
-    /// Whether the first t dealings are sound and yet give no sharing. That takes the shares
-    /// of an RSA key that were spoiled by somebody who knows its factors.
+    /// Whether the first t dealings are each sound and yet give no sharing. That happens only to an RSA key whose
+    /// shares were corrupted by somebody who knows its factors.
     pub(crate) fn is_spoiled(&self, recipients: impl Iterator<Item = NodeId>) -> bool {
         let CertificateCore { key, threshold, cluster, membership, epoch, transcript: context, .. } = self.base;
         if key.suite() != KeySuite::Rsa || self.dealings.len() < threshold.get() {
@@ -239,8 +240,8 @@ impl Resharing {
         Ok((core, share.with_prf(std::slice::from_ref(prf_key.expose()))))
     }
 
-    /// Like [`Resharing::receive`], for a custodian. It cannot check its Shamir shares of a PRF key, and keeps that of
-    /// each dealer. One of the t dealers is honest.
+    /// Like [`Resharing::receive`], for a custodian. A custodian cannot check its Shamir shares of a PRF key, so it
+    /// keeps the one from each dealer: at least one of the t dealers is honest.
     pub(crate) fn receive_in_custody(
         &self,
         target: &Target,

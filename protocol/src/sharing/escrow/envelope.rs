@@ -22,7 +22,7 @@ pub struct SealingKey(Box<<XWing as Kem>::PublicKey>);
 /// A recipient's private key. Wiped when dropped.
 pub struct OpeningKey(Box<<XWing as Kem>::PrivateKey>);
 
-/// The encapsulated key, then the ciphertext.
+/// A secret encrypted to one recipient: the encapsulated key, then the ciphertext.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope(Bytes);
 
@@ -30,7 +30,7 @@ wire_newtype!(Envelope, |bytes: Bytes| Ok(Self(bytes)));
 impl_fmt!(Debug for OpeningKey, |_| "OpeningKey(not shown)");
 
 impl SealingKey {
-    /// `binding` is authenticated but not included.
+    /// Encrypts a secret to this key. `binding` is authenticated as associated data, and is not included.
     pub(crate) fn seal(
         &self,
         binding: &Digest,

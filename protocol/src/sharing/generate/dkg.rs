@@ -152,8 +152,8 @@ where
 }
 
 impl<G: DkgGroup> Waiting<G> {
-    /// None unless there is one verifying share per roster node, this node's is `s·B`, and together they share the
-    /// public key.
+    /// Builds the certificate core and this node's share. Returns `None` unless there is one verifying share per roster
+    /// node, this node's is `s·B`, and together they share the public key.
     fn conclude(
         &self,
         ceremony: &Ceremony,

@@ -43,14 +43,14 @@ pub enum StartRefused {
     NotInRoster,
     /// The identity of a roster node is unknown, or the one given for this node is wrong.
     Keys,
-    /// An earlier vote or a restart forbids it. After a restart: report [`FaultKind::Restarted`].
+    /// An earlier vote or a restart forbids the start. After a restart, the driver reports [`FaultKind::Restarted`].
     Own(VoteRefused),
 }
 
 impl fmt::Display for StartRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ceremony => f.write_str("roster and threshold do not fit a generation"),
+            Self::Ceremony => f.write_str("the roster and threshold are not valid for a key generation"),
             Self::NotInRoster => f.write_str("this node is not in the roster"),
             Self::Keys => f.write_str("the identity of a node of the roster is unknown or wrong"),
             Self::Own(refused) => refused.fmt(f),
@@ -116,9 +116,9 @@ pub enum Ignored {
 impl fmt::Display for Ignored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::UnknownSender => "the sender is no other node of the roster",
+            Self::UnknownSender => "the sender is not a peer in the roster",
             Self::OtherCeremony => "the message belongs to another attempt",
-            Self::Repeat => "the message was heard before",
+            Self::Repeat => "the message is a duplicate",
             Self::Over => "this node has voted, or the attempt has ended",
             Self::NotStaging => "no share is being staged",
         })
@@ -148,9 +148,9 @@ pub enum Phase {
     Round2,
     /// Waiting for the share to be stored and read back.
     Staging,
-    /// Has voted READY, and is waiting for the log.
+    /// The node has voted READY, and is waiting for the log.
     Voted,
-    /// Has reported a fault.
+    /// The node has reported a fault.
     Ended,
 }
 
@@ -216,7 +216,8 @@ impl Generate {
         identity: &Identity,
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<(Self, Step<Effect>), StartRefused> {
-        Self::start_with(start, false, identity, rng)
+        let is_post_quantum = false;
+        Self::start_with(start, is_post_quantum, identity, rng)
     }
 
     /// Like [`Generate::start`]. A post-quantum version also gets a PRF key.

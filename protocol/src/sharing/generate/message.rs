@@ -61,7 +61,7 @@ crate::wire_enum!(Kind { 1 => Round1, 2 => Echo, 3 => Round2 });
 /// A reference to a message that omits its content: the digest of the body, and the sender's signature. 96 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
-    /// [`Body::digest`].
+    /// The [`Body::digest`] of the message.
     pub body: Digest,
     /// The sender's signature.
     pub signature: Signature,
@@ -73,24 +73,25 @@ crate::wire_struct!(Seen { body, signature });
 pub enum Body {
     /// Broadcast: the commitment to the sender's polynomial, and a proof of knowledge of its constant term.
     Round1 {
-        /// FROST's round-1 package, 71 + 32·t bytes. A post-quantum version adds 32: the hash of a contribution to the PRF key.
+        /// FROST's round-1 package, 71 + 32·t bytes. A post-quantum version adds 32: the hash of a contribution to the
+        /// PRF key.
         package: Bytes,
     },
     /// Broadcast: the round-1 message of every roster node as the sender received it, including its own.
     Echo {
-        /// By sender.
+        /// The round-1 messages, by sender.
         seen: BTreeMap<NodeId, Seen>,
     },
     /// Private: the sender's polynomial evaluated at the receiver's id.
     Round2 {
-        /// FROST's round-2 package, 37 bytes. A post-quantum version adds 32: that contribution.
+        /// FROST's round-2 package, 37 bytes. A post-quantum version adds 32: the sender's contribution to the PRF key.
         package: SecretBytes,
     },
 }
 crate::wire_enum!(Body { 1 => Round1 { package }, 2 => Echo { seen }, 3 => Round2 { package } });
 
 impl Body {
-    /// Its kind.
+    /// The kind of message that has this body.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match self {
@@ -179,13 +180,13 @@ impl SignedMessage {
     }
 }
 
-/// Reads an Ed25519 round-1 package; none unless it is the canonical encoding of a package for this threshold.
+/// Parses an Ed25519 round-1 package; `None` unless it is the canonical encoding of a package for this threshold.
 #[must_use]
 pub fn parse_round1(bytes: &[u8], threshold: Threshold) -> Option<round1::Package<suite::Ed25519>> {
     package::parse_round1::<Ed25519>(bytes, threshold)
 }
 
-/// Reads an Ed25519 round-2 package; none unless it is canonical.
+/// Parses an Ed25519 round-2 package; `None` unless it is canonical.
 #[must_use]
 pub fn parse_round2(package: &SecretBytes) -> Option<round2::Package<suite::Ed25519>> {
     package::parse_round2::<Ed25519>(package)
@@ -203,9 +204,9 @@ pub fn put_round2(package: &round2::Package<suite::Ed25519>) -> SecretBytes {
 pub struct Evidence {
     /// The node that signed both messages.
     pub node: NodeId,
-    /// The receiver of both.
+    /// The receiver of both messages; `None` for broadcasts.
     pub to: Option<NodeId>,
-    /// The kind of both.
+    /// The kind of both messages.
     pub kind: Kind,
     /// The first message.
     pub first: Seen,
@@ -215,7 +216,7 @@ pub struct Evidence {
 crate::wire_struct!(Evidence { node, to, kind, first, second });
 
 impl Evidence {
-    /// Whether the node with this key signed both, and they differ.
+    /// Whether the node with this key signed both messages, and they differ.
     #[must_use]
     pub fn verifies(&self, cluster: &ClusterId, ceremony: &Digest, key: &PublicKey) -> bool {
         let signed = |seen: &Seen| {
@@ -284,7 +285,7 @@ impl FaultReport {
         Self { kind, culprits, evidence: None }
     }
 
-    /// A report of a split view.
+    /// A report of equivocation, with its evidence.
     #[must_use]
     pub fn split(evidence: Evidence) -> Self {
         Self { kind: FaultKind::SplitView, culprits: vec![evidence.node], evidence: Some(evidence) }
@@ -318,13 +319,13 @@ impl FaultReport {
 /// A holder's vote in the log; at most 931 bytes for Ed25519.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Vote {
-    /// Its share is durable.
+    /// The voter's share is durable.
     Ready {
         /// The node that votes.
         node: NodeId,
-        /// The certificate core that it votes for.
+        /// The certificate core that the node votes for.
         core: CertificateCore,
-        /// Proof and signature.
+        /// The proof of possession of the share, and the node's signature.
         ready: Ready,
     },
     /// The attempt must end.
@@ -369,30 +370,42 @@ impl Vote {
         let node = self.node();
         let key = key_of(node).filter(|_| ceremony.holders.contains(&node));
         let Some(key) = key else {
-            let message = format!("node {node} is no holder in this attempt");
+            let message = format!("node {node} is not a holder in this attempt");
             return Err(Refusal::new(ErrorCode::PermissionDenied, message));
         };
-        let (same_attempt, sound, signed) = match self {
-            Self::Ready { core, ready, .. } => (ceremony.fits(core), true, ready.verifies(core, node, &key)),
-            Self::Fault { operation, epoch, report, signature, .. } => (
-                *operation == ceremony.operation && *epoch == ceremony.epoch,
-                report.is_sound(ceremony, &key_of),
-                key.verifies(Domain::Fault, &ceremony.cluster, &report.payload(&ceremony.digest(), node), signature),
-            ),
-        };
-        let refuse = |code, what| Err(Refusal::new(code, format!("the vote of node {node} {what}")));
-        if !same_attempt {
-            return refuse(ErrorCode::WrongState, "is for another attempt");
+        if !self.is_for(ceremony) {
+            return Err(self.refuse(ErrorCode::WrongState, "is for another attempt"));
         }
-        if !sound {
-            return refuse(
-                ErrorCode::InvalidArgument,
-                "reports a fault that it does not prove, or strangers as culprits",
-            );
+        if let Self::Fault { report, .. } = self
+            && !report.is_sound(ceremony, &key_of)
+        {
+            let what = "reports a fault that it does not prove, or accuses nodes outside the roster";
+            return Err(self.refuse(ErrorCode::InvalidArgument, what));
         }
-        if !signed {
-            return refuse(ErrorCode::BadSignature, "does not verify");
+        if !self.is_signed_by(ceremony, &key) {
+            return Err(self.refuse(ErrorCode::BadSignature, "does not verify"));
         }
         Ok(())
+    }
+
+    fn is_for(&self, ceremony: &Ceremony) -> bool {
+        match self {
+            Self::Ready { core, .. } => ceremony.fits(core),
+            Self::Fault { operation, epoch, .. } => *operation == ceremony.operation && *epoch == ceremony.epoch,
+        }
+    }
+
+    /// Whether the vote's signature, and the proof of possession in a READY vote, are valid.
+    fn is_signed_by(&self, ceremony: &Ceremony, key: &PublicKey) -> bool {
+        match self {
+            Self::Ready { node, core, ready } => ready.verifies(core, *node, key),
+            Self::Fault { node, report, signature, .. } => {
+                key.verifies(Domain::Fault, &ceremony.cluster, &report.payload(&ceremony.digest(), *node), signature)
+            }
+        }
+    }
+
+    fn refuse(&self, code: ErrorCode, what: &str) -> Refusal {
+        Refusal::new(code, format!("the vote of node {} {what}", self.node()))
     }
 }

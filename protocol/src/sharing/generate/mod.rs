@@ -62,7 +62,7 @@ pub struct Ceremony {
     pub operation: OperationId,
     /// The key.
     pub key: KeyId,
-    /// Its name.
+    /// The key's name.
     pub name: Name,
     /// The version that gets shares.
     pub version: KeyVersion,
@@ -100,15 +100,16 @@ crate::wire_struct!(Ceremony {
 /// The epoch whose shares are reshared.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Base {
-    /// Digest of its certificate core.
+    /// The digest of the base epoch's certificate core.
     pub core: Digest,
-    /// Holders of that epoch who may deal, ascending; at least its threshold.
+    /// The holders of the base epoch that may deal, ascending. They are at least as many as its threshold.
     pub dealers: Vec<NodeId>,
 }
 crate::wire_struct!(Base { core, dealers });
 
 impl Ceremony {
-    /// Binds every message and vote to this attempt: FROST's proofs of knowledge have no context of their own.
+    /// The digest that binds every message and vote to this attempt. FROST's proofs of knowledge have no context of
+    /// their own.
     #[must_use]
     pub fn digest(&self) -> Digest {
         tagged_hash("symbolon/ceremony/v1", &encode(self))
@@ -125,7 +126,7 @@ impl Ceremony {
         if complete && enough_holders(&self.roster, &self.holders, self.threshold) {
             return Ok(());
         }
-        Err(Refusal::new(ErrorCode::InvalidArgument, "the holders are not enough of the roster, or not in its order"))
+        Err(Refusal::new(ErrorCode::InvalidArgument, "the holders are too few, or not in the roster's order"))
     }
 
     /// Whether this attempt reshares the epoch of `core`. The core must have the base's digest, the same key version
@@ -202,9 +203,9 @@ impl Ceremony {
 /// round-1 message would be equivocation, and peers would blame it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Participation {
-    /// It has started. This is durable before the first message is sent.
+    /// The node has started the attempt. This is durable before the first message is sent.
     Begun,
-    /// It voted READY for this certificate core. This is durable before the vote is sent.
+    /// The node voted READY for the certificate core with this digest. This is durable before the vote is sent.
     Ready(Digest),
 }
 crate::wire_enum!(Participation { 1 => Begun, 2 => Ready(core) });
@@ -212,10 +213,10 @@ crate::wire_enum!(Participation { 1 => Begun, 2 => Ready(core) });
 /// This node's durable votes for a key version, read before it begins an attempt or votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OwnVotes {
-    /// Its progress in this attempt.
+    /// The node's progress in this attempt.
     pub participation: Option<Participation>,
-    /// Whether it voted ACTIVATED for this version. For a key generation, any epoch counts. A redistribution starts
-    /// from an activated epoch, so there only the attempt's epoch and later ones count.
+    /// Whether the node voted ACTIVATED for this version. For a key generation, any epoch counts. A redistribution
+    /// starts from an activated epoch, so there only the attempt's epoch and later ones count.
     pub activated: bool,
 }
 

@@ -22,7 +22,7 @@ struct WithPrf<T: ?Sized> {
     dkg: Box<T>,
     me: NodeId,
     contribution: PrfKey,
-    /// Those of the whole roster, once round 1 is over.
+    /// The whole roster's commitments to their contributions, once round 1 is over.
     commitments: BTreeMap<NodeId, [u8; 32]>,
 }
 

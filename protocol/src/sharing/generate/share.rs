@@ -17,17 +17,17 @@ use crate::sharing::rsa::Sharing;
 /// For a post-quantum version it also carries the PRF key, so that both are sent, sealed and erased together.
 pub struct ShareSecret {
     value: Value,
-    /// A holder has the PRF key itself. A custodian has one Shamir share of it from each dealer.
+    /// The PRF key material. A holder has the key itself, and a custodian has one Shamir share of it from each dealer.
     prf: Zeroizing<Vec<[u8; 32]>>,
 }
 
 enum Value {
-    /// Boxed, so that a move leaves no copy.
+    /// A scalar, boxed so that a move leaves no copy.
     Scalar(Box<Zeroizing<[u8; 32]>>),
     Integer(Integer),
 }
 
-/// Precedes an encoded integer, which then has a length that no scalar and PRF key can have.
+/// The byte that precedes an encoded integer, which then has a length that no scalar and PRF key can have.
 const INTEGER: u8 = 1;
 
 impl From<Integer> for ShareSecret {
@@ -57,13 +57,13 @@ impl ShareSecret {
     pub fn verifying_share(&self) -> Option<[u8; 32]> {
         self.verifying_share_in::<Ed25519>()
     }
-    /// The verifying share `s·B` in a group; none when the bytes are not a canonical scalar.
+    /// The verifying share `s·B` in a group; `None` if the share is not a canonical scalar.
     #[must_use]
     pub fn verifying_share_in<G: Group>(&self) -> Option<G::Encoding> {
         let Value::Scalar(bytes) = &self.value else { return None };
         Some(commit::<G>(&Zeroizing::new(scalar::<G>(bytes)?)))
     }
-    /// Whether it is a node's share of a certificate core.
+    /// Whether this is `node`'s share of a certificate core.
     #[must_use]
     pub fn is_share_of(&self, core: &CertificateCore, node: NodeId) -> bool {
         in_group!(core.key.suite(), G => {
@@ -71,7 +71,7 @@ impl ShareSecret {
         }, Rsa => Sharing::of(core).and_then(|sharing| sharing.check_share(node, self)).is_ok())
     }
 
-    /// The scalar, followed by what it carries of a PRF key; or the marked integer.
+    /// Encodes the secret: the scalar followed by any PRF key material, or a marker byte followed by the integer.
     #[doc(hidden)]
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
@@ -80,18 +80,18 @@ impl ShareSecret {
             Value::Integer(integer) => [[INTEGER].as_slice(), &integer.to_bytes()].concat(),
         })
     }
-    /// The inverse of [`ShareSecret::to_bytes`].
+    /// Decodes what [`ShareSecret::to_bytes`] encoded.
     #[doc(hidden)]
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        // The length comes first, because the first byte of a scalar is secret.
+        // Test the length first, because branching on the first byte of a scalar would leak it.
         if bytes.len() == 1 + Integer::BYTES {
             return Integer::from_bytes(bytes.strip_prefix(&[INTEGER])?).ok().map(Self::from);
         }
         let ([scalar, prf @ ..], []) = bytes.as_chunks() else { return None };
         (prf.len() <= limits::ROSTER_NODES).then(|| Self::new(scalar).with_prf(prf))
     }
-    /// The PRF key, if it carries the one that a core commits to.
+    /// The PRF key, if the share carries the one that `core` commits to.
     #[doc(hidden)]
     #[must_use]
     pub fn prf_key(&self, core: &CertificateCore) -> Option<&[u8; 32]> {
@@ -115,11 +115,11 @@ impl ShareSecret {
     pub(crate) fn with_prf(self, prf: &[[u8; 32]]) -> Self {
         Self { prf: Zeroizing::new(prf.to_vec()), ..self }
     }
-    /// Whether it carries the PRF key of a post-quantum core, or nothing for any other.
+    /// Whether the share carries the PRF key of a post-quantum core, or no PRF key for any other core.
     pub(crate) fn has_prf_of(&self, core: &CertificateCore) -> bool {
         if core.is_post_quantum() { self.prf_key(core).is_some() } else { self.prf.is_empty() }
     }
-    /// Whether it is everything that a node needs in order to hold the key.
+    /// Whether the share, with its PRF key if one is required, is all that `node` needs in order to hold the key.
     pub(crate) fn is_complete_for(&self, core: &CertificateCore, node: NodeId) -> bool {
         self.is_share_of(core, node) && self.has_prf_of(core)
     }

@@ -18,7 +18,7 @@ use crate::crypto::group::polynomial::is_sharing;
 /// A received message that is well formed and has a valid signature.
 pub(super) struct Received {
     pub(super) seen: Seen,
-    /// `None` once it has been consumed.
+    /// The message's body; `None` once it has been consumed.
     pub(super) body: Option<Body>,
 }
 

@@ -34,7 +34,7 @@ type Commitment<G> = ShareVerifierGroup<<G as Group>::Point>;
 
 /// A dealer's commitments and subshares.
 pub(crate) struct Dealing {
-    /// Commitments to the t coefficients of its polynomial.
+    /// Commitments to the t coefficients of the dealer's polynomial.
     pub(crate) commitments: Vec<Word>,
     /// The polynomial evaluated at each receiver's id.
     pub(crate) subshares: BTreeMap<NodeId, ShareSecret>,

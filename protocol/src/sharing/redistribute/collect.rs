@@ -80,20 +80,23 @@ impl Collect {
         }
     }
 
-    fn dealers_with_verdict(&self, good: bool) -> Vec<NodeId> {
-        let kind = |subshare: &Subshare| match subshare {
-            Subshare::Good(_) => good,
-            Subshare::Bad => !good,
-            Subshare::Unverified(..) => false,
-        };
-        self.received.iter().filter(|(_, subshare)| kind(subshare)).map(|(dealer, _)| *dealer).collect()
+    fn good_dealers(&self) -> Vec<NodeId> {
+        self.dealers_whose(|subshare| matches!(subshare, Subshare::Good(_)))
+    }
+
+    fn bad_dealers(&self) -> Vec<NodeId> {
+        self.dealers_whose(|subshare| matches!(subshare, Subshare::Bad))
+    }
+
+    fn dealers_whose(&self, subshare_is: impl Fn(&Subshare) -> bool) -> Vec<NodeId> {
+        self.received.iter().filter(|(_, subshare)| subshare_is(subshare)).map(|(dealer, _)| *dealer).collect()
     }
 
     /// Signs a new acknowledgement if there is anything to add. Returns it if it must be proposed at once: on the t-th
     /// valid subshare, and on every complaint. Other additions wait for the next retransmission.
     pub(super) fn update_acknowledgement(&mut self, attempt: &Attempt, identity: &Identity) -> Option<DealingVote> {
-        let good = self.dealers_with_verdict(true);
-        let mut bad = self.dealers_with_verdict(false);
+        let good = self.good_dealers();
+        let mut bad = self.bad_dealers();
         // An acknowledgement from before a restart cannot be retracted.
         bad.retain(|dealer| !attempt.log.acknowledges(attempt.me, *dealer));
         let before = match &self.acknowledgement {
@@ -127,7 +130,7 @@ impl Collect {
     /// The dealers whose subshares are still awaited. Once the dealing set is fixed, only its members count. Before
     /// that any dealer counts, until there are t valid subshares.
     pub(super) fn missing(&self, attempt: &Attempt) -> BTreeSet<NodeId> {
-        let good = self.dealers_with_verdict(true);
+        let good = self.good_dealers();
         let needed = match &attempt.log.result {
             Some(chosen) => chosen.dealers.as_slice(),
             None if good.len() < attempt.base.threshold.get() => attempt.dealers(),

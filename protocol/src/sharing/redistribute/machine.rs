@@ -52,16 +52,16 @@ pub enum StartRefused {
     NoPart,
     /// The identity of a dealer or holder is unknown, or the one given for this node is wrong.
     Keys,
-    /// An earlier vote forbids it. After a READY vote ([`VoteRefused::Begun`]), repeat that with
-    /// [`crate::generate::ready_vote`].
+    /// An earlier vote forbids the start. After a READY vote ([`VoteRefused::Begun`]), the driver repeats that vote
+    /// with [`crate::generate::ready_vote`].
     Own(VoteRefused),
 }
 
 impl fmt::Display for StartRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ceremony => f.write_str("the attempt does not fit the epoch that it begins from"),
-            Self::NoPart => f.write_str("this node is no holder and has nothing to deal"),
+            Self::Ceremony => f.write_str("the attempt is invalid, or does not follow from its base epoch"),
+            Self::NoPart => f.write_str("this node is not a holder and has nothing to deal"),
             Self::Keys => f.write_str("the identity of a dealer or a holder is unknown or wrong"),
             Self::Own(refused) => refused.fmt(f),
         }
@@ -129,10 +129,10 @@ pub enum Ignored {
 impl fmt::Display for Ignored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::UnknownSender => "the sender is no other dealer of the attempt",
+            Self::UnknownSender => "the sender is not a peer that deals in this attempt",
             Self::OtherCeremony => "the message belongs to another attempt",
             Self::NotSigned => "the message is for another node, or its sender did not sign it",
-            Self::Repeat => "a subshare of this dealer was heard before",
+            Self::Repeat => "a subshare from this dealer was already received",
             Self::Over => "this node takes no more subshares",
             Self::NotStaging => "no share is being staged",
         })
@@ -160,10 +160,10 @@ pub enum Phase {
     Choice,
     /// Waiting for the share to be stored and read back.
     Staging,
-    /// Has voted READY, and is waiting for the log.
+    /// The node has voted READY, and is waiting for the log.
     Voted,
-    /// Has nothing more to contribute. Either it is only a dealer and the dealing set is fixed, or it has reported a
-    /// restart, or it computed or read back a wrong share. In the last case the attempt will time out.
+    /// The node has nothing more to contribute. Either it is only a dealer and the dealing set is fixed, or it has
+    /// reported a restart, or it computed or read back a wrong share. In the last case the attempt will time out.
     Ended,
 }
 

@@ -59,7 +59,7 @@ crate::wire_struct!(Dealings { dealt, acknowledged, accused, disputes, result })
 pub struct Chosen {
     /// The dealers, ascending; exactly the threshold of the base.
     pub dealers: Vec<NodeId>,
-    /// What every holder votes READY for.
+    /// The certificate core for which every holder votes READY.
     pub core: CertificateCore,
 }
 crate::wire_struct!(Chosen { dealers, core });
@@ -105,21 +105,26 @@ impl Dealings {
             return Err(vote.refuse(ErrorCode::WrongState, "is for an attempt that does not begin from this epoch"));
         }
         vote.verify(ceremony, key_of)?;
-        let invalid = |what| Err(vote.refuse(ErrorCode::InvalidArgument, what));
+
         let before = (self.dealt.len(), self.progress());
         match vote {
             DealingVote::Dealt { node, commitments, .. } => match self.commitments(*node) {
                 Some(first) if first == commitments => {}
-                Some(_) => return invalid("commits to something else than before"),
+                Some(_) => return Err(vote.refuse(ErrorCode::InvalidArgument, "differs from its earlier dealing")),
                 None if !Vss::of(ceremony, base).admits(commitments, *node) => {
-                    return invalid("is not to its own share, or not of the right degree");
+                    return Err(
+                        vote.refuse(ErrorCode::InvalidArgument, "is not of its own share, or has the wrong degree")
+                    );
                 }
                 None if self.result.is_none() => self.dealt.push((*node, commitments.clone())),
                 None => {}
             },
             DealingVote::Acknowledged { node, dealers, accused, .. } => {
                 if !self.is_valid_acknowledgement(dealers, accused) {
-                    return invalid("says nothing, or something that cannot be");
+                    return Err(vote.refuse(
+                        ErrorCode::InvalidArgument,
+                        "is empty, unsorted or contradictory, or names an unknown dealer",
+                    ));
                 }
                 if self.result.is_none() {
                     let good = self.acknowledged.entry(*node).or_default();
@@ -196,17 +201,16 @@ impl Dealings {
     }
 
     fn is_valid_acknowledgement(&self, dealers: &[NodeId], accused: &[NodeId]) -> bool {
-        let ascends = |list: &[NodeId]| list.is_sorted_by(|a, b| a < b);
         let mut named = dealers.iter().chain(accused).peekable();
         named.peek().is_some()
-            && ascends(dealers)
-            && ascends(accused)
+            && dealers.is_sorted_by(|a, b| a < b)
+            && accused.is_sorted_by(|a, b| a < b)
             && named.all(|dealer| self.commitments(*dealer).is_some())
             && !accused.iter().any(|dealer| dealers.contains(dealer))
     }
 
     /// The first t dealers in log order that every holder acknowledged, and the resulting core; `None` while there are
-    /// fewer. An error is that of [`vss::result`].
+    /// fewer. The error lists colluding holders, as in [`vss::result`].
     fn choose(&self, ceremony: &Ceremony, base: &CertificateCore) -> Option<Result<Chosen, Vec<NodeId>>> {
         let by_all = |dealer: NodeId| ceremony.holders.iter().all(|holder| self.acknowledges(*holder, dealer));
         let first = self.dealt.iter().filter(|(dealer, _)| by_all(*dealer)).take(base.threshold.get());

@@ -12,7 +12,8 @@ use crate::base::wire::{Wire, WireError, decode, encode, joined};
 use crate::sharing::generate::message::SecretBytes;
 use crate::sharing::generate::{Ceremony, ShareSecret};
 
-/// The largest subshare message on a curve, bytes: that of a post-quantum version. Any other has 32 fewer.
+/// The size of the largest subshare message on a curve, which is that of a post-quantum version, in bytes. Any other
+/// has 32 fewer.
 pub const MESSAGE_BYTES: usize = 201;
 /// The subshare message of an RSA key, bytes.
 pub const RSA_MESSAGE_BYTES: usize = 778;
@@ -108,7 +109,7 @@ pub enum DealingVote {
         operation: OperationId,
         /// The attempt.
         epoch: Epoch,
-        /// Commitments to its coefficients, constant term first; exactly t compressed points.
+        /// Commitments to the polynomial's coefficients, constant term first; exactly t compressed points.
         commitments: Vec<[u8; 32]>,
         /// The dealer's signature over ceremony, dealer and commitments.
         signature: Signature,
@@ -121,9 +122,9 @@ pub enum DealingVote {
         operation: OperationId,
         /// The attempt.
         epoch: Epoch,
-        /// The dealers from which it has a valid subshare, ascending.
+        /// The dealers from which the holder has a valid subshare, ascending.
         dealers: Vec<NodeId>,
-        /// The dealers that sent it an invalid subshare, ascending.
+        /// The dealers that sent the holder an invalid subshare, ascending.
         accused: Vec<NodeId>,
         /// The holder's signature over ceremony, holder and both lists.
         signature: Signature,
@@ -188,26 +189,33 @@ impl DealingVote {
         key_of: impl Fn(NodeId) -> Option<PublicKey>,
     ) -> Result<(), Refusal> {
         let node = self.node();
-        let (named, domain, payload, signature) = match self {
+        let (domain, payload, signature) = match self {
             Self::Dealt { commitments, signature, .. } => {
-                let deals = ceremony.base.as_ref().is_some_and(|base| base.dealers.contains(&node));
-                (deals, Domain::Dealing, joined!(ceremony.digest(), node, commitments), signature)
+                (Domain::Dealing, joined!(ceremony.digest(), node, commitments), signature)
             }
             Self::Acknowledged { dealers, accused, signature, .. } => {
                 let payload = joined!(ceremony.digest(), node, dealers, accused);
-                (ceremony.holders.contains(&node), Domain::Acknowledged, payload, signature)
+                (Domain::Acknowledged, payload, signature)
             }
         };
         if self.operation() != ceremony.operation || self.epoch() != ceremony.epoch {
             return Err(self.refuse(ErrorCode::WrongState, "is for another attempt"));
         }
-        let Some(key) = key_of(node).filter(|_| named) else {
-            return Err(self.refuse(ErrorCode::PermissionDenied, "is by a node that has no such part in this attempt"));
+        let Some(key) = key_of(node).filter(|_| self.has_role_in(ceremony)) else {
+            return Err(self.refuse(ErrorCode::PermissionDenied, "comes from a node without that role in this attempt"));
         };
         if !key.verifies(domain, &ceremony.cluster, &payload, signature) {
             return Err(self.refuse(ErrorCode::BadSignature, "does not verify"));
         }
         Ok(())
+    }
+
+    /// Whether the voter has the role that the vote needs: dealer for a dealing, holder for an acknowledgement.
+    fn has_role_in(&self, ceremony: &Ceremony) -> bool {
+        match self {
+            Self::Dealt { node, .. } => ceremony.base.as_ref().is_some_and(|base| base.dealers.contains(node)),
+            Self::Acknowledged { node, .. } => ceremony.holders.contains(node),
+        }
     }
 
     /// A refusal of this vote.

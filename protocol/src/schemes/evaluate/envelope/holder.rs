@@ -1,4 +1,4 @@
-//! A holder's side of an envelope. Each request passes the release path by itself, and only what that releases is
+//! A holder's side of an envelope. Each request passes the release path separately, and only released partials are
 //! proved and sealed.
 
 use std::sync::Arc;
@@ -69,13 +69,13 @@ impl Partials {
 }
 
 impl<'a> Prover<'a> {
-    /// The offer must have been checked.
+    /// Creates a prover for an offer, which the caller must have checked.
     #[must_use]
     pub const fn new(evaluator: &'a Evaluator, offer: &'a Offer) -> Self {
         Self { evaluator, offer }
     }
 
-    /// Proves and seals the partials that this prover has had released. None if there are none.
+    /// Proves and seals the partials that the gate has released to this prover. Returns `None` if there are none.
     ///
     /// # Errors
     /// `invalid_argument` if a key of the offer is invalid.
@@ -123,8 +123,8 @@ fn seal(
     Ok(Some(Reply { sealed: Bytes(sealed), ..reply }))
 }
 
-/// A reply from any PRF key and identity, past the release path, and with its partials multiplied by `factor`. It lets tests
-/// play a Byzantine holder.
+/// Forges a reply from any PRF key and identity, bypassing the release path, with its partials multiplied by `factor`.
+/// It lets tests play a Byzantine holder.
 pub fn forge_reply(
     offer: &Offer,
     request: &Request,

@@ -33,7 +33,7 @@ use crate::format::v1::certificate::CertificateCore;
 /// The most items of all requests in an envelope.
 pub const ENVELOPE_ITEMS: usize = limits::MESSAGES_PER_REQUEST;
 
-/// Marks the refusal of [`check_single`].
+/// The detail that marks the refusal of [`check_single`].
 const NEEDS_ENVELOPE: &str = "needs_envelope";
 
 /// Refuses a post-quantum version outside an envelope, where replies are sealed to an X25519 key alone.
@@ -56,7 +56,7 @@ pub fn needs_envelope(refusal: &Refusal) -> bool {
     refusal.details.contains_key(NEEDS_ENVELOPE)
 }
 
-/// What a client sends to a coordinator.
+/// A client's message to a coordinator: several requests with one offer.
 #[derive(Debug, Clone)]
 pub struct Envelope {
     /// The keys to which holders seal their replies.
@@ -83,7 +83,7 @@ impl Wire for Envelope {
 pub struct Enclosed {
     /// The signed request.
     pub request: SignedRequest,
-    /// Its encoded items.
+    /// The request's encoded items.
     pub items: Vec<Bytes>,
     /// The digest of a certificate that the client need not be sent again.
     pub known_certificate: Option<Digest>,
@@ -114,7 +114,7 @@ impl Wire for Enclosed {
     }
 }
 
-/// What a coordinator sends to a holder.
+/// A coordinator's message to a holder: the requests of an envelope that the holder is to serve.
 #[derive(Debug, Clone)]
 pub struct HolderCall {
     /// The client's offer.
@@ -134,7 +134,7 @@ impl Wire for HolderCall {
 }
 
 impl Envelope {
-    /// Checks the limits, and that the offer is its client's.
+    /// Checks the envelope's limits, and that its offer is signed by the client that it names.
     ///
     /// # Errors
     /// `invalid_argument` or `bad_signature`.
@@ -145,7 +145,7 @@ impl Envelope {
 }
 
 impl HolderCall {
-    /// As [`Envelope::check`].
+    /// Checks the call's limits, and that its offer is signed by the client that it names.
     ///
     /// # Errors
     /// `invalid_argument` or `bad_signature`.
@@ -157,7 +157,7 @@ impl HolderCall {
 
 fn check_requests<'a>(requests: impl Iterator<Item = (&'a SignedRequest, usize)>) -> Result<(), Refusal> {
     let invalid = || {
-        let message = format!("an envelope has distinct requests, with 1 to {ENVELOPE_ITEMS} items in all");
+        let message = format!("an envelope must have distinct requests, with 1 to {ENVELOPE_ITEMS} items in all");
         Err(Refusal::new(ErrorCode::InvalidArgument, message))
     };
     let mut bodies = BTreeSet::new();
@@ -182,7 +182,7 @@ pub struct Claim {
     pub epoch: Epoch,
     /// The version's public key, on which the request's points depend.
     pub public_key: [u8; 32],
-    /// What the proof is checked against.
+    /// The holder's verifying share, against which the proof is checked.
     pub verifying_share: [u8; 32],
     /// Whether a PRF value comes with each partial.
     pub is_post_quantum: bool,
@@ -190,7 +190,7 @@ pub struct Claim {
 crate::wire_struct!(Claim { request, version, epoch, public_key, verifying_share, is_post_quantum });
 
 impl Claim {
-    /// What an honest holder claims.
+    /// The claim that an honest holder makes for a request.
     #[must_use]
     pub fn of(request: Digest, holder: NodeId, core: &CertificateCore) -> Self {
         let verifying_share = core.verifying_share(holder).copied().unwrap_or_default();
@@ -204,9 +204,9 @@ impl Claim {
 pub struct Reply {
     /// The holder.
     pub node: NodeId,
-    /// Gives the client the reply key.
+    /// The key agreement from which the client derives the reply key.
     pub agreement: Arc<Agreement>,
-    /// One for each request, in the order of their partials.
+    /// One claim for each request, in the order of their partials.
     pub claims: Vec<Claim>,
     /// The cipher's random nonce.
     pub nonce: [u8; 12],
@@ -219,8 +219,8 @@ impl Reply {
     /// The longest sealed part: the challenge, a response, a partial and a PRF value for each item, and the tag.
     const SEALED_BYTES: usize = 32 * (1 + 3 * ENVELOPE_ITEMS) + 16;
 
-    /// Whether it is this holder's, no larger than a valid one can be, and has at most one claim for each request. With
-    /// two, a holder could have the coordinator accept one and the client the other.
+    /// Whether the reply is from this holder, is no larger than a valid one can be, and has at most one claim for each
+    /// request. With two, a holder could have the coordinator accept one and the client the other.
     #[must_use]
     pub fn fits(&self, holder: NodeId) -> bool {
         let is_bounded = self.claims.len() <= ENVELOPE_ITEMS && self.sealed.0.len() <= Self::SEALED_BYTES;
@@ -228,7 +228,7 @@ impl Reply {
         self.node == holder && is_bounded && requests().len() == self.claims.len()
     }
 
-    /// What the proof and the seal are bound to.
+    /// The bytes to which the proof and the encryption are bound.
     fn binding(&self, offer: &Digest) -> Vec<u8> {
         joined!(offer, self.node, self.claims)
     }
@@ -237,13 +237,13 @@ impl Reply {
 /// A holder's answer to a [`HolderCall`].
 #[derive(Debug, Clone)]
 pub enum HolderAnswer {
-    /// Of the whole call. Encoded like [`WorkAnswer::Refused`](crate::peer::WorkAnswer::Refused).
+    /// The whole call was refused. Encoded like [`WorkAnswer::Refused`](crate::peer::WorkAnswer::Refused).
     Refused(Refusal),
     /// A decision on each request.
     Decided {
-        /// For those that it granted, if any.
+        /// The reply to the requests that the holder granted, if any.
         reply: Option<Reply>,
-        /// The others, by their digests.
+        /// The refusals of the other requests, by request digest.
         refusals: BTreeMap<Digest, Refusal>,
     },
 }
@@ -252,7 +252,7 @@ crate::wire_enum!(HolderAnswer { 2 => Refused(refusal), 56 => Decided { reply, r
 /// A coordinator's answer to an [`Envelope`].
 #[derive(Debug, Clone)]
 pub struct EnvelopeAnswer {
-    /// One for each request, in their order.
+    /// The outcome of each request, in the envelope's order.
     pub outcomes: Vec<Outcome>,
     /// The holders' replies.
     pub replies: Vec<Reply>,
@@ -270,21 +270,21 @@ impl Wire for EnvelopeAnswer {
     }
 }
 
-/// What became of one request in an envelope.
+/// The outcome of one request in an envelope.
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// A threshold of holders served it.
+    /// A threshold of holders served the request.
     Served {
         /// The key version.
         version: KeyVersion,
-        /// Its certificate; empty if the client knows it.
+        /// The version's certificate; empty if the client knows it.
         certificate: Bytes,
         /// Indexes into [`EnvelopeAnswer::replies`].
         replies: Vec<u16>,
     },
-    /// It was refused.
+    /// The request was refused.
     Refused(Refusal),
-    /// It would have delayed the others, and is to be sent in an envelope of its own.
+    /// The request would have delayed the others, and must be sent again in an envelope of its own.
     Deferred,
 }
 crate::wire_enum!(Outcome { 1 => Served { version, certificate, replies }, 2 => Refused(refusal), 3 => Deferred });

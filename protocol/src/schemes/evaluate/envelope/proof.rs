@@ -16,12 +16,12 @@ use crate::crypto::group::{Ed25519, Group as _, Ristretto255, scalar};
 use crate::crypto::hash::hash64;
 use crate::schemes::evaluate::proof::weight;
 
-/// From this many points it is faster to add them up with their short weights first.
+/// From this many points on, it is faster to sum them with their short weights first.
 const COMBINE_FROM: usize = 6;
 
 type Term = (Scalar, RistrettoPoint);
 
-/// What a proof is about.
+/// The statement that a batch proof proves.
 pub(super) struct Statement<'a> {
     /// Binds the holder and, for each request, its verifying share and everything that determines its points.
     pub(super) context: &'a [u8],
@@ -34,7 +34,7 @@ impl Statement<'_> {
         hash64("symbolon/evaluate/batch/v1", &[self.context, partials.as_flattened()])
     }
 
-    /// The weighted points of each verifying share, ascending.
+    /// The weighted points of each verifying share, in ascending order of the share's encoding.
     fn by_share(&self, weights: &[Scalar]) -> BTreeMap<&[u8; 32], Vec<Term>> {
         let points = self.requests.iter().flat_map(|(share, points)| points.iter().map(move |point| (*share, point)));
         let mut terms = BTreeMap::<_, Vec<Term>>::new();
@@ -44,8 +44,8 @@ impl Statement<'_> {
         terms
     }
 
-    /// `c`, the response for each verifying share, then each partial. `shares` has one for each request. The nonces
-    /// depend on the shares and the whole statement too, so `random` may repeat.
+    /// Encodes the proof: `c`, the response for each verifying share, then each partial. `shares` has one share for
+    /// each request. The nonces also depend on the shares and the whole statement, so a repeated `random` is harmless.
     pub(super) fn prove(&self, shares: &[&Scalar], partials: &[[u8; 32]], random: &[u8; 32]) -> Zeroizing<Vec<u8>> {
         let seed = self.seed(partials);
         let shares = self.requests.iter().map(|(verifying, _)| *verifying).zip(shares).collect_map();
@@ -53,7 +53,7 @@ impl Statement<'_> {
             Ed25519::reduce(&hash64("symbolon/evaluate/batch-nonce/v1", &[share.as_bytes(), seed.as_slice(), random]))
         };
         let nonces = Zeroizing::new(Vec::from_iter(shares.values().map(|share| nonce(share))));
-        // With room for all, so that no copy is left behind.
+        // Preallocated, so that no reallocation leaves a copy of a secret behind.
         let mut factors = Zeroizing::new(Vec::with_capacity(partials.len()));
         let mut points = Vec::new();
         for (terms, nonce) in self.by_share(&weights(&seed, partials.len())).into_values().zip(nonces.iter()) {
@@ -68,7 +68,7 @@ impl Statement<'_> {
         Zeroizing::new([c.as_bytes(), Vec::from_iter(responses).as_flattened(), partials.as_flattened()].concat())
     }
 
-    /// The partials in a proof, if it holds.
+    /// Verifies a proof and returns its partials; `None` if it is invalid.
     pub(super) fn verify(&self, proof: &[u8]) -> Option<Zeroizing<Vec<RistrettoPoint>>> {
         let ([c, rest @ ..], []) = proof.as_chunks() else { return None };
         let count: usize = self.requests.iter().map(|(_, points)| points.len()).sum();
@@ -98,7 +98,7 @@ fn weights(seed: &[u8; 64], count: usize) -> Vec<Scalar> {
     (0..).take(count).map(|index| weight(seed, index)).collect()
 }
 
-/// Terms with the same sum.
+/// Collapses `terms` into one term with the same sum, if there are enough for that to be faster.
 fn combined(terms: Vec<Term>) -> Vec<Term> {
     if terms.len() < COMBINE_FROM { terms } else { vec![(Scalar::ONE, Ristretto255::vartime_sum(&terms))] }
 }

@@ -39,19 +39,19 @@ pub struct Proved {
     claim: Claim,
     points: Arc<[RistrettoPoint]>,
     partials: Zeroizing<Vec<RistrettoPoint>>,
-    /// One for each point if the version is post-quantum. No proof covers them.
+    /// The PRF value of each point, if the version is post-quantum. No proof covers them.
     prf_values: Zeroizing<Vec<[u8; 32]>>,
-    /// The offer's digest, and the reply key under which all this came.
+    /// The offer's digest, and the reply key under which the partials and PRF values arrived.
     channel: (Digest, Arc<Agreed>),
 }
 
-/// What a client makes of a reply.
+/// The result of opening a holder's reply.
 pub enum Opened {
-    /// Its proof holds. The partials are listed by request.
+    /// The reply's proof is valid. The partials are listed by request digest.
     Proved(BTreeMap<Digest, Proved>),
-    /// It cannot be decrypted, or is about other requests. Its holder or the coordinator is at fault.
+    /// The reply cannot be decrypted, or is about other requests. Its holder or the coordinator is at fault.
     Unreadable,
-    /// Its proof fails. Whoever made its agreement is at fault.
+    /// The reply's proof is invalid. Whoever made its key agreement is at fault.
     Disproved,
 }
 
@@ -59,12 +59,13 @@ pub enum Opened {
 type PointCache = BTreeMap<(Digest, [u8; 32]), Arc<[RistrettoPoint]>>;
 
 impl Recipient {
-    /// Draws the keys and signs their offer.
+    /// Generates the reply keys and signs their offer.
     pub fn generate(client: &Identity, cluster: &ClusterId, rng: &mut (impl RngCore + CryptoRng)) -> Self {
         Self::with_x25519(client, cluster, ReplyKeyPair::generate(rng), rng)
     }
 
-    /// Offers the reply key of a session whose request is signed already, so that it can go in an envelope after all.
+    /// Offers the reply key of a session whose request is already signed, so that the request can still go in an
+    /// envelope.
     pub fn for_session(
         session: &Session,
         client: &Identity,
@@ -84,7 +85,7 @@ impl Recipient {
         Self { offer: Arc::new(offer), secrets, agreed: Mutex::default() }
     }
 
-    /// What goes into each envelope.
+    /// The signed offer that each envelope carries.
     #[must_use]
     pub const fn offer(&self) -> &Arc<Offer> {
         &self.offer
@@ -108,7 +109,7 @@ impl Recipient {
         replies.iter().map(|reply| self.open_one(sessions, reply, &mut points).unwrap_or(Opened::Unreadable)).collect()
     }
 
-    /// Whether a holder made the agreement of a reply, so that nobody else but this client knows its key.
+    /// Whether `holder` signed the key agreement of a reply, so that only it and this client know the reply key.
     #[must_use]
     pub fn is_agreed_by(&self, reply: &Reply, holder: &PublicKey, cluster: &ClusterId) -> bool {
         reply.agreement.is_signed_by(holder, cluster, &self.offer.digest(), reply.node)
@@ -122,7 +123,7 @@ impl Recipient {
         Some((*key.0, key.open(&reply.nonce, &reply.binding(&self.offer.digest()), &reply.sealed.0)?))
     }
 
-    /// The reply with another content, as its holder could have sent it. It lets tests play a Byzantine holder.
+    /// Encrypts other content into a reply, as its holder could have. It lets tests play a Byzantine holder.
     #[doc(hidden)]
     #[must_use]
     pub fn reseal(&self, reply: &Reply, proof: &[u8]) -> Option<Reply> {
@@ -130,7 +131,7 @@ impl Recipient {
         Some(Reply { sealed: sealed.into(), ..reply.clone() })
     }
 
-    /// The same private keys, with another's offer.
+    /// Pairs these private keys with another client's offer.
     #[cfg(test)]
     pub(crate) fn claiming(self, offer: &Arc<Offer>) -> Self {
         Self { offer: Arc::clone(offer), ..self }
@@ -194,7 +195,8 @@ impl Proved {
         self.node
     }
 
-    /// As [`Recipient::is_agreed_by`]. PRF values count only if their holder did.
+    /// Whether `holder` signed the key agreement under which these partials arrived. PRF values count only if it did,
+    /// since no proof covers them.
     #[must_use]
     pub fn is_agreed_by(&self, holder: &PublicKey, cluster: &ClusterId) -> bool {
         let (offer, agreed) = &self.channel;
@@ -207,17 +209,13 @@ impl Proved {
     /// [`Flaw::Mismatched`] unless the partials are for this request, from enough holders of this version.
     /// [`Flaw::Disputed`] if too few of those agree on the PRF values.
     pub fn combine(certified: &CertificateCore, request: &Digest, proved: &[Self]) -> Result<Vec<Output>, Flaw> {
-        let is_meant = |Self { claim, .. }: &Self| {
-            // The points depend on the public key, so partials under another one would give other outputs.
-            (claim.request, claim.public_key) == (*request, certified.public_key)
-                && claim.is_post_quantum == certified.is_post_quantum()
-        };
-        if !proved.iter().all(is_meant) {
+        if !proved.iter().all(|one| one.is_for(certified, request)) {
             return Err(Flaw::Mismatched);
         }
-        let is_disputed = || proved.iter().zip(proved.iter().skip(1)).any(|(one, next)| !one.agrees_with(next));
+
         let Some((first, holders)) = Self::quorum(certified, proved) else {
-            return Err(if is_disputed() { Flaw::Disputed } else { Flaw::Mismatched });
+            let is_disputed = proved.iter().zip(proved.iter().skip(1)).any(|(one, next)| !one.agrees_with(next));
+            return Err(if is_disputed { Flaw::Disputed } else { Flaw::Mismatched });
         };
         let agreeing = Vec::from_iter(proved.iter().filter(|one| one.agrees_with(first)));
         let values = first.points.iter().enumerate().map(|(index, point)| {
@@ -239,14 +237,21 @@ impl Proved {
         proved.iter().filter(|one| !one.agrees_with(first)).map(Self::node).collect()
     }
 
-    /// Holders with equal PRF values whose shares make up the key, and the first of them. One of them is honest, so the
-    /// values are right.
+    /// Finds holders that have equal PRF values and whose shares make up the key, and returns the first of them too. At
+    /// least one of them is honest, so the values are right.
     fn quorum<'a>(certified: &CertificateCore, proved: &'a [Self]) -> Option<(&'a Self, Holders)> {
         proved.iter().find_map(|first| {
             let agreeing = proved.iter().filter(|one| one.agrees_with(first));
             let shares = Vec::from_iter(agreeing.map(|one| (one.node, one.claim.version, one.claim.verifying_share)));
             Some((first, Holders::check(certified, &shares)?))
         })
+    }
+
+    /// Whether the holder's claim is for this request and this key version.
+    fn is_for(&self, certified: &CertificateCore, request: &Digest) -> bool {
+        // The points depend on the public key, so partials under another one would give other outputs.
+        (self.claim.request, self.claim.public_key) == (*request, certified.public_key)
+            && self.claim.is_post_quantum == certified.is_post_quantum()
     }
 
     fn agrees_with(&self, other: &Self) -> bool {

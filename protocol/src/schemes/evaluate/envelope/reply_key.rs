@@ -1,8 +1,8 @@
-//! Reply keys: what a client and a holder agree on once, so that a reply costs only symmetric cryptography.
+//! Reply keys, on which a client and a holder agree once, so that a reply costs only symmetric cryptography.
 //!
 //! A reply key depends on two encapsulations. One is to the X25519 key that each request names, so nobody can redirect
 //! the reply to a signed request. The other is to an X-Wing key, so a quantum computer cannot open a recorded reply.
-//! That keeps the PRF values of a post-quantum version from it. Everything else it can compute from the public key.
+//! That protects the PRF values of a post-quantum version, which are all that it could not compute from the public key.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,7 +29,7 @@ use crate::schemes::evaluate::contribution::{ReplyKeyPair, ReplySecret};
 
 /// How long clients and holders keep a reply key, in milliseconds.
 pub const REPLY_KEY_MS: u64 = 300_000;
-/// The most reply keys that a holder keeps, at about 1.5 KiB each. One that was evicted is agreed again.
+/// The most reply keys that a holder keeps, at about 1.5 KiB each. An evicted key is simply agreed again.
 const REPLY_KEYS: usize = 4_096;
 
 const OFFER: &str = "symbolon/evaluate/offer/v1";
@@ -78,12 +78,12 @@ impl Offer {
         Self { client, x25519, xwing, signature: sign(&digest), digest }
     }
 
-    /// The hash of its keys.
+    /// The hash of the offer's keys.
     pub(super) const fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// Checks that a request is this client's, and names this X25519 key.
+    /// Checks that a request comes from the offer's client, and names the offer's X25519 key.
     ///
     /// # Errors
     /// `invalid_argument`.
@@ -131,7 +131,7 @@ impl OfferSecrets {
         (Self { x25519: x25519.secret, xwing: Box::new(xwing) }, offer)
     }
 
-    /// The key that a holder has encapsulated for this offer.
+    /// Decapsulates the reply key from a holder's agreement to this offer.
     pub(super) fn accept(&self, offer: &Digest, holder: NodeId, agreement: &Agreement) -> Option<SharedKey> {
         let info = joined!(offer, holder);
         let classical = decapsulate::<X25519>(&self.x25519.0, &agreement.x25519, &info)?;
@@ -150,7 +150,8 @@ pub struct Agreement {
 crate::wire_struct!(Agreement { x25519, xwing, signature });
 
 impl Agreement {
-    /// None if a key of the offer is invalid.
+    /// Encapsulates a new reply key to an offer, and signs the agreement. Returns `None` if a key of the offer is
+    /// invalid.
     fn make(
         offer: &Offer,
         cluster: &ClusterId,
@@ -231,7 +232,7 @@ impl Agreed {
         Arc::new(Self { agreement, key, signer: OnceLock::new() })
     }
 
-    /// As [`Agreement::is_signed_by`], with one verification for all replies.
+    /// Like [`Agreement::is_signed_by`], but caches the signer, so that all replies need only one verification.
     pub(super) fn is_signed_by(&self, key: &PublicKey, cluster: &ClusterId, offer: &Digest, holder: NodeId) -> bool {
         let verify =
             || self.agreement.is_signed_by(key, cluster, offer, holder).then(|| self.signer.get_or_init(|| *key));
@@ -244,7 +245,8 @@ impl Agreed {
 pub struct ReplyKeys(Mutex<BTreeMap<Digest, (u64, Arc<Agreed>)>>);
 
 impl ReplyKeys {
-    /// The key for an offer, which is agreed if there is none. None if the offer has an invalid key.
+    /// The reply key for an offer, which is newly agreed if none is cached. Returns `None` if the offer has an invalid
+    /// key.
     pub(super) fn get_or_agree(
         &self,
         offer: &Offer,

@@ -117,7 +117,7 @@ fn index(session: &Session<'_>, node: NodeId) -> Option<u16> {
     session.seat.signers.iter().position(|signer| *signer == node)?.try_into().ok()
 }
 
-/// Runs one of the crate's protocols. A message is a flag, which says whether it is broadcast, and JSON.
+/// Runs a protocol of the `cggmp24` crate. Each message is a byte that says whether it is broadcast, followed by JSON.
 fn drive<T, F: Error, M: Serialize + DeserializeOwned>(
     session: &mut Session<'_>,
     mut machine: impl StateMachine<Output = Result<T, F>, Msg = M>,
@@ -151,7 +151,7 @@ fn drive<T, F: Error, M: Serialize + DeserializeOwned>(
                 machine.received_msg(Incoming { id, sender, msg_type, msg }).map_err(|_| unusable())?;
             }
             ProceedResult::Yielded => {}
-            // Only the first cause: deeper ones can quote messages.
+            // Report only the first cause: deeper ones can quote messages.
             ProceedResult::Output(output) => return output.map_err(|error| aborted(error.source().unwrap_or(&error))),
             ProceedResult::Error(_) => break,
         }
@@ -169,8 +169,8 @@ pub(super) fn read<M: DeserializeOwned>(message: &[u8]) -> Option<(MessageType, 
     Some((kind, serde_json::from_value(value).ok()?))
 }
 
-/// The crate reads numbers of any size, and panics on a radix above 36. It takes the radix from an object or from a
-/// pair.
+/// Whether a JSON value is safe for `cggmp24` to parse. That crate reads numbers of any size, and panics on a radix
+/// above 36, which it takes from an object or from a pair.
 fn is_bounded(value: &Value) -> bool {
     match value {
         Value::String(digits) => digits.len() <= DIGITS,

@@ -34,7 +34,7 @@ pub struct Prime(pub(crate) Arc<SecretBytes>);
 wire_newtype!(Prime, |bytes: Arc<SecretBytes>| Ok(Self(bytes)));
 
 impl Prime {
-    /// Searches for one. This takes tens of seconds.
+    /// Searches for a safe prime. This takes tens of seconds.
     pub fn generate(rng: &mut impl CryptoRngCore) -> Self {
         let prime = Integer::generate_safe_prime(rng, SecurityLevel128::RSA_PRIME_BITLEN);
         Self(Arc::new(SecretBytes::new(Zeroizing::new(prime.to_bytes_msf()))))
@@ -103,7 +103,7 @@ impl Material {
         self.primes.0.is_empty() || now_ms.saturating_sub(self.completed_ms) >= LIFETIME_MS
     }
 
-    /// Adds a prime. The last of four replaces the old primes, and discards their set-ups.
+    /// Adds a prime to the next set. The fourth completes it, which replaces the old primes and discards their set-ups.
     pub fn add_prime(&mut self, prime: Prime, now_ms: u64) {
         self.next.0.push(prime);
         if self.next.count() >= PRIMES {
@@ -111,7 +111,7 @@ impl Material {
         }
     }
 
-    /// How many of its first primes the node has found.
+    /// How many primes of its first set the node has found.
     #[must_use]
     pub fn found(&self) -> u8 {
         self.primes.count().max(self.next.count())
@@ -123,7 +123,7 @@ impl Material {
         (!self.primes.0.is_empty()).then(|| self.primes.clone())
     }
 
-    /// Changes whenever the primes are replaced.
+    /// A number that changes whenever the primes are replaced.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.completed_ms
@@ -135,8 +135,8 @@ impl Material {
         &self.setups
     }
 
-    /// Keeps a set-up. When there are too many, one of the earliest nodes makes room, since those are likeliest to have
-    /// left.
+    /// Stores a set-up. If there are too many, a set-up of the lowest-numbered nodes is evicted, since those are
+    /// likeliest to have left.
     pub fn add_setup(&mut self, signers: Signers, setup: Setup) {
         if self.setups.len() >= SETUPS {
             self.setups.pop_first();
@@ -144,7 +144,8 @@ impl Material {
         self.setups.insert(signers, Arc::new(setup));
     }
 
-    /// Encrypts it under a new key, which is used once and so needs no nonce. Returns the key and the ciphertext.
+    /// Encrypts the material under a new key, which is used once and so needs no nonce. Returns the key and the
+    /// ciphertext.
     pub fn seal(&self, rng: &mut impl CryptoRngCore) -> Option<(Zeroizing<[u8; 32]>, Vec<u8>)> {
         let mut key = Zeroizing::new([0; 32]);
         rng.fill_bytes(&mut *key);
@@ -152,7 +153,7 @@ impl Material {
         Some((key, sealed.ok()?))
     }
 
-    /// The inverse of [`Material::seal`].
+    /// Decrypts and decodes material that [`Material::seal`] encrypted.
     #[must_use]
     pub fn open(key: &[u8; 32], sealed: &[u8]) -> Option<Self> {
         decode(&Zeroizing::new(Aes256Gcm::new(key.into()).decrypt(&[0; 12].into(), sealed).ok()?)).ok()

@@ -18,7 +18,7 @@ use cggmp24::signing::msg::{Msg, MsgRound1a};
 use cggmp24::{ExecutionId, fast_paillier};
 use sha2::Sha256;
 
-/// What the crate binds a proof to.
+/// The context to which `cggmp24` binds a range proof.
 #[derive(udigest::Digestable)]
 #[udigest(tag = "dfns.cggmp24.signing.proof_enc")]
 struct Binding<'a> {
@@ -41,7 +41,8 @@ impl<'a, E: Curve> RangeProofs<'a, E> {
         Self { execution, me, aux, ciphertexts: BTreeMap::new(), proofs: BTreeMap::new() }
     }
 
-    /// Whether a message may be passed on. The later of a sender's two first-round messages waits for its second proof.
+    /// Whether a message may be passed to `cggmp24`. The later of a sender's two first-round messages passes only if
+    /// its second proof verifies.
     pub(crate) fn admit(&mut self, sender: u16, message: &mut Msg<E, Sha256>) -> bool {
         let is_first = match message {
             Msg::Round1a(ciphertexts) => self.ciphertexts.insert(sender, ciphertexts.clone()).is_none(),

@@ -1,5 +1,5 @@
-//! The partial signatures that a coordinator collects for one request. They do not depend on the set of signers, so each is
-//! kept, and any t true ones give the signature (`docs/spec/rsa.md`, "False partial signatures").
+//! The partial signatures that a coordinator collects for one request. They do not depend on the set of signers, so
+//! each is kept, and any t true ones give the signature (`docs/spec/rsa.md`, "False partial signatures").
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,15 +18,16 @@ pub struct Partials {
     received: BTreeMap<NodeId, Bytes>,
 }
 
-/// Verified signatures, and who was for or against them.
+/// Verified signatures, with the holders whose partial signatures produced or contradict them.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Combined {
-    /// One for each message.
+    /// One signature for each message.
     pub signatures: Vec<Bytes>,
-    /// The t holders whose partial signatures gave them.
+    /// The t holders whose partial signatures were combined.
     pub signers: Signers,
-    /// The holders whose partial signatures contradict those. They are false, unless two of the signers collude.
+    /// The holders whose partial signatures contradict those of `signers`. They are invalid, unless two of the signers
+    /// collude.
     pub inconsistent: Vec<NodeId>,
 }
 
@@ -43,7 +44,7 @@ impl Partials {
         self.received.contains_key(&node)
     }
 
-    /// Keeps a holder's contribution, and returns the sets that it completes. So no set is returned twice.
+    /// Stores a holder's first contribution, and returns the signer sets that it completes. No set is returned twice.
     pub fn add(&mut self, node: NodeId, contribution: Bytes) -> Vec<Signers> {
         if self.has(node) {
             return Vec::new();

@@ -42,7 +42,7 @@ fn has_prime_order(point: &EdwardsPoint) -> bool {
 #[derive(Clone)]
 pub struct Commitment(Arc<Points>);
 
-/// Kept behind an `Arc`, because it is 384 bytes and cloned often.
+/// The points of a [`Commitment`]. They are kept behind an `Arc`, because they take 384 bytes and are cloned often.
 struct Points {
     encoded: CommitmentPair,
     hiding: EdwardsPoint,
@@ -72,7 +72,8 @@ impl Commitment {
         points.iter().zip(encoded).map(|(points, encoded)| Self::of(*points, *encoded)).collect()
     }
 
-    /// From points in the prime-order subgroup and their encodings. `None` if either is the identity.
+    /// Builds a commitment from points in the prime-order subgroup and their encodings. `None` if either is the
+    /// identity.
     fn of([hiding, binding]: [EdwardsPoint; 2], encoded: [CompressedEdwardsY; 2]) -> Option<Self> {
         let is_good = !encoded.contains(&CompressedEdwardsY::identity());
         is_good.then(|| Self(Arc::new(Points { encoded: pair_of(encoded), hiding, binding })))
@@ -138,7 +139,7 @@ impl Nonces {
         let (encoded, _) = encoded.as_chunks();
         let pair = |((secret, points), encoded): ((_, [_; 4]), &[_; 4])| {
             let [_, _, hiding, binding] = points;
-            // Commitments are sent to the coordinator.
+            // The commitments are public: they are sent to the coordinator.
             let [h, b, h8, b8] = declassify(*encoded);
             let commitment = Commitment::of([hiding, binding], [h8, b8])?;
             Some(Self { secret, commitment, sent: SentPair(pair_of([h, b])) })

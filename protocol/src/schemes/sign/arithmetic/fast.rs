@@ -49,7 +49,7 @@ struct Bound<'a> {
 }
 
 impl<'a> Bound<'a> {
-    /// None when the group commitment is the identity.
+    /// Computes the binding factors and the group commitment; `None` if that is the identity.
     fn new(public_key: &[u8; 32], input: &'a PackageInput<'a>) -> Option<Self> {
         let PackageInput { signers, message } = input;
         let binding_factors = binding_factors(public_key, signers, message);
@@ -61,7 +61,8 @@ impl<'a> Bound<'a> {
 }
 
 impl FastPackage {
-    /// One for each input. Encoding their group commitments takes one field inversion. None when any is the identity.
+    /// Builds one package for each input, with a single field inversion to encode their group commitments. Returns
+    /// `None` if any of those is the identity.
     pub(super) fn all(group: &Arc<KeyGroup>, inputs: &[PackageInput<'_>]) -> Option<Vec<Self>> {
         let public_key = group.public_key().as_bytes();
         let bound: Vec<_> = inputs.iter().map(|input| Bound::new(public_key, input)).collect::<Option<_>>()?;
@@ -112,12 +113,13 @@ fn of_hash(hash: Sha512) -> Scalar {
 impl Package for FastPackage {
     fn sign(&self, share: &HolderShare, nonces: Nonces) -> Result<[u8; 32], Refusal> {
         if share.group().public_key() != self.group.public_key() {
-            return Err(internal("the share is one of another key"));
+            return Err(internal("the share belongs to another key"));
         }
         if self.signers.len() < share.group().core().threshold.get() {
-            return Err(internal("the signers are too few"));
+            return Err(internal("the package has too few signers"));
         }
-        let signer = self.signers.get(&share.node()).ok_or_else(|| internal("the holder is no signer"))?;
+        let signer =
+            self.signers.get(&share.node()).ok_or_else(|| internal("the holder is not a signer of the package"))?;
         if signer.commitment.encoded() != nonces.commitment().encoded() {
             return Err(internal("the nonces are not those of the package"));
         }

@@ -137,7 +137,9 @@ impl Backend {
         message: &[u8],
     ) -> Result<Box<dyn Package>, Refusal> {
         let packages = self.packages(group, &[PackageInput { signers: signers.clone(), message }]);
-        packages.and_then(|mut packages| packages.pop()).ok_or_else(|| internal("the commitments make no package"))
+        packages
+            .and_then(|mut packages| packages.pop())
+            .ok_or_else(|| internal("the commitments do not form a valid signing package"))
     }
 
     /// Like [`Backend::package`] for several messages, at a lower cost per message. `None` if any has no valid package.

@@ -82,7 +82,7 @@ pub(super) struct ReferencePackage {
 }
 
 impl ReferencePackage {
-    /// `None` if a commitment or the public key is not a point of prime order.
+    /// Builds the package; `None` if a commitment or the public key is not a point of prime order.
     pub(super) fn new(
         group: &Arc<KeyGroup>,
         signers: &BTreeMap<NodeId, CommitmentPair>,
@@ -115,13 +115,13 @@ fn of_frost(share: &SignatureShare) -> Option<round2::SignatureShare<C>> {
 impl Package for ReferencePackage {
     fn sign(&self, share: &HolderShare, nonces: Nonces) -> Result<[u8; 32], Refusal> {
         if share.group().public_key() != self.group.public_key() {
-            return Err(internal("the share is one of another key"));
+            return Err(internal("the share belongs to another key"));
         }
         let taken = || Some((self.key_package(share)?, signing_nonces(&nonces)?));
-        let (key, nonces) = taken().ok_or_else(|| internal("frost-core does not take the share"))?;
+        let (key, nonces) = taken().ok_or_else(|| internal("frost-core rejected the share or the nonces"))?;
         let signed = round2::sign(&self.package, &nonces, &key)
             .map_err(|error| internal(&format!("no signature share could be computed: {error}")))?;
-        array(&signed.serialize()).ok_or_else(|| internal("a signature share has not 32 bytes"))
+        array(&signed.serialize()).ok_or_else(|| internal("a signature share is not 32 bytes long"))
     }
 
     fn verifies(&self, node: NodeId, share: &SignatureShare) -> Option<bool> {

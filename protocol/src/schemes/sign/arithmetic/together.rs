@@ -12,11 +12,11 @@ use sha2::{Digest as _, Sha512};
 /// An aggregated signature that has not been verified yet.
 pub struct Candidate {
     pub(super) signature: [u8; 64],
-    /// R, of prime order and not the identity.
+    /// The group commitment R, of prime order and not the identity.
     pub(super) commitment: EdwardsPoint,
-    /// c.
+    /// The challenge c.
     pub(super) challenge: Scalar,
-    /// s.
+    /// The response s, which is the sum of the signature shares.
     pub(super) sum: Scalar,
 }
 

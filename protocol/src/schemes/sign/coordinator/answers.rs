@@ -9,7 +9,7 @@ use crate::holder::evidence::{Blame, Evidence, SignedPackage};
 use crate::schemes::sign::batch::{self, DecodedPairs, DecodedShares};
 use crate::schemes::sign::{CheckedSigners, Round1, Signers, misbehaved, mismatch};
 
-const NO_SCALAR: &str = "sent a signature share that is no canonical scalar";
+const NO_SCALAR: &str = "sent a signature share that is not a canonical scalar";
 const NOT_SIGNED: &str = "did not sign the signature shares that it sent";
 const NOT_ONE_EACH: &str = "did not send one signature share for each message";
 const INVALID_SHARE: &str = "sent a signature share that does not verify";
@@ -59,7 +59,7 @@ impl Plan {
         shares: &Shares,
     ) -> Result<DecodedShares, Violation> {
         if shares.session != signers.round1.session || shares.package != signers.package {
-            return Err(misbehaved(from, "signed another package than it was sent").into());
+            return Err(misbehaved(from, "signed a different package from the one that it was sent").into());
         }
         if shares.shares.len() != signers.round1.messages.len() {
             return Err(self.accuse(from, signers, shares, 0, NOT_ONE_EACH));

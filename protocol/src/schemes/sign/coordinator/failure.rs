@@ -15,7 +15,7 @@ impl Coordinator {
         let shortfall =
             Shortfall { core, preference: &plan.preference, excluded: &plan.excluded, failed: &self.failed };
         let no_session_left = || {
-            let message = "no set of holders signed in the sessions that one request may have";
+            let message = "no set of holders completed a signature within the request's limit of sessions";
             (shortfall.reachable().len() >= core.threshold.get())
                 .then(|| Refusal::new(ErrorCode::DeadlineExceeded, message))
         };

@@ -24,7 +24,7 @@ pub struct Plan {
     pub members: Arc<BTreeMap<NodeId, PublicKey>>,
     /// The verified request.
     pub request: SignedRequest,
-    /// Its digest.
+    /// The digest of the request's body.
     pub digest: Digest,
     /// The messages, checked against the request.
     pub messages: Arc<Vec<Bytes>>,
@@ -59,16 +59,16 @@ pub enum Input {
     Answer {
         /// The holder that was asked: from the channel, never from the message.
         from: NodeId,
-        /// The session that it was asked for.
+        /// The session for which the holder was asked.
         session: SigningSession,
-        /// Its answer.
+        /// The holder's answer.
         answer: Answer,
     },
-    /// The timer of an [`Effect::Wait`] has fired.
+    /// The timeout of an [`Effect::Wait`] has fired.
     Patience(Patience),
 }
 
-/// A timer for one round's answers. Holders that have not answered when it fires count as slow, and others are asked.
+/// A timeout for one round's answers. Holders that have not answered when it fires count as slow, and others are asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Patience {
     pub(super) session: SigningSession,
@@ -79,11 +79,11 @@ pub struct Patience {
 /// An action for the driver to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Sends a Round1 to a holder.
+    /// Sends a [`Round1`] to a holder.
     Ask(NodeId, Arc<Round1>),
     /// Sends [`CheckedSigners::signers`] to a holder; the holder on this node gets the checked form itself.
     Finish(NodeId, Arc<CheckedSigners>),
-    /// Starts a timer: the driver returns it as [`Input::Patience`] after [`crate::limits::SIGN_PATIENCE_MS`].
+    /// Starts a timeout: the driver returns it as [`Input::Patience`] after [`crate::limits::SIGN_PATIENCE_MS`].
     Wait(Patience),
     /// Notes that a holder broke the protocol; the request goes on without it.
     Misbehaved {
@@ -94,16 +94,16 @@ pub enum Effect {
         /// Proof for third parties, if the holder signed the offending message.
         blame: Option<Box<Blame>>,
     },
-    /// Ends: one verified signature for each message, and who made them.
+    /// Ends the request with one verified signature for each message.
     Done {
         /// Signatures in the order of the messages (RFC 8032 encoding).
         signatures: Vec<[u8; 64]>,
         /// The holders that signed.
         holders: Vec<NodeId>,
-        /// Sessions that were begun.
+        /// The number of sessions that were started.
         sessions: usize,
     },
-    /// Ends without signatures. The code is `epoch_changed` if a needed holder has or awaits another epoch; the driver
-    /// then catches up and starts again.
+    /// Ends the request without signatures. The code is `epoch_changed` if a needed holder has or awaits another epoch;
+    /// the driver then catches up and starts again.
     Failed(Refusal),
 }

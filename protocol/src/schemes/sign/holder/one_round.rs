@@ -15,7 +15,7 @@ use crate::schemes::sign::{CheckedSigners, OneRound, Signers, misbehaved, sessio
 
 /// The result of looking up the nonces of a one-round package.
 pub enum Met {
-    /// The nonces are available. Holds their commitments, for [`Holder::check_one`].
+    /// The nonces are available. The variant holds their commitments, for [`Holder::check_one`].
     Open(OwnDrawn),
     /// The cached answer to the same package.
     Answered(Shares),
@@ -36,30 +36,31 @@ impl Holder {
         count: usize,
         now_ms: u64,
     ) -> Result<Making, Refusal> {
-        self.pool.lots.expire(now_ms);
-        self.pool.lots.check_room(coordinator, count)?;
+        self.pool.batches.expire(now_ms);
+        self.pool.batches.check_room(coordinator, count)?;
         let making = Making::new(BatchParties { coordinator, holder: me }, self.boot, self.pool.reserve(count)?, count);
-        self.pool.lots.begin(&making, now_ms);
+        self.pool.batches.begin(&making, now_ms);
         Ok(making)
     }
 
     /// How many batched nonce pairs are unused or being generated for a coordinator.
     #[must_use]
     pub fn pairs_for(&self, coordinator: NodeId) -> usize {
-        self.pool.lots.pairs_for(coordinator)
+        self.pool.batches.pairs_for(coordinator)
     }
 
     /// Stores the nonces of a batch. To be called before its commitments are sent.
     pub fn keep_lot(&mut self, making: Making, now_ms: u64) {
-        self.pool.lots.put(making, now_ms);
+        self.pool.batches.put(making, now_ms);
     }
 
-    /// A new share is about to be stored. No batch that was begun earlier will sign with it.
+    /// Bars all nonce batches begun so far from signing with a share that is about to be stored.
     pub fn share_stored(&mut self, share: (KeyId, KeyVersion, Epoch)) {
-        self.pool.lots.bar_older(share, self.pool.next_sequence);
+        self.pool.batches.bar_older(share, self.pool.next_sequence);
     }
 
-    /// [`Holder::share_stored`] for the share that a certificate names. Older batches still sign with other shares.
+    /// Calls [`Holder::share_stored`] for the share that a certificate core names. Older batches still sign with other
+    /// shares.
     pub fn shares_changed(&mut self, core: &CertificateCore) {
         self.share_stored((core.key, core.version, core.epoch));
     }
@@ -89,13 +90,13 @@ impl Holder {
         self.served.check(&slot, round1.epoch, verified, sessions_served(context.core()))?;
         let own = self.own_signer(context, one)?;
         let share = (round1.key, round1.version, round1.epoch);
-        Ok(Met::Open(OwnDrawn(self.pool.lots.find(&slot, share, &own.pairs, context.now_ms)?)))
+        Ok(Met::Open(OwnDrawn(self.pool.batches.find(&slot, share, &own.pairs, context.now_ms)?)))
     }
 
     fn own_signer<'a>(&self, context: &Context<'_>, one: &'a OneRound) -> Result<&'a DrawnSigner, Refusal> {
         let own = one.signers.iter().find(|signer| signer.node == context.share.node());
         let own =
-            own.ok_or_else(|| misbehaved(context.coordinator, "sent a package that this node is no signer of"))?;
+            own.ok_or_else(|| misbehaved(context.coordinator, "sent a package in which this node is not a signer"))?;
         // Nonces from before a restart are lost.
         if own.boot == self.boot { Ok(own) } else { Err(nonces_gone()) }
     }
@@ -127,17 +128,21 @@ impl Holder {
         verified: &Arc<VerifiedRequest>,
     ) -> Result<Taken, SignRefusal> {
         let Signers::Drawn(one) = &signers.signers else {
-            return Err(Refusal::new(ErrorCode::Internal, "a package of two rounds names no lots").into());
+            return Err(
+                Refusal::new(ErrorCode::Internal, "a two-round package was given for a one-round session").into()
+            );
         };
         if let Met::Answered(_) = self.meet(context, one, verified)? {
-            return Err(Refusal::new(ErrorCode::Overloaded, "the answer to this package was given meanwhile").into());
+            return Err(
+                Refusal::new(ErrorCode::Overloaded, "a concurrent call has already answered this package").into()
+            );
         }
         let slot = (context.coordinator, one.round1.session);
         let core = context.core();
         self.served.note(&slot, core.epoch, verified);
         self.served.grant(context.coordinator, signers.request, sessions_served(core))?;
         let pairs = &self.own_signer(context, one)?.pairs;
-        let nonces: OneShotNonces = self.pool.lots.take(&slot, pairs, context.now_ms).ok_or_else(nonces_gone)?;
+        let nonces: OneShotNonces = self.pool.batches.take(&slot, pairs, context.now_ms).ok_or_else(nonces_gone)?;
         self.pool.remember(&slot, signers, Arc::clone(verified), Arc::clone(context.permit.content()));
         Ok(Taken { nonces, signers: Arc::clone(signers) })
     }

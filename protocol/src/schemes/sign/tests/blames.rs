@@ -232,7 +232,7 @@ fn a_holder_gives_so_many_shares_as_sessions_can_be_needed_over_all_epochs() {
         world.nodes.get_mut(&node).unwrap().share = HolderShare::new(node, secret, &world.core).unwrap();
     }
     let package = world.package(4, &[2, 3, 4]);
-    assert_refused(world.second(2, &package, NOW), "more often");
+    assert_refused(world.second(2, &package, NOW), "sessions that one request can need");
     assert!(world.second(3, &package, NOW).is_ok(), "it gave none before");
 }
 

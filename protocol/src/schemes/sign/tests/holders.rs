@@ -225,7 +225,7 @@ fn a_bent_package_is_refused_and_the_right_one_still_signs() {
         (bent(&|signers| signers.truncate(2)), "named 2 signers"),
         (bent(&|signers| signers.reverse()), "out of order"),
         (bent(&|signers| signers.insert(1, signers.first().unwrap().clone())), "out of order"),
-        (bent(&|signers| drop(signers.remove(0))), "no signer"),
+        (bent(&|signers| drop(signers.remove(0))), "not a signer"),
         (bent(&|signers| signers.first_mut().unwrap().first_sequence += 1), "commitments of this node"),
         (bent(&|signers| signers.last_mut().unwrap().first_sequence += 1), "not signed"),
         (bent(&|signers| signers.last_mut().unwrap().pairs.first_mut().unwrap().hiding[0] ^= 1), "not signed"),

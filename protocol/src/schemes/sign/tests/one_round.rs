@@ -152,10 +152,10 @@ fn packages_that_do_not_fit_are_refused_and_cost_no_nonce() {
         (&|signers| signers.truncate(2), "named 2 signers"),
         (&|signers| signers.swap(1, 2), "out of order"),
         (&|signers| signers[2] = signers[1].clone(), "out of order"),
-        (&|signers| signers[2].node = id(9), "a signer that it cannot be"),
-        (&|signers| signers[2].pairs.clear(), "a signer that it cannot be"),
-        (&|signers| signers[2].pairs[0].sent.0.hiding = [0xff; 32], "commits to nothing"),
-        (&|signers| drop(signers.remove(0)), "no signer of"),
+        (&|signers| signers[2].node = id(9), "as a signer without"),
+        (&|signers| signers[2].pairs.clear(), "as a signer without"),
+        (&|signers| signers[2].pairs[0].sent.0.hiding = [0xff; 32], "invalid nonce commitment"),
+        (&|signers| drop(signers.remove(0)), "not a signer"),
     ];
     for (bend, part) in cases {
         let mut signers = one.signers.to_vec();

@@ -128,7 +128,7 @@ fn malformed_answers_of_round_2_name_their_sender_and_signed_ones_prove_it() {
         (|shares| *shares.shares.first_mut().unwrap() = [0xff; 32], "canonical", true),
         (|shares| *shares.shares.first_mut().unwrap() = [0; 32], "does not verify", true),
         (|shares| shares.shares.reverse(), "does not verify", true),
-        (|shares| shares.package = Digest::from_bytes([0; 32]), "another package", false),
+        (|shares| shares.package = Digest::from_bytes([0; 32]), "a different package", false),
     ];
     for (change, part, proved) in changes {
         for signs in [true, false] {

@@ -73,7 +73,7 @@ fn a_dealer_that_restarts_does_not_deal_again_and_still_holds() {
     let away = key.moves(&[6, 7, 8], &[6, 7, 8], 2);
     let refused = begin(start(&key, &away, 1, begun), &mut bench.rng.clone()).unwrap_err();
     assert_eq!(refused, StartRefused::NoPart);
-    assert_eq!(refused.to_string(), "this node is no holder and has nothing to deal");
+    assert_eq!(refused.to_string(), "this node is not a holder and has nothing to deal");
 }
 
 /// After a restart, what was acknowledged cannot be taken back, whatever a dealer sends now.
