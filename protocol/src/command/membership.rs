@@ -339,9 +339,15 @@ impl Followed {
     /// that version, and before the link that ended it.
     #[must_use]
     pub fn spans(&self, head: &Head) -> bool {
-        let link = |version: u64| self.links.get(usize::try_from(version).ok()?).map(|link| link.place.head.index);
-        let begun = head.membership.checked_sub(1).is_none_or(|before| link(before).is_some_and(|at| at <= head.index));
-        begun && head.membership <= self.version() && link(head.membership).is_none_or(|end| head.index < end)
+        let has_begun = (head.membership.checked_sub(1))
+            .is_none_or(|before| self.end_index(before).is_some_and(|begin| begin <= head.index));
+        let has_ended = self.end_index(head.membership).is_some_and(|end| end <= head.index);
+        has_begun && head.membership <= self.version() && !has_ended
+    }
+
+    /// The log index of the link that ended a membership version. `None` if no known link has ended it.
+    fn end_index(&self, version: u64) -> Option<u64> {
+        self.links.get(usize::try_from(version).ok()?).map(|link| link.place.head.index)
     }
 
     /// Verifies and appends the next link.

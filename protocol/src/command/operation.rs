@@ -232,21 +232,26 @@ impl Operation {
     /// # Errors
     /// `invalid_argument`.
     pub fn check_items(&self, items: &[Item]) -> Result<(), Refusal> {
-        let is_bare = |label: &Label| label.context.is_empty() && label.not_before_ms == 0;
-        let fits = |item: &Item| match (self, item) {
-            (Self::Encrypt, Item::New(_))
-            | (Self::Decrypt, Item::Existing(..))
-            | (Self::Agree | Self::Mac, Item::Value(_)) => true,
-            (Self::Derive { .. } | Self::MacKey, Item::Empty) => items.len() == 1,
-            (Self::SealSecret(_), Item::New(label)) | (Self::ReadSecret { .. }, Item::Existing(label, _)) => {
-                items.len() == 1 && is_bare(label)
-            }
-            _ => false,
-        };
-        if !(1..=limits::MESSAGES_PER_REQUEST).contains(&items.len()) || !items.iter().all(fits) {
+        if !(1..=limits::MESSAGES_PER_REQUEST).contains(&items.len())
+            || !items.iter().all(|item| self.accepts(item, items.len()))
+        {
             return Err(Refusal::new(ErrorCode::InvalidArgument, "the items of the request do not fit its operation"));
         }
         items.iter().filter_map(Item::label).try_for_each(|label| Label::check_context(&label.context))
+    }
+
+    /// Whether the operation accepts `item` as one of `count` items.
+    fn accepts(&self, item: &Item, count: usize) -> bool {
+        match (self, item) {
+            (Self::Encrypt, Item::New(_))
+            | (Self::Decrypt, Item::Existing(..))
+            | (Self::Agree | Self::Mac, Item::Value(_)) => true,
+            (Self::Derive { .. } | Self::MacKey, Item::Empty) => count == 1,
+            (Self::SealSecret(_), Item::New(label)) | (Self::ReadSecret { .. }, Item::Existing(label, _)) => {
+                count == 1 && label.context.is_empty() && label.not_before_ms == 0
+            }
+            _ => false,
+        }
     }
 
     /// Maps validated items to points. The cluster id is not an input, so ciphertexts survive a restore.
@@ -275,12 +280,17 @@ impl Operation {
 /// Lifts an X25519 public key to edwards25519. Rejects points outside the prime-order subgroup, which would leak bits
 /// of a share and which honest senders never produce.
 pub(crate) fn sender(item: &Item) -> Result<EdwardsPoint, Refusal> {
-    let invalid =
-        || Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is no point of prime order");
-    let Item::Value(u) = item else { return Err(invalid()) };
-    let point = MontgomeryPoint(*u).to_edwards(0).ok_or_else(invalid)?;
+    let point = if let Item::Value(u) = item { prime_order_point(u) } else { None };
+    point.ok_or_else(|| {
+        Refusal::new(ErrorCode::InvalidArgument, "the sender's X25519 public key is no point of prime order")
+    })
+}
+
+/// The point of prime order with the canonically encoded Montgomery coordinate `u`, if there is one.
+fn prime_order_point(u: &[u8; 32]) -> Option<EdwardsPoint> {
+    let point = MontgomeryPoint(*u).to_edwards(0)?;
     let is_canonical = point.to_montgomery().to_bytes() == *u;
-    if is_canonical && point.is_torsion_free() && !point.is_small_order() { Ok(point) } else { Err(invalid()) }
+    (is_canonical && point.is_torsion_free() && !point.is_small_order()).then_some(point)
 }
 
 impl Header {

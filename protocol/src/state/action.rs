@@ -43,8 +43,8 @@ impl Handler for Action {
             Self::SetClass { class, rules } => classes::set(tables, *class, rules.as_ref()),
             Self::PutPolicy { name, text } => policies::put(tables, cluster, client, name, text),
             Self::RemovePolicy { name } => policies::remove(tables, name),
-            Self::AddToGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, true),
-            Self::RemoveFromGroup { group, clients } => policies::regroup(tables, cx.index, group, clients, false),
+            Self::AddToGroup { group, clients } => policies::add_to_group(tables, cx.index, group, clients),
+            Self::RemoveFromGroup { group, clients } => policies::remove_from_group(tables, cx.index, group, clients),
             Self::AllowSignatures => consents::allow(tables, cx),
             Self::AttestCeremony { .. } | Self::CloseCeremony { .. } => ceremonies::change(tables, cx, self),
             // The last approval executes the proposed command, which runs the checks below itself.
@@ -104,7 +104,7 @@ impl Handler for Action {
                 for removed in snapshot.clients.extract_if(.., |client| client.record.name == *name) {
                     snapshot.secrets.unshare_all(&removed.record.key);
                 }
-                delegation::restore::follow_dismissal(updater, name);
+                delegation::restore::follow_owner_removal(updater, name);
                 format!("client `{name}` was removed")
             }
             Self::RemoveCredential { client, key } => {

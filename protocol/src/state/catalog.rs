@@ -57,6 +57,11 @@ impl Entry {
         Self { name: name.clone(), target: change.target.clone().or(target), labels, created_ms, updated_ms: time_ms }
     }
 
+    /// Whether this entry is an alias of another key and is older than `key`, so that it never stood for `key`.
+    fn is_independent_of(&self, key: &KeyRecord) -> bool {
+        self.created_ms < key.created_ms && self.target.as_ref().is_some_and(|target| *target != key.name)
+    }
+
     /// Whether the viewer may see the key with the entry's name, or its target.
     fn is_visible(&self, tables: &impl Tables, viewer: &Viewer<'_>) -> Result<bool, StoreFault> {
         for name in self.target.iter().chain([&self.name]) {
@@ -156,13 +161,8 @@ pub(super) fn shadowed_key(
     if if_exists.is_some_and(|must_exist| must_exist != before.is_some()) {
         return Ok(None);
     }
-    // An alias that is older than the key never stood for it.
-    let is_independent = |key: &KeyRecord| {
-        before.as_ref().is_some_and(|entry| {
-            entry.created_ms < key.created_ms && entry.target.as_ref().is_some_and(|target| *target != key.name)
-        })
-    };
-    let key = implied_key(tables, alias)?.filter(|key| !is_independent(key));
+    let key =
+        implied_key(tables, alias)?.filter(|key| !before.as_ref().is_some_and(|entry| entry.is_independent_of(key)));
     Ok(key.map(|key| {
         let verb = if *target == key.name { "show key" } else { "set key policy" };
         (key, verb)

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::access::policies::{self, PolicyRecord};
-use super::access::policy::Approval;
-use super::access::rights::check_again;
+use super::access::policy::{Approval, Circumstances};
+use super::access::rights::check_policies;
 use super::backup::backups::Inclusion;
 use super::backup::inclusions;
 use super::configuration::{Configuration, KeyConfiguration};
@@ -98,12 +98,12 @@ impl Forecast {
         if matches!(body.properties().access, Access::Administrator) && client.is_administrator() {
             return Ok(Needs::default());
         }
-        let check = |with_factor| check_again(&self.tables, self.cluster.time_ms, &client, body, with_factor);
+        let without_factor = Circumstances::of(body, self.cluster.time_ms);
         let mut needs = Needs::default();
-        needs.approvals = match check(false) {
+        needs.approvals = match check_policies(&self.tables, &client, body, &without_factor) {
             Err(Stop::Refused(refusal)) if refusal.code == ErrorCode::SecondFactorNeeded => {
                 needs.second_factor = true;
-                check(true)?
+                check_policies(&self.tables, &client, body, &Circumstances { with_factor: true, ..without_factor })?
             }
             checked => checked?,
         };
@@ -138,8 +138,10 @@ impl Forecast {
                 let record = KeyRecord { policy: policy.clone(), ..key_of(&self.tables, Some(id))? };
                 self.put(schema::key_record(&id), &record);
             }
-            (Command::Backup(BackupCommand::Include { .. }), Some(id)) => self.put_inclusion(&id, true),
-            (Command::Backup(BackupCommand::Exclude), Some(id)) => self.put_inclusion(&id, false),
+            (Command::Backup(command @ (BackupCommand::Include { .. } | BackupCommand::Exclude)), Some(id)) => {
+                let is_included = matches!(command, BackupCommand::Include { .. });
+                self.put_inclusion(&id, is_included);
+            }
             (command, Some(id)) if let Some(new) = command.creates_key() => {
                 self.put_key(id, new.name, new.tags, new.policy, new.plan.threshold);
                 self.put_inclusion(&id, inclusions::requested(&self.tables, body)?.is_some());

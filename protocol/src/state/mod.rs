@@ -299,16 +299,7 @@ fn apply_request(
     index: u64,
     request: &SignedRequest,
 ) -> Result<Outcome, StoreFault> {
-    // Every release refuses an oversized body as too large, before it decodes it.
-    let rules = Rules::of(cluster.state_version)?;
-    let decoded = request
-        .check_size_with(rules.large_requests())
-        .and_then(|()| rules.decode::<RequestBody<Command>>(&request.body.0));
-    if let Err(refusal) = decoded {
-        return Ok(Outcome::Refused(refusal));
-    }
-    let verified = request.verify_ordered(&cluster.cluster);
-    let verified = match verified.and_then(|verified| rules.admit(verified.body()).map(|()| verified)) {
+    let verified = match verify_request(Rules::of(cluster.state_version)?, cluster, request) {
         Ok(verified) => verified,
         Err(refusal) => return Ok(Outcome::Refused(refusal)),
     };
@@ -344,6 +335,20 @@ fn apply_request(
     Ok(outcome)
 }
 
+/// Checks a committed request's size, encoding and signatures, and that the state version in force supports it.
+fn verify_request(
+    rules: &Rules,
+    cluster: &ClusterRecord,
+    request: &SignedRequest,
+) -> Result<VerifiedRequest<Command>, Refusal> {
+    // Every release refuses an oversized body as too large, before it decodes it.
+    request.check_size_with(rules.large_requests())?;
+    rules.decode::<RequestBody<Command>>(&request.body.0)?;
+    let verified = request.verify_committed(&cluster.cluster)?;
+    rules.admit(verified.body())?;
+    Ok(verified)
+}
+
 /// The refusal for an unregistered identity.
 #[must_use]
 pub fn unknown_client(request: &VerifiedRequest<impl AsCommand>) -> Refusal {
@@ -356,9 +361,9 @@ fn decide(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, St
     let approvals = check_right(tables, cx.cluster.time_ms, cx.client, cx.request)?;
     log_key::admit(tables, cx.client, cx.body())?;
     let has_ceremony = cx.body().action.creates_key().is_some_and(|create| create.ceremony.is_some());
-    let needs_consent = access::suspensions::needs_consent(tables, cx.client, &cx.body().action)?;
+    let needs_second_person = access::suspensions::needs_second_person(tables, cx.client, &cx.body().action)?;
     let is_approved = approvals.is_empty() || proposals::replacements::is_approved_step(tables, cx, &approvals)?;
-    if is_approved && !has_ceremony && !needs_consent {
+    if is_approved && !has_ceremony && !needs_second_person {
         cx.run(tables)
     } else {
         proposals::propose(tables, cx, approvals)

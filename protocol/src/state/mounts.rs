@@ -169,10 +169,13 @@ fn page(tables: &impl Tables, cx: &Query<'_>, prefix: &str, after: &str) -> Resu
     let own = Rights::of(tables, cx.client)?.tenant().map(|tenant| format!("{tenant}/")).unwrap_or_default();
     let row = |path: &str| [schema::MOUNTS, path.as_bytes()].concat();
     let may_know = format!("{prefix}/").starts_with(&own);
-    let found = match (prefix.starts_with(&own), own.starts_with(prefix)) {
-        (true, _) => tables.scan(&row(prefix), &row(after), PAGE)?,
-        (false, true) => tables.scan(&row(&own), &row(after), PAGE)?,
-        (false, false) => Vec::new(),
+    // A tenant's client sees only the mounts below `own`, whatever prefix it asks for.
+    let found = if prefix.starts_with(&own) {
+        tables.scan(&row(prefix), &row(after), PAGE)?
+    } else if own.starts_with(prefix) {
+        tables.scan(&row(&own), &row(after), PAGE)?
+    } else {
+        Vec::new()
     };
     Ok(MountPage {
         has_more: found.len() == PAGE,

@@ -241,9 +241,8 @@ impl Handler for PkiCommand {
     }
 
     fn on_restore(&self, updater: &mut Updater<'_>, _: &Executed<'_>) {
-        let (key, is_added) = match &self.operation {
-            PkiOperation::AddKey(key) => (key, true),
-            PkiOperation::RemoveKey(key) => (key, false),
+        let key = match &self.operation {
+            PkiOperation::AddKey(key) | PkiOperation::RemoveKey(key) => key,
             PkiOperation::Store(_)
             | PkiOperation::Forget { .. }
             | PkiOperation::ShowKeys
@@ -254,8 +253,11 @@ impl Handler for PkiCommand {
         updater.change_supplement(|saved| {
             let all = &mut saved.additions.mount_keys;
             let keys = all.entry(self.mount.clone()).or_default();
-            keys.remove(key);
-            keys.extend(is_added.then(|| key.clone()));
+            if matches!(self.operation, PkiOperation::AddKey(_)) {
+                keys.insert(key.clone());
+            } else {
+                keys.remove(key);
+            }
             all.retain(|_, keys| !keys.is_empty());
         });
         updater.report_once(format!("mount `{}` was changed", self.mount));

@@ -1,7 +1,5 @@
 //! Administrators and operators: the clients that may change the membership.
 
-use std::collections::BTreeMap;
-
 use super::{Membership, refuse};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
@@ -14,9 +12,9 @@ impl Membership {
     /// Whether `signer` may sign a link for `action`. An administrator may sign any, an operator only changes of nodes.
     #[must_use]
     pub fn accepts(&self, signer: &PublicKey, action: &Action) -> bool {
-        let is_among = |list: &BTreeMap<Name, PublicKey>| list.values().any(|key| key == signer);
-        let of_members = action.properties().about == About::Members;
-        is_among(&self.administrators) || (of_members && is_among(&self.operators))
+        let is_administrator = self.administrators.values().any(|key| key == signer);
+        let is_operator = self.operators.values().any(|key| key == signer);
+        is_administrator || (is_operator && action.properties().about == About::Members)
     }
 
     /// Whether a client is an administrator or operator.

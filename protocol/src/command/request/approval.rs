@@ -1,5 +1,6 @@
 //! Commands that accompany proposals: their justifications, and the approval of a whole replacement.
 
+use super::check::invalid;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Description, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
@@ -71,7 +72,6 @@ impl Area for ApprovalCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::Justify { text, .. } => check_justification(text),
             Self::PlanReplacement(Replacement { old, id, .. }) if old == id => {

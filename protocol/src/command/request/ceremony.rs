@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::error::{ErrorCode, Refusal};
+use super::check::invalid;
+use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyId, Name, NodeId};
 use crate::base::identity::{PublicKey, tagged_hash};
 use crate::base::limits;
@@ -36,22 +37,21 @@ impl KeyCeremony {
     /// # Errors
     /// `invalid_argument` with the rule that is broken.
     pub fn check(&self, plan: &RosterPlan) -> Result<(), Refusal> {
-        let refuse = |what: String| Err(Refusal::new(ErrorCode::InvalidArgument, what));
         if !(1..=limits::PARTICIPANTS).contains(&self.participants.len()) {
-            return refuse(format!("a ceremony has 1 to {} participants", limits::PARTICIPANTS));
+            return invalid(format!("a ceremony has 1 to {} participants", limits::PARTICIPANTS));
         }
         if !(1..=limits::NAME_BYTES).contains(&self.release.len()) {
-            return refuse(format!("the release of a ceremony has 1 to {} bytes", limits::NAME_BYTES));
+            return invalid(format!("the release of a ceremony has 1 to {} bytes", limits::NAME_BYTES));
         }
         if !plan.spares.is_empty() {
-            return refuse("the roster of a ceremony has no spares: who holds shares is confirmed before".to_owned());
+            return invalid("the roster of a ceremony has no spares: its holders are confirmed in advance");
         }
         let covered = self.nodes();
         if let Some(node) = plan.roster.iter().find(|node| !covered.contains(node)) {
-            return refuse(format!("no participant answers for node {node}, which is to hold a share"));
+            return invalid(format!("no participant answers for node {node}, which is to hold a share"));
         }
         match covered.iter().find(|node| !plan.roster.contains(node)) {
-            Some(node) => refuse(format!("a participant answers for node {node}, which is to hold no share")),
+            Some(node) => invalid(format!("a participant answers for node {node}, which is to hold no share")),
             None => Ok(()),
         }
     }

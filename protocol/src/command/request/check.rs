@@ -11,40 +11,67 @@ use crate::format::v1::genesis::valid_address;
 use crate::format::v1::key::Purpose;
 use crate::model::{deletion, payload};
 
+/// Refuses a request with `invalid_argument`.
+pub(super) fn invalid<T>(message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidArgument, message))
+}
+
 /// Validates a request body. `is_in_log` is set when the request is applied from a log entry.
 pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) -> Result<(), Refusal> {
-    let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
-    match body.expires_ms.checked_sub(body.not_before_ms) {
-        None | Some(0) => return invalid("the request expires before it becomes valid"),
-        Some(ms) if ms > limits::REQUEST_LIFETIME_MS => return invalid("a request lives at most five minutes"),
-        Some(_) => {}
-    }
-    let is_sign = body.action.as_action().is_some_and(Action::names_messages);
-    let types = if is_sign { &payload::TYPES[..] } else { &[payload::RAW] };
-    // Handshakes and digests never enter the log, where state version 1 must refuse their names as release 0.1.0 does.
-    let is_direct = !is_in_log && body.action.as_action() == Some(&Action::Sign);
-    let is_later = is_direct && [payload::TLS13_SERVER, payload::DIGEST].contains(&body.payload_type.as_str());
-    if !is_later && !types.contains(&body.payload_type.as_str()) {
-        let named = &body.payload_type;
-        let known = types.join(", ");
-        let message = format!("payload type `{named}` is not supported by this version for this; known: {known}");
-        return Err(Refusal::new(ErrorCode::Unsupported, message));
-    }
-    if is_sign && body.purpose == Purpose::Checkpoint {
+    check_validity_period(body)?;
+    check_payload_type(body, is_in_log)?;
+    if is_signing(body) && body.purpose == Purpose::Checkpoint {
         Statement::from_context(&body.context)?;
     } else {
         check_context(&body.context)?;
     }
     let command = body.action.as_command();
+    check_key_and_messages(body, &command)?;
+    if is_in_log && let Command::Action(Action::Audit(question)) = &*command {
+        question.check_in_log()?;
+    }
+    command.check()
+}
+
+/// Whether a request asks for signatures, or for their approval.
+fn is_signing(body: &RequestBody<impl AsCommand>) -> bool {
+    body.action.as_action().is_some_and(Action::names_messages)
+}
+
+fn check_validity_period<A>(body: &RequestBody<A>) -> Result<(), Refusal> {
+    match body.expires_ms.checked_sub(body.not_before_ms) {
+        None | Some(0) => invalid("the request expires before it becomes valid"),
+        Some(ms) if ms > limits::REQUEST_LIFETIME_MS => invalid("a request lives at most five minutes"),
+        Some(_) => Ok(()),
+    }
+}
+
+fn check_payload_type(body: &RequestBody<impl AsCommand>, is_in_log: bool) -> Result<(), Refusal> {
+    let types = if is_signing(body) { &payload::TYPES[..] } else { &[payload::RAW] };
+    // Handshakes and digests never enter the log, where state version 1 must refuse their names as release 0.1.0 does.
+    let is_direct = !is_in_log && body.action.as_action() == Some(&Action::Sign);
+    let is_later = is_direct && [payload::TLS13_SERVER, payload::DIGEST].contains(&body.payload_type.as_str());
+    if is_later || types.contains(&body.payload_type.as_str()) {
+        return Ok(());
+    }
+    let named = &body.payload_type;
+    let known = types.join(", ");
+    let message = format!("payload type `{named}` is not supported by this version for this request; known: {known}");
+    Err(Refusal::new(ErrorCode::Unsupported, message))
+}
+
+/// Checks that a request names a key, a version and messages exactly where its command takes them.
+fn check_key_and_messages(body: &RequestBody<impl AsCommand>, command: &Command) -> Result<(), Refusal> {
+    let is_sign = is_signing(body);
     let evaluates = matches!(*command, Command::Evaluate(_));
     if (is_sign || evaluates) == body.messages.is_empty() {
         return invalid("a request that uses a key names at least one message, every other request none");
     }
     if body.purpose == Purpose::Checkpoint && !matches!(*command, Command::Action(_)) {
-        return invalid(&format!("`{}` does not apply to the log key", command.name()));
+        return invalid(format!("`{}` does not apply to the log key", command.name()));
     }
     if evaluates && body.version == VersionSelector::All {
-        return invalid(&format!("`{}` takes one version of the key", command.name()));
+        return invalid(format!("`{}` takes one version of the key", command.name()));
     }
     if body.messages.len() > limits::MESSAGES_PER_REQUEST {
         let message = format!("a request has at most {} messages", limits::MESSAGES_PER_REQUEST);
@@ -57,16 +84,12 @@ pub(super) fn check_body(body: &RequestBody<impl AsCommand>, is_in_log: bool) ->
     }
     if command.names_key() != body.key.is_some() {
         let verb = if command.names_key() { "needs" } else { "takes no" };
-        return invalid(&format!("`{}` {verb} key id", command.name()));
+        return invalid(format!("`{}` {verb} key id", command.name()));
     }
-    if is_in_log && let Command::Action(Action::Audit(question)) = &*command {
-        question.check_in_log()?;
-    }
-    command.check()
+    Ok(())
 }
 
 pub(super) fn check_action(action: &Action) -> Result<(), Refusal> {
-    let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
     match action {
         Action::CreateKey { plan, tags, policy, ceremony, .. } => {
             plan.check()?;

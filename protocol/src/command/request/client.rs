@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::check::invalid;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, DataGrant, Description, Grant, Path, Role};
 use crate::base::date::DAY_MS;
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::Refusal;
 use crate::base::id::Name;
 use crate::base::identity::PublicKey;
 use crate::model::event_kind::Kind;
@@ -85,13 +86,12 @@ impl Area for ClientCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::SetIdentity { overlap_ms, .. } if *overlap_ms > Self::MAX_OVERLAP_MS => {
                 invalid(format!("two identities overlap for at most {} days", Self::MAX_OVERLAP_MS / DAY_MS))
             }
             Self::RemoveGrants { grants, data_grants, .. } if grants.is_empty() && data_grants.is_empty() => {
-                invalid("no role is named".to_owned())
+                invalid("no role is named")
             }
             Self::SetIdentity { .. } | Self::RemoveGrants { .. } | Self::ListUsers(_) | Self::ShowOverlap(_) => Ok(()),
             Self::Suspend(_) | Self::Resume(_) | Self::ListSuspended | Self::ListRemoved(_) | Self::Identify(_) => {

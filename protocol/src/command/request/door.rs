@@ -29,6 +29,25 @@ pub(crate) struct LargeRequests {
     pub(crate) has_large_labels: bool,
 }
 
+impl LargeRequests {
+    /// Whether a request with this command may exceed the usual size limit.
+    fn includes(&self, command: &Command) -> bool {
+        match command {
+            Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
+            Command::Restore(RestoreCommand::Activate { core, .. }) => {
+                self.has_rsa && core.key.suite() == KeySuite::Rsa
+            }
+            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => self.has_atomic_changes,
+            Command::Delegation(_) => self.has_delegation,
+            Command::Pki(_) => self.has_stored_certificates,
+            Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
+                self.has_large_labels
+            }
+            _ => false,
+        }
+    }
+}
+
 /// A decoded request whose signatures are not yet verified.
 struct Unverified<'a, A> {
     request: &'a SignedRequest,
@@ -39,7 +58,7 @@ struct Unverified<'a, A> {
     is_in_log: bool,
 }
 
-fn bad_signature<T>(message: &str) -> Result<T, Refusal> {
+pub(super) fn bad_signature<T>(message: &str) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::BadSignature, message))
 }
 
@@ -73,7 +92,7 @@ impl SignedRequest {
     }
 
     /// Verifies a request from a log entry, for `apply`. Payload types that never enter the log are refused.
-    pub(crate) fn verify_ordered(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
+    pub(crate) fn verify_committed(&self, cluster: &ClusterId) -> Result<VerifiedRequest<Command>, Refusal> {
         Unverified { is_in_log: true, ..self.parse(cluster)? }.verify()
     }
 
@@ -91,13 +110,17 @@ impl SignedRequest {
         cluster: &ClusterId,
     ) -> Vec<Result<VerifiedRequest<A>, Refusal>> {
         let parsed: Vec<_> = requests.iter().map(|request| request.parse(cluster)).collect();
-        let signed = |parsed: &Unverified<'_, A>| preimage(Domain::Request, cluster, &parsed.request.body.0);
-        let batch = parsed.iter().flatten().map(|parsed| (&parsed.body.client, signed(parsed), parsed.signature));
+        let batch = parsed.iter().flatten().map(|parsed| {
+            (&parsed.body.client, preimage(Domain::Request, cluster, &parsed.request.body.0), parsed.signature)
+        });
         let mut verdicts = verify_batch(batch).into_iter();
-        parsed
-            .into_iter()
-            .map(|parsed| parsed.and_then(|parsed| parsed.finish(verdicts.next() == Some(true))))
-            .collect()
+        let verified = parsed.into_iter().map(|parsed| {
+            // A request that did not parse has no verdict.
+            let parsed = parsed?;
+            let is_signed = verdicts.next() == Some(true);
+            parsed.finish(is_signed)
+        });
+        verified.collect()
     }
 
     /// Checks the size of the body. Only one that stores a secret, labels or certificates, restores an RSA version, or edits access,
@@ -119,20 +142,9 @@ impl SignedRequest {
     /// Like [`SignedRequest::check_size`], for any state version.
     pub(crate) fn check_size_with(&self, large: LargeRequests) -> Result<(), Refusal> {
         let size = self.body.0.len();
-        let stores = |body: RequestBody<Command>| match body.action {
-            Command::Secret(SecretCommand::Put { .. }) | Command::Catalog(CatalogCommand::Change(..)) => true,
-            Command::Restore(RestoreCommand::Activate { core, .. }) => {
-                large.has_rsa && core.key.suite() == KeySuite::Rsa
-            }
-            Command::Config(ConfigCommand::Upload(_) | ConfigCommand::Apply(_)) => large.has_atomic_changes,
-            Command::Delegation(_) => large.has_delegation,
-            Command::Pki(_) => large.has_stored_certificates,
-            Command::Secret(SecretCommand::ChangeMetadata { .. } | SecretCommand::ChangeMetadataIf { .. }) => {
-                large.has_large_labels
-            }
-            _ => false,
-        };
-        if size <= limits::REQUEST_BODY_BYTES || (size <= large.bytes && self.unverified_body().is_ok_and(stores)) {
+        if size <= limits::REQUEST_BODY_BYTES
+            || (size <= large.bytes && self.unverified_body().is_ok_and(|body| large.includes(&body.action)))
+        {
             return Ok(());
         }
         let message = format!("a request body has at most {} bytes", limits::REQUEST_BODY_BYTES);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sha2::{Digest as _, Sha256, Sha512};
 
+use super::door::bad_signature;
 use super::{RequestSignature, SignatureRole, SignedRequest};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::{ClusterId, Digest};
@@ -138,18 +139,17 @@ impl RequestSignature {
 
     /// Verifies a second-factor signature. Does not check that the signer belongs to the client.
     pub(super) fn check_factor(&self, cluster: &ClusterId, body: &[u8], request: &Digest) -> Result<(), Refusal> {
-        let bad = |message: &str| Err(Refusal::new(ErrorCode::BadSignature, message));
         let verifies = match self.role {
             SignatureRole::SecondFactor => self.signer.verifies(Domain::SecondFactor, cluster, body, &self.signature),
             SignatureRole::SecurityKey(touch) if touch.flags & USER_PRESENT == 0 => {
-                return bad("nobody touched the security key that signed the request");
+                return bad_signature("nobody touched the security key that signed the request");
             }
             SignatureRole::SecurityKey(touch) => {
                 self.signer.verifies_raw(&security_key_message(&touch, request), &self.signature)
             }
             SignatureRole::Requester | SignatureRole::Approver => false,
         };
-        if verifies { Ok(()) } else { bad("the signature of the second factor does not verify") }
+        if verifies { Ok(()) } else { bad_signature("the signature of the second factor does not verify") }
     }
 
     /// Whether the signer is one of `credentials`, and of the kind that the role requires.

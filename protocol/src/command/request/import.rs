@@ -1,9 +1,10 @@
 //! Commands that import an existing private key (`docs/spec/import.md`).
 
+use super::check::invalid;
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Description, IMPORT, Path, Role};
-use crate::base::error::{ErrorCode, Refusal};
+use crate::base::error::Refusal;
 use crate::base::id::{Digest, KeyVersion};
 use crate::model::deletion::{DeletionRules, check_wait};
 use crate::model::event_kind::Kind;
@@ -80,7 +81,6 @@ impl Area for ImportCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::Begin { public_key, .. } if public_key.suite().spec().has_holder_keys => {
                 invalid(format!("a key of suite {} cannot be imported", public_key.suite()))
@@ -95,12 +95,12 @@ impl Area for ImportCommand {
                 policy.check_for(public_key.suite().into())?;
                 action.check()
             }
-            Self::Begin { .. } => invalid("an import creates a key, without a ceremony".to_owned()),
+            Self::Begin { .. } => invalid("an import creates a key, without a ceremony"),
             Self::Rotate { public_key, .. } if public_key.suite().is_generated() => {
                 invalid(format!("a new version of suite {} is generated, not imported", public_key.suite()))
             }
             Self::Rotate { action: action @ Action::RotateKey { .. }, .. } => action.check(),
-            Self::Rotate { .. } => invalid("this command rotates a key".to_owned()),
+            Self::Rotate { .. } => invalid("the import of a new version must contain a key rotation"),
             Self::Show(_) | Self::Offer(_) | Self::Deliver { .. } | Self::Cancel(_) => Ok(()),
         }
     }

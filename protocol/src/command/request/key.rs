@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::check::invalid;
 use super::deletion::describe_rules;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Action, Area, Command, Description, ImportCommand, KeyCeremony, KeyPolicy, Path, ROTATE, Role};
@@ -121,29 +122,28 @@ impl Command {
         let Action::CreateKey { name, suite: _, plan, tags, expires_ms, policy, ceremony } = action else {
             return None;
         };
-        let (deletion, no_backup, parent, post_quantum) = match *self {
-            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
-                (rules, no_backup, parent, post_quantum)
-            }
-            Self::Import(ImportCommand::Begin { rules, no_backup, .. }) => (rules, no_backup, None, false),
-            _ => (DeletionRules::default(), false, None, false),
-        };
-        let origin = if matches!(self, Self::Import(_)) { KeyOrigin::Imported } else { KeyOrigin::Generated };
-        let expires_ms = *expires_ms;
-        let ceremony = ceremony.as_ref();
-        Some(CreateKey {
+        let plain = CreateKey {
             name,
             kind,
-            origin,
+            origin: KeyOrigin::Generated,
             plan,
             tags,
-            expires_ms,
+            expires_ms: *expires_ms,
             policy,
-            ceremony,
-            deletion,
-            no_backup,
-            parent,
-            post_quantum,
+            ceremony: ceremony.as_ref(),
+            deletion: DeletionRules::default(),
+            no_backup: false,
+            parent: None,
+            post_quantum: false,
+        };
+        Some(match *self {
+            Self::Key(KeyCommand::CreateWithRules { rules, no_backup, parent, post_quantum, .. }) => {
+                CreateKey { deletion: rules, no_backup, parent, post_quantum, ..plain }
+            }
+            Self::Import(ImportCommand::Begin { rules, no_backup, .. }) => {
+                CreateKey { origin: KeyOrigin::Imported, deletion: rules, no_backup, ..plain }
+            }
+            _ => plain,
         })
     }
 }
@@ -201,9 +201,8 @@ impl Area for KeyCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: &str| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         if matches!(self, Self::Attest { challenge, .. } if !(1..=CHALLENGE_BYTES).contains(&challenge.len())) {
-            return invalid(&format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"));
+            return invalid(format!("a challenge has 1 to {CHALLENGE_BYTES} bytes"));
         }
         match self {
             Self::RotatePostQuantum(action @ Action::RotateKey { .. }) => return action.check(),

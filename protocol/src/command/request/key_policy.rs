@@ -1,5 +1,6 @@
 //! The policy of a single key.
 
+use super::check::invalid;
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::limits;
 use crate::format::v1::payload::ContentRule;
@@ -134,19 +135,16 @@ impl KeyPolicy {
     }
 
     fn check_ages(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         if self.max_age_ms.is_some_and(|age| age < limits::ROTATE_EVERY_MS) {
             return invalid(format!("a version lives for at least {} s", limits::ROTATE_EVERY_MS / 1000));
         }
         if let (Some(age), Some(every)) = (self.max_age_ms, self.rotate_every_ms)
             && every >= age
         {
-            return invalid(
-                "a version would expire before the next one is made: rotate earlier than the longest age".to_owned(),
-            );
+            return invalid("a version would expire before the next one is made: rotate earlier than the longest age");
         }
         if self.warn_ms > limits::WARN_MAX_MS {
-            return invalid("a warning comes at most 365 days ahead".to_owned());
+            return invalid("a warning comes at most 365 days ahead");
         }
         Ok(())
     }

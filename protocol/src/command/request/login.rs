@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::check::invalid;
 use super::properties::{About, Access, Effect, Properties, row};
 use super::{Area, DataGrant, Description, Grant, Path, Role};
 use crate::base::error::{ErrorCode, Refusal};
@@ -211,9 +212,8 @@ impl Area for LoginCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
-            Self::PutRole { role, .. } if role.brokers.is_empty() => invalid("a login role needs a broker".to_owned()),
+            Self::PutRole { role, .. } if role.brokers.is_empty() => invalid("a login role needs a broker"),
             Self::PutRole { role, .. } => role.check(),
             Self::SetSecretId { subject, .. } => check_subject(subject),
             Self::SetSubjects { subjects, .. } if subjects.len() > limits::SUBJECTS_OF_CLIENT => {

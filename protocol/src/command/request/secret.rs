@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::check::invalid;
 use super::properties::{About, Access, Effect, Enforcers, Properties, row};
 use super::{Area, DataRole, Description, Path, Role};
 use crate::base::date::rfc3339;
@@ -190,6 +191,11 @@ impl SecretCommand {
     }
 }
 
+/// The effect of replacing a secret's current version. Without a grace period, that version becomes unreadable at once.
+const fn effect_of_replacing(grace_ms: u64) -> Effect {
+    if grace_ms == 0 { Effect::Withdraws } else { Effect::Neutral }
+}
+
 impl Area for SecretCommand {
     fn properties(&self) -> Properties {
         use About::{Cluster, KeyId, Secret};
@@ -201,8 +207,6 @@ impl Area for SecretCommand {
         const WRITER: Access = Access::DataRoles(&[], &[SecretWriter]);
         const ADMIN: Access = Access::DataRoles(&[], &[SecretAdmin]);
         const EITHER: Access = Access::DataRoles(&[], &[SecretWriter, SecretAdmin]);
-        // Without a grace period, the replaced version becomes unreadable at once.
-        let replaces = |grace_ms: &u64| if *grace_ms == 0 { Withdraws } else { Neutral };
         match self {
             Self::ChangeMetadata { rules: None, .. } | Self::ChangeMetadataIf { rules: None, .. } => {
                 row("label secret", Ordered, Secret, Neutral, WRITER).decided_as("write secret")
@@ -217,9 +221,11 @@ impl Area for SecretCommand {
                 row("fetch secret", Read, Secret, Neutral, READER).decided_as("read secret")
             }
             Self::Prepare { .. } => row("prepare secret", Read, Secret, Neutral, WRITER).decided_as("write secret"),
-            Self::Put { grace_ms, .. } => row("write secret", Ordered, KeyId, replaces(grace_ms), WRITER),
+            Self::Put { grace_ms, .. } => row("write secret", Ordered, KeyId, effect_of_replacing(*grace_ms), WRITER),
             Self::Rewrap { .. } => row("rewrap secret", Ordered, KeyId, Neutral, WRITER).decided_as("write secret"),
-            Self::Rollback { grace_ms, .. } => row("roll back secret", Ordered, Secret, replaces(grace_ms), EITHER),
+            Self::Rollback { grace_ms, .. } => {
+                row("roll back secret", Ordered, Secret, effect_of_replacing(*grace_ms), EITHER)
+            }
             Self::Delete { .. } => row("delete secret", Ordered, Secret, Withdraws, ADMIN),
             Self::SetAvailability { .. } => {
                 row("set availability of secret", Ordered, Secret, Withdraws, ADMIN).decided_as("delete secret")
@@ -231,7 +237,6 @@ impl Area for SecretCommand {
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         match self {
             Self::List { prefix, after } | Self::ListFolder { prefix, after }
                 if prefix.len().max(after.len()) > limits::PATH_BYTES =>
@@ -242,12 +247,12 @@ impl Area for SecretCommand {
                 Err(Refusal::new(ErrorCode::TooLarge, format!("a secret has at most {} bytes", limits::SECRET_BYTES)))
             }
             Self::Put { grace_ms, .. } | Self::Rollback { grace_ms, .. } if *grace_ms > limits::SECRET_GRANT_MS => {
-                invalid("a grace period lasts at most 366 days".to_owned())
+                invalid("a grace period lasts at most 366 days")
             }
             Self::Put { ciphertext: Ciphertext { header, .. }, .. } | Self::Rewrap { header, .. }
                 if header.not_before_ms != 0 =>
             {
-                invalid("a secret has no time lock".to_owned())
+                invalid("a secret has no time lock")
             }
             Self::ChangeMetadata { rules, .. } | Self::ChangeMetadataIf { rules, .. } => {
                 rules.as_ref().map_or(Ok(()), SecretRules::check)

@@ -236,7 +236,7 @@ impl Handler for ClientCommand {
                     saved.data_grants.retain(|grant| !data_grants.contains(grant));
                 }
                 if data_grants.contains(&DataGrant::delegator()) {
-                    delegation::restore::follow_dismissal(updater, name);
+                    delegation::restore::follow_owner_removal(updater, name);
                 }
                 format!("client `{name}` lost a role")
             }

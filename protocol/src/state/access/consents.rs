@@ -33,6 +33,13 @@ pub(crate) struct Consent {
 }
 crate::wire_struct!(Consent { until_ms, approvals });
 
+impl Consent {
+    /// Whether the approvals that were given meet the requirement `needed`.
+    fn covers(&self, needed: &Approval) -> bool {
+        self.approvals.iter().any(|given| given.covers(needed))
+    }
+}
+
 /// The consents of a client or principal for one key, by the digest of what was approved.
 #[derive(Debug, Default)]
 pub(crate) struct Consents(BTreeMap<Digest, Consent>);
@@ -40,8 +47,10 @@ pub(crate) struct Consents(BTreeMap<Digest, Consent>);
 impl Consents {
     pub(crate) fn of(tables: &impl Tables, key: &KeyId, client: &PublicKey) -> Result<Self, StoreFault> {
         let rows = tables.scan(&schema::consents_of(key, client), b"", limits::CONSENTS)?;
-        let wanted = |row: &[u8]| Digest::from_bytes(row.last_chunk().copied().unwrap_or_default());
-        let consents = rows.into_iter().map(|(row, consent)| Ok((wanted(&row), decode(&consent)?)));
+        let consents = rows.into_iter().map(|(row, consent)| {
+            let use_digest = Digest::from_bytes(row.last_chunk().copied().unwrap_or_default());
+            Ok((use_digest, decode(&consent)?))
+        });
         Ok(Self(consents.try_collect_map::<_, _, StoreFault>()?))
     }
 
@@ -58,9 +67,7 @@ impl Consents {
     /// Like [`Self::check`], for the use with this digest.
     pub(crate) fn check_use(&self, time_ms: u64, wanted: &Digest, needed: &BTreeSet<Approval>) -> Result<(), Refusal> {
         let consent = self.0.get(wanted).filter(|consent| time_ms < consent.until_ms);
-        let is_covered =
-            |one: &Approval| consent.is_some_and(|consent| consent.approvals.iter().any(|own| own.covers(one)));
-        if needed.iter().all(is_covered) {
+        if needed.iter().all(|approval| consent.is_some_and(|consent| consent.covers(approval))) {
             return Ok(());
         }
         let needed: Vec<String> = needed.iter().map(ToString::to_string).collect();
@@ -84,9 +91,9 @@ fn signing_digest<A>(body: &RequestBody<A>) -> Digest {
 /// or can never get one.
 pub(crate) fn allow(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
     let &Execution { cluster, client, request, .. } = cx;
-    let standing = Standing::look_up(tables, request, Some(client))??;
-    let core = standing.signs(cluster.time_ms, request.body())?;
-    let approvals = standing.approvals(cluster.time_ms, request)?;
+    let context = Standing::look_up(tables, request, Some(client))?;
+    let core = context.signs(cluster.time_ms, request.body())?;
+    let approvals = context.approvals(cluster.time_ms, request)?;
     if approvals.is_empty() {
         let message = format!("key `{}` signs this without an approval: ask for the signatures", core.name);
         return refuse(ErrorCode::WrongState, message);
@@ -101,9 +108,9 @@ impl Handler for EvaluateCommand {
             Self::Allow(operation) => operation,
             Self::Run { .. } => return cx.not_ordered(),
         };
-        let standing = evaluation::Standing::of(tables, client, request.body(), cluster.time_ms)?;
-        let (wanted, approvals) = standing.consent_for(request, operation, cluster.time_ms)?;
-        grant(tables, cx, standing.core(), &wanted, approvals)
+        let context = evaluation::Standing::of(tables, client, request.body(), cluster.time_ms)?;
+        let (wanted, approvals) = context.consent_for(request, operation, cluster.time_ms)?;
+        grant(tables, cx, context.core(), &wanted, approvals)
     }
 
     fn read(&self, _: &impl Tables, cx: &Query<'_>) -> Result<Vec<u8>, Stop> {
@@ -175,10 +182,12 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &PublicKey) -> 
         }
     }
     let quotas = &Rules::in_force(tables)?.quotas;
-    let whose = match (own < quotas.consents_of_client, left < quotas.consents) {
-        (true, true) => return Ok(()),
-        (false, _) => format!("{own} approved requests of this client"),
-        (true, false) => format!("{left} approved requests of all clients"),
+    let whose = if own >= quotas.consents_of_client {
+        format!("{own} approved requests of this client")
+    } else if left >= quotas.consents {
+        format!("{left} approved requests of all clients")
+    } else {
+        return Ok(());
     };
     refuse(ErrorCode::InvalidArgument, format!("{whose} to use keys are kept: wait until some are over"))
 }

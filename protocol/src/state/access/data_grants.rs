@@ -54,16 +54,30 @@ impl DataGrants {
         Self { client, grants }
     }
 
-    /// The roles on a key's name, or on a secret's path.
-    pub(crate) fn roles(&self, name: &str, for_secrets: bool) -> BTreeSet<DataRole> {
-        let applies = |grant: &&DataGrant| grant.role.is_for_secrets() == for_secrets && grant.covers(name);
-        self.grants.iter().filter(applies).map(|grant| grant.role).collect()
+    /// The client's roles on `name`, which is a secret's path if `is_secret`, and otherwise a key's name.
+    #[cfg(test)]
+    pub(crate) fn roles(&self, name: &str, is_secret: bool) -> BTreeSet<DataRole> {
+        if is_secret { self.roles_on_path(name) } else { self.roles_on_key(name) }
+    }
+
+    /// The roles that the client's grants give it on the key with this name.
+    fn roles_on_key(&self, name: &str) -> BTreeSet<DataRole> {
+        self.roles_matching(name).filter(|role| !role.is_for_secrets()).collect()
+    }
+
+    /// The roles that the client's grants give it on the secret at `path`.
+    pub(crate) fn roles_on_path(&self, path: &str) -> BTreeSet<DataRole> {
+        self.roles_matching(path).filter(|role| role.is_for_secrets()).collect()
+    }
+
+    fn roles_matching(&self, name: &str) -> impl Iterator<Item = DataRole> {
+        self.grants.iter().filter(move |grant| grant.covers(name)).map(|grant| grant.role)
     }
 
     /// The client's roles on a key.
     pub(crate) fn on(&self, subject: &Subject) -> BTreeSet<DataRole> {
         match subject {
-            Subject::Key(key) => self.roles(key.name.as_str(), false),
+            Subject::Key(key) => self.roles_on_key(key.name.as_str()),
             Subject::Cluster(_) => BTreeSet::new(),
         }
     }
@@ -76,14 +90,14 @@ impl DataGrants {
         record: Option<&SecretRecord>,
         time_ms: u64,
     ) -> BTreeSet<DataRole> {
-        let mut roles = self.roles(path.as_str(), true);
+        let mut roles = self.roles_on_path(path.as_str());
         if record.and_then(|record| record.shares.get(&self.client)).is_some_and(|until_ms| time_ms < *until_ms) {
             roles.insert(DataRole::SecretReader);
         }
         // A secret blocks the destruction of its key and counts against its limits, so choosing another key requires
         // the encrypter role on it.
         let key = keys.requested;
-        if key != keys.current && key != keys.default && !self.roles(key.as_str(), false).contains(&DataRole::Encrypter)
+        if key != keys.current && key != keys.default && !self.roles_on_key(key.as_str()).contains(&DataRole::Encrypter)
         {
             roles.remove(&DataRole::SecretWriter);
         }

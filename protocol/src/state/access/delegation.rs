@@ -176,18 +176,18 @@ pub(super) fn approvals(
         return refuse(ErrorCode::PermissionDenied, message);
     }
     existing_owner(tables, owner)?;
-    let case = || find_case(tables, requester, body, body.properties().verb, 0);
+    let verb = body.properties().verb;
     match operation {
         Delegation::Put { .. } | Delegation::Remove(_) => {
             check_current(tables, requester, &body.client)?;
             // They stay within the owner's own rights, and so within its tenant.
-            Ok(case()?.unconfined().judge_forbids(circumstances)?)
+            Ok(find_case(tables, requester, body, verb, 0)?.unconfined().judge_forbids(circumstances)?)
         }
         Delegation::LogIn { .. }
         | Delegation::LogInAs { .. }
         | Delegation::CreateToken { .. }
         | Delegation::IssueToken { .. } => {
-            case()?.check(circumstances)?;
+            find_case(tables, requester, body, verb, 0)?.check(circumstances)?;
             Ok(BTreeSet::new())
         }
         _ => Ok(BTreeSet::new()),

@@ -46,16 +46,17 @@ impl Request {
     /// # Errors
     /// `bad_signature`, `too_large` or `invalid_argument`.
     pub fn new(verified: VerifiedRequest<Command>, messages: &[Bytes]) -> Result<Self, Refusal> {
-        let invalid = |message: String| Err(Refusal::new(ErrorCode::InvalidArgument, message));
         let body = verified.body();
         let Command::Evaluate(EvaluateCommand::Run { operation, reply_key }) = body.action.clone() else {
-            return invalid(format!("`{}` does not go this way", body.action.name()));
+            let message = format!("`{}` is not a request to evaluate", body.action.name());
+            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         };
         verified.check_messages(messages)?;
         let items = messages.iter().map(|message| decode(&message.0)).collect::<Result<Vec<Item>, _>>()?;
         operation.check_items(&items)?;
         if operation.has_encryption_context() && body.context != logged_context(&items) {
-            return invalid("the attributes of the request are not those of its encryption context".to_owned());
+            let message = "the attributes of the request are not those of its encryption context";
+            return Err(Refusal::new(ErrorCode::InvalidArgument, message));
         }
         Ok(Self { verified, operation, reply_key, items })
     }
@@ -90,8 +91,8 @@ impl Request {
             return Ok(Err(unknown_client(&self.verified)));
         };
         let active = super::suspensions::check_active(tables, &client);
-        let standing = active.and_then(|()| Standing::of(tables, &client, body, time_ms));
-        split_stop(standing.map(|standing| Standing { term, ..standing }))
+        let context = active.and_then(|()| Standing::of(tables, &client, body, time_ms));
+        split_stop(context.map(|context| Standing { term, ..context }))
     }
 }
 
@@ -222,17 +223,7 @@ impl Standing {
         verified.check_time(clocks.now_ms)?;
         verified.check_time(clocks.state_ms.max(body.not_before_ms))?;
         self.term.iter().try_for_each(|term| term.check(latest_ms))?;
-        let circumstances = Circumstances::of_request(verified, &self.credentials, clocks.state_ms);
-        let contexts: BTreeSet<_> = match operation {
-            Operation::Encrypt | Operation::Decrypt => {
-                items.iter().filter_map(Item::label).map(|label| &label.context).collect()
-            }
-            _ => BTreeSet::from([&body.context]),
-        };
-        let mut needed = BTreeSet::new();
-        for attributes in contexts {
-            needed.append(&mut self.approvals(operation, &Circumstances { attributes, ..circumstances })?);
-        }
+        let needed = self.approvals_for_items(request, clocks.state_ms)?;
         if self.is_unconfirmed {
             let name = &self.key.name;
             let message = format!("key `{name}` is suspended until an administrator runs `symbolon restore confirm`");
@@ -252,6 +243,24 @@ impl Standing {
         Ok(&self.core)
     }
 
+    /// The approvals that a request needs. Policies decide each distinct encryption context of its items separately.
+    fn approvals_for_items(&self, request: &Request, state_ms: u64) -> Result<BTreeSet<Approval>, Refusal> {
+        let Request { verified, operation, items, .. } = request;
+        let circumstances = Circumstances::of_request(verified, &self.credentials, state_ms);
+        let contexts: BTreeSet<_> = match operation {
+            Operation::Encrypt | Operation::Decrypt => {
+                items.iter().filter_map(Item::label).map(|label| &label.context).collect()
+            }
+            _ => BTreeSet::from([&verified.body().context]),
+        };
+        let mut needed = BTreeSet::new();
+        for attributes in contexts {
+            needed.append(&mut self.approvals(operation, &Circumstances { attributes, ..circumstances })?);
+        }
+        Ok(needed)
+    }
+
+    /// The approvals that an operation needs in these circumstances, or the refusal if a policy denies it.
     fn approvals(
         &self,
         operation: &Operation,
@@ -315,9 +324,9 @@ pub(crate) fn approvals_of(
     body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<BTreeSet<Approval>, Stop> {
-    let standing = Standing::of(tables, client, body, circumstances.time_ms)?;
+    let context = Standing::of(tables, client, body, circumstances.time_ms)?;
     let Command::Evaluate(command) = &body.action else { return Ok(BTreeSet::new()) };
-    Ok(standing.approvals(command.operation(), circumstances)?)
+    Ok(context.approvals(command.operation(), circumstances)?)
 }
 
 /// A time lock opens only once both clocks have passed it, so that neither a leader nor one wrong clock can open it

@@ -129,20 +129,21 @@ pub(super) fn move_broker(
     Ok(())
 }
 
-fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool) -> Result<(), Stop> {
+/// Refuses to replace a role that has a tenant by one that has none, which would open every other tenant to its grants.
+fn check_keeps_tenant(before: &LoginRole, role: &LoginRole) -> Result<(), Stop> {
+    let (Some(tenant), None) = (&before.tenant, &role.tenant) else { return Ok(()) };
+    let message = format!(
+        "this would free the subjects of `{}` from tenant {tenant}: name the tenant again, or remove the role first",
+        role.name
+    );
+    refuse(ErrorCode::InvalidArgument, message)
+}
+
+/// Creates or replaces a login role. Its sessions survive only if its method, its tenant and their broker stay.
+fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole) -> Result<(), Stop> {
     let before = record(tables, &role.name)?;
-    if before.is_some() && !replace {
-        return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
-    }
-    // Forgetting the tenant would open every other tenant to the role's grants.
-    if let Some(tenant) =
-        before.as_ref().and_then(|before| before.role.tenant.as_ref()).filter(|_| role.tenant.is_none())
-    {
-        let message = format!(
-            "this would free the subjects of `{}` from tenant {tenant}: name the tenant again, or remove the role first",
-            role.name
-        );
-        return refuse(ErrorCode::InvalidArgument, message);
+    if let Some(before) = &before {
+        check_keeps_tenant(&before.role, role)?;
     }
     role.tenant.iter().try_for_each(|tenant| tenants::check_exists(tables, tenant))?;
     // The role's limit is applied at each use, so raising it would revive the sessions that it has ended.
@@ -152,12 +153,12 @@ fn put(tables: &mut Transaction<'_>, index: u64, role: &LoginRole, replace: bool
         sessions::store::cap_lifetimes(tables, &role.name, shorter_ms)?;
     }
     let before = before.filter(|before| before.role.method.has_same_subjects(&role.method));
-    let keeps_sessions =
-        |before: &&LoginRoleRecord| (&before.role.method, &before.role.tenant) == (&role.method, &role.tenant);
+    let with_valid_sessions =
+        before.as_ref().filter(|before| before.role.method == role.method && before.role.tenant == role.tenant);
     let mut valid_after = BTreeMap::new();
     for broker in &role.brokers {
         let key = checked_broker(tables, broker, role)?;
-        let known = before.as_ref().filter(keeps_sessions).and_then(|before| before.valid_after.get(&key));
+        let known = with_valid_sessions.and_then(|before| before.valid_after.get(&key));
         valid_after.insert(key, known.copied().unwrap_or(index));
     }
     let (created_index, secret_ids) =
@@ -188,7 +189,7 @@ fn assign_broker(tables: &mut Transaction<'_>, index: u64, role: &Name, client: 
     if encode(&role).len() > limits::REQUEST_BODY_BYTES {
         return refuse(ErrorCode::TooLarge, format!("a login role has at most {} bytes", limits::REQUEST_BODY_BYTES));
     }
-    put(tables, index, &role, true)
+    put(tables, index, &role)
 }
 
 fn set_secret_id(
@@ -234,7 +235,10 @@ impl Handler for LoginCommand {
     fn execute(&self, tables: &mut Transaction<'_>, cx: &Execution<'_>) -> Result<Change, Stop> {
         let name = match self {
             Self::PutRole { role, replace } => {
-                put(tables, cx.index, role, *replace)?;
+                if !replace && record(tables, &role.name)?.is_some() {
+                    return refuse(ErrorCode::AlreadyExists, format!("login role `{}` exists already", role.name));
+                }
+                put(tables, cx.index, role)?;
                 proposals::expire_admissions_to(tables, &role.name, cx.cluster.time_ms)?;
                 &role.name
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::policy::{self, Approval, Asker, Policies, Subject};
+use super::policy::{self, Approval, Asker, Case, Policies, Subject};
 use super::rights::may_vote;
 use super::{consents, delegation, suspensions, tenants};
 use crate::base::error::ErrorCode;
@@ -118,46 +118,64 @@ fn changed(tables: &mut Transaction<'_>, name: &Name) -> Result<Change, Stop> {
     Ok(Change::Policy { name: name.clone() })
 }
 
-/// Adds clients to a group, or removes them. A removal also drops the consents that the group approved.
-pub(crate) fn regroup(
+/// Adds registered clients to a group.
+pub(crate) fn add_to_group(
     tables: &mut Transaction<'_>,
     index: u64,
     group: &Name,
     clients: &BTreeSet<Name>,
-    joins: bool,
 ) -> Result<Change, Stop> {
-    let quota = Rules::in_force(tables)?.quotas.groups;
     for client in clients {
-        if joins && tables.get(&schema::client(client))?.is_none() {
+        if tables.get(&schema::client(client))?.is_none() {
             return refuse(ErrorCode::NotFound, format!("there is no client `{client}`"));
         }
         let mut groups: BTreeSet<Name> = read(tables, &schema::groups(client))?.unwrap_or_default();
-        let changed = if joins { groups.insert(group.clone()) } else { groups.remove(group) };
-        if !changed {
-            let (code, is) = if joins { (ErrorCode::AlreadyExists, "is") } else { (ErrorCode::NotFound, "is not") };
-            return refuse(code, format!("client `{client}` {is} in group `{group}`"));
+        if !groups.insert(group.clone()) {
+            return refuse(ErrorCode::AlreadyExists, format!("client `{client}` is in group `{group}`"));
         }
-        if groups.len() > quota {
-            return refuse(ErrorCode::InvalidArgument, format!("a client is in at most {quota} groups"));
-        }
-        if groups.is_empty() {
-            tables.remove(schema::groups(client));
-        } else {
-            tables.put(schema::groups(client), &groups);
-        }
+        store_groups(tables, client, &groups)?;
         if Tenant::of_group(group).is_some() {
             delegation::change_tenant(tables, index, client)?;
         }
-        if joins {
-            tenants::check_joined(tables, client, group)?;
-        } else {
-            tenants::leave(tables, client, group)?;
-        }
-    }
-    if !joins {
-        consents::forget(tables, &BTreeSet::from([group.clone()]))?;
+        tenants::check_joined(tables, client, group)?;
     }
     Ok(Change::Group { name: group.clone() })
+}
+
+/// Removes clients from a group, and drops the consents that the group approved.
+pub(crate) fn remove_from_group(
+    tables: &mut Transaction<'_>,
+    index: u64,
+    group: &Name,
+    clients: &BTreeSet<Name>,
+) -> Result<Change, Stop> {
+    for client in clients {
+        let mut groups: BTreeSet<Name> = read(tables, &schema::groups(client))?.unwrap_or_default();
+        if !groups.remove(group) {
+            return refuse(ErrorCode::NotFound, format!("client `{client}` is not in group `{group}`"));
+        }
+        store_groups(tables, client, &groups)?;
+        if Tenant::of_group(group).is_some() {
+            delegation::change_tenant(tables, index, client)?;
+        }
+        tenants::leave(tables, client, group)?;
+    }
+    consents::forget(tables, &BTreeSet::from([group.clone()]))?;
+    Ok(Change::Group { name: group.clone() })
+}
+
+/// Writes a client's groups, within the quota.
+fn store_groups(tables: &mut Transaction<'_>, client: &Name, groups: &BTreeSet<Name>) -> Result<(), Stop> {
+    let quota = Rules::in_force(tables)?.quotas.groups;
+    if groups.len() > quota {
+        return refuse(ErrorCode::InvalidArgument, format!("a client is in at most {quota} groups"));
+    }
+    if groups.is_empty() {
+        tables.remove(schema::groups(client));
+    } else {
+        tables.put(schema::groups(client), groups);
+    }
+    Ok(())
 }
 
 /// The actions needed to undo a policy.
@@ -190,22 +208,28 @@ pub(crate) fn check_administrators(tables: &impl Tables, cluster: &ClusterRecord
         let identity: PublicKey = decode(&identity).map_err(StoreFault::from)?;
         let Some(client) = crate::state::records::client_of(tables, &identity)? else { continue };
         let asker = Asker::of(tables, &client)?;
-        let mut may = true;
+        let mut may_change_policies = true;
         for verb in POLICY_ACTIONS {
-            let decision = policies.case(&asker, verb, &subject)?.always(!client.credentials.is_empty());
-            may &= match decision {
-                Some(decision) if decision.lacks_factor => false,
-                Some(decision) if decision.approvals.is_empty() => decision.permitted,
-                Some(decision) => can_be_approved(tables, &client.name, &decision.approvals, None)?,
-                None => false,
-            };
+            may_change_policies &= is_always_attainable(tables, &client, &policies.case(&asker, verb, &subject)?)?;
         }
-        if may {
+        if may_change_policies {
             return Ok(());
         }
     }
     let message = "after this no administrator could change policies at any time: leave one out of what forbids it";
     refuse(ErrorCode::LastAdministrator, message)
+}
+
+/// Whether a client can get `case` permitted at any time and with any attributes, using its second factor and the
+/// approvers that exist now.
+fn is_always_attainable(tables: &impl Tables, client: &ClientRecord, case: &Case) -> Result<bool, StoreFault> {
+    let has_factor = !client.credentials.is_empty();
+    match case.always(has_factor) {
+        Some(decision) if decision.lacks_factor => Ok(false),
+        Some(decision) if decision.approvals.is_empty() => Ok(decision.permitted),
+        Some(decision) => can_be_approved(tables, &client.name, &decision.approvals, None),
+        None => Ok(false),
+    }
 }
 
 /// Whether each group has enough clients to approve a request, or without one a change to the cluster. The requester

@@ -36,7 +36,7 @@ use crate::state::{Stop, check_right, refuse, unknown_client};
 
 pub(crate) use self::view::awaited;
 pub use self::view::{AwaitedApproval, ProposalView, expired, list};
-use self::votes::{Voter, count, has_second_person, is_left_to_consent};
+use self::votes::{Voter, awaits_second_person, count, has_second_person};
 
 /// The state of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,35 +159,48 @@ fn lifetime_ms(approvals: &BTreeSet<Approval>) -> u64 {
     approvals.iter().filter_map(|approval| approval.within_ms).min().unwrap_or(limits::PROPOSAL_MS)
 }
 
+/// What a proposal asks for. The order is that of eviction: finished uses of keys go before other changes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ProposalKind {
+    /// A use of a key, or a request about a secret.
+    KeyUse,
+    /// Any other change.
+    Change,
+}
+
+impl ProposalKind {
+    fn of(command: &Command) -> Self {
+        if command.plans_use() || command.secret().is_some() { Self::KeyUse } else { Self::Change }
+    }
+}
+
 /// Checks the quotas and, if the table is full, evicts the oldest finished proposal, those for uses of keys first.
 /// Pending proposals are never evicted. Uses of keys have a quota of their own, so that a key's users cannot crowd out
 /// other changes.
 fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, command: &Command) -> Result<(), Stop> {
-    let uses_key = |command: &Command| command.plans_use() || command.secret().is_some();
     let mut waiting = Vec::new();
     let mut ended = Vec::new();
     for (row, record) in all(tables)? {
-        let is_use = uses_key(&record.request.unverified_body().map_err(StoreFault::from)?.action);
+        let kind = ProposalKind::of(&record.request.unverified_body().map_err(StoreFault::from)?.action);
         match record.state_at(time_ms) {
-            ProposalState::Waiting => waiting.push((record.client, is_use)),
-            _ => ended.push((!is_use, record.proposed_ms, row, record.request.digest())),
+            ProposalState::Waiting => waiting.push((record.client, kind)),
+            _ => ended.push((kind, record.proposed_ms, row, record.request.digest())),
         }
     }
     let quotas = &Rules::in_force(tables)?.quotas;
     // An owner's delegated sessions share one quota, since each can make others.
-    let delegator =
-        |requester| Ok::<_, StoreFault>(principals::delegate(tables, requester)?.map(|delegate| delegate.owner));
-    let own_delegator = delegator(&client.key)?;
+    let own_delegator = delegator_of(tables, &client.key)?;
     let mut own = 0;
     for (by, _) in &waiting {
-        own += usize::from(*by == client.key || (own_delegator.is_some() && delegator(by)? == own_delegator));
+        own +=
+            usize::from(*by == client.key || (own_delegator.is_some() && delegator_of(tables, by)? == own_delegator));
     }
     if own >= quotas.proposals_of_client {
         let message = format!("client `{}` has {own} changes waiting for approvals: withdraw one", client.name);
         return refuse(ErrorCode::InvalidArgument, message);
     }
-    let uses = waiting.iter().filter(|(_, is_use)| *is_use).count();
-    if uses_key(command) && uses >= quotas.proposals_to_sign {
+    let uses = waiting.iter().filter(|(_, kind)| *kind == ProposalKind::KeyUse).count();
+    if ProposalKind::of(command) == ProposalKind::KeyUse && uses >= quotas.proposals_to_sign {
         let message = format!("{uses} requests to use keys wait for approvals already: ask again later");
         return refuse(ErrorCode::InvalidArgument, message);
     }
@@ -199,6 +212,11 @@ fn make_room(tables: &mut Transaction<'_>, time_ms: u64, client: &ClientRecord, 
     };
     tables.remove(row);
     Ok(details::forget(tables, &evicted)?)
+}
+
+/// The owner of `requester`, if `requester` is a delegated session.
+fn delegator_of(tables: &impl Tables, requester: &PublicKey) -> Result<Option<Name>, StoreFault> {
+    Ok(principals::delegate(tables, requester)?.map(|delegate| delegate.owner))
 }
 
 /// Ends the proposals about a secret that is deleted, so that none applies to a later one at its path.
@@ -352,22 +370,23 @@ pub(crate) fn admit(
     client: &ClientRecord,
     request: &VerifiedRequest<Command>,
 ) -> Result<(Digest, ProposalRecord), Stop> {
-    if !matches!(request.body().action, Command::Action(Action::Withdraw { .. })) {
+    let action = &request.body().action;
+    let is_withdrawal = matches!(action, Command::Action(Action::Withdraw { .. }));
+    if !is_withdrawal {
         identities::check_current(tables, client, &request.body().client)?;
     }
-    let action = &request.body().action;
     let Some(proposal) = action.proposal() else {
         return refuse(ErrorCode::InvalidArgument, format!("`{}` is about no proposal", action.name()));
     };
     let mut record = stored(tables, client, &proposal)?;
     let is_own = acts_for(tables, &record.client, &client.key)?
         || (record.client == client.key && Rules::in_force(tables)?.lets_sessions_withdraw);
-    if matches!(action, Command::Action(Action::Withdraw { .. })) && !is_own {
+    if is_withdrawal && !is_own {
         let message = format!("client `{}` did not ask for this: others reject it", client.name);
         return refuse(ErrorCode::PermissionDenied, message);
     }
     record.check_waiting(time_ms)?;
-    if matches!(action, Command::Action(Action::Withdraw { .. })) {
+    if is_withdrawal {
         return Ok((proposal, record));
     }
     if matches!(action, Command::Action(Action::Approve { .. })) && !helps_lift_approvals(&record)? {
@@ -375,30 +394,34 @@ pub(crate) fn admit(
     }
     record.approvals = current_approvals(tables, time_ms, &record)?;
     let voter = Voter::of(tables, &client.key, &record)?;
-    let own: Vec<&Approval> = record.approvals.iter().filter(|approval| voter.counts_for(approval)).collect();
-    let ceremony = ceremonies::of_request(&record.request)?;
-    let takes_part = ceremony.is_some_and(|ceremony| ceremony.has(&client.key));
-    if own.is_empty() && !takes_part && !voter.may_consent {
+    let takes_part = ceremonies::of_request(&record.request)?.is_some_and(|ceremony| ceremony.has(&client.key));
+    if !voter.counts(&record) && !takes_part {
         let groups: Vec<&str> = record.approvals.iter().map(|approval| approval.group.as_str()).collect();
         let message = if is_own {
             format!("client `{}` asked for this itself: its own approval does not count", client.name)
-        } else if is_left_to_consent(&record)? {
+        } else if awaits_second_person(&record)? {
             format!("client `{}` is neither an administrator nor an approver", client.name)
         } else {
             format!("client `{}` is in no group whose approval is needed: {}", client.name, groups.join(", "))
         };
         return refuse(ErrorCode::PermissionDenied, message);
     }
-    let voice = vote_of(client, request);
-    if voice == Voice::For && own.iter().any(|approval| approval.second_factor) {
+    check_vote(client, &voter, &record, vote_of(client, request))?;
+    Ok((proposal, record))
+}
+
+/// Refuses an eligible client's vote if it lacks a required second factor, or repeats the client's last vote.
+fn check_vote(client: &ClientRecord, voter: &Voter, record: &ProposalRecord, vote: Voice) -> Result<(), Stop> {
+    let needs_factor = record.approvals.iter().any(|approval| voter.counts_for(approval) && approval.second_factor);
+    if vote == Voice::For && needs_factor {
         let message =
             format!("client `{}` signs its approval with a second credential of its own as well", client.name);
         return refuse(ErrorCode::SecondFactorNeeded, message);
     }
-    if record.voices.get(&client.key) == Some(&voice) {
+    if record.voices.get(&client.key) == Some(&vote) {
         return refuse(ErrorCode::AlreadyExists, format!("client `{}` has said so before", client.name));
     }
-    Ok((proposal, record))
+    Ok(())
 }
 
 /// Whether a proposal may be approved while a restore has suspended approvals: under dual control, that hold could otherwise
@@ -438,18 +461,20 @@ fn state_after_vote(
     tables: &impl Tables,
     record: &mut ProposalRecord,
     client: &ClientRecord,
-    voice: Voice,
+    vote: Voice,
 ) -> Result<ProposalState, Stop> {
     let (yes, no) = count(tables, record)?;
-    let approves = voice != Voice::Against;
+    let approves = vote != Voice::Against;
     let is_approved = record.approvals.iter().all(|approval| yes.meets(approval)) && has_second_person(tables, record)?;
     let is_rejected =
-        record.approvals.iter().any(|approval| no.meets(approval)) || (!approves && is_left_to_consent(record)?);
+        record.approvals.iter().any(|approval| no.meets(approval)) || (!approves && awaits_second_person(record)?);
     let Some(ceremony) = ceremonies::of_request(&record.request)? else {
-        return Ok(match (approves && is_approved, is_rejected) {
-            (true, _) => ProposalState::Executed,
-            (false, true) => ProposalState::Rejected,
-            (false, false) => ProposalState::Waiting,
+        return Ok(if approves && is_approved {
+            ProposalState::Executed
+        } else if is_rejected {
+            ProposalState::Rejected
+        } else {
+            ProposalState::Waiting
         });
     };
     if is_rejected || (!approves && ceremony.has(&client.key)) {
@@ -478,14 +503,14 @@ pub(crate) fn record_vote(tables: &mut Transaction<'_>, cx: &Execution<'_>) -> R
     record.state = if matches!(request.body().action, Command::Action(Action::Withdraw { .. })) {
         ProposalState::Withdrawn
     } else {
-        let voice = vote_of(client, request);
-        record.voices.insert(client.key, voice);
+        let vote = vote_of(client, request);
+        record.voices.insert(client.key, vote);
         let ceremony = ceremonies::of_request(&record.request)?;
-        if voice != Voice::Against && ceremony.is_some_and(|ceremony| ceremony.has(&client.key)) {
+        if vote != Voice::Against && ceremony.is_some_and(|ceremony| ceremony.has(&client.key)) {
             let spoken = Spoken { request: signed.clone(), time_ms: cluster.time_ms };
             record.confirmations.insert(client.name.clone(), spoken);
         }
-        state_after_vote(tables, &mut record, client, voice)?
+        state_after_vote(tables, &mut record, client, vote)?
     };
     let change = match record.state {
         ProposalState::Executed => execute(tables, cluster, cx.index, &record)?,
@@ -508,8 +533,20 @@ fn execute(
     let Some(client) = stored_requester(tables, &record.client)? else {
         return Err(unknown_client(&request).into());
     };
-    // A permission for a name is meant for the client that had the name when the proposal was made.
-    let named: Vec<&Name> = match &request.body().action {
+    check_same_grantees(tables, &request.body().action, record.proposed_ms)?;
+    check_right(tables, cluster.time_ms, &client, &request)?;
+    log_key::admit(tables, &client, request.body())?;
+    let change =
+        Execution { cluster, index, client: &client, signed: &record.request, request: &request }.run(tables)?;
+    ceremonies::begin(tables, record, &request)?;
+    replacements::remember(tables, cluster.time_ms, record)?;
+    Ok(change)
+}
+
+/// Refuses a command that gives rights to a client that was registered after `proposed_ms`. The approvals were meant
+/// for the client that had the name when the proposal was made.
+fn check_same_grantees(tables: &impl Tables, command: &Command, proposed_ms: u64) -> Result<(), Stop> {
+    let named: Vec<&Name> = match command {
         Command::Action(Action::AddToGroup { clients, .. }) => clients.iter().collect(),
         Command::Login(LoginCommand::PutRole { role, .. }) => role.brokers.iter().collect(),
         Command::Action(Action::AddCredential { client, .. })
@@ -519,18 +556,12 @@ fn execute(
     };
     for name in named {
         let client: Option<ClientRecord> = read(tables, &schema::client(name))?;
-        if client.is_some_and(|client| client.added_ms > record.proposed_ms) {
+        if client.is_some_and(|client| client.added_ms > proposed_ms) {
             let message = format!("`{name}` is another client than when this was asked: ask again");
             return refuse(ErrorCode::WrongState, message);
         }
     }
-    check_right(tables, cluster.time_ms, &client, &request)?;
-    log_key::admit(tables, &client, request.body())?;
-    let change =
-        Execution { cluster, index, client: &client, signed: &record.request, request: &request }.run(tables)?;
-    ceremonies::begin(tables, record, &request)?;
-    replacements::remember(tables, cluster.time_ms, record)?;
-    Ok(change)
+    Ok(())
 }
 
 #[cfg(test)]

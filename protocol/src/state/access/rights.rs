@@ -24,8 +24,8 @@ use crate::command::request::approval::ApprovalCommand;
 use crate::command::request::config::ConfigCommand;
 use crate::command::request::properties::{About, Access};
 use crate::command::request::{
-    Action, AsCommand, ClientCommand, Command, CreateKey, ImportCommand, KeyPolicy, LoginCommand, LoginRole, Path,
-    ROTATE, RequestBody, Role, SecretCommand, TenantCommand, VerifiedRequest,
+    Action, AsCommand, ClientCommand, Command, CreateKey, DeletionCommand, ImportCommand, KeyPolicy, LoginCommand,
+    LoginRole, Path, ROTATE, RequestBody, Role, SecretCommand, TenantCommand, VerifiedRequest,
 };
 use crate::format::schema::replicated as schema;
 use crate::format::v1::key::Suite;
@@ -115,7 +115,7 @@ pub(crate) fn find_case(
     let principal = Principal::of(tables, client)?;
     if let Some((path, engine)) = command.mount().filter(|(_, engine)| engine.holds_secrets()) {
         // Only a pattern that covers every secret of the mount covers this text.
-        let roles = principal.grants.roles(&format!("{}*", engine.prefix(path.as_str())), true);
+        let roles = principal.grants.roles_on_path(&format!("{}*", engine.prefix(path.as_str())));
         return Ok(principal.policies.case_with((&principal.asker, &roles), verb, &subject)?);
     }
     Ok(principal.case(
@@ -134,14 +134,7 @@ fn find_cases(
     time_ms: u64,
 ) -> Result<Vec<Case>, Stop> {
     if let Some(parts) = changes::parts_of(tables, &body.action)? {
-        let mut verbs = BTreeSet::new();
-        for part in &parts {
-            verbs.insert(verb(tables, part)?);
-            verbs.extend(implied_verbs(tables, part)?);
-        }
-        if verbs.is_empty() {
-            return refuse(ErrorCode::InvalidArgument, "the edits change nothing");
-        }
+        let verbs = verbs_of_parts(tables, &parts)?;
         return verbs.into_iter().map(|verb| find_case(tables, client, body, verb, time_ms)).collect();
     }
     let verb = verb(tables, &body.action)?;
@@ -161,41 +154,80 @@ fn find_cases(
     for verb in implied_verbs(tables, &body.action)? {
         cases.push(find_case(tables, client, body, verb, time_ms)?);
     }
-    if let Command::Deletion(command) = &body.action {
-        let principal = Principal::of(tables, client)?;
-        for id in body.key.into_iter().chain(command.companion()) {
-            let key = key_of(tables, Some(id))?;
-            let verbs = deletion::verbs(command, &key, body.version);
-            let subject = Subject::Key(KeyFacts::of(tables, key)?);
-            for verb in verbs.iter().chain((Some(id) != body.key).then_some(&verb)) {
-                cases.push(principal.case_on_key(verb, &subject)?);
-            }
+    cases.extend(match &body.action {
+        Command::Deletion(command) => deletion_cases(tables, client, body, command, verb)?,
+        Command::Mount(command) => mount_key_cases(tables, client, command.new_authority())?,
+        Command::Pki(command) => mount_key_cases(tables, client, crate::state::pki::new_key(tables, command)?)?,
+        Command::Secret(command) if body.properties().path == Path::Ordered => {
+            secret_change_cases(tables, client, command, verb, time_ms)?
+        }
+        _ => Vec::new(),
+    });
+    Ok(cases)
+}
+
+/// The policy actions that an atomic change needs: those of each command that it consists of.
+fn verbs_of_parts(tables: &impl Tables, parts: &[Command]) -> Result<BTreeSet<&'static str>, Stop> {
+    let mut verbs = BTreeSet::new();
+    for part in parts {
+        verbs.insert(verb(tables, part)?);
+        verbs.extend(implied_verbs(tables, part)?);
+    }
+    if verbs.is_empty() {
+        return refuse(ErrorCode::InvalidArgument, "the edits change nothing");
+    }
+    Ok(verbs)
+}
+
+/// The further cases of a deletion command: the actions that it implies on the key and on its companion, and `verb`
+/// itself on the companion.
+fn deletion_cases(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    body: &RequestBody<Command>,
+    command: &DeletionCommand,
+    verb: &'static str,
+) -> Result<Vec<Case>, Stop> {
+    let principal = Principal::of(tables, client)?;
+    let mut cases = Vec::new();
+    for id in body.key.into_iter().chain(command.companion()) {
+        let key = key_of(tables, Some(id))?;
+        let verbs = deletion::verbs(command, &key, body.version);
+        let subject = Subject::Key(KeyFacts::of(tables, key)?);
+        for verb in verbs.iter().chain((Some(id) != body.key).then_some(&verb)) {
+            cases.push(principal.case_on_key(verb, &subject)?);
         }
     }
-    // Agents sign with the key for whoever has a role of the mount, so the requester must control the key and be a signer.
-    let mount_key = match &body.action {
-        Command::Mount(command) => command.new_authority(),
-        Command::Pki(command) => crate::state::pki::new_key(tables, command)?,
-        _ => None,
-    };
-    if let Some(key) = mount_key {
-        let principal = Principal::of(tables, client)?;
-        let key = Subject::Key(KeyFacts::named(tables, key)?);
-        cases.extend([principal.case_on_key("set key policy", &key)?, principal.case_on_key(SIGN, &key)?]);
-    }
-    // A change to a secret must pass the rules of every key that protects a version of it, whichever key the request
-    // names.
-    if let Command::Secret(command) = &body.action
-        && body.properties().path == Path::Ordered
-        && let Some(secret) = command.path().map(|path| secrets::record(tables, path)).transpose()?.flatten()
-    {
-        let Principal { asker, grants, policies } = Principal::of(tables, client)?;
-        for id in secret.versions.values().map(|version| version.key).collect::<BTreeSet<_>>() {
-            // The key may not have been restored.
-            let Some(key) = KeyFacts::by_id(tables, &id)? else { continue };
-            let roles = grants.on_secret(SecretKeys::unchanged(&key.name), &secret.path, Some(&secret), time_ms);
-            cases.push(policies.case_with((&asker, &roles), verb, &Subject::Key(key))?);
-        }
+    Ok(cases)
+}
+
+/// The further cases of a command that gives a mount a new key. Agents sign with that key for whoever has a role of the
+/// mount, so the requester must control the key and be a signer.
+fn mount_key_cases(tables: &impl Tables, client: &ClientRecord, new_key: Option<&Name>) -> Result<Vec<Case>, Stop> {
+    let Some(key) = new_key else { return Ok(Vec::new()) };
+    let principal = Principal::of(tables, client)?;
+    let key = Subject::Key(KeyFacts::named(tables, key)?);
+    Ok(vec![principal.case_on_key("set key policy", &key)?, principal.case_on_key(SIGN, &key)?])
+}
+
+/// The further cases of a change to an existing secret. It must pass the rules of every key that protects a version of
+/// the secret, whichever key the request names.
+fn secret_change_cases(
+    tables: &impl Tables,
+    client: &ClientRecord,
+    command: &SecretCommand,
+    verb: &str,
+    time_ms: u64,
+) -> Result<Vec<Case>, Stop> {
+    let Some(path) = command.path() else { return Ok(Vec::new()) };
+    let Some(secret) = secrets::record(tables, path)? else { return Ok(Vec::new()) };
+    let Principal { asker, grants, policies } = Principal::of(tables, client)?;
+    let mut cases = Vec::new();
+    for id in secret.versions.values().map(|version| version.key).collect::<BTreeSet<_>>() {
+        // The key may not have been restored.
+        let Some(key) = KeyFacts::by_id(tables, &id)? else { continue };
+        let roles = grants.on_secret(SecretKeys::unchanged(&key.name), &secret.path, Some(&secret), time_ms);
+        cases.push(policies.case_with((&asker, &roles), verb, &Subject::Key(key))?);
     }
     Ok(cases)
 }
@@ -260,9 +292,11 @@ fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static
         // Whoever chooses a client's identity can become that client, with its roles and groups.
         Command::Client(ClientCommand::SetIdentity { name, .. }) => {
             let target: Option<ClientRecord> = read(tables, &schema::client(name))?;
-            let is_steward = target.is_some_and(|target| target.is_steward());
-            let of_steward = ["appoint", "dismiss"].into_iter().filter(|_| is_steward);
-            ["add client", "add to group"].into_iter().chain(of_steward).collect()
+            let mut verbs = vec!["add client", "add to group"];
+            if target.is_some_and(|target| target.is_steward()) {
+                verbs.extend(["appoint", "dismiss"]);
+            }
+            verbs
         }
         Command::Approval(ApprovalCommand::PlanReplacement(replacement)) if !replacement.lost => vec!["remove member"],
         Command::Config(ConfigCommand::Show | ConfigCommand::ShowKeys { .. }) => {
@@ -270,13 +304,12 @@ fn implied_verbs(tables: &impl Tables, command: &Command) -> Result<Vec<&'static
         }
         _ => Vec::from_iter(adds_to_group(tables, command)?.then_some("add to group")),
     };
-    verbs.extend(suspensions::disarms(tables, command)?.then_some("remove from group"));
+    verbs.extend(suspensions::weakens_approver(tables, command)?.then_some("remove from group"));
     Ok(verbs)
 }
 
 /// Whether a command that admits somebody also gives them a group.
 fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
-    let has_groups = |role: &LoginRole| !role.groups.is_empty() || role.tenant.is_some();
     Ok(match command {
         Command::Login(LoginCommand::PutRole { role, .. }) => has_groups(role),
         Command::Login(
@@ -285,6 +318,11 @@ fn adds_to_group(tables: &impl Tables, command: &Command) -> Result<bool, StoreF
         Command::Tenant(TenantCommand::AddClient { .. }) => true,
         _ => false,
     })
+}
+
+/// Whether a login role puts its sessions in any group. A tenant is a group too.
+fn has_groups(role: &LoginRole) -> bool {
+    !role.groups.is_empty() || role.tenant.is_some()
 }
 
 /// Whether a client's vote counts for a request, or without one for a change to the cluster. A tenant's client votes
@@ -301,7 +339,7 @@ pub(super) fn may_vote(
     let Some(client) = read::<ClientRecord>(tables, &schema::client(name))? else { return Ok(false) };
     match (tenant_of(tables, &client)?, body) {
         (None, _) => Ok(true),
-        (Some(tenant), Some(body)) => lies_in(tables, body, &tenant),
+        (Some(tenant), Some(body)) => is_within_tenant(tables, body, &tenant),
         (Some(_), None) => Ok(false),
     }
 }
@@ -312,7 +350,7 @@ fn tenant_of(tables: &impl Tables, client: &ClientRecord) -> Result<Option<Tenan
 }
 
 /// Whether a request is about a secret or key of a tenant.
-fn lies_in(tables: &impl Tables, body: &RequestBody<Command>, tenant: &Tenant) -> Result<bool, StoreFault> {
+fn is_within_tenant(tables: &impl Tables, body: &RequestBody<Command>, tenant: &Tenant) -> Result<bool, StoreFault> {
     if let Some(path) = body.action.policy_path().filter(|_| is_about_secret(body.properties().verb)) {
         return Ok(tenant.contains(path));
     }
@@ -328,8 +366,12 @@ fn changes_rotation(tables: &impl Tables, body: &RequestBody<Command>) -> Result
         Command::Action(Action::SetKeyPolicy { policy }) => (policy, Some(key_of(tables, body.key)?.policy)),
         _ => return Ok(false),
     };
-    let same = |before: KeyPolicy| (before.rotate_every_ms, before.uses) == (policy.rotate_every_ms, policy.uses);
-    Ok(policy.rotate_every_ms.is_some() && !before.is_some_and(same))
+    Ok(policy.rotate_every_ms.is_some() && !before.is_some_and(|before| rotates_alike(&before, policy)))
+}
+
+/// Whether two key policies have the same rotation period and use limit.
+fn rotates_alike(one: &KeyPolicy, other: &KeyPolicy) -> bool {
+    one.rotate_every_ms == other.rotate_every_ms && one.uses == other.uses
 }
 
 /// Checks that a client may make a request at a state time. Returns the approvals that it needs first, usually none.
@@ -398,7 +440,8 @@ pub(crate) fn check_again(
     check_policies(tables, client, body, &Circumstances { with_factor, ..Circumstances::of(body, time_ms) })
 }
 
-fn check_policies(
+/// Evaluates every policy case of a request, and returns the approvals that it needs.
+pub(crate) fn check_policies(
     tables: &impl Tables,
     client: &ClientRecord,
     body: &RequestBody<Command>,
@@ -451,7 +494,8 @@ pub(crate) fn approvals_of(
     client: &ClientRecord,
     body: &RequestBody<Command>,
 ) -> Result<BTreeSet<Approval>, StoreFault> {
-    match check_again(tables, time_ms, client, body, true) {
+    match check_policies(tables, client, body, &Circumstances { with_factor: true, ..Circumstances::of(body, time_ms) })
+    {
         Ok(approvals) => Ok(approvals),
         Err(Stop::Refused(_)) => Ok(BTreeSet::new()),
         Err(Stop::Fault(fault)) => Err(fault),

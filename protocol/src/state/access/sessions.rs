@@ -181,18 +181,20 @@ fn no_session<T>(client: &ClientRecord) -> Result<T, Stop> {
     refuse(ErrorCode::InvalidArgument, format!("`{}` is a client, and has no session", client.name))
 }
 
+/// Whether a client is a broker of a login role. A client in a tenant can broker only that tenant's roles.
+fn is_broker(record: &LoginRoleRecord, client: &PublicKey, tenant: Option<&Tenant>) -> bool {
+    record.valid_after.contains_key(client) && (tenant.is_none() || tenant == record.role.tenant.as_ref())
+}
+
 /// The role under which a client may open a session now, having checked these requirements.
-fn brokered(
+fn brokered_role(
     tables: &impl Tables,
     client: &ClientRecord,
     role: &Name,
     checked: &Digest,
 ) -> Result<LoginRoleRecord, Stop> {
     let tenant = Rights::of(tables, client)?.tenant();
-    let is_broker = |record: &LoginRoleRecord| {
-        record.valid_after.contains_key(&client.key) && (tenant.is_none() || tenant == record.role.tenant)
-    };
-    match login_roles::record(tables, role)?.filter(is_broker) {
+    match login_roles::record(tables, role)?.filter(|record| is_broker(record, &client.key, tenant.as_ref())) {
         Some(record) if record.requirements() == *checked => Ok(record),
         Some(_) => refuse(ErrorCode::WrongState, format!("login role `{role}` was changed meanwhile")),
         None => refuse(
@@ -210,17 +212,15 @@ pub(crate) fn admit(
     body: &RequestBody<Command>,
     circumstances: &Circumstances<'_>,
 ) -> Result<(), Stop> {
-    let check_policies = || Ok(find_case(tables, client, body, body.properties().verb, 0)?.check(circumstances)?);
     match &body.action {
         Command::Session(SessionCommand::Open { role, checked, .. }) => {
-            brokered(tables, client, role, checked).and_then(|_| check_policies())
+            brokered_role(tables, client, role, checked)?;
         }
-        Command::Session(SessionCommand::OpenChild { .. }) => {
-            delegation::check_current(tables, client, &body.client).and_then(|()| check_policies())
-        }
-        _ if client.key == body.client => no_session(client),
-        _ => Ok(()),
+        Command::Session(SessionCommand::OpenChild { .. }) => delegation::check_current(tables, client, &body.client)?,
+        _ if client.key == body.client => return no_session(client),
+        _ => return Ok(()),
     }
+    Ok(find_case(tables, client, body, body.properties().verb, 0)?.check(circumstances)?)
 }
 
 pub(super) fn open(
@@ -398,7 +398,7 @@ impl Handler for SessionCommand {
         let own = own_session(tables, cx.cluster.time_ms, cx.client, &cx.body().client)?;
         match (self, own) {
             (Self::Open { role, checked, sessions }, _) => {
-                let record = brokered(tables, cx.client, role, checked)?;
+                let record = brokered_role(tables, cx.client, role, checked)?;
                 for NewSession { subject, identity, limit_ms } in sessions {
                     let max_ttl_ms = limit_ms.map_or(record.role.max_ttl_ms, |ms| ms.min(record.role.max_ttl_ms));
                     let ttl_ms = limit_ms.unwrap_or(record.role.ttl_ms);
@@ -446,7 +446,7 @@ impl Handler for SessionCommand {
             Self::ShowOwn => Ok(encode(&caller(tables, cx)?)),
             Self::Authorise { action, target } => {
                 // Only a read gets the detail: those of an ordered request are part of the history.
-                let approved = cx.viewer(tables)?.authorise_but_for_approvals(tables, action, target, cx.now_ms)?;
+                let approved = cx.viewer(tables)?.authorise_apart_from_approvals(tables, action, target, cx.now_ms)?;
                 approved.map_err(|refusal| refusal.with(NEEDS_APPROVALS, Detail::Number(1)))?;
                 let owner = principals::owner_of(tables, &cx.client.key)?;
                 Ok(encode(&owner.unwrap_or_else(|| Owner::client(cx.client))))

@@ -29,7 +29,7 @@ use crate::state::keys::earlier::EarlierTerms;
 use crate::state::keys::{import, staging};
 use crate::state::records::{self, ClientRecord, VersionRecord};
 use crate::state::rules::Rules;
-use crate::state::{Stop, case_of, split_stop, unknown_client};
+use crate::state::{Stop, case_of, refuse, split_stop, unknown_client};
 
 /// The action that policies must permit in addition to `sign`, if the request is for a bare digest or for a statement
 /// that names a key's successor.
@@ -111,121 +111,71 @@ impl Standing {
     /// Inner: the refusal, naming the first rule that is broken. Outer: [`StoreFault`] when the state cannot be read.
     pub fn of<T: Tables>(tables: &T, request: &VerifiedRequest) -> Result<Result<Self, Refusal>, StoreFault> {
         let requester = sessions::requester(tables, &request.body().client, records::cluster(tables)?.time_ms)?;
-        if let Some(requester) = &requester
-            && let Err(refusal) = split_stop(super::suspensions::check_active(tables, &requester.client))?
-        {
-            return Ok(Err(refusal));
-        }
-        let standing = Self::look_up(tables, &request.widen(), requester.as_ref().map(|requester| &requester.client))?;
-        Ok(standing.map(|standing| Self { term: requester.and_then(|requester| requester.term), ..standing }))
+        let client = requester.as_ref().map(|requester| &requester.client);
+        let active = client.map_or(Ok(()), |client| super::suspensions::check_active(tables, client));
+        let context = split_stop(active.and_then(|()| Self::look_up(tables, &request.widen(), client)))?;
+        Ok(context.map(|context| Self { term: requester.and_then(|requester| requester.term), ..context }))
     }
 
+    /// Loads the authorisation context for `client`, which is `None` if the request's signer is no client or session.
     pub(super) fn look_up(
         tables: &impl Tables,
         request: &VerifiedRequest<Command>,
         client: Option<&ClientRecord>,
-    ) -> Result<Result<Self, Refusal>, StoreFault> {
+    ) -> Result<Self, Stop> {
         let body = request.body();
-        let refuse = |code, message: String| Ok(Err(Refusal::new(code, message)));
         if !matches!(&body.action, Command::Action(action) if action.names_messages()) {
-            return Ok(Err(not_a_signing_request(body.action.name())));
+            return Err(not_a_signing_request(body.action.name()).into());
         }
         let rules = Rules::in_force(tables)?;
         let to_prove = import::version_to_prove(body).filter(|_| rules.has_import);
         let case = match (to_prove, client) {
             // No policy applies: the importer had the whole key, and could have signed that message itself.
             (Some(version), Some(client)) => {
-                split_stop(import::check_prover(tables, &client.key, body.key, version))?.map(|()| None)
+                import::check_prover(tables, &client.key, body.key, version).map(|()| None)?
             }
-            (Some(_), None) => Err(unknown_client(request)),
-            (None, _) => requester_case(tables, request, client)?,
-        };
-        let case = match case {
-            Ok(case) => case,
-            Err(refusal) => return Ok(Err(refusal)),
+            (Some(_), None) => return Err(unknown_client(request).into()),
+            (None, _) => requester_case(tables, request, client)??,
         };
         let is_settled = case.as_ref().is_none_or(|(case, _)| case.is_settled());
-        let settled = case.as_ref().filter(|_| is_settled);
-        if let Some(Err(refusal)) = settled.map(|(case, _)| case.check(&Circumstances::of(body, 0))) {
-            return Ok(Err(refusal));
+        if is_settled && let Some((case, _)) = &case {
+            case.check(&Circumstances::of(body, 0))?;
         }
-        let key = match body.key {
-            Some(id) => read::<records::KeyRecord>(tables, &schema::key_record(&id))?,
-            None => None,
-        };
-        let Some(key) = key else { return refuse(ErrorCode::NotFound, "there is no such key".to_owned()) };
-        if key.id.purpose().protects_data() {
-            return refuse(
-                ErrorCode::WrongState,
-                format!("key `{}` has purpose `{}`: it does not sign", key.name, key.id.purpose()),
-            );
-        }
-        // Authorisation went by the purpose in the request. The result is cached, so it must hold for every request
-        // with this key.
-        if key.purpose != body.purpose {
-            return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
-        }
-        if let Err(refusal) = rules.admit(body) {
-            return Ok(Err(refusal));
-        }
+        let key = signing_key(tables, body)?;
+        rules.admit(body)?;
         let has_suites = rules.has_suites;
-        let additional = match (additional_action(body).filter(|_| has_suites), &case) {
-            (None, _) => None,
-            (Some(action), Some(_)) if let Some(client) = client => {
-                match split_stop(find_case(tables, client, body, action, 0))? {
-                    Ok(case) => Some((action, case)),
-                    Err(refusal) => return Ok(Err(refusal)),
-                }
-            }
-            (Some(action), _) => return refuse(ErrorCode::PermissionDenied, format!("a member may not {action}")),
+        let additional = match (additional_action(body).filter(|_| has_suites), &case, client) {
+            (None, ..) => None,
+            (Some(action), Some(_), Some(client)) => Some((action, find_case(tables, client, body, action, 0)?)),
+            (Some(action), ..) => return refuse(ErrorCode::PermissionDenied, format!("a member may not {action}")),
         };
-        // The credentials are needed for that decision too.
+        // A settled case has passed above. It is kept only if the additional action needs the client's credentials.
         let case = case.filter(|_| !is_settled || additional.is_some());
         let consents = match client.filter(|_| case.is_some()) {
             Some(client) => Consents::of(tables, &key.id, &client.key)?,
             None => Consents::default(),
         };
-        let version = match key.current {
-            Some(number) => read::<VersionRecord>(tables, &schema::version(&key.id, number))?,
-            None => None,
+        let (mut version, earlier) = named_version(tables, &key, current_version(tables, &key)?, body.version)?;
+        let Some(certificate) = version.certificate.take() else {
+            return refuse(ErrorCode::Internal, format!("key `{}` is active without a certificate", key.name));
         };
-        let Some(version) = version else { return Ok(Err(staging::no_active_version(tables, &key)?)) };
-        let time_ms = records::cluster(tables)?.time_ms;
-        if let Err(refusal) = crate::state::split_stop(staging::check_successor(tables, &key, &version, time_ms))? {
-            return Ok(Err(refusal));
-        }
-        let (mut version, earlier) = match split_stop(named_version(tables, &key, version, body.version))? {
-            Ok(named) => named,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        let no_tweaks = match key.id.suite() {
-            _ if !rules.has_signing_options => Some(RequiredVersion(3).mark(Refusal::new(
-                ErrorCode::InvalidArgument,
-                "a Taproot tweak needs `symbolon cluster upgrade --to 3`",
-            ))),
-            KeySuite::Bip340 => None,
-            _ => Some(Refusal::new(ErrorCode::InvalidArgument, "a Taproot tweak needs a key of suite bip340")),
-        };
-        match version.certificate.take() {
-            Some(certificate) => Ok(Ok(Self {
-                core: Arc::new(certificate.core),
-                purpose: key.purpose,
-                version,
-                staleness_ms: key.policy.max_staleness_ms.into(),
-                case,
-                additional,
-                has_suites,
-                proves_import: to_prove.is_some(),
-                no_tweaks,
-                earlier,
-                consents,
-                limits: UseLimits { rate: key.policy.rate, uses: key.policy.uses },
-                two_rounds: key.policy.takes_two_rounds(),
-                content: Arc::new(key.policy.content),
-                term: None,
-            })),
-            None => refuse(ErrorCode::Internal, format!("key `{}` is active without a certificate", key.name)),
-        }
+        Ok(Self {
+            core: Arc::new(certificate.core),
+            purpose: key.purpose,
+            version,
+            staleness_ms: key.policy.max_staleness_ms.into(),
+            case,
+            additional,
+            has_suites,
+            proves_import: to_prove.is_some(),
+            no_tweaks: tweak_refusal(rules, key.id.suite()),
+            earlier,
+            consents,
+            limits: UseLimits { rate: key.policy.rate, uses: key.policy.uses },
+            two_rounds: key.policy.takes_two_rounds(),
+            content: Arc::new(key.policy.content),
+            term: None,
+        })
     }
 
     /// The maximum age of a lease for this key, milliseconds.
@@ -331,26 +281,40 @@ impl Standing {
                 return Err(Refusal::new(ErrorCode::PayloadRefused, "this is not the message that proves the import"));
             }
         }
-        let state = self.version.state_at(time_ms);
         if let Some(earlier) = &self.earlier {
             earlier.check(name.as_str(), &self.version, time_ms)?;
             self.check_earlier_content(earlier, additional)?;
-        } else if decide(state, Event::Sign) == Verdict::No {
-            let mut message = format!("key `{name}` is {state}: it does not sign");
-            if self.version.is_pending_deletion(time_ms) {
-                message.push_str(&format!("; `symbolon key undelete {name}` cancels that during its waiting time"));
-            }
-            return Err(Refusal::new(ErrorCode::WrongState, message));
+        } else {
+            self.check_state(time_ms)?;
         }
+        self.check_payload_type(&body.payload_type)?;
+        Ok(&self.core)
+    }
+
+    /// Checks that the current version's lifecycle state allows signing at `time_ms`.
+    fn check_state(&self, time_ms: u64) -> Result<(), Refusal> {
+        let state = self.version.state_at(time_ms);
+        if decide(state, Event::Sign) != Verdict::No {
+            return Ok(());
+        }
+        let name = &self.core.name;
+        let mut message = format!("key `{name}` is {state}: it does not sign");
+        if self.version.is_pending_deletion(time_ms) {
+            message.push_str(&format!("; `symbolon key undelete {name}` cancels that during its waiting time"));
+        }
+        Err(Refusal::new(ErrorCode::WrongState, message))
+    }
+
+    /// Checks that the key's payload rule accepts the payload type `asked`.
+    fn check_payload_type(&self, asked: &str) -> Result<(), Refusal> {
         // A payload rule cannot be checked against a digest.
         let takes_digests = self.core.key.suite().spec().signs_digests && *self.content == ContentRule::Raw;
-        if body.payload_type != self.content.name() && !(takes_digests && body.payload_type == payload::DIGEST) {
-            let signs = self.content.name();
-            let asked = &body.payload_type;
-            let message = format!("key `{name}` signs `{signs}`, and the request is for `{asked}`");
-            return Err(Refusal::new(ErrorCode::PayloadRefused, message));
+        let signs = self.content.name();
+        if asked == signs || (takes_digests && asked == payload::DIGEST) {
+            return Ok(());
         }
-        Ok(&self.core)
+        let message = format!("key `{}` signs `{signs}`, and the request is for `{asked}`", self.core.name);
+        Err(Refusal::new(ErrorCode::PayloadRefused, message))
     }
 
     /// An earlier version names no successor, and one that is limited to revocation lists must see what it signs.
@@ -396,6 +360,50 @@ impl Standing {
         let core = self.allows(clocks, request)?;
         self.content().admit(core, clocks.now_ms, messages)?;
         Ok(core)
+    }
+}
+
+/// The key that a signing request names, if it exists and has the purpose that the request states.
+fn signing_key(tables: &impl Tables, body: &RequestBody<Command>) -> Result<records::KeyRecord, Stop> {
+    let key = match body.key {
+        Some(id) => read::<records::KeyRecord>(tables, &schema::key_record(&id))?,
+        None => None,
+    };
+    let Some(key) = key else { return refuse(ErrorCode::NotFound, "there is no such key") };
+    if key.id.purpose().protects_data() {
+        let message = format!("key `{}` has purpose `{}`: it does not sign", key.name, key.id.purpose());
+        return refuse(ErrorCode::WrongState, message);
+    }
+    // Authorisation went by the purpose in the request. The result is cached, so it must hold for every request with
+    // this key.
+    if key.purpose != body.purpose {
+        return refuse(ErrorCode::WrongState, format!("key `{}` is not for this", key.name));
+    }
+    Ok(key)
+}
+
+/// A key's current version. Refuses if there is none, or if a staged successor blocks its use.
+fn current_version(tables: &impl Tables, key: &records::KeyRecord) -> Result<VersionRecord, Stop> {
+    let version = match key.current {
+        Some(number) => read::<VersionRecord>(tables, &schema::version(&key.id, number))?,
+        None => None,
+    };
+    let Some(version) = version else { return Err(staging::no_active_version(tables, key)?.into()) };
+    staging::check_successor(tables, key, &version, records::cluster(tables)?.time_ms)?;
+    Ok(version)
+}
+
+/// The refusal that a request with a Taproot tweak would get. `None` if the state version and the suite allow tweaks.
+fn tweak_refusal(rules: &Rules, suite: KeySuite) -> Option<Refusal> {
+    match suite {
+        _ if !rules.has_signing_options => {
+            Some(RequiredVersion(3).mark(Refusal::new(
+                ErrorCode::InvalidArgument,
+                "a Taproot tweak needs `symbolon cluster upgrade --to 3`",
+            )))
+        }
+        KeySuite::Bip340 => None,
+        _ => Some(Refusal::new(ErrorCode::InvalidArgument, "a Taproot tweak needs a key of suite bip340")),
     }
 }
 

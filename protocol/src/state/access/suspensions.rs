@@ -69,7 +69,7 @@ pub(super) fn admit(tables: &impl Tables, client: &ClientRecord, command: &Comma
 }
 
 /// Whether a change must wait for somebody else's consent, even if no rule asks for approvals.
-pub(crate) fn needs_consent(
+pub(crate) fn needs_second_person(
     tables: &impl Tables,
     client: &ClientRecord,
     command: &Command,
@@ -84,7 +84,7 @@ pub(super) fn is_approver(tables: &impl Tables, groups: &BTreeSet<Name>) -> Resu
 
 /// Whether a command takes away what an approver or administrator votes or acts with, and so is also decided as
 /// `remove from group`.
-pub(super) fn disarms(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
+pub(super) fn weakens_approver(tables: &impl Tables, command: &Command) -> Result<bool, StoreFault> {
     let (Command::Action(Action::RemoveClient { name } | Action::RemoveCredential { client: name, .. })
     | Command::Client(ClientCommand::SetIdentity { name, .. })) = command
     else {

@@ -156,7 +156,7 @@ impl Handler for TenantCommand {
             Self::Remove(tenant) => remove(tables, tenant).map(|()| tenant.name())?,
             Self::AddClient { name, key, tenant } => {
                 clients::register(tables, cx.cluster, name, key)?;
-                policies::regroup(tables, cx.index, &tenant.group(), &BTreeSet::from([name.clone()]), true)?;
+                policies::add_to_group(tables, cx.index, &tenant.group(), &BTreeSet::from([name.clone()]))?;
                 policies::check_lockout(tables, cx.cluster)?;
                 name
             }

@@ -6,9 +6,12 @@ use super::access::{ClientAccess, ClientEntry};
 use super::difference::{Difference, Line, Mark};
 use crate::base::error::{ErrorCode, Refusal};
 use crate::base::id::Name;
+use crate::base::identity::PublicKey;
 use crate::base::limits;
 use crate::base::wire::{Wire, encode};
-use crate::command::request::{Action, ClientCommand, Command, GrantCommand, LoginCommand, LoginRole, TenantCommand};
+use crate::command::request::{
+    Action, ClientCommand, Command, Grant, GrantCommand, LoginCommand, LoginRole, TenantCommand,
+};
 use crate::model::tenant::Tenant;
 
 /// A named entry before and after a change. With both, the signed request alone shows an approver the difference.
@@ -100,7 +103,8 @@ impl Edit {
             }
             Self::LoginRole(delta) => {
                 let remove = || LoginCommand::RemoveRole(delta.name.clone());
-                let removal = (delta.after.is_none() || is_freed(delta)).then(|| (Stage::Removals, remove().into()));
+                let removal =
+                    (delta.after.is_none() || leaves_tenant(delta)).then(|| (Stage::Removals, remove().into()));
                 let put = delta.after.clone().map(|role| LoginCommand::PutRole { role, replace: true });
                 removal.into_iter().chain(put.map(|put| (Stage::Rules, put.into()))).collect()
             }
@@ -132,7 +136,7 @@ impl Edit {
             Self::Client(Delta { before, after, .. }) if before == after => "it does not change",
             Self::LoginRole(Delta { before, after, .. }) if before == after => "it does not change",
             Self::Policy(Delta { before, after, .. }) if before == after => "it does not change",
-            Self::Client(delta) if changes_seat(delta) => {
+            Self::Client(delta) if changes_membership(delta) => {
                 "an administrator or operator is appointed, dismissed or given a new identity by a command of its own"
             }
             Self::LoginRole(Delta { name, after: Some(role), .. }) if role.name != *name => "it has another name",
@@ -155,7 +159,7 @@ impl Edit {
             Self::LoginRole(delta) => {
                 let mut difference = delta.difference("login role", LoginRole::facts);
                 let loss = || Line { mark: Mark::Removed, text: "its secret ids and sessions".to_owned() };
-                difference.lines.extend(is_freed(delta).then(loss));
+                difference.lines.extend(leaves_tenant(delta).then(loss));
                 difference
             }
             Self::Policy(Delta { name, before, after }) => {
@@ -166,15 +170,17 @@ impl Edit {
 }
 
 /// Whether it would change the signed membership, which takes a link of its own.
-fn changes_seat(Delta { before, after, .. }: &Delta<ClientEntry>) -> bool {
-    let seat = |entry: &Option<ClientEntry>| {
-        entry.as_ref().map(|entry| (entry.key, entry.access.steward_grants())).filter(|(_, roles)| !roles.is_empty())
-    };
-    seat(before) != seat(after)
+fn changes_membership(Delta { before, after, .. }: &Delta<ClientEntry>) -> bool {
+    membership_entry(before.as_ref()) != membership_entry(after.as_ref())
+}
+
+/// What the signed membership records of a client: its identity, and its grants of `admin` and `operator`.
+fn membership_entry(client: Option<&ClientEntry>) -> Option<(PublicKey, BTreeSet<Grant>)> {
+    client.map(|client| (client.key, client.access.steward_grants())).filter(|(_, grants)| !grants.is_empty())
 }
 
 /// Whether a login role leaves its tenant for none. No command does that, so the role is removed and added again.
-fn is_freed(Delta { before, after, .. }: &Delta<LoginRole>) -> bool {
+fn leaves_tenant(Delta { before, after, .. }: &Delta<LoginRole>) -> bool {
     before.as_ref().zip(after.as_ref()).is_some_and(|(before, after)| before.tenant.is_some() && after.tenant.is_none())
 }
 

@@ -14,6 +14,7 @@ use crate::format::schema::replicated as schema;
 use crate::model::delegation::{
     AuthMethod, AuthMount, AuthRole, Authored, Collection, Record, RecordId, login_name_hash,
 };
+use crate::model::tenant::Tenant;
 use crate::state::access::clients;
 use crate::state::access::principals::Rights;
 use crate::state::counters::{add, counter};
@@ -196,14 +197,22 @@ pub(super) fn check_unchanged(
     refuse(ErrorCode::WrongState, format!("{id} was changed meanwhile"))
 }
 
+fn tenant_of(tables: &impl Tables, owner: &Name) -> Result<Option<Tenant>, Stop> {
+    Ok(Rights::of(tables, &clients::named(tables, owner)?)?.tenant())
+}
+
+/// Whether the mount path `inner` equals `outer` or lies below it.
+fn contains(outer: &Name, inner: &Name) -> bool {
+    format!("{inner}/").starts_with(&format!("{outer}/"))
+}
+
+/// Checks that a new auth mount overlaps no other in the same tenant, and fits the owner's quota.
 fn check_new_mount(tables: &impl Tables, owner: &Name, mount: &AuthMount) -> Result<(), Stop> {
-    let tenant_of = |owner| Ok::<_, Stop>(Rights::of(tables, &clients::named(tables, owner)?)?.tenant());
-    let contains = |outer: &Name, inner: &Name| format!("{inner}/").starts_with(&format!("{outer}/"));
     let all = below(tables, &schema::delegation(MOUNTS, b""))?;
     for other in &all {
         if let Record::Mount(AuthMount { path, .. }) = &other.record
             && (contains(path, &mount.path) || contains(&mount.path, path))
-            && tenant_of(&other.owner)? == tenant_of(owner)?
+            && tenant_of(tables, &other.owner)? == tenant_of(tables, owner)?
         {
             return refuse(ErrorCode::AlreadyExists, format!("path is already in use at {path}/"));
         }

@@ -136,6 +136,6 @@ pub(super) fn follow_removal(updater: &mut Updater<'_>, owner: &Name, removed: &
 }
 
 /// The client has lost the role, or was removed.
-pub(crate) fn follow_dismissal(updater: &mut Updater<'_>, owner: &Name) {
+pub(crate) fn follow_owner_removal(updater: &mut Updater<'_>, owner: &Name) {
     updater.change_supplement(|supplement| supplement.additions.owners.remove(owner));
 }

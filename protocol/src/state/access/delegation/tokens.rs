@@ -68,10 +68,16 @@ pub(super) fn checked_role(
     }
 }
 
-/// Takes one use of a secret id.
+/// The one refusal for a missing, unknown or expired secret id, so that a caller cannot tell these apart.
+fn invalid_secret_id() -> Result<(), Stop> {
+    refuse(ErrorCode::NotFound, "invalid role or secret ID")
+}
+
+/// Consumes one use of an AppRole secret id, and removes the secret id with its last use.
 fn spend(tables: &mut Transaction<'_>, owner: &Name, id: Option<RecordId>, time_ms: u64) -> Result<(), Stop> {
-    let invalid = || refuse(ErrorCode::NotFound, "invalid role or secret ID");
-    let Some(mut stored) = id.map_or(Ok(None), |id| records::get(tables, owner, &id))? else { return invalid() };
+    let Some(mut stored) = id.map_or(Ok(None), |id| records::get(tables, owner, &id))? else {
+        return invalid_secret_id();
+    };
     match &mut stored.record {
         Record::SecretId(secret) if secret.expires_ms.is_none_or(|end_ms| time_ms < end_ms) => {
             match &mut secret.uses_left {
@@ -84,7 +90,7 @@ fn spend(tables: &mut Transaction<'_>, owner: &Name, id: Option<RecordId>, time_
             }
             Ok(())
         }
-        _ => invalid(),
+        _ => invalid_secret_id(),
     }
 }
 

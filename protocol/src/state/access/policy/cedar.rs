@@ -61,15 +61,17 @@ impl Language {
         (approval.is_some() || factor.is_some()).then(|| self.parse_waiver(policy, approval, factor))
     }
 
+    /// Whether a `forbid` of this action can be waived: only signing, uses of data keys and state changes can.
+    fn is_waivable(&self, action: &EntityUid) -> bool {
+        let groups = [SIGN, DATA, CHANGES].map(|name| uid(&self.action, name));
+        groups.iter().any(|group| action == group || self.actions.is_ancestor_of(group, action))
+    }
+
     fn parse_waiver(&self, policy: &Policy, approval: Option<&str>, factor: Option<&str>) -> Result<Waiver, String> {
         if policy.effect() != Effect::Forbid {
             return Err("`@approval` and `@second_factor` stand before a `forbid`: they say what lifts it".to_owned());
         }
-        let groups = [SIGN, DATA, CHANGES].map(|name| uid(&self.action, name));
-        let can_wait = |action: &EntityUid| {
-            groups.iter().any(|group| action == group || self.actions.is_ancestor_of(group, action))
-        };
-        if !names_only(policy, can_wait) {
+        if !names_only(policy, |action| self.is_waivable(action)) {
             let message = "only uses of keys and changes wait for approvals or take a second factor; what is read is decided \
                  at once. Name actions in the head that are Action::\"sign\", in Action::\"data\" or in Action::\"changes\"";
             return Err(message.to_owned());
@@ -79,8 +81,8 @@ impl Language {
                 "`@second_factor(\"{text}\")` is no rule; the only one is `@second_factor(\"{REQUIRED}\")`"
             ));
         }
-        let read = |text| Approval::parse(text).ok_or_else(|| invalid_approval(text));
-        Ok(Waiver { approval: approval.map(read).transpose()?, second_factor: factor.is_some() })
+        let approval = approval.map(|text| Approval::parse(text).ok_or_else(|| invalid_approval(text))).transpose()?;
+        Ok(Waiver { approval, second_factor: factor.is_some() })
     }
 }
 
@@ -152,11 +154,10 @@ impl Statement {
     }
 
     fn covers_action(&self, scope: &Scope) -> bool {
-        let within = |group: &EntityUid| scope.action == *group || scope.entities.is_ancestor_of(group, &scope.action);
         match &self.action {
             ActionConstraint::Any => true,
             ActionConstraint::Eq(one) => *one == scope.action,
-            ActionConstraint::In(groups) => groups.iter().any(within),
+            ActionConstraint::In(groups) => groups.iter().any(|group| scope.is_in(&scope.action, group)),
         }
     }
 
@@ -192,23 +193,29 @@ impl Statement {
         if self.policy.effect() == Effect::Permit && (is_later_action || self.waiver.is_some()) {
             return false;
         }
-        let within = |one: &EntityUid, of: &EntityUid| one == of || scope.entities.is_ancestor_of(of, one);
-        let action = self.covers_action(scope);
-        let principal = |one: &EntityUid| match &self.principal {
+        self.covers_action(scope) && self.covers_principal(scope) && self.covers_resource(scope)
+    }
+
+    fn covers_principal(&self, scope: &Scope) -> bool {
+        let principal = &scope.principal;
+        match &self.principal {
             PrincipalConstraint::Any => true,
-            PrincipalConstraint::Eq(other) => one == other,
-            PrincipalConstraint::In(group) => within(one, group),
-            PrincipalConstraint::Is(kind) => one.type_name() == kind,
-            PrincipalConstraint::IsIn(kind, group) => one.type_name() == kind && within(one, group),
-        };
-        let resource = |one: &EntityUid| match &self.resource {
+            PrincipalConstraint::Eq(other) => principal == other,
+            PrincipalConstraint::In(group) => scope.is_in(principal, group),
+            PrincipalConstraint::Is(kind) => principal.type_name() == kind,
+            PrincipalConstraint::IsIn(kind, group) => principal.type_name() == kind && scope.is_in(principal, group),
+        }
+    }
+
+    fn covers_resource(&self, scope: &Scope) -> bool {
+        let resource = &scope.resource;
+        match &self.resource {
             ResourceConstraint::Any => true,
-            ResourceConstraint::Eq(other) => one == other,
-            ResourceConstraint::In(group) => within(one, group),
-            ResourceConstraint::Is(kind) => one.type_name() == kind,
-            ResourceConstraint::IsIn(kind, group) => one.type_name() == kind && within(one, group),
-        };
-        action && principal(&scope.principal) && resource(&scope.resource)
+            ResourceConstraint::Eq(other) => resource == other,
+            ResourceConstraint::In(group) => scope.is_in(resource, group),
+            ResourceConstraint::Is(kind) => resource.type_name() == kind,
+            ResourceConstraint::IsIn(kind, group) => resource.type_name() == kind && scope.is_in(resource, group),
+        }
     }
 }
 
@@ -253,6 +260,11 @@ impl Scope {
         let entities = Entities::from_entities(entities, None).map_err(|e| impossible(&e))?;
         Ok(Some(Self { language, principal, action, resource, entities }))
     }
+
+    /// Cedar's `in` operator: whether `entity` is `group` or one of its descendants.
+    fn is_in(&self, entity: &EntityUid, group: &EntityUid) -> bool {
+        entity == group || self.entities.is_ancestor_of(group, entity)
+    }
 }
 
 /// The fault for an error that cannot occur: facts are plain strings, numbers and entity names, which need no
@@ -296,16 +308,15 @@ struct StatementSet {
 
 impl StatementSet {
     fn new<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> Result<Self, StoreFault> {
-        let set = |list: Vec<Policy>| PolicySet::from_policies(list).map_err(|e| impossible(&e));
         let mut binding = Vec::new();
         let mut waivable = Vec::new();
         for statement in statements {
             match &statement.waiver {
-                Some(Ok(waiver)) => waivable.push((waiver.clone(), set(vec![statement.policy.clone()])?)),
+                Some(Ok(waiver)) => waivable.push((waiver.clone(), policy_set(vec![statement.policy.clone()])?)),
                 Some(Err(_)) | None => binding.push(statement.policy.clone()),
             }
         }
-        Ok(Self { binding: set(binding)?, waivable })
+        Ok(Self { binding: policy_set(binding)?, waivable })
     }
 
     fn is_empty(&self) -> bool {
@@ -334,6 +345,10 @@ impl StatementSet {
         let failed = sets.flat_map(PolicySet::policies).map(|policy| owner(policy.id())).collect();
         Findings { failed, ..Findings::default() }
     }
+}
+
+fn policy_set(policies: Vec<Policy>) -> Result<PolicySet, StoreFault> {
+    PolicySet::from_policies(policies).map_err(|e| impossible(&e))
 }
 
 /// The statements that apply to a scope, with the context-independent ones already evaluated.

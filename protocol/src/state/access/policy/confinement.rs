@@ -66,6 +66,9 @@ fn is_session(asker: &Asker) -> bool {
 
 /// The client that has opened a session for itself. Policies see that client, or opening one would change its rights.
 pub(super) fn owning_client(asker: &Asker) -> Option<Asker> {
-    let groups = || asker.groups.iter().filter(|group| group.as_str() != SESSIONS_GROUP).cloned().collect();
-    (is_session(asker) && !is_login(asker)).then(|| Asker { groups: groups(), ..asker.clone() })
+    if !is_session(asker) || is_login(asker) {
+        return None;
+    }
+    let groups = asker.groups.iter().filter(|group| group.as_str() != SESSIONS_GROUP).cloned().collect();
+    Some(Asker { groups, ..asker.clone() })
 }

@@ -52,13 +52,17 @@ impl Asker {
 
     /// The client's roles on a subject. A role on the cluster requires a grant on `*`.
     pub(super) fn roles(&self, subject: &Subject) -> BTreeSet<Role> {
-        let covers = |grant: &&Grant| match subject {
-            // An administrator could grant itself every other role anyway.
-            _ if grant.role == Role::Admin => true,
-            Subject::Key(key) => grant.covers(&key.name),
-            Subject::Cluster(_) => grant.keys == "*",
-        };
-        self.grants.iter().filter(covers).map(|grant| grant.role).collect()
+        self.grants.iter().filter(|grant| applies_to(grant, subject)).map(|grant| grant.role).collect()
+    }
+}
+
+/// Whether a grant gives its role on `subject`.
+fn applies_to(grant: &Grant, subject: &Subject) -> bool {
+    match subject {
+        // An administrator could grant itself every other role anyway.
+        _ if grant.role == Role::Admin => true,
+        Subject::Key(key) => grant.covers(&key.name),
+        Subject::Cluster(_) => grant.keys == "*",
     }
 }
 

@@ -64,6 +64,11 @@ impl Findings {
     fn denies(&self) -> bool {
         !self.forbids.is_empty() || !self.failed.is_empty()
     }
+
+    /// Whether a second factor or an approval could change the decision.
+    fn is_conditional(&self) -> bool {
+        !self.denies() && (!self.needs_factor.is_empty() || !self.needs_approval.is_empty())
+    }
 }
 
 /// A decision, and the policies that determined it.
@@ -80,18 +85,36 @@ pub struct Decision {
 }
 crate::wire_struct!(Decision { permitted, policies, approvals, lacks_factor });
 
+/// How restrictive a [`Decision`] is, in ascending order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    Permitted,
+    /// Permitted only after approvals or with a second factor.
+    Conditional,
+    Denied,
+}
+
 impl Decision {
+    fn permit(policies: BTreeSet<String>) -> Self {
+        Self { permitted: true, policies, approvals: BTreeSet::new(), lacks_factor: false }
+    }
+
+    fn deny(policies: BTreeSet<String>) -> Self {
+        Self { permitted: false, policies, approvals: BTreeSet::new(), lacks_factor: false }
+    }
+
     /// Derives the decision for a request with or without a second factor.
     fn of(findings: Findings, with_factor: bool) -> Self {
-        let decided =
-            |permitted, policies| Self { permitted, policies, approvals: BTreeSet::new(), lacks_factor: false };
         if findings.denies() {
-            return decided(false, findings.forbids.into_iter().chain(findings.failed).collect());
+            return Self::deny(findings.forbids.into_iter().chain(findings.failed).collect());
+        }
+        // Do not ask for approvals or a second factor if the request would be denied anyway.
+        if findings.permits.is_empty() {
+            return Self::deny(BTreeSet::new());
         }
         let lacks_factor = !with_factor && !findings.needs_factor.is_empty();
-        // Do not ask for approvals or a second factor if the request would be denied anyway.
-        if findings.permits.is_empty() || (findings.needs_approval.is_empty() && !lacks_factor) {
-            return decided(!findings.permits.is_empty(), findings.permits);
+        if findings.needs_approval.is_empty() && !lacks_factor {
+            return Self::permit(findings.permits);
         }
         let (needs_approval, approvals): (BTreeSet<_>, _) = findings.needs_approval.into_iter().unzip();
         Self {
@@ -102,10 +125,24 @@ impl Decision {
         }
     }
 
-    /// The decision for a request that needs both this one and `other`.
+    fn severity(&self) -> Severity {
+        if self.permitted {
+            Severity::Permitted
+        } else if self.lacks_factor || !self.approvals.is_empty() {
+            Severity::Conditional
+        } else {
+            Severity::Denied
+        }
+    }
+
+    /// Whether the request is permitted, or would be after approvals or with a second factor.
+    pub(crate) fn is_attainable(&self) -> bool {
+        self.severity() != Severity::Denied
+    }
+
+    /// The decision for a request that needs both this decision and `other`: the more restrictive of the two.
     pub(crate) fn and(mut self, mut other: Self) -> Self {
-        let severity = |one: &Self| (!one.permitted, !one.permitted && one.approvals.is_empty() && !one.lacks_factor);
-        match severity(&self).cmp(&severity(&other)) {
+        match self.severity().cmp(&other.severity()) {
             Ordering::Less => other,
             Ordering::Greater => self,
             Ordering::Equal => {
@@ -277,23 +314,27 @@ impl Case {
 
     /// A confined client learns nothing else, such as the policies that apply to another tenant's key.
     fn confine(&self, path: Option<&str>, findings: impl FnOnce() -> Findings) -> Findings {
-        let forbidden = |rule: &str| Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() };
-        self.confinement.forbids(path).map_or_else(findings, forbidden)
+        match self.confinement.forbids(path) {
+            Some(rule) => Findings { forbids: BTreeSet::from([rule.to_owned()]), ..Findings::default() },
+            None => findings(),
+        }
     }
 
     fn findings(&self, circumstances: &Circumstances<'_>, path: Option<&str>) -> Findings {
-        let evaluate = |prepared: &cedar::Prepared| prepared.evaluate_in(circumstances, path);
-        self.confine(path, || self.prepared.as_ref().map(evaluate).unwrap_or_default())
+        self.confine(path, || match &self.prepared {
+            Some(prepared) => prepared.evaluate_in(circumstances, path),
+            None => Findings::default(),
+        })
     }
 
     /// Whether the decision is the same for every request.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let settled = |findings: &Findings| {
-            findings.denies() || (findings.needs_factor.is_empty() && findings.needs_approval.is_empty())
-        };
         match self.confinement {
-            Confinement::Free => self.prepared.as_ref().is_none_or(|prepared| prepared.settled().is_some_and(settled)),
+            Confinement::Free => self
+                .prepared
+                .as_ref()
+                .is_none_or(|prepared| prepared.settled().is_some_and(|findings| !findings.is_conditional())),
             Confinement::Forbidden(_) => true,
             Confinement::PathIn(_) => false,
         }

@@ -157,9 +157,6 @@ impl PolicyChange<'_> {
     fn gains(&self, before: &Principal, after: &Principal) -> impl Iterator<Item = Gain> {
         let joined = after.memberships_beyond(Some(before));
         let left = before.memberships_beyond(Some(after));
-        let is_among = |statement: &StatementEffect, others: &[StatementEffect]| {
-            others.iter().any(|other| other.is_same_as(statement))
-        };
         // A statement stops applying exactly where it would start to, were the change undone.
         let forbids_less = (before.within(&self.before).into_iter())
             .any(|old| old.is_forbid() && (old.may_start_to_apply(&left, &joined) || !is_among(old, &self.after)));
@@ -168,6 +165,14 @@ impl PolicyChange<'_> {
         let less_forbidden = forbids_less.then(|| Gain::LessForbidden(self.name.clone()));
         less_forbidden.into_iter().chain(permits_more.then(|| Gain::MorePermitted(self.name.clone())))
     }
+}
+
+fn is_among(statement: &StatementEffect, others: &[StatementEffect]) -> bool {
+    others.iter().any(|other| other.is_same_as(statement))
+}
+
+fn record_gain(widened: &mut Widened, grantee: Grantee, gain: Gain) {
+    widened.entry(gain).or_default().insert(grantee);
 }
 
 impl AccessRules {
@@ -209,21 +214,29 @@ impl AccessRules {
         Ok(reach)
     }
 
+    fn change_client(&mut self, name: &Name, change: impl FnOnce(&mut ClientAccess)) {
+        if let Some(client) = self.clients.get_mut(name) {
+            change(client);
+        }
+    }
+
+    /// The rules after a command that removes or replaces something. `None` for any other command.
     fn after(&self, command: &Command) -> Option<Self> {
         let mut after = self.clone();
-        let mut change_client = |name: &Name, change: &dyn Fn(&mut ClientAccess)| {
-            after.clients.get_mut(name).into_iter().for_each(change);
-        };
         match command {
             Command::Action(Action::RemoveFromGroup { group, clients }) => {
-                clients.iter().for_each(|name| change_client(name, &|client| client.groups.retain(|own| own != group)));
+                for name in clients {
+                    after.change_client(name, |client| client.groups.retain(|own| own != group));
+                }
             }
             Command::Client(ClientCommand::RemoveGrants { name, grants, data_grants }) => {
-                change_client(name, &|client| client.grants = &client.grants - grants);
-                change_client(name, &|client| client.data_grants = &client.data_grants - data_grants);
+                after.change_client(name, |client| {
+                    client.grants = &client.grants - grants;
+                    client.data_grants = &client.data_grants - data_grants;
+                });
             }
             Command::Login(LoginCommand::SetSubjects { client, subjects }) => {
-                change_client(client, &|client| client.subjects.clone_from(subjects));
+                after.change_client(client, |client| client.subjects.clone_from(subjects));
             }
             Command::Login(LoginCommand::PutRole { role, replace: true }) => {
                 after.login_roles.insert(role.name.clone(), role.clone());
@@ -249,9 +262,14 @@ impl AccessRules {
             policies.push(PolicyChange { name, before, after, is_changed });
         }
         let mut widened = Widened::new();
-        let mut note = |grantee: &Grantee, gain| {
-            widened.entry(gain).or_default().insert(grantee.clone());
-        };
+        self.compare_permissions(after, &policies, &mut widened);
+        self.compare_subjects(after, &mut widened);
+        self.compare_login_roles(after, &mut widened);
+        Ok(widened)
+    }
+
+    /// Records who leaves a tenant, gains a role, or gains through one of `policies`.
+    fn compare_permissions(&self, after: &Self, policies: &[PolicyChange<'_>], widened: &mut Widened) {
         let principals_after = after.principals();
         for (grantee, old) in &self.principals() {
             let Some(new) = principals_after.get(grantee) else { continue };
@@ -261,29 +279,39 @@ impl AccessRules {
             let is_changed = old.roles != new.roles || old.asker.groups != new.asker.groups;
             let relevant = policies.iter().filter(|policy| is_changed || policy.is_changed);
             let by_policy = relevant.flat_map(|policy| policy.gains(old, new));
-            left.map(Gain::LeavesTenant).chain(roles).chain(by_policy).for_each(|gain| note(grantee, gain));
+            for gain in left.map(Gain::LeavesTenant).chain(roles).chain(by_policy) {
+                record_gain(widened, grantee.clone(), gain);
+            }
         }
+    }
+
+    /// Records the clients that are unlinked from a subject, and so can approve its requests.
+    fn compare_subjects(&self, after: &Self, widened: &mut Widened) {
         for (name, old) in &self.clients {
-            let unlinked = after.clients.get(name).into_iter().flat_map(|new| &old.subjects - &new.subjects);
-            unlinked.for_each(|subject| note(&Grantee::Client(name.clone()), Gain::ApprovesSubject(subject)));
+            let Some(new) = after.clients.get(name) else { continue };
+            for subject in &old.subjects - &new.subjects {
+                record_gain(widened, Grantee::Client(name.clone()), Gain::ApprovesSubject(subject));
+            }
         }
+    }
+
+    /// Records the login roles that accept more logins or longer sessions, and former brokers that can now approve.
+    fn compare_login_roles(&self, after: &Self, widened: &mut Widened) {
         for (name, old) in &self.login_roles {
             let Some(new) = after.login_roles.get(name) else { continue };
-            let role = Grantee::LoginRole(name.clone());
             if accepts_more(&old.method, &new.method) {
-                note(&role, Gain::MoreLogins);
+                record_gain(widened, Grantee::LoginRole(name.clone()), Gain::MoreLogins);
             }
             if new.ttl_ms > old.ttl_ms || new.max_ttl_ms > old.max_ttl_ms {
-                note(&role, Gain::LongerSessions);
+                record_gain(widened, Grantee::LoginRole(name.clone()), Gain::LongerSessions);
             }
-            // Only a member of a group approves anything.
-            let has_groups =
-                |broker: &&Name| after.clients.get(*broker).is_some_and(|client| !client.groups.is_empty());
-            for broker in old.brokers.difference(&new.brokers).filter(has_groups) {
-                note(&Grantee::Client(broker.clone()), Gain::ApprovesRole(name.clone()));
+            for broker in old.brokers.difference(&new.brokers) {
+                // Only a member of a group approves anything.
+                if after.clients.get(broker).is_some_and(|client| !client.groups.is_empty()) {
+                    record_gain(widened, Grantee::Client(broker.clone()), Gain::ApprovesRole(name.clone()));
+                }
             }
         }
-        Ok(widened)
     }
 
     fn principals(&self) -> BTreeMap<Grantee, Principal> {
@@ -330,11 +358,7 @@ pub(crate) fn permitting_policy(tables: &impl Tables, rights: &Rights) -> Result
 /// Whether `new` may accept a credential that `old` refuses.
 fn accepts_more(old: &LoginMethod, new: &LoginMethod) -> bool {
     let (Some(old_rule), Some(new_rule)) = (old.token_rule(), new.token_rule()) else { return old != new };
-    let is_kept = |(claim, allowed): (&String, &BTreeSet<_>)| {
-        new_rule.claims.get(claim).is_some_and(|patterns| patterns.is_subset(allowed))
-    };
-    old.name() != new.name()
-        || !old.has_same_subjects(new)
-        || old_rule.audience != new_rule.audience
-        || !old_rule.claims.iter().all(is_kept)
+    let keeps_claims = (old_rule.claims.iter())
+        .all(|(claim, allowed)| new_rule.claims.get(claim).is_some_and(|patterns| patterns.is_subset(allowed)));
+    old.name() != new.name() || !old.has_same_subjects(new) || old_rule.audience != new_rule.audience || !keeps_claims
 }

@@ -152,11 +152,17 @@ fn only_replaces<'a>(
             replaces_any = true;
         }
     }
-    let agree = |expected: &BTreeSet<NodeId>, asked: &BTreeSet<NodeId>| {
-        asked.is_subset(expected) && expected.difference(asked).all(|node| !members.contains_key(node))
-    };
     Ok(replaces_any
         && asked.plan.threshold == version.threshold
-        && agree(&roster, &BTreeSet::from_iter(asked.plan.roster.iter().copied()))
-        && agree(&awaited, &asked.awaited))
+        && omits_only_former_members(&roster, &BTreeSet::from_iter(asked.plan.roster.iter().copied()), members)
+        && omits_only_former_members(&awaited, &asked.awaited, members))
+}
+
+/// Whether `asked` equals `expected`, except that it may leave out nodes that are no longer members.
+fn omits_only_former_members(
+    expected: &BTreeSet<NodeId>,
+    asked: &BTreeSet<NodeId>,
+    members: &BTreeMap<NodeId, Member>,
+) -> bool {
+    asked.is_subset(expected) && expected.difference(asked).all(|node| !members.contains_key(node))
 }

@@ -150,9 +150,9 @@ fn view(tables: &impl Tables, time_ms: u64, record: ProposalRecord) -> Result<Pr
     let name_of = |client: &PublicKey| principals::name_of(tables, client);
     let mut approved = BTreeSet::new();
     let mut rejected = BTreeSet::new();
-    for (client, voice) in &record.voices {
+    for (client, vote) in &record.voices {
         if let Some(name) = name_of(client)? {
-            if *voice != Voice::Against {
+            if *vote != Voice::Against {
                 approved.insert(name)
             } else {
                 rejected.insert(name)

@@ -22,8 +22,8 @@ pub(super) struct Voter {
     groups: BTreeSet<Name>,
     is_requester: bool,
     is_suspended: bool,
-    /// Whether the proposal [is left to consent](is_left_to_consent), and this client can give that.
-    pub(super) may_consent: bool,
+    /// Whether the proposal [is left to consent](awaits_second_person), and this client can give that.
+    pub(super) may_be_second_person: bool,
 }
 
 impl Voter {
@@ -39,10 +39,15 @@ impl Voter {
             groups.clear();
         }
         let is_requester = acts_for(tables, &record.client, key)?;
-        let may_consent = is_left_to_consent(record)?
+        let may_be_second_person = awaits_second_person(record)?
             && !is_requester
             && (client.is_administrator() || suspensions::is_approver(tables, &groups)?);
-        Ok(Self { groups, is_requester, is_suspended: suspensions::is_suspended(tables, &client.name)?, may_consent })
+        Ok(Self {
+            groups,
+            is_requester,
+            is_suspended: suspensions::is_suspended(tables, &client.name)?,
+            may_be_second_person,
+        })
     }
 
     /// Whether its vote counts towards a rule.
@@ -52,17 +57,17 @@ impl Voter {
 
     /// Whether its vote counts towards any rule of a proposal, or as its consent.
     pub(super) fn counts(&self, record: &ProposalRecord) -> bool {
-        self.may_consent || record.approvals.iter().any(|approval| self.counts_for(approval))
+        self.may_be_second_person || record.approvals.iter().any(|approval| self.counts_for(approval))
     }
 
     /// Whether the proposal asks for the vote of this client, or of one of its groups.
     pub(super) fn is_asked(&self, record: &ProposalRecord) -> bool {
-        self.may_consent || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
+        self.may_be_second_person || record.approvals.iter().any(|approval| self.groups.contains(&approval.group))
     }
 
     /// Of a suspended client, only the approval of a remedy counts.
-    fn is_heard(&self, record: &ProposalRecord, voice: Voice) -> Result<bool, StoreFault> {
-        Ok(!self.is_suspended || (voice != Voice::Against && record.is_remedy()?))
+    fn is_counted(&self, record: &ProposalRecord, vote: Voice) -> Result<bool, StoreFault> {
+        Ok(!self.is_suspended || (vote != Voice::Against && record.is_remedy()?))
     }
 }
 
@@ -87,7 +92,7 @@ impl Tally {
 }
 
 /// Whether a proposal waits only because its requester was suspended. One other administrator or approver decides it.
-pub(super) fn is_left_to_consent(record: &ProposalRecord) -> Result<bool, StoreFault> {
+pub(super) fn awaits_second_person(record: &ProposalRecord) -> Result<bool, StoreFault> {
     Ok(record.approvals.is_empty() && ceremonies::of_request(&record.request)?.is_none())
 }
 
@@ -102,22 +107,22 @@ pub(super) fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result
             record.confirmations.insert(participant, spoken);
         }
     }
-    for (client, voice) in std::mem::take(&mut record.voices) {
+    for (client, vote) in std::mem::take(&mut record.voices) {
         let voter = Voter::of(tables, &client, record)?;
-        if !voter.is_heard(record, voice)? {
+        if !voter.is_counted(record, vote)? {
             continue;
         }
-        if voter.may_consent || ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
-            record.voices.insert(client, voice);
+        if voter.may_be_second_person || ceremony.as_ref().is_some_and(|ceremony| ceremony.has(&client)) {
+            record.voices.insert(client, vote);
         }
         for approval in record.approvals.iter().filter(|approval| voter.counts_for(approval)) {
-            match voice {
+            match vote {
                 Voice::Against => no.add(approval),
                 // The second-factor rule was added after this vote.
                 Voice::For if approval.second_factor => continue,
                 Voice::For | Voice::Confirmed => yes.add(approval),
             }
-            record.voices.insert(client, voice);
+            record.voices.insert(client, vote);
         }
     }
     Ok((yes, no))
@@ -127,6 +132,6 @@ pub(super) fn count(tables: &impl Tables, record: &mut ProposalRecord) -> Result
 /// then a rule may let it approve alone.
 pub(super) fn has_second_person(tables: &impl Tables, record: &ProposalRecord) -> Result<bool, StoreFault> {
     let Some(requester) = records::client_of(tables, &record.client)? else { return Ok(true) };
-    let is_second = |(client, voice): (&PublicKey, &Voice)| *client != requester.key && *voice != Voice::Against;
-    Ok(!suspensions::is_suspended(tables, &requester.name)? || record.voices.iter().any(is_second))
+    Ok(!suspensions::is_suspended(tables, &requester.name)?
+        || record.voices.iter().any(|(client, vote)| *client != requester.key && *vote != Voice::Against))
 }

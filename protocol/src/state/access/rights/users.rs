@@ -94,7 +94,7 @@ pub(crate) fn users_of(tables: &impl Tables, cx: &Query<'_>, name: &Name) -> Res
         let mut uses = BTreeMap::new();
         for verb in verbs {
             let decision = principal.case_on_key(verb, &subject)?.decide(&circumstances);
-            if decision.permitted || decision.lacks_factor || !decision.approvals.is_empty() {
+            if decision.is_attainable() {
                 uses.insert((*verb).to_owned(), decision);
             }
         }

@@ -66,8 +66,7 @@ impl<'a> Viewer<'a> {
         let subject = Subject::Key(KeyFacts::named(tables, &key.name)?);
         let circumstances = Circumstances { messages: 1, payload: key.policy.content.name(), ..self.circumstances };
         let decision = self.principal.case_on_key(SIGN, &subject)?.decide(&circumstances);
-        let is_possible = decision.permitted || decision.lacks_factor || !decision.approvals.is_empty();
-        Ok(is_possible && key.name.as_str() != LOG_KEY && !key.id.purpose().protects_data())
+        Ok(decision.is_attainable() && key.name.as_str() != LOG_KEY && !key.id.purpose().protects_data())
     }
 
     /// Returns a predicate for whether it may see a secret's existence and history. Policies are prepared once for each
@@ -121,11 +120,11 @@ impl<'a> Viewer<'a> {
     /// Checks that it may take such an action at a time, without approvals or a second factor. An agent then takes it
     /// on its behalf.
     pub(crate) fn authorise(self, tables: &impl Tables, verb: &str, target: &str, time_ms: u64) -> Result<(), Stop> {
-        Ok(self.authorise_but_for_approvals(tables, verb, target, time_ms)??)
+        Ok(self.authorise_apart_from_approvals(tables, verb, target, time_ms)??)
     }
 
     /// The same. The inner result is the refusal if only approvals are missing.
-    pub(crate) fn authorise_but_for_approvals(
+    pub(crate) fn authorise_apart_from_approvals(
         mut self,
         tables: &impl Tables,
         verb: &str,

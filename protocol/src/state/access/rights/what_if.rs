@@ -66,14 +66,20 @@ fn find_decision(tables: &Transaction<'_>, body: &RequestBody<Command>) -> Resul
     let record = secret.as_ref().map(|path| secrets::record(tables, path)).transpose()?.flatten();
     let secret = secret.as_ref().map(|path| SecretAt { path, record: record.as_ref(), time_ms: circumstances.time_ms });
     let principal = Principal::of(tables, &client)?;
-    let decide = |verb| principal.case(tables, verb, &subject, secret).map(|case| case.decide_at(&circumstances, path));
-    let decision = decide(action)?;
-    // An import also creates or rotates the key.
-    Ok(match &subject {
-        Subject::Key(KeyFacts { state: None, .. }) if action == IMPORT => decision.and(decide("create key")?),
-        Subject::Key(_) if action == IMPORT => decision.and(decide(ROTATE)?),
-        _ => decision,
-    })
+    let mut decision = principal.case(tables, action, &subject, secret)?.decide_at(&circumstances, path);
+    if let Some(implied) = implied_by_import(action, &subject) {
+        decision = decision.and(principal.case(tables, implied, &subject, secret)?.decide_at(&circumstances, path));
+    }
+    Ok(decision)
+}
+
+/// The second action that an import needs: it creates a missing key, or rotates an existing one.
+fn implied_by_import(action: &str, subject: &Subject) -> Option<&'static str> {
+    match subject {
+        Subject::Key(KeyFacts { state: None, .. }) if action == IMPORT => Some("create key"),
+        Subject::Key(_) if action == IMPORT => Some(ROTATE),
+        _ => None,
+    }
 }
 
 /// The attribute of a policy check that holds the path of a secret or of a derived key.

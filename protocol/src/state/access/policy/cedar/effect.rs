@@ -29,6 +29,11 @@ impl Membership {
     fn of(entity: &Value) -> Option<Self> {
         Self::new(entity.get("type")?.as_str()?, entity.get("id")?.as_str()?)
     }
+
+    /// Parses an expression that is an entity literal.
+    fn of_literal(expression: &Value) -> Option<Self> {
+        Self::of(expression.pointer("/Value/__entity")?)
+    }
 }
 
 /// A statement, prepared for comparing it with another, or one principal's memberships with others.
@@ -90,16 +95,11 @@ impl Effect {
 
     /// Whether its scope includes a principal, on some resource.
     pub(crate) fn may_concern(&self, name: &Name, memberships: &BTreeSet<Membership>, is_login: bool) -> bool {
-        let is_within =
-            |entity: &EntityUid| match Membership::new(entity.type_name().basename(), entity.id().unescaped()) {
-                Some(membership) => memberships.contains(&membership),
-                None => entity.id().unescaped() == name.as_str(),
-            };
         let is_in_scope = match &self.statement.principal {
             PrincipalConstraint::Any | PrincipalConstraint::Is(_) => true,
             PrincipalConstraint::Eq(entity)
             | PrincipalConstraint::In(entity)
-            | PrincipalConstraint::IsIn(_, entity) => is_within(entity),
+            | PrincipalConstraint::IsIn(_, entity) => is_principal_in(entity, name, memberships),
         };
         is_in_scope && (!is_login || self.statement.applies_to_logins())
     }
@@ -111,22 +111,32 @@ impl Effect {
 
     /// Whether both decide every request alike. The schema matters, because a `permit` covers only its actions.
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
-        let waiver = |effect: &Self| -> Option<Waiver> { effect.statement.waiver.clone()?.ok() };
         self.tree == other.tree
-            && waiver(self) == waiver(other)
+            && self.valid_waiver() == other.valid_waiver()
             && (self.is_forbid() || std::ptr::eq(self.statement.language, other.statement.language))
+    }
+
+    fn valid_waiver(&self) -> Option<&Waiver> {
+        self.statement.waiver.as_ref()?.as_ref().ok()
+    }
+}
+
+/// Whether `entity` is the principal `name` itself, or one of its groups or roles.
+fn is_principal_in(entity: &EntityUid, name: &Name, memberships: &BTreeSet<Membership>) -> bool {
+    match Membership::new(entity.type_name().basename(), entity.id().unescaped()) {
+        Some(membership) => memberships.contains(&membership),
+        None => entity.id().unescaped() == name.as_str(),
     }
 }
 
 /// The groups and roles in `principal in ENTITY` or `principal in [ENTITY, …]`.
 fn tested_memberships(expression: &Value) -> Option<Vec<Membership>> {
-    let literal = |operand: &Value| Membership::of(operand.pointer("/Value/__entity")?);
     if expression.pointer("/in/left/Var")? != "principal" {
         return None;
     }
     let right = expression.pointer("/in/right")?;
     match right.get("Set").and_then(Value::as_array) {
-        Some(items) => items.iter().map(literal).collect(),
-        None => Some(vec![literal(right)?]),
+        Some(items) => items.iter().map(Membership::of_literal).collect(),
+        None => Some(vec![Membership::of_literal(right)?]),
     }
 }
